@@ -1,0 +1,63 @@
+/** Sends requests to the web server, and keeps the access token. */
+
+import type { ExplainRequest, Report } from "./explain";
+
+const TOKEN_KEY = "trunkline.token";
+const POLL_TIMEOUT_MS = 15_000;
+const EXPLAIN_TIMEOUT_MS = 90_000;
+
+/** A failed request. `status` is the HTTP status, or 0 if no response arrived. */
+export class ApiError extends Error {
+  constructor(
+    readonly status: number,
+    message: string,
+    readonly hint: string | null = null,
+  ) {
+    super(message);
+  }
+
+  static from(error: unknown): ApiError {
+    return error instanceof ApiError ? error : new ApiError(0, "the web server did not respond");
+  }
+}
+
+/** Returns the token. Session storage limits it to this tab and this port, unlike a cookie. */
+export const getToken = () => sessionStorage.getItem(TOKEN_KEY);
+
+/** Stores the token in `text`, which is a token or a link that contains one. Returns false if it is malformed. */
+export function setToken(text: string): boolean {
+  const token = text.trim().replace(/^.*#token=/, "");
+  const isValid = /^[\w-]+$/.test(token);
+  if (isValid) sessionStorage.setItem(TOKEN_KEY, token);
+  return isValid;
+}
+
+export const clearToken = () => sessionStorage.removeItem(TOKEN_KEY);
+
+async function send(path: string, timeoutMs: number, init: RequestInit): Promise<Response> {
+  const headers = new Headers(init.headers);
+  const token = getToken();
+  if (token) headers.set("Authorization", `Bearer ${token}`);
+  const response = await fetch(`api/${path}`, { ...init, headers, signal: AbortSignal.timeout(timeoutMs) });
+  if (response.ok || response.status === 304) return response;
+  const body: { error?: string; hint?: string | null } = await response.json().catch(() => ({}));
+  throw new ApiError(response.status, body.error ?? `the web server returned status ${response.status}`, body.hint);
+}
+
+/** Returns a function that fetches `path`. It returns the same object as before if the document has not changed. */
+export function resource<T>(path: string): () => Promise<T> {
+  let cached: { etag: string; value: T } | undefined;
+  return async () => {
+    const response = await send(path, POLL_TIMEOUT_MS, { headers: cached ? { "If-None-Match": cached.etag } : {} });
+    if (cached && response.status === 304) return cached.value;
+    const value: T = await response.json();
+    const etag = response.headers.get("ETag");
+    cached = etag ? { etag, value } : undefined;
+    return value;
+  };
+}
+
+export async function postExplain(request: ExplainRequest): Promise<Report> {
+  const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(request) };
+  return (await send("explain", EXPLAIN_TIMEOUT_MS, init)).json();
+}

@@ -1,0 +1,48 @@
+/** The request and response of `POST /api/explain`. The Rust types in `core/explain` document each field. */
+
+export interface ExplainRequest {
+  source: string;
+  destination: string;
+  family?: "ipv4" | "ipv6";
+  dns?: boolean;
+}
+
+export interface Report {
+  verdict: "reachable" | "unreachable" | "inconclusive";
+  summary: string;
+  cause: string | null;
+  fix: string | null;
+  partial: boolean;
+  uninspected: string[];
+  source: Party;
+  destination: Party;
+  protocol: "tcp" | "udp" | "icmp";
+  port: number | null;
+  steps: Step[];
+}
+
+/** A position in the cluster. All fields are null between hosts and outside the cluster. */
+export interface Place {
+  host: string | null;
+  host_id: string | null;
+  container: string | null;
+  endpoint_id: string | null;
+  network: string | null;
+  network_id: string | null;
+  interface: string | null;
+}
+
+export interface Party extends Place {
+  name: string;
+  address: string | null;
+}
+
+export interface Step extends Place {
+  kind: string;
+  direction: "request" | "reply";
+  status: "ok" | "warning" | "failed" | "unknown" | "not_reached";
+  summary: string;
+  evidence: string[];
+  cause: string | null;
+  fix: string | null;
+}

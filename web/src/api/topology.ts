@@ -1,0 +1,113 @@
+/** The response of `GET /api/topology`. The Rust types in `core/topology` document each field. */
+
+export interface Topology {
+  clustered: boolean;
+  redacted: boolean;
+  partial: boolean;
+  store: Store;
+  hosts: Host[];
+  networks: Network[];
+  endpoints: Endpoint[];
+  events: HostEvent[];
+}
+
+export interface Store {
+  name: string;
+  state: { state: "reachable" | "unreachable" | "full" | "recovering" | "stale"; since: number; reason?: string };
+  findings: Finding[];
+}
+
+export interface Host {
+  id: string;
+  name: string;
+  this: boolean;
+  state: "alive" | "unknown" | "failed";
+  version: string;
+  address: string | null;
+  unavailable: string | null;
+  interfaces: Interface[];
+  findings: Finding[];
+}
+
+export interface Interface {
+  name: string;
+  kind: string;
+  vlan: number | null;
+  lower: string | null;
+  master: string | null;
+  up: boolean;
+  carrier: boolean;
+  mtu: number;
+  subnets: string[];
+  underlay: boolean;
+  findings: Finding[];
+}
+
+export interface Network {
+  id: string;
+  name: string;
+  driver: "macvlan" | "ipvlan" | "overlay";
+  parent: string | null;
+  vni: number | null;
+  encrypted: boolean;
+  internal: boolean;
+  dhcp: boolean;
+  dns_servers: string[];
+  mtu: number | null;
+  subnets: Subnet[];
+  hosts: { host: string; interface: string | null }[];
+  findings: Finding[];
+}
+
+export interface Subnet {
+  prefix: string;
+  gateway: string | null;
+  ranges: { first: string; last: string }[];
+  in_use: number;
+  /** Approximate for large IPv6 subnets, because it can exceed 53 bits. */
+  available: number;
+  reserved: Reserved[];
+}
+
+export interface Reserved {
+  address: string;
+  purpose: "gateway" | "auxiliary" | "host_access" | "dns";
+  name: string | null;
+  host: string | null;
+}
+
+export interface Endpoint {
+  id: string;
+  name: string;
+  aliases: string[];
+  network: string;
+  host: string;
+  runtime: "docker" | "podman" | "cni" | null;
+  /** Addresses in CIDR notation, IPv4 first. */
+  addresses: string[];
+  mac: string | null;
+  interface: string | null;
+  mtu: number | null;
+  published: { address?: string; host: number; endpoint: number; count: number; protocol: string }[];
+  created: number;
+  findings: Finding[];
+}
+
+export interface Finding {
+  code: string;
+  object: string;
+  name: string;
+  problem: string;
+  hint: string | null;
+  reported_by: string[];
+}
+
+export interface HostEvent {
+  host: string;
+  time: number;
+  object: string;
+  action: string;
+  id: string;
+  name: string;
+  attributes: Record<string, string>;
+}

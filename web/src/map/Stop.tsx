@@ -1,0 +1,31 @@
+import type { ReactNode } from "react";
+import { type Item, healthLabel } from "../model/cluster";
+import { select } from "../state/route";
+
+interface Props {
+  item: Item;
+  marked: boolean;
+  className: string;
+  children: ReactNode;
+}
+
+/** A button on the map that selects an object. The arrow keys reach it, and the Tab key does not. */
+export function Stop({ item, marked, className, children }: Props) {
+  const subject =
+    item.kind === "endpoint"
+      ? `Container ${item.name} on ${item.network.name}`
+      : `${item.kind === "host" ? "Host" : "Network"} ${item.name}`;
+  return (
+    <button
+      className={className}
+      data-stop
+      tabIndex={-1}
+      title={item.name}
+      aria-label={`${subject}, ${healthLabel(item)}`}
+      aria-current={marked}
+      onClick={() => select(item)}
+    >
+      {children}
+    </button>
+  );
+}

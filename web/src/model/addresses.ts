@@ -1,0 +1,127 @@
+/** IP address arithmetic, and the division of a subnet into the cells of an address map. */
+
+import ipaddr from "ipaddr.js";
+import type { Subnet } from "../api/topology";
+import type { Cluster, Item, NetworkItem } from "./cluster";
+
+export interface Address {
+  bits: 32 | 128;
+  value: bigint;
+}
+
+/** A prefix. Its `value` is the first address. */
+export interface Block extends Address {
+  length: number;
+}
+
+/** Parses an IPv6 address or a dotted-decimal IPv4 address. */
+export function parseAddress(text: string): Address | undefined {
+  if (!(text.includes(":") ? ipaddr.IPv6.isValid(text) : ipaddr.IPv4.isValidFourPartDecimal(text))) return undefined;
+  const bytes = ipaddr.parse(text).toByteArray();
+  return { bits: bytes.length === 4 ? 32 : 128, value: bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n) };
+}
+
+/** Parses CIDR notation, and clears any host bits. */
+export function parseBlock(text: string): Block | undefined {
+  const [, prefix = "", length] = text.match(/^(.+)\/(\d{1,3})$/) ?? [];
+  const address = parseAddress(prefix);
+  return address && Number(length) <= address.bits ? blockAround(address, Number(length)) : undefined;
+}
+
+export function formatAddress({ bits, value }: Address): string {
+  const byte = (_: unknown, index: number) => Number((value >> BigInt(bits - 8 - index * 8)) & 0xffn);
+  return ipaddr.fromByteArray(Array.from({ length: bits / 8 }, byte)).toString();
+}
+
+export const formatBlock = (block: Block) => `${formatAddress(block)}/${block.length}`;
+
+export const sizeOf = (block: Block) => 1n << BigInt(block.bits - block.length);
+
+export function blockAround({ bits, value }: Address, length: number): Block {
+  const hostBits = BigInt(bits - length);
+  return { bits, value: (value >> hostBits) << hostBits, length };
+}
+
+export const contains = (block: Block, address: Address) =>
+  block.bits === address.bits && blockAround(address, block.length).value === block.value;
+
+/** An address that something uses. */
+export interface Assignment {
+  address: Address;
+  purpose: "endpoint" | "gateway" | "reserved";
+  label: string;
+  item?: Item;
+}
+
+/** Lists the used addresses of a subnet in ascending order, including those of other networks that share it. */
+export function assignments(cluster: Cluster, network: NetworkItem, subnet: Subnet, block: Block): Assignment[] {
+  const found: Assignment[] = [];
+  const put = (text: string, rest: Omit<Assignment, "address">) => {
+    const address = parseAddress(text);
+    if (address && contains(block, address)) found.push({ address, ...rest });
+  };
+  const isOnSameLan = ({ data }: NetworkItem) => data.parent !== null && data.parent === network.data.parent;
+  for (const item of cluster.endpoints) {
+    if (item.network !== network && !isOnSameLan(item.network)) continue;
+    for (const text of item.addresses) put(text, { purpose: "endpoint", label: item.name, item });
+  }
+  for (const { address, purpose, name, host } of subnet.reserved) {
+    const labels = { gateway: "Gateway", dns: "DNS server", host_access: "Host access", auxiliary: name ?? "Reserved" };
+    const item = host ? cluster.byId.get(host) : undefined;
+    put(address, { purpose: purpose === "gateway" ? purpose : "reserved", label: labels[purpose], item });
+  }
+  if (block.bits === 32 && block.length <= 30) {
+    const last = formatAddress({ bits: 32, value: block.value + sizeOf(block) - 1n });
+    put(formatAddress(block), { purpose: "reserved", label: "Network address" });
+    put(last, { purpose: "reserved", label: "Broadcast address" });
+  }
+  return found.sort((a, b) => Number(a.address.value - b.address.value));
+}
+
+/** One square of an address map: a single address, or a block of them. */
+export interface Cell {
+  block: Block;
+  assignments: Assignment[];
+  /** Whether the cell overlaps a range for dynamic allocation. */
+  inPool: boolean;
+}
+
+/** Divides `block` at its next byte boundary, which gives at most 256 cells. */
+export function cellsOf(block: Block, subnet: Subnet, used: Assignment[]): Cell[] {
+  const length = Math.min(block.bits, block.length - (block.length % 8) + 8);
+  const size = sizeOf({ ...block, length });
+  const bound = (text: string) => parseAddress(text)?.value ?? 0n;
+  const ranges = subnet.ranges.map(({ first, last }) => ({ first: bound(first), last: bound(last) }));
+  const cells = Array.from({ length: 2 ** (length - block.length) }, (_, index): Cell => {
+    const value = block.value + BigInt(index) * size;
+    const inPool = ranges.length === 0 || ranges.some(({ first, last }) => first < value + size && value <= last);
+    return { block: { bits: block.bits, value, length }, assignments: [], inPool };
+  });
+  for (const entry of used) {
+    if (contains(block, entry.address))
+      cells[Number((entry.address.value - block.value) / size)]?.assignments.push(entry);
+  }
+  return cells;
+}
+
+/** Skips the levels of an IPv6 block at which all used addresses fall into one cell. IPv4 blocks stay as they are. */
+export function zoomToUsed(block: Block, used: Assignment[]): Block {
+  if (block.bits === 32) return block;
+  const inside = used.filter((entry) => contains(block, entry.address));
+  const [first = block, last = first] = [inside[0]?.address, inside.at(-1)?.address];
+  for (let length = 120; length > block.length; length -= 8) {
+    if (contains(blockAround(first, length), last)) return blockAround(first, length);
+  }
+  return block;
+}
+
+/** Returns how many of a subnet's addresses endpoints use, and how many they could use in total. */
+export function poolUsage(network: NetworkItem, subnet: Subnet): { used: number; size: number } {
+  const block = parseBlock(subnet.prefix);
+  const isInside = (text: string) => {
+    const address = parseAddress(text);
+    return block && address && contains(block, address);
+  };
+  const used = network.endpoints.reduce((sum, endpoint) => sum + endpoint.addresses.filter(isInside).length, 0);
+  return { used, size: used + subnet.available };
+}

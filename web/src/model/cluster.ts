@@ -1,0 +1,171 @@
+/** Joins the flat lists of a topology into objects that refer to each other. */
+
+import type { Endpoint, Finding, Host, Network, Topology } from "../api/topology";
+import { compareNames, withoutPrefixLength } from "./format";
+
+/** `unknown` means that the object's host did not respond. */
+export type Health = "ok" | "warning" | "down" | "unknown";
+
+interface Base {
+  id: string;
+  name: string;
+  /** Identifies the object in links. It is a name if that is unique, so that links outlive a re-created container. */
+  slug: string;
+  health: Health;
+  findings: Finding[];
+}
+
+export interface HostItem extends Base {
+  kind: "host";
+  data: Host;
+  segments: Segment[];
+  endpoints: EndpointItem[];
+}
+
+export interface NetworkItem extends Base {
+  kind: "network";
+  data: Network;
+  /** Position in the order of names, which selects the network's color and its lane on the map. */
+  index: number;
+  segments: Segment[];
+  endpoints: EndpointItem[];
+}
+
+export interface EndpointItem extends Base {
+  kind: "endpoint";
+  data: Endpoint;
+  host: HostItem;
+  network: NetworkItem;
+  addresses: string[];
+}
+
+export type Item = HostItem | NetworkItem | EndpointItem;
+
+/** The part of a network that is on one host. */
+export interface Segment {
+  host: HostItem;
+  network: NetworkItem;
+  /** Name of the parent or underlay interface. */
+  link: string | null;
+  endpoints: EndpointItem[];
+}
+
+export interface Problem {
+  finding: Finding;
+  /** The affected object, or null for the store. */
+  item: Item | null;
+}
+
+export interface Cluster {
+  topology: Topology;
+  hosts: HostItem[];
+  networks: NetworkItem[];
+  endpoints: EndpointItem[];
+  byId: Map<string, Item>;
+  problems: Problem[];
+}
+
+/** Returns whether the host's own view is missing from the topology. */
+export const isSilent = (host: Host) => host.state !== "alive" || host.unavailable !== null;
+
+function hostItem(data: Host): HostItem {
+  const findings = [...data.findings, ...data.interfaces.flatMap((link) => link.findings)];
+  if (isSilent(data) && findings.length === 0) {
+    const problem = data.unavailable ?? "the host has stopped renewing its registration in the store";
+    findings.push({ code: "", object: "host", name: data.name, problem, hint: null, reported_by: [] });
+  }
+  const health = data.state === "failed" ? "down" : findings.length > 0 ? "warning" : "ok";
+  const { id, name } = data;
+  return { kind: "host", id, name, slug: name, health, findings, data, segments: [], endpoints: [] };
+}
+
+function networkItem(data: Network, index: number): NetworkItem {
+  const { id, name, findings } = data;
+  const health = findings.length > 0 ? "warning" : "ok";
+  return { kind: "network", id, name, slug: name, health, findings, data, index, segments: [], endpoints: [] };
+}
+
+function endpointItem(data: Endpoint, host: HostItem, network: NetworkItem): EndpointItem {
+  const { id, name, findings } = data;
+  const health = findings.length > 0 ? "warning" : isSilent(host.data) ? "unknown" : "ok";
+  const addresses = data.addresses.map(withoutPrefixLength);
+  const slug = `${name}.${network.name}`;
+  return { kind: "endpoint", id, name, slug, health, findings, data, host, network, addresses };
+}
+
+/** Replaces ambiguous slugs with short IDs. */
+function disambiguate(items: Item[]) {
+  const uses = new Map<string, number>();
+  for (const { slug } of items) uses.set(slug, (uses.get(slug) ?? 0) + 1);
+  for (const item of items) if (uses.get(item.slug) !== 1) item.slug = item.id.slice(0, 12);
+}
+
+function segmentOf(host: HostItem, network: NetworkItem): Segment {
+  const existing = host.segments.find((segment) => segment.network === network);
+  if (existing) return existing;
+  const segment = { host, network, link: network.data.parent, endpoints: [] };
+  host.segments.push(segment);
+  network.segments.push(segment);
+  return segment;
+}
+
+const byName = <T extends { name: string; id: string }>(list: T[]) =>
+  [...list].sort((a, b) => compareNames(a.name, b.name) || compareNames(a.id, b.id));
+
+export function joinTopology(topology: Topology): Cluster {
+  const hosts = byName(topology.hosts).map(hostItem);
+  const networks = byName(topology.networks).map(networkItem);
+  const byId = new Map<string, Item>([...hosts, ...networks].map((item) => [item.id, item]));
+  for (const network of networks) {
+    for (const attachment of network.data.hosts) {
+      const host = byId.get(attachment.host);
+      if (host?.kind === "host") segmentOf(host, network).link = attachment.interface ?? network.data.parent;
+    }
+  }
+  const endpoints: EndpointItem[] = [];
+  for (const data of byName(topology.endpoints)) {
+    const [host, network] = [byId.get(data.host), byId.get(data.network)];
+    if (host?.kind !== "host" || network?.kind !== "network") continue;
+    const item = endpointItem(data, host, network);
+    for (const list of [endpoints, host.endpoints, network.endpoints]) list.push(item);
+    segmentOf(host, network).endpoints.push(item);
+    byId.set(item.id, item);
+  }
+  for (const host of hosts) host.segments.sort((a, b) => a.network.index - b.network.index);
+  for (const network of networks) network.segments.sort((a, b) => compareNames(a.host.name, b.host.name));
+  [hosts, networks, endpoints].forEach(disambiguate);
+  const problems = [
+    ...topology.store.findings.map((finding) => ({ finding, item: null })),
+    ...[...byId.values()].flatMap((item) => item.findings.map((finding) => ({ finding, item }))),
+  ];
+  return { topology, hosts, networks, endpoints, byId, problems };
+}
+
+/** Finds an object by its slug or by a prefix of its ID. */
+export function findItem(cluster: Cluster, kind: Item["kind"], slug: string): Item | undefined {
+  const items: Item[] = cluster[`${kind}s`];
+  const hasId = (item: Item) => slug.length >= 12 && item.id.startsWith(slug);
+  return items.find((item) => item.slug === slug) ?? items.find(hasId);
+}
+
+/** Describes an object's health in a word or two. */
+export function healthLabel(item: Item): string {
+  if (item.kind === "host" && isSilent(item.data)) return item.data.state === "failed" ? "Down" : "Not responding";
+  return { ok: "Healthy", warning: "Degraded", down: "Down", unknown: "Unknown" }[item.health];
+}
+
+/** Describes how a segment leaves its host, such as `eth0 · VLAN 20` or `VXLAN 4097`. */
+export function carrierLabel({ host, network, link }: Segment): string {
+  const { driver, encrypted, vni } = network.data;
+  if (driver === "overlay") return encrypted ? "WireGuard" : `VXLAN ${vni ?? ""}`.trim();
+  const found = host.data.interfaces.find((candidate) => candidate.name === link);
+  return found?.vlan != null ? `${found.lower ?? link} · VLAN ${found.vlan}` : (link ?? driver);
+}
+
+/** Lists a network's driver and notable features, such as `macvlan · VLAN 20 · DHCP`. */
+export function networkSummary({ data, segments }: NetworkItem): string {
+  const vlanOf = ({ host, link }: Segment) => host.data.interfaces.find(({ name }) => name === link)?.vlan ?? [];
+  const vlan = data.driver === "overlay" ? undefined : segments.flatMap(vlanOf)[0];
+  const features = [vlan && `VLAN ${vlan}`, data.dhcp && "DHCP", data.encrypted && "encrypted"];
+  return [data.driver, ...features, data.internal && "internal"].filter(Boolean).join(" · ");
+}

@@ -1,0 +1,193 @@
+/** The side panel for a selected host, network or endpoint. */
+
+import { Route } from "lucide-react";
+import type { Endpoint } from "../api/topology";
+import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
+import { carrierLabel, healthLabel } from "../model/cluster";
+import { dateTime, plural } from "../model/format";
+import { seriesKey } from "../model/traffic";
+import { openExplain, useHref } from "../state/route";
+import { Copyable, usePaged } from "../ui/Controls";
+import { HealthBadge, HealthDot, linkState } from "../ui/Health";
+import { ItemIcon, ItemLink, KIND_LABELS } from "../ui/Item";
+import { PoolUsage } from "../ui/PoolUsage";
+import { Throughput } from "../ui/Traffic";
+import { EndpointList, Events, Facts, PanelHeader, Problems, Section } from "./Sections";
+import { TrafficSection } from "./TrafficChart";
+
+const RUNTIMES = { docker: "Docker", podman: "Podman", cni: "CNI" };
+
+const copyable = (values: string[]) => values.map((value) => <Copyable key={value} text={value} />);
+
+export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
+  const subtitle = (
+    <>
+      {KIND_LABELS[item.kind]} <HealthBadge health={item.health} label={healthLabel(item)} />
+    </>
+  );
+  return (
+    <>
+      <PanelHeader icon={<ItemIcon item={item} />} title={item.name} subtitle={subtitle} />
+      {item.kind !== "network" && (
+        <div className="panel-actions">
+          <button className="button" onClick={() => openExplain(item.slug, "")}>
+            <Route /> Explain from here
+          </button>
+          <button className="button" onClick={() => openExplain("", item.slug)}>
+            Explain to here
+          </button>
+        </div>
+      )}
+      <Problems problems={item.findings.map((finding) => ({ finding, item }))} />
+      {item.health === "unknown" && (
+        <p className="section muted">This container's host is not responding, so this is its last known state.</p>
+      )}
+      <TrafficSection series={item.id} />
+      {item.kind === "host" && <HostDetails host={item} />}
+      {item.kind === "network" && <NetworkDetails network={item} />}
+      {item.kind === "endpoint" && <EndpointDetails endpoint={item} />}
+      <Events
+        cluster={cluster}
+        filter={({ id, host, attributes }) =>
+          id === item.id || host === item.id || (item.kind === "network" && attributes.network === item.name)
+        }
+      />
+    </>
+  );
+}
+
+function HostDetails({ host }: { host: HostItem }) {
+  const { address, version, interfaces, unavailable } = host.data;
+  const [links, moreLinks] = usePaged(interfaces, 8);
+  const overlays = host.segments.filter(({ network }) => network.data.driver === "overlay");
+  return (
+    <>
+      <Facts
+        facts={{
+          Address: address && <Copyable text={address} />,
+          Networks: host.segments.map(({ network }) => <ItemLink key={network.id} item={network} />),
+          Version: version,
+          Role: host.data.this && "Serves this page",
+          "Last error": unavailable,
+          ID: <Copyable text={host.id.slice(0, 12)} />,
+        }}
+      />
+      {links.length > 0 && (
+        <Section title="Interfaces" total={interfaces.length}>
+          {links.map((link) => {
+            const { health, label } = linkState(link);
+            const kind = link.vlan === null ? link.kind : `VLAN ${link.vlan}`;
+            return (
+              <div key={link.name} className="row" title={link.subnets.join(", ")}>
+                <HealthDot health={health} />
+                <span className="row-name">{link.name}</span>
+                <span className="row-detail">{health === "ok" ? `${kind} · MTU ${link.mtu}` : label}</span>
+                <Throughput series={seriesKey.link(host.id, link.name)} />
+              </div>
+            );
+          })}
+          {moreLinks}
+        </Section>
+      )}
+      {overlays.length > 0 && (
+        <Section title="Tunnels" total={overlays.length}>
+          {overlays.map((segment) => (
+            <ItemLink key={segment.network.id} item={segment.network} className="row">
+              <ItemIcon item={segment.network} />
+              <span className="row-name">{segment.network.name}</span>
+              <span className="row-detail">
+                {carrierLabel(segment)} · {plural(segment.network.segments.length - 1, "peer")}
+              </span>
+              <Throughput series={seriesKey.tunnel(host.id, segment.network.name)} />
+            </ItemLink>
+          ))}
+        </Section>
+      )}
+      <EndpointList title="Containers" endpoints={host.endpoints} total={host.endpoints.length} />
+    </>
+  );
+}
+
+function NetworkDetails({ network }: { network: NetworkItem }) {
+  const { driver, parent, vni, encrypted, internal, dhcp, mtu, subnets, dns_servers } = network.data;
+  const [segments, moreSegments] = usePaged(network.segments, 8);
+  const href = useHref();
+  return (
+    <>
+      {subnets.length > 0 && (
+        <Section title="Subnets">
+          {subnets.map((subnet) => (
+            <a
+              key={subnet.prefix}
+              className="row tall"
+              title="Open the address map"
+              href={href({ view: "addresses", subnet: `${network.slug}/${subnet.prefix}`, block: null })}
+            >
+              <PoolUsage network={network} subnet={subnet} />
+            </a>
+          ))}
+        </Section>
+      )}
+      <Facts
+        facts={{
+          Driver: driver,
+          Parent: parent,
+          VNI: vni,
+          Encryption: driver === "overlay" && (encrypted ? "WireGuard" : "None"),
+          Addresses: dhcp ? "From the LAN's DHCP server" : "Allocated by Trunkline",
+          Gateway: internal ? "None (internal network)" : copyable(subnets.flatMap(({ gateway }) => gateway ?? [])),
+          "DNS server": copyable(dns_servers),
+          MTU: mtu,
+          ID: <Copyable text={network.id.slice(0, 12)} />,
+        }}
+      />
+      {segments.length > 0 && (
+        <Section title="Hosts" total={network.segments.length}>
+          {segments.map(({ host, link, endpoints }) => (
+            <ItemLink key={host.id} item={host} className="row">
+              <HealthDot health={host.health} />
+              <span className="row-name">{host.name}</span>
+              <span className="row-detail">
+                {link && `${link} · `}
+                {plural(endpoints.length, "endpoint")}
+              </span>
+              <Throughput series={seriesKey.segment(host.id, network.id)} />
+            </ItemLink>
+          ))}
+          {moreSegments}
+        </Section>
+      )}
+      <EndpointList title="Containers" endpoints={network.endpoints} total={network.endpoints.length} />
+    </>
+  );
+}
+
+function formatPorts({ address, host, endpoint, count, protocol }: Endpoint["published"][number]): string {
+  const range = (first: number) => (count > 1 ? `${first}-${first + count - 1}` : first);
+  const prefix = !address ? "" : address.includes(":") ? `[${address}]:` : `${address}:`;
+  return `${prefix}${range(host)}:${range(endpoint)}/${protocol}`;
+}
+
+function EndpointDetails({ endpoint }: { endpoint: EndpointItem }) {
+  const { data, host, network } = endpoint;
+  const siblings = host.endpoints.filter((other) => other.name === endpoint.name && other !== endpoint);
+  return (
+    <>
+      <Facts
+        facts={{
+          "IP address": copyable(endpoint.addresses),
+          "MAC address": data.mac && <Copyable text={data.mac} />,
+          Network: <ItemLink item={network} />,
+          Host: <ItemLink item={host} />,
+          Interface: [data.interface, data.mtu && `MTU ${data.mtu}`].filter(Boolean).join(" · "),
+          "Published ports": copyable(data.published.map(formatPorts)),
+          Aliases: data.aliases.join(", "),
+          Runtime: data.runtime && RUNTIMES[data.runtime],
+          Attached: dateTime(data.created),
+          "Endpoint ID": <Copyable text={endpoint.id.slice(0, 12)} />,
+        }}
+      />
+      <EndpointList title="On other networks" endpoints={siblings} />
+    </>
+  );
+}

@@ -1,0 +1,72 @@
+/** The side panel while nothing is selected: the cluster's health, traffic and events. */
+
+import { type Cluster, type Health, isSilent } from "../model/cluster";
+import { count, plural } from "../model/format";
+import { seriesKey } from "../model/traffic";
+import { traffic, useLive } from "../state/live";
+import { HealthIcon } from "../ui/Health";
+import { EndpointList, Events, Problems } from "./Sections";
+import { TrafficSection } from "./TrafficChart";
+
+const BUSIEST_ROWS = 5;
+
+/** Summarizes the cluster. It claims health only for what the page has a current report of. */
+export function useVerdict({ problems, hosts, topology }: Cluster): { health: Health; title: string } {
+  if (useLive((live) => live.error)) return { health: "unknown", title: "Status unknown" };
+  const health = hosts.some((host) => host.health === "down") ? "down" : "warning";
+  if (problems.length > 0) return { health, title: plural(problems.length, "problem") };
+  if (topology.store.state.state !== "reachable") return { health, title: "The store is unavailable" };
+  const isLimited = topology.redacted && hosts.length > 1;
+  return { health: "ok", title: isLimited ? "No problems on this host" : "No problems found" };
+}
+
+function Busiest({ cluster }: { cluster: Cluster }) {
+  useLive((live) => live.sampled);
+  // Ranking by the recent total keeps the rows from trading places with every sample.
+  const recent = (id: string) =>
+    traffic
+      .points(id)
+      .slice(-10)
+      .reduce((sum, { rx, tx }) => sum + rx + tx, 0);
+  const active = cluster.endpoints.filter(({ id }) => traffic.rates(id));
+  const ranked = active.map((item) => ({ item, total: recent(item.id) })).sort((a, b) => b.total - a.total);
+  return <EndpointList title="Busiest containers" endpoints={ranked.slice(0, BUSIEST_ROWS).map(({ item }) => item)} />;
+}
+
+export function Overview({ cluster }: { cluster: Cluster }) {
+  const { hosts, networks, endpoints, topology } = cluster;
+  const { health, title } = useVerdict(cluster);
+  const responding = hosts.filter((host) => !isSilent(host.data)).length;
+  const totals = {
+    Hosts: responding === hosts.length ? count(hosts.length) : `${responding} of ${hosts.length}`,
+    Networks: count(networks.length),
+    Endpoints: count(endpoints.length),
+  };
+  return (
+    <>
+      <header className="panel-header overview-header">
+        <span className={`panel-icon is-${health}`}>
+          <HealthIcon health={health} />
+        </span>
+        <h2>{title}</h2>
+        <div className="panel-subtitle" title={topology.store.name}>
+          {topology.clustered
+            ? `Cluster, as seen from ${hosts.find((host) => host.data.this)?.name}`
+            : "Standalone host"}
+        </div>
+      </header>
+      <dl className="totals">
+        {Object.entries(totals).map(([label, value]) => (
+          <div key={label}>
+            <dt>{label}</dt>
+            <dd>{value}</dd>
+          </div>
+        ))}
+      </dl>
+      <Problems problems={cluster.problems} linked />
+      {endpoints.length > 0 && <TrafficSection series={seriesKey.cluster} />}
+      <Busiest cluster={cluster} />
+      <Events cluster={cluster} />
+    </>
+  );
+}

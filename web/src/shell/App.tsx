@@ -1,0 +1,63 @@
+/** The frame of the page: chooses between the views and the full-page states. */
+
+import { useEffect } from "react";
+import { MapView } from "../map/MapView";
+import { type Cluster, findItem } from "../model/cluster";
+import { Panel, focusPanel } from "../panel/Panel";
+import { useDisplay } from "../state/display";
+import { useLive } from "../state/live";
+import { useRoute } from "../state/route";
+import { Dialog } from "../ui/Controls";
+import { classes } from "../ui/classes";
+import { AddressView } from "../views/AddressView";
+import { ListView } from "../views/ListView";
+import { Header } from "./Header";
+import { Notices } from "./Notices";
+import { Loading, NoNetworks, Offline, Unlock } from "./Screens";
+import { SearchDialog } from "./SearchDialog";
+import { HelpDialog, useShortcuts } from "./Shortcuts";
+
+const VIEW_COMPONENTS = { map: MapView, list: ListView, addresses: AddressView };
+
+function Workspace({ cluster }: { cluster: Cluster }) {
+  const { view, panel } = useRoute();
+  const dialog = useDisplay((display) => display.dialog);
+  const isStale = useLive((live) => live.error !== null);
+  const selected = panel && panel.kind !== "explain" ? findItem(cluster, panel.kind, panel.slug) : undefined;
+  const View = cluster.networks.length === 0 && cluster.hosts.length <= 1 ? NoNetworks : VIEW_COMPONENTS[view];
+  useShortcuts();
+  useEffect(() => {
+    document.title = selected ? `${selected.name} · Trunkline` : "Trunkline";
+  }, [selected?.name]);
+  return (
+    <div className={classes("workspace", isStale && "stale")}>
+      <main className={`view-${view}`}>
+        <button className="button skip-link" onClick={focusPanel}>
+          Skip to the details
+        </button>
+        <Notices cluster={cluster} />
+        <View cluster={cluster} selected={selected} />
+      </main>
+      <Panel cluster={cluster} selected={selected} />
+      {dialog === "search" && <SearchDialog cluster={cluster} />}
+      {dialog === "help" && <HelpDialog />}
+      {dialog === "unlock" && cluster.topology.redacted && (
+        <Dialog label="Unlock" className="unlock-dialog">
+          <Unlock />
+        </Dialog>
+      )}
+    </div>
+  );
+}
+
+export function App() {
+  const cluster = useLive((live) => live.cluster);
+  const error = useLive((live) => (live.cluster ? null : live.error));
+  const screen = !error ? <Loading /> : error.status === 401 ? <Unlock /> : <Offline error={error} />;
+  return (
+    <div className="app">
+      <Header cluster={cluster} />
+      {cluster ? <Workspace cluster={cluster} /> : <main className="screen">{screen}</main>}
+    </div>
+  );
+}

@@ -1,0 +1,76 @@
+/** Banners that say when the page is incomplete or out of date. They float above the map, so that it does not move. */
+
+import { Database, Lock, type LucideIcon, ServerOff, Unplug } from "lucide-react";
+import type { ReactNode } from "react";
+import { type Cluster, type Health, isSilent } from "../model/cluster";
+import { clockTime } from "../model/format";
+import { showDialog } from "../state/display";
+import { refresh, useLive } from "../state/live";
+
+const STORE_STATES = {
+  unreachable: "The store is unreachable.",
+  full: "The store is full.",
+  recovering: "The store is recovering from a restore.",
+  stale: "The store has been replaced.",
+};
+
+interface Props {
+  icon: LucideIcon;
+  health: Health;
+  title: string;
+  children: ReactNode;
+}
+
+function Notice({ icon: Icon, health, title, children }: Props) {
+  return (
+    <p className={`notice is-${health}`}>
+      <Icon />
+      <span>
+        <strong>{title}</strong> {children}
+      </span>
+    </p>
+  );
+}
+
+function Disconnected({ isDaemon }: { isDaemon: boolean }) {
+  const updated = useLive((live) => live.updated);
+  return (
+    <Notice icon={Unplug} health="down" title={isDaemon ? "The daemon is not responding." : "Disconnected."}>
+      Showing the state at {clockTime(updated)}. <button onClick={refresh}>Retry now</button>
+    </Notice>
+  );
+}
+
+function ClusterNotices({ cluster }: { cluster: Cluster }) {
+  const { store, redacted } = cluster.topology;
+  const [first, ...others] = cluster.hosts.filter((host) => isSilent(host.data));
+  const silent = others.length === 0 ? `${first?.name} is` : `${others.length + 1} hosts are`;
+  return (
+    <>
+      {store.state.state !== "reachable" && (
+        <Notice icon={Database} health="warning" title={STORE_STATES[store.state.state]}>
+          Running containers keep working, but the map may be out of date.
+        </Notice>
+      )}
+      {first && (
+        <Notice icon={ServerOff} health="warning" title={`${silent} not responding.`}>
+          This is a partial view, with {others.length === 0 ? "its" : "their"} last known containers.
+        </Notice>
+      )}
+      {redacted && (
+        <Notice icon={Lock} health="unknown" title="Limited view.">
+          Events, problem details and Explain need a token. <button onClick={() => showDialog("unlock")}>Unlock</button>
+        </Notice>
+      )}
+    </>
+  );
+}
+
+export function Notices({ cluster }: { cluster: Cluster }) {
+  const status = useLive((live) => live.error?.status);
+  return (
+    <div className="notices" role="status" aria-label="Notices">
+      {status === undefined ? <ClusterNotices cluster={cluster} /> : <Disconnected isDaemon={status !== 0} />}
+    </div>
+  );
+}

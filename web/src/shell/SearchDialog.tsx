@@ -1,0 +1,85 @@
+/** Search across all objects, as a combobox in a dialog. */
+
+import { Search } from "lucide-react";
+import { type KeyboardEvent, useEffect, useMemo, useState } from "react";
+import { type Cluster, type Item, healthLabel } from "../model/cluster";
+import { plural } from "../model/format";
+import { search } from "../model/search";
+import { select } from "../state/route";
+import { Dialog, closeDialog } from "../ui/Controls";
+import { HealthBadge } from "../ui/Health";
+import { ItemIcon, KIND_LABELS, describeItem } from "../ui/Item";
+
+const MAX_RESULTS = 40;
+
+function choose(item: Item) {
+  closeDialog();
+  select(item);
+}
+
+export function SearchDialog({ cluster }: { cluster: Cluster }) {
+  const [query, setQuery] = useState("");
+  const [position, setPosition] = useState(0);
+  const matches = useMemo(() => search([...cluster.byId.values()], query), [cluster, query]);
+  const results = matches.slice(0, MAX_RESULTS);
+  const active = Math.min(position, results.length - 1);
+  useEffect(() => {
+    document.getElementById(`result-${active}`)?.scrollIntoView({ block: "nearest" });
+  }, [active]);
+
+  const onKeyDown = (event: KeyboardEvent) => {
+    if (event.key === "ArrowDown") setPosition((active + 1) % results.length || 0);
+    else if (event.key === "ArrowUp") setPosition((active + results.length - 1) % results.length || 0);
+    else if (event.key === "Enter" && results[active]) choose(results[active]);
+    else return;
+    event.preventDefault();
+  };
+
+  return (
+    <Dialog label="Search" className="search-dialog">
+      <div className="search-input">
+        <Search />
+        <input
+          role="combobox"
+          aria-label="Search"
+          aria-expanded
+          aria-controls="results"
+          aria-activedescendant={active >= 0 ? `result-${active}` : undefined}
+          placeholder="Name, IP address, MAC address, network or host"
+          autoCapitalize="none"
+          spellCheck={false}
+          value={query}
+          onKeyDown={onKeyDown}
+          onChange={(event) => {
+            setQuery(event.target.value);
+            setPosition(0);
+          }}
+        />
+      </div>
+      <ul id="results" role="listbox" aria-label="Results" tabIndex={-1}>
+        {results.map((item, index) => (
+          <li
+            key={item.id}
+            id={`result-${index}`}
+            role="option"
+            aria-selected={index === active}
+            onPointerMove={() => setPosition(index)}
+            onClick={() => choose(item)}
+          >
+            <ItemIcon item={item} />
+            <span className="result-name">{item.name}</span>
+            <span className="result-detail">{describeItem(item)}</span>
+            {item.health !== "ok" && <HealthBadge health={item.health} label={healthLabel(item)} />}
+            <span className="result-kind">{KIND_LABELS[item.kind]}</span>
+          </li>
+        ))}
+      </ul>
+      <footer>
+        <span role="status">{plural(matches.length, "result")}</span>
+        <span className="key-hints" aria-hidden>
+          <kbd>↑</kbd> <kbd>↓</kbd> Move <kbd>Enter</kbd> Open <kbd>Esc</kbd> Close
+        </span>
+      </footer>
+    </Dialog>
+  );
+}

@@ -1,0 +1,79 @@
+/** The keyboard shortcuts that work anywhere on the page, and the dialog that lists them. */
+
+import { X } from "lucide-react";
+import { useEffect } from "react";
+import { focusPanel } from "../panel/Panel";
+import { showDialog, toggleTheme } from "../state/display";
+import { navigate, openExplain, useRoute } from "../state/route";
+import { Dialog, IconButton, closeDialog } from "../ui/Controls";
+
+function explainSelection() {
+  const { panel } = useRoute.getState();
+  if (panel?.kind !== "explain") openExplain(panel && panel.kind !== "network" ? panel.slug : "");
+}
+
+const SHORTCUTS = [
+  { key: "/", label: "Search", run: () => showDialog("search") },
+  { key: "e", label: "Explain a path from the selection", run: explainSelection },
+  { key: "m", label: "Show the map", run: () => navigate({ view: "map" }) },
+  { key: "l", label: "Show the list", run: () => navigate({ view: "list" }) },
+  { key: "a", label: "Show the address map", run: () => navigate({ view: "addresses" }) },
+  { key: "d", label: "Move to the details", run: focusPanel },
+  { key: "t", label: "Switch the theme", run: toggleTheme },
+  { key: "Escape", label: "Close the panel", run: () => navigate({ panel: null }) },
+  { key: "?", label: "Show these shortcuts", run: () => showDialog("help") },
+];
+
+/** The keys that `MapView` handles. */
+const MAP_KEYS = { "Arrow keys": "Move", Enter: "Select, fold or unfold", "+ −": "Zoom", "0": "Fit to screen" };
+
+function onKeyDown(event: KeyboardEvent) {
+  if (event.altKey || document.querySelector("dialog[open]")) return;
+  const hasModifier = event.ctrlKey || event.metaKey;
+  const isTyping = event.target instanceof HTMLInputElement && event.key !== "Escape";
+  const key = hasModifier ? event.key === "k" && "/" : !isTyping && event.key;
+  const shortcut = SHORTCUTS.find((candidate) => candidate.key === key);
+  if (!shortcut) return;
+  event.preventDefault();
+  shortcut.run();
+}
+
+export function useShortcuts() {
+  useEffect(() => {
+    document.addEventListener("keydown", onKeyDown);
+    return () => document.removeEventListener("keydown", onKeyDown);
+  }, []);
+}
+
+function Keys({ entries }: { entries: string[][] }) {
+  return (
+    <dl>
+      {entries.map(([key, label]) => (
+        <div key={key}>
+          <dt>{label}</dt>
+          <dd>
+            <kbd>{key}</kbd>
+          </dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+export function HelpDialog() {
+  return (
+    <Dialog label="Keyboard shortcuts" className="help-dialog">
+      <div>
+        <h2>
+          Keyboard shortcuts <IconButton icon={X} label="Close" onClick={closeDialog} />
+        </h2>
+        <Keys entries={SHORTCUTS.map(({ key, label }) => [key, label])} />
+        <h3>On the map</h3>
+        <Keys entries={Object.entries(MAP_KEYS)} />
+        <a href="licenses.txt" target="_blank">
+          Open-source licenses
+        </a>
+      </div>
+    </Dialog>
+  );
+}

@@ -1,0 +1,98 @@
+/** Polls the server while the page is visible. A hidden page causes no work on any host. */
+
+import { create } from "zustand";
+import { ApiError, clearToken, getToken, resource } from "../api/client";
+import type { Stats } from "../api/stats";
+import type { Topology } from "../api/topology";
+import { type Cluster, joinTopology } from "../model/cluster";
+import { TrafficHistory } from "../model/traffic";
+
+const TOPOLOGY_INTERVAL_MS = 2000;
+const STATS_INTERVAL_MS = 3000;
+/** Sampling costs the daemons time per endpoint, so large clusters are polled less often. */
+const LARGE_CLUSTER = { endpoints: 500, intervalMs: 5000 };
+
+interface Live {
+  /** The latest topology. It stays on screen while the server is unreachable. */
+  cluster: Cluster | null;
+  /** Time of the last successful request for the topology. */
+  updated: number;
+  error: ApiError | null;
+  /** Whether the server has rejected the latest token. */
+  tokenRejected: boolean;
+  trafficError: ApiError | null;
+  /** Time of the last change to `traffic`. Components subscribe to it. */
+  sampled: number;
+}
+
+export const useLive = create<Live>(() => ({
+  cluster: null,
+  updated: 0,
+  error: null,
+  tokenRejected: false,
+  trafficError: null,
+  sampled: 0,
+}));
+
+export const traffic = new TrafficHistory();
+
+const fetchTopology = resource<Topology>("topology");
+const fetchStats = resource<Stats>("stats");
+
+async function updateTopology() {
+  const token = getToken();
+  try {
+    const topology = await fetchTopology();
+    const previous = useLive.getState().cluster;
+    const cluster = previous?.topology === topology ? previous : joinTopology(topology);
+    useLive.setState({ cluster, updated: Date.now(), error: null });
+  } catch (cause) {
+    const error = ApiError.from(cause);
+    if (error.status !== 401) return useLive.setState({ error });
+    if (token !== getToken()) return;
+    clearToken();
+    traffic.interrupt();
+    useLive.setState((live) => ({ cluster: null, error, tokenRejected: live.tokenRejected || token !== null }));
+  }
+}
+
+async function updateTraffic() {
+  if (useLive.getState().error?.status === 401) return;
+  try {
+    const [stats, sampled] = [await fetchStats(), Date.now()];
+    traffic.record(stats, sampled);
+    useLive.setState({ trafficError: null, sampled });
+  } catch (cause) {
+    traffic.interrupt();
+    useLive.setState({ trafficError: ApiError.from(cause), sampled: Date.now() });
+  }
+}
+
+/** Returns a function that runs `task` now and then repeatedly, but never concurrently or in a hidden page. */
+function repeating(task: () => Promise<void>, intervalMs: number): () => Promise<void> {
+  let timer: number | undefined;
+  let running = false;
+  return async function run() {
+    clearTimeout(timer);
+    if (running || document.hidden) return;
+    running = true;
+    await task();
+    running = false;
+    const isLarge = (useLive.getState().cluster?.endpoints.length ?? 0) > LARGE_CLUSTER.endpoints;
+    timer = window.setTimeout(run, isLarge ? LARGE_CLUSTER.intervalMs : intervalMs);
+  };
+}
+
+const polls = [repeating(updateTopology, TOPOLOGY_INTERVAL_MS), repeating(updateTraffic, STATS_INTERVAL_MS)];
+
+/** Polls immediately. */
+export const refresh = () => polls.forEach((poll) => void poll());
+
+export function startPolling() {
+  document.addEventListener("visibilitychange", () => {
+    // A rate over the hidden period would be an average, not the current traffic.
+    if (!document.hidden) traffic.interrupt();
+    refresh();
+  });
+  refresh();
+}

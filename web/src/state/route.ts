@@ -1,0 +1,79 @@
+/** Keeps the view and the selection in the URL's fragment, as in `#/map?host=edge1`, so that each has a link. */
+
+import { create } from "zustand";
+import { setToken } from "../api/client";
+import type { Item } from "../model/cluster";
+
+export const VIEWS = ["map", "list", "addresses"] as const;
+const KINDS = ["host", "network", "endpoint"] as const;
+
+export interface Route {
+  view: (typeof VIEWS)[number];
+  /** The content of the side panel. Null shows the overview. */
+  panel: { kind: Item["kind"]; slug: string } | { kind: "explain"; from: string; to: string } | null;
+  /** The subnet that the address map shows, as `NETWORK/PREFIX`. */
+  subnet: string | null;
+  /** The part of that subnet that the address map has zoomed in on. */
+  block: string | null;
+}
+
+function parse(fragment: string): Route {
+  const [, path, query] = fragment.match(/^#\/(\w*)\??(.*)$/) ?? [];
+  const params = new URLSearchParams(query);
+  const kind = KINDS.find((candidate) => params.has(candidate));
+  const explain = { kind: "explain", from: params.get("from") ?? "", to: params.get("to") ?? "" } as const;
+  return {
+    view: VIEWS.find((view) => view === path) ?? "map",
+    panel: kind ? { kind, slug: params.get(kind) ?? "" } : params.has("from") ? explain : null,
+    subnet: params.get("subnet"),
+    block: params.get("block"),
+  };
+}
+
+function format({ view, panel, subnet, block }: Route): string {
+  const params = new URLSearchParams();
+  if (view === "addresses" && subnet) params.set("subnet", subnet);
+  if (view === "addresses" && block) params.set("block", block);
+  if (panel?.kind === "explain") {
+    params.set("from", panel.from);
+    params.set("to", panel.to);
+  } else if (panel) {
+    params.set(panel.kind, panel.slug);
+  }
+  const query = params.toString().replaceAll("%2F", "/").replaceAll("%3A", ":");
+  return `#/${view}${query && "?"}${query}`;
+}
+
+export const useRoute = create<Route>(() => parse(location.hash));
+
+/** Returns a function that gives the link to the current route with some changes. */
+export function useHref(): (change: Partial<Route>) => string {
+  const route = useRoute();
+  return (change) => format({ ...route, ...change });
+}
+
+export function navigate(change: Partial<Route>) {
+  const route = { ...useRoute.getState(), ...change };
+  if (format(route) !== location.hash) history.pushState(null, "", format(route));
+  useRoute.setState(route);
+}
+
+export const selecting = (item: Item): Partial<Route> => ({ panel: { kind: item.kind, slug: item.slug } });
+
+export const select = (item: Item) => navigate(selecting(item));
+
+export const openExplain = (from = "", to = "") => navigate({ view: "map", panel: { kind: "explain", from, to } });
+
+/** Follows the URL. A token in it is stored and removed from the address bar, and then `onToken` is called. */
+export function startRouting(onToken: () => void) {
+  const follow = () => {
+    if (location.hash.startsWith("#token=")) {
+      setToken(location.hash);
+      history.replaceState(null, "", format(useRoute.getState()));
+      onToken();
+    }
+    useRoute.setState(parse(location.hash));
+  };
+  window.addEventListener("hashchange", follow);
+  follow();
+}

@@ -1,0 +1,10 @@
+import type { NetworkItem } from "../model/cluster";
+
+/** The number of `color-N` classes in `styles/theme.css`. */
+const NETWORK_COLORS = 6;
+
+/** Joins the class names that apply. */
+export const classes = (...names: (string | false | null | undefined)[]) => names.filter(Boolean).join(" ");
+
+/** Returns the class that sets `--network` to the network's color. */
+export const networkColor = (network: NetworkItem) => `color-${network.index % NETWORK_COLORS}`;

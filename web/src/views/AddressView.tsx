@@ -1,0 +1,131 @@
+/** The address map of each subnet. A subnet with more than 256 addresses is shown as blocks to zoom in on. */
+
+import { ChevronRight, Grid3x3 } from "lucide-react";
+import { useMemo } from "react";
+import type { Subnet } from "../api/topology";
+import { type Assignment, type Block, assignments, blockAround, cellsOf, contains } from "../model/addresses";
+import { formatAddress, formatBlock, parseBlock, zoomToUsed } from "../model/addresses";
+import type { Cluster, Item, NetworkItem } from "../model/cluster";
+import { navigate, useHref, useRoute } from "../state/route";
+import { Empty } from "../ui/Controls";
+import { ItemIcon, ItemLink } from "../ui/Item";
+import { PoolUsage } from "../ui/PoolUsage";
+import { networkColor } from "../ui/classes";
+import { AddressGrid } from "./AddressGrid";
+import { type Column, Table } from "./Table";
+
+interface Props {
+  cluster: Cluster;
+  selected: Item | undefined;
+}
+
+interface Entry {
+  key: string;
+  network: NetworkItem;
+  subnet: Subnet;
+  whole: Block;
+}
+
+const hostOf = ({ item }: Assignment) => (item?.kind === "endpoint" ? item.host : item);
+const macOf = ({ item }: Assignment) => (item?.kind === "endpoint" && item.data.mac) || "";
+
+const COLUMNS: Column<Assignment>[] = [
+  {
+    title: "Address",
+    cell: ({ address }) => <code>{formatAddress(address)}</code>,
+    order: ({ address }) => address.value,
+    className: "wide",
+  },
+  {
+    title: "Used by",
+    cell: ({ item, label }) =>
+      item?.kind === "endpoint" ? <ItemLink item={item} /> : <span className="muted">{label}</span>,
+    order: ({ label }) => label,
+    className: "name",
+  },
+  {
+    title: "Host",
+    cell: (entry) => {
+      const host = hostOf(entry);
+      return host && <ItemLink item={host} />;
+    },
+    order: (entry) => hostOf(entry)?.name ?? "",
+    className: "optional",
+  },
+  { title: "MAC address", cell: (entry) => <code>{macOf(entry)}</code>, order: macOf, className: "wide optional" },
+];
+
+function SubnetMap({ cluster, selected, entry: { key, network, subnet, whole } }: Props & { entry: Entry }) {
+  const href = useHref();
+  const requested = parseBlock(useRoute((route) => route.block) ?? "");
+  const used = useMemo(() => assignments(cluster, network, subnet, whole), [cluster, key]);
+  const isValid = requested && requested.length >= whole.length && contains(whole, requested);
+  const block = isValid ? requested : zoomToUsed(whole, used);
+  const name = formatBlock(block);
+  const cells = useMemo(() => cellsOf(block, subnet, used), [name, used]);
+  const rows = useMemo(() => cells.flatMap((cell) => cell.assignments), [cells]);
+
+  const parent = blockAround(block, Math.max(whole.length, Math.ceil(block.length / 8) * 8 - 8));
+  const trail = [...new Set([whole, parent, block].map(formatBlock))];
+  const isLeased = network.data.dhcp && whole.bits === 32;
+  const cellLength = cells[0]?.block.length;
+  const pool = subnet.ranges.map(({ first, last }) => `${first} – ${last}`).join(", ");
+  return (
+    <section className={`subnet ${networkColor(network)}`} aria-label={`Address map of ${subnet.prefix}`}>
+      <h2 className="breadcrumbs">
+        {trail.slice(0, -1).map((prefix) => (
+          <span key={prefix}>
+            <a href={href({ subnet: key, block: prefix })}>{prefix}</a> <ChevronRight />
+          </span>
+        ))}
+        {name}
+      </h2>
+      <p className="muted">
+        {cellLength !== block.bits && `Each square is a /${cellLength}. Select one to zoom in. `}
+        {isLeased && "The LAN's DHCP server manages this subnet, so other devices may use any of the other addresses."}
+        {!isLeased && `Trunkline allocates addresses from ${pool || "the whole subnet"}.`}
+      </p>
+      <AddressGrid
+        cells={cells}
+        isLeased={isLeased}
+        selected={selected}
+        onZoom={(cell) => navigate({ subnet: key, block: formatBlock(zoomToUsed(cell, used)) })}
+      />
+      <Table label="Addresses in use" rows={rows} columns={COLUMNS} itemOf={(row) => row.item} selected={selected} />
+    </section>
+  );
+}
+
+export function AddressView(props: Props) {
+  const href = useHref();
+  const requested = useRoute((route) => route.subnet);
+  const entries = props.cluster.networks.flatMap((network) =>
+    network.data.subnets.flatMap((subnet): Entry[] => {
+      const whole = parseBlock(subnet.prefix);
+      return whole ? [{ key: `${network.slug}/${subnet.prefix}`, network, subnet, whole }] : [];
+    }),
+  );
+  const current = entries.find((entry) => entry.key === requested) ?? entries[0];
+  if (!current) {
+    return (
+      <Empty icon={Grid3x3} title="No subnets yet">
+        <p>A network that uses DHCP gets its subnet with the first lease.</p>
+      </Empty>
+    );
+  }
+  return (
+    <div className="page">
+      <nav className="subnet-tabs" aria-label="Subnets">
+        {entries.map(({ key, network, subnet }) => (
+          <a key={key} href={href({ subnet: key, block: null })} aria-current={key === current.key}>
+            <span className="subnet-network">
+              <ItemIcon item={network} /> {network.name}
+            </span>
+            <PoolUsage network={network} subnet={subnet} />
+          </a>
+        ))}
+      </nav>
+      <SubnetMap key={current.key} {...props} entry={current} />
+    </div>
+  );
+}

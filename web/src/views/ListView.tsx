@@ -1,0 +1,116 @@
+/** Tables with the same content as the map, for screen readers and for sorting. */
+
+import { Search, SearchX } from "lucide-react";
+import { useDeferredValue, useMemo, useState } from "react";
+import { parseAddress } from "../model/addresses";
+import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
+import { healthLabel, networkSummary } from "../model/cluster";
+import { count } from "../model/format";
+import { search } from "../model/search";
+import { traffic } from "../state/live";
+import { Empty } from "../ui/Controls";
+import { HealthBadge } from "../ui/Health";
+import { ItemLink } from "../ui/Item";
+import { Throughput } from "../ui/Traffic";
+import { type Column, Table } from "./Table";
+
+const link = <T,>(title: string, itemOf: (row: T) => Item, className?: string): Column<T> => ({
+  title,
+  cell: (row) => <ItemLink item={itemOf(row)} />,
+  order: (row) => itemOf(row).name,
+  className,
+});
+
+const address = <T,>(title: string, valuesOf: (row: T) => string[]): Column<T> => ({
+  title,
+  cell: (row) => <code title={valuesOf(row).join(", ")}>{valuesOf(row)[0]}</code>,
+  order: (row) => parseAddress(valuesOf(row)[0]?.split("/")[0] ?? "")?.value ?? 0n,
+  className: "address",
+});
+
+const rate = (title: string, direction: "rx" | "tx"): Column<Item> => ({
+  title,
+  cell: (item) => <Throughput series={item.id} direction={direction} />,
+  order: (item) => traffic.rates(item.id)?.[direction] ?? -1,
+  className: "numeric optional",
+});
+
+const NAME = link<Item>("Name", (item) => item, "name");
+const STATUS: Column<Item> = {
+  title: "Status",
+  cell: (item) => <HealthBadge health={item.health} label={healthLabel(item)} />,
+  order: (item) => ["ok", "unknown", "warning", "down"].indexOf(item.health),
+};
+const SIZE: Column<HostItem | NetworkItem> = {
+  title: "Endpoints",
+  cell: (item) => count(item.endpoints.length),
+  order: (item) => item.endpoints.length,
+  className: "numeric optional",
+};
+const RATES = [rate("Received", "rx"), rate("Sent", "tx")];
+
+const ENDPOINT_COLUMNS: Column<EndpointItem>[] = [
+  NAME,
+  STATUS,
+  address("IP address", (item) => item.addresses),
+  link("Network", (item) => item.network, "optional"),
+  link("Host", (item) => item.host, "optional"),
+  ...RATES,
+];
+const HOST_COLUMNS: Column<HostItem>[] = [
+  NAME,
+  STATUS,
+  address("Address", ({ data }) => (data.address ? [data.address] : [])),
+  { title: "Version", cell: ({ data }) => data.version, order: ({ data }) => data.version, className: "optional" },
+  SIZE,
+  ...RATES,
+];
+const NETWORK_COLUMNS: Column<NetworkItem>[] = [
+  NAME,
+  STATUS,
+  address("Subnet", ({ data }) => data.subnets.map((subnet) => subnet.prefix)),
+  { title: "Type", cell: networkSummary, order: networkSummary, className: "wide optional" },
+  SIZE,
+  ...RATES,
+];
+
+interface ListProps<T> {
+  label: string;
+  items: T[];
+  columns: Column<T>[];
+  query: string;
+  selected: Item | undefined;
+}
+
+function List<T extends Item>({ items, query, ...table }: ListProps<T>) {
+  const rows = useMemo(() => search(items, query), [items, query]);
+  if (rows.length > 0) return <Table {...table} rows={rows} itemOf={(item) => item} />;
+  return <Empty icon={SearchX} title={`No ${table.label.toLowerCase()}${query && " match the filter"}`} />;
+}
+
+export function ListView({ cluster, selected }: { cluster: Cluster; selected: Item | undefined }) {
+  const totals = { Containers: cluster.endpoints, Hosts: cluster.hosts, Networks: cluster.networks };
+  const [label, setLabel] = useState("Containers");
+  const [filter, setFilter] = useState("");
+  const shared = { label, query: useDeferredValue(filter), selected };
+  return (
+    <div className="page">
+      <div className="page-toolbar">
+        <div className="segmented" role="group" aria-label="Object type">
+          {Object.entries(totals).map(([name, items]) => (
+            <button key={name} aria-pressed={name === label} onClick={() => setLabel(name)}>
+              {name} <span className="section-total">{count(items.length)}</span>
+            </button>
+          ))}
+        </div>
+        <label className="field filter">
+          <Search />
+          <input aria-label="Filter" placeholder="Filter" value={filter} onChange={(e) => setFilter(e.target.value)} />
+        </label>
+      </div>
+      {label === "Containers" && <List {...shared} items={cluster.endpoints} columns={ENDPOINT_COLUMNS} />}
+      {label === "Hosts" && <List {...shared} items={cluster.hosts} columns={HOST_COLUMNS} />}
+      {label === "Networks" && <List {...shared} items={cluster.networks} columns={NETWORK_COLUMNS} />}
+    </div>
+  );
+}

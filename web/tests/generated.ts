@@ -1,0 +1,162 @@
+/** Checks the page against generated data: a large cluster, a phone, and states that real daemons rarely reach. */
+
+import assert from "node:assert/strict";
+import { PHONE, gone, launch, open, partsOf, shown, until } from "./support/browser";
+import { attach, generateTopology } from "./support/generator";
+import { GeneratedServer, TOKEN } from "./support/server";
+import { step } from "./support/steps";
+
+/** Rendering cost follows the number of elements, which unlike time does not depend on the machine's load. */
+const MAX_ELEMENTS = 6000;
+const HOSTILE = `<img src=x onerror=alert(1)>"'&amp;`;
+
+const browser = await launch();
+
+async function largeCluster() {
+  const server = new GeneratedServer(generateTopology(50, 2000));
+  const session = await open(browser, `${await server.listen()}#token=${TOKEN}`);
+  const { page } = session;
+  const { panel, map, stop, title, search, explain } = partsOf(page);
+  const assertSmall = async () => {
+    const elements = await page.evaluate(() => document.querySelectorAll("*").length);
+    assert(elements < MAX_ELEMENTS, `the page has ${elements} elements`);
+  };
+
+  await step(session, "50 hosts fit on the screen, and the token leaves the URL", async () => {
+    await shown(panel.getByText("2,000"));
+    await until(async () => (await page.locator(".card.distant[data-host]").count()) === 50);
+    assert(!page.url().includes(TOKEN));
+    await assertSmall();
+  });
+
+  await step(session, "an update moves no host", async () => {
+    const before = await stop("Host host50").boundingBox();
+    attach(server.topology, "newcomer", server.topology.hosts[0]!, server.topology.networks[0]!);
+    await shown(panel.getByText("2,001"));
+    assert.deepEqual(await stop("Host host50").boundingBox(), before);
+  });
+
+  await step(session, "search reveals a container in a folded host", async () => {
+    await search("backup-200");
+    await shown(title("backup-200"));
+    await stop("Container backup-200").click({ trial: true });
+    await page.getByRole("button", { name: "Containers on host50" }).click();
+    await shown(stop("Container backup-5 "));
+    await assertSmall();
+  });
+
+  await step(session, "explain marks the failing step and gives the fix", async () => {
+    const verdict = await explain("api-1", "backup-200", "80");
+    await shown(verdict.getByRole("list", { name: "Evidence" }).getByText("-A INPUT"));
+    await shown(verdict.getByRole("button", { name: "Copy iptables -D INPUT" }));
+    await shown(map.getByText("Request stops here: Firewall"));
+    await page.keyboard.press("Escape");
+  });
+
+  await step(session, "the list pages, filters and sorts", async () => {
+    await page.getByRole("link", { name: "List" }).click();
+    await shown(page.getByText("Show more (1901)"));
+    await assertSmall();
+    await page.getByLabel("Filter").fill("redis host25");
+    await until(async () => (await page.locator("tbody tr").count()) === 40);
+    await page.getByRole("button", { name: "Name" }).dblclick();
+    await shown(page.locator("tbody tr").first().getByText("redis-198"));
+  });
+
+  await step(session, "the address map zooms in on a /16 and on an IPv6 subnet", async () => {
+    await page.getByRole("link", { name: "Addresses" }).click();
+    await page.getByLabel("10.10.1.0/24: 256 in use").click();
+    await page.getByLabel("10.10.1.0: ").focus();
+    for (const key of ["ArrowDown", "ArrowRight", "Enter"]) await page.keyboard.press(key);
+    await shown(panel.getByText("10.10.1.33", { exact: true }));
+    await page.getByText("fd00:10::/64").click();
+    await page.getByLabel("fd00:10::100/120: 256 in use").click();
+    await shown(page.getByLabel(/^fd00:10::1ff: \w+-\d+$/));
+  });
+
+  await step(session, "a hidden page sends no requests", async () => {
+    // Headless pages are always visible, so the test overrides the property and counts the calls to `fetch`.
+    const whileHidden = await page.evaluate(async () => {
+      const original = window.fetch;
+      let count = 0;
+      window.fetch = (...args) => (count++, original(...args));
+      const countWith = async (hidden: boolean, ms: number) => {
+        Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+        document.dispatchEvent(new Event("visibilitychange"));
+        await new Promise((resolve) => setTimeout(resolve, ms));
+        return count;
+      };
+      const result = await countWith(true, 6000);
+      await countWith(false, 0);
+      return result;
+    });
+    assert.equal(whileHidden, 0);
+    await page.waitForRequest(/api\/topology/);
+  });
+  await page.close();
+  server.close();
+}
+
+async function phone() {
+  const server = new GeneratedServer(generateTopology(3, 12));
+  const { hosts, networks } = server.topology;
+  const finding = {
+    code: HOSTILE,
+    object: "endpoint",
+    name: HOSTILE,
+    problem: HOSTILE,
+    hint: HOSTILE,
+    reported_by: [],
+  };
+  attach(server.topology, HOSTILE, hosts[0]!, networks[0]!).findings.push(finding);
+  hosts[1]!.name = networks[1]!.name = HOSTILE.repeat(4);
+  server.requiresToken = true;
+  const session = await open(browser, `${await server.listen()}#/map?host=host3`, { ...PHONE, colorScheme: "dark" });
+  const { page } = session;
+  const { notices, title, search } = partsOf(page);
+
+  await step(session, "a locked page asks for the token, and then follows the link", async () => {
+    await page.getByLabel("Token", { exact: true }).fill("0000");
+    await page.keyboard.press("Enter");
+    await shown(page.getByText("The token is wrong"));
+    await page.getByLabel("Token", { exact: true }).fill(TOKEN);
+    await page.keyboard.press("Enter");
+    await shown(title("host3"));
+  });
+
+  await step(session, "every view fits a phone, and shows hostile names as text", async () => {
+    await search("onerror 10.10.");
+    await shown(title(HOSTILE));
+    for (const name of ["List", "Addresses", "Map"]) {
+      await page.getByRole("link", { name, exact: true }).tap();
+      await shown(page.getByRole("main").getByText(HOSTILE, { exact: true }));
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), PHONE.viewport.width, name);
+      assert.equal(await page.locator("img[onerror]").count(), 0);
+    }
+  });
+
+  await step(session, "the theme follows the system until it is changed", async () => {
+    await page.getByRole("button", { name: "Light theme" }).tap();
+    await page.reload();
+    await shown(page.getByRole("button", { name: "Dark theme" }));
+    await shown(title(HOSTILE));
+  });
+
+  await step(session, "an empty host explains what to do next", async () => {
+    server.topology = { ...generateTopology(1, 0), networks: [] };
+    await shown(page.getByRole("heading", { name: "No networks yet" }));
+  });
+
+  await step(session, "the page reconnects after the server restarts", async () => {
+    server.close();
+    await shown(notices.getByText("Disconnected"));
+    await server.listen(Number(new URL(page.url()).port));
+    await gone(notices.getByText("Disconnected"));
+  });
+  await page.close();
+  server.close();
+}
+
+await largeCluster();
+await phone();
+await browser.close();

@@ -1,0 +1,7 @@
+/** Serves the page with generated data, for development. Usage: npm run preview -- [HOSTS [ENDPOINTS]] */
+
+import { generateTopology } from "./support/generator";
+import { GeneratedServer, TOKEN } from "./support/server";
+
+const [hosts = 3, endpoints = 14] = process.argv.slice(3).map(Number);
+console.log(`${await new GeneratedServer(generateTopology(hosts, endpoints)).listen()}#token=${TOKEN}`);

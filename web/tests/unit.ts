@@ -1,0 +1,134 @@
+/** Tests of the modules that need no browser. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Stats } from "../src/api/stats";
+import { type Box, type Point, computeLayout, endpointY } from "../src/map/layout";
+import { traceReport } from "../src/map/trace";
+import { connect, routeWires } from "../src/map/wires";
+import { assignments, cellsOf, formatBlock, parseAddress, parseBlock, zoomToUsed } from "../src/model/addresses";
+import { type Cluster, findItem, joinTopology } from "../src/model/cluster";
+import { bitRate, count } from "../src/model/format";
+import { search } from "../src/model/search";
+import { TrafficHistory } from "../src/model/traffic";
+import { attach, generateReport, generateTopology } from "./support/generator";
+
+const layoutOf = (cluster: Cluster, minRowHeights: number[] = [], singleColumn = false) =>
+  computeLayout(cluster, { singleColumn, isFolded: () => false, pinned: new Set(), minRowHeights });
+
+test("numbers use the unit that keeps them short", () => {
+  assert.deepEqual([0, 124.9, 125, 124_990, 1.5e8].map(bitRate), [
+    "0 b/s",
+    "999 b/s",
+    "1.0 kb/s",
+    "1.0 Mb/s",
+    "1.2 Gb/s",
+  ]);
+  assert.deepEqual([65_533, 2 ** 64].map(count), ["65,533", "2⁶⁴"]);
+});
+
+test("rates survive repeated samples, re-created interfaces and restarts", () => {
+  const history = new TrafficHistory();
+  const record = (started: number, uptime_ms: number, bytes: number) => {
+    const flow = { bytes, packets: 0, drops: 0, errors: 0 };
+    const endpoints = [{ id: "e", counters: { rx: flow, tx: flow }, egress: { rx: flow, tx: flow } }];
+    const sample = { time: 0, started, uptime_ms, endpoints, networks: [], parents: [], tunnels: [] };
+    const stats: Stats = { partial: false, hosts: [{ id: "h", name: "h", error: null, sample }] };
+    history.record(stats, uptime_ms);
+    return history.rates("e")?.rx;
+  };
+  assert.equal(record(1, 1000, 500), undefined);
+  assert.equal(record(1, 3000, 700), 200);
+  assert.equal(record(1, 3000, 700), 200);
+  assert.equal(record(1, 4000, 10), 20);
+  assert.equal(record(2, 5000, 9000), undefined);
+  history.record({ partial: true, hosts: [] }, 1e9);
+  assert.deepEqual(history.points("e"), []);
+});
+
+test("search ranks exact matches first, and understands addresses", () => {
+  const cluster = joinTopology(generateTopology(12, 120));
+  const names = (query: string) => search([...cluster.byId.values()], query).map((item) => item.name);
+  const { name, data } = cluster.endpoints.find((endpoint) => endpoint.addresses[0] === "10.10.0.2")!;
+  assert.deepEqual(names("HOST1").slice(0, 2), ["host1", "host10"]);
+  assert.deepEqual(names("10.10.0.2").slice(0, 2), [name, "app"]);
+  assert.deepEqual(names("fd00:10:0:0::2"), [name, "app"]);
+  assert.deepEqual(names("10.10.0.2/32"), [name]);
+  assert.deepEqual(names(data.mac!.replaceAll(":", "-").toUpperCase()), [name]);
+  assert.deepEqual(names("nothing"), []);
+});
+
+test("objects with the same name get different links", () => {
+  const topology = generateTopology(2, 1);
+  topology.endpoints.push({ ...topology.endpoints[0]!, id: "f".repeat(64), host: topology.hosts[1]!.id });
+  const cluster = joinTopology(topology);
+  for (const endpoint of cluster.endpoints) assert.equal(findItem(cluster, "endpoint", endpoint.slug), endpoint);
+});
+
+test("any subnet divides into at most 256 cells", () => {
+  const subnet = generateTopology(1, 0).networks[0]!.subnets[0]!;
+  const sizes = { "10.0.0.0/8": 256, "10.0.0.0/22": 4, "10.0.0.0/27": 32, "10.0.0.1/32": 1, "fd00::/64": 256 };
+  for (const [prefix, size] of Object.entries(sizes))
+    assert.equal(cellsOf(parseBlock(prefix)!, subnet, []).length, size);
+  const ranges = [{ first: "10.0.0.2", last: "10.0.0.2" }];
+  const cells = cellsOf(parseBlock("10.0.0.0/30")!, { ...subnet, ranges }, []);
+  assert.deepEqual(
+    cells.map((cell) => cell.inPool),
+    [false, false, true, false],
+  );
+  for (const text of ["10.0.0.0/33", "10/8", "web", "/"]) assert.equal(parseBlock(text), undefined);
+});
+
+test("an IPv6 map starts where the addresses differ", () => {
+  const cluster = joinTopology(generateTopology(1, 20));
+  const [network, block] = [cluster.networks[0]!, parseBlock("fd00:10::/64")!];
+  const used = assignments(cluster, network, network.data.subnets[1]!, block);
+  assert.equal(formatBlock(zoomToUsed(block, used)), "fd00:10::/120");
+  used.push({ address: parseAddress("fd00:10::42:acff:fe11:2")!, purpose: "endpoint", label: "slaac" });
+  assert.equal(formatBlock(zoomToUsed(block, used)), "fd00:10::/72");
+});
+
+test("a detach moves no host", () => {
+  const topology = generateTopology(9, 90);
+  const before = layoutOf(joinTopology(topology));
+  topology.endpoints.splice(0, 60);
+  const positions = (cards: Box[]) => cards.map(({ x, y }) => [x, y]);
+  assert.deepEqual(positions(layoutOf(joinTopology(topology), before.rowHeights).hosts), positions(before.hosts));
+});
+
+test("wires reach every segment, and cross no card", () => {
+  const crosses = (a: Point, b: Point, { x, y, width, height }: Box) =>
+    Math.max(a.x, b.x) > x &&
+    Math.min(a.x, b.x) < x + width &&
+    Math.max(a.y, b.y) > y &&
+    Math.min(a.y, b.y) < y + height;
+  for (const [hosts, singleColumn] of [
+    [1, false],
+    [3, false],
+    [3, true],
+    [20, false],
+  ] as const) {
+    const layout = layoutOf(joinTopology(generateTopology(hosts, hosts * 8)), [], singleColumn);
+    for (const { network, ports } of routeWires(layout)) assert.equal(ports.length, network.segments.length + 1);
+    const cards = [...layout.networks, ...layout.hosts];
+    for (const [from, to] of cards.flatMap((a) => cards.map((b) => [a, b] as const))) {
+      const line = connect(layout, { card: from, y: from.y + 10 }, { card: to, y: to.y + 50 }, layout.lanes - 1);
+      for (const [index, point] of line.slice(1).entries()) {
+        assert(point.x === line[index]!.x || point.y === line[index]!.y);
+        assert(!cards.some((card) => crosses(line[index]!, point, card)));
+      }
+    }
+  }
+});
+
+test("a path ends at the failing step", () => {
+  const topology = generateTopology(3, 0);
+  attach(topology, "a", topology.hosts[0]!, topology.networks[0]!);
+  const { id } = attach(topology, "b", topology.hosts[2]!, topology.networks[0]!);
+  const layout = layoutOf(joinTopology(topology));
+  const trace = traceReport(layout, generateReport(topology, "a", "b"));
+  const { x, y } = trace.markers.find((marker) => marker.deciding)!;
+  assert.deepEqual(trace.traveled.at(-1), { x, y });
+  assert.deepEqual(trace.remaining.at(-1), { x: layout.hosts[2]!.x, y: endpointY(layout.hosts[2]!, id) });
+  assert.equal(traceReport(layout, generateReport(topology, "a", "example.com")).outside.length, 1);
+});
