@@ -116,6 +116,22 @@ pub fn peers(network: &str) -> Call<Vec<PeerView>> {
     call(Method::GET, path::fill(path::PEERS, network))
 }
 
+/// Reads this host's traffic counters.
+pub fn stats() -> Call<traffic::Stats> {
+    call(Method::GET, path::STATS)
+}
+
+/// Reads the traffic counters of every host.
+pub fn cluster_stats() -> Call<traffic::Stats> {
+    call(Method::GET, format!("{}?all=true", path::STATS))
+}
+
+/// Reads the traffic counters of the hosts with these names or IDs.
+pub fn host_stats(references: &[String]) -> Call<traffic::Stats> {
+    let encoded: Vec<String> = references.iter().map(|reference| path::fill("{reference}", reference)).collect();
+    call(Method::GET, format!("{}?hosts={}", path::STATS, encoded.join(",")))
+}
+
 /// Lists the hosts that share the store.
 pub fn hosts() -> Call<Vec<HostView>> {
     call(Method::GET, path::HOSTS)

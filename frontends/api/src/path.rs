@@ -77,6 +77,9 @@ pub const CHECK: &str = "/v1/check";
 pub const CHECK_PEERS: &str = "/v1/check/peers";
 /// GET returns the shared records as one JSON object per line, the format that `trunkline store import` reads.
 pub const EXPORT: &str = "/v1/store/export";
+/// GET returns this host's [`traffic::Stats`], those of every host with `?all=true`, or those of some hosts with
+/// `?hosts=REFERENCE,...`.
+pub const STATS: &str = "/v1/stats";
 /// GET returns Prometheus metrics in the OpenMetrics text format.
 pub const METRICS: &str = "/metrics";
 /// POST removes orphaned resources and lists them. With `?dry_run=true`, it only lists them.

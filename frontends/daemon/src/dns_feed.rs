@@ -1,15 +1,19 @@
 //! Sends DNS records and listening sockets to `trunkline dns`, which lacks the privileges to enter network namespaces.
 //!
-//! The daemon reads only confirmations from these connections. Any client can answer containers' DNS queries, so the
-//! socket is restricted to root and the DNS server's user.
+//! The daemon reads only confirmations and reports from these connections. Any client can answer containers' DNS
+//! queries, so the socket is restricted to root and the DNS server's user.
+
+mod inbox;
+
+pub(crate) use inbox::Reports;
 
 use crate::Error;
 use crate::listen::{self, Socket, SocketFile};
 use crate::serve::{ACCEPT_BACKOFF, shutdown_requested};
 use engine::{DnsSubscriber, Engine};
+use inbox::Inbox;
 use kernel::{Kernel, Netns};
 use model::dns::{DnsListener, DnsUpdate};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::Uid;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{
@@ -18,7 +22,7 @@ use rustix::net::{
 };
 use std::collections::BTreeSet;
 use std::fs::Permissions;
-use std::io::{self, ErrorKind, IoSlice, Read};
+use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -77,6 +81,8 @@ pub(crate) struct Source {
     pub(crate) kernel: Arc<dyn Kernel>,
     /// Host addresses from the `dns_listen` setting.
     pub(crate) host_addresses: Vec<SocketAddr>,
+    /// Receives the DNS servers' reports.
+    pub(crate) reports: Arc<Reports>,
 }
 
 /// Spawns a task that accepts DNS servers until shutdown. The task returns the threads that serve them, which exit
@@ -135,16 +141,14 @@ fn serve(stream: UnixStream, source: Arc<Source>, clients: &mut Vec<JoinHandle<(
 /// Sends a snapshot followed by incremental updates, until the DNS server disconnects or the subscription ends.
 fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscriber) -> io::Result<()> {
     let (mut sent, mut warned) = (BTreeSet::new(), BTreeSet::new());
-    let mut batches = 0;
+    let (inbox, mut batches) = (Inbox::new(stream, &source.reports), 0);
     while let Some(update) = subscriber.next(POLL_INTERVAL) {
-        if is_closed(stream) {
-            return Ok(());
-        }
+        inbox.poll()?;
         // Send listeners before records, because a container can send queries as soon as it starts.
         sync_listeners(stream, source, &subscriber, &mut sent, &mut warned)?;
         update.iter().try_for_each(|update| send(stream, update, &[]))?;
         batches += 1;
-        if update.is_empty() || is_applied(stream, batches)? {
+        if update.is_empty() || is_applied(stream, &inbox, batches)? {
             subscriber.confirm();
         }
     }
@@ -152,19 +156,9 @@ fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscri
 }
 
 /// Waits for the DNS server to confirm that it has applied everything up to `batch`. Returns `false` on a timeout.
-fn is_applied(mut stream: &UnixStream, batch: u64) -> io::Result<bool> {
+fn is_applied(stream: &UnixStream, inbox: &Inbox<'_>, batch: u64) -> io::Result<bool> {
     send(stream, &DnsUpdate::Confirm(batch), &[])?;
-    let mut buffer = [0; 32];
-    loop {
-        match stream.read(&mut buffer) {
-            Ok(0) => return Err(ErrorKind::BrokenPipe.into()),
-            Ok(length) if buffer[..length] == *batch.to_string().as_bytes() => return Ok(true),
-            // Skip a late confirmation of an earlier batch.
-            Ok(_) => {}
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return Ok(false),
-            Err(error) => return Err(error),
-        }
-    }
+    inbox.await_confirmation(batch)
 }
 
 /// Sends the listeners that were added or removed since the last call. `warned` contains the host addresses whose bind
@@ -223,13 +217,6 @@ fn send(stream: &UnixStream, update: &DnsUpdate, sockets: &[BorrowedFd<'_>]) -> 
     }
     sendmsg(stream, &[IoSlice::new(&text)], &mut ancillary, SendFlags::NOSIGNAL)?;
     Ok(())
-}
-
-/// Returns whether the peer has closed the connection, without blocking.
-fn is_closed(stream: &UnixStream) -> bool {
-    let mut fds = [PollFd::new(stream, PollFlags::empty())];
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-    poll(&mut fds, Some(&now)).is_ok_and(|_| fds[0].revents().contains(PollFlags::HUP))
 }
 
 #[cfg(test)]

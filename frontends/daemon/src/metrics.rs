@@ -6,6 +6,7 @@ mod scrape;
 
 pub(crate) use instrumented_store::{InstrumentedStore, StoreMetrics};
 
+use crate::dns_feed::Reports;
 use crate::gossip::Membership;
 use engine::Engine;
 use model::view::{HostState, StoreState};
@@ -47,6 +48,8 @@ pub(crate) struct Metrics {
     pub(crate) failed: Counter,
     /// Duration and outcome of store transactions.
     pub(crate) store: Arc<StoreMetrics>,
+    /// The DNS server's counters.
+    pub(crate) dns: Arc<Reports>,
 }
 
 impl Metrics {

@@ -209,6 +209,7 @@ fn serve(
         engine: Arc::clone(&engine),
         kernel: Arc::clone(&kernel),
         host_addresses: config.dns_listen.clone(),
+        reports: Arc::clone(&metrics.dns),
     };
     let dns_feed =
         dns_feed::start(runtime, dns_feed, source, stopping.clone()).map_err(server("start the DNS update thread"));

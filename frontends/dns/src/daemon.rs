@@ -1,10 +1,11 @@
-//! Receives endpoint records and listening sockets from the daemon. The last known state stays in use while the daemon
-//! is unreachable.
+//! Receives endpoint records and listening sockets from the daemon, and reports counters to it. The last known state
+//! stays in use while the daemon is unreachable.
 
 use crate::service::Service;
 use crate::{fd_store, listeners};
 use model::EndpointId;
 use model::dns::{DnsListener, DnsUpdate};
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags,
     SocketType, connect, recvmsg, send, socket_with,
@@ -16,10 +17,14 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
+use traffic::dns::Report;
 
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The minimum interval between reports.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Size of the receive buffer. An endpoint with the maximum number of names needs about 5 KiB.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
@@ -29,6 +34,27 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 struct InitialSync {
     endpoints: BTreeSet<EndpointId>,
     listeners: BTreeSet<DnsListener>,
+}
+
+/// Sends reports on one connection.
+struct Reporter {
+    sent: Option<Report>,
+    due: Instant,
+}
+
+impl Reporter {
+    fn send_if_changed(&mut self, daemon: &OwnedFd, service: &Service) {
+        if Instant::now() < self.due {
+            return;
+        }
+        self.due = Instant::now() + REPORT_INTERVAL;
+        let report = service.report();
+        // Never block, because an older daemon reads the socket only after it has sent an update.
+        let try_send = |text: Vec<u8>| send(daemon, &text, SendFlags::NOSIGNAL | SendFlags::DONTWAIT).is_ok();
+        if self.sent.as_ref() != Some(&report) && serde_json::to_vec(&report).is_ok_and(try_send) {
+            self.sent = Some(report);
+        }
+    }
 }
 
 /// Spawns a thread that receives updates from the daemon and reconnects as needed.
@@ -60,14 +86,20 @@ pub(crate) fn subscribe(socket: &Path, service: Arc<Service>, runtime: Handle) -
 fn open(path: &Path) -> io::Result<OwnedFd> {
     let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     connect(&socket, &SocketAddrUnix::new(path)?)?;
+    set_socket_timeout(&socket, Timeout::Recv, Some(REPORT_INTERVAL))?;
     Ok(socket)
 }
 
 /// Applies updates from the daemon until the connection closes.
 fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Result<()> {
     let (mut buffer, mut initial_sync) = (vec![0; MAX_MESSAGE_BYTES], Some(InitialSync::default()));
+    let mut reporter = Reporter { sent: None, due: Instant::now() };
     loop {
-        let (length, sockets) = receive(daemon, &mut buffer)?;
+        reporter.send_if_changed(daemon, service);
+        let (length, sockets) = match receive(daemon, &mut buffer) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
+            received => received?,
+        };
         if length == 0 {
             return Ok(());
         }

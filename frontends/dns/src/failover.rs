@@ -6,6 +6,7 @@
 
 use crate::exchange::Target;
 use crate::health::Health;
+use crate::stats::Stats;
 use dns_core::{Outcome, outcome};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,22 +46,30 @@ struct Failover<'a> {
     negative: Option<(usize, Vec<u8>)>,
     /// The latest error response, such as REFUSED.
     failure: Option<Vec<u8>>,
+    /// The number of targets that sent an error response or none.
+    failures: usize,
 }
 
 /// Forwards `query`. Returns `None` if no server responds.
-pub(crate) async fn forward(plan: &Plan, health: &Arc<Health>, query: Arc<[u8]>) -> Option<Vec<u8>> {
+pub(crate) async fn forward(plan: &Plan, health: &Arc<Health>, stats: &Stats, query: Arc<[u8]>) -> Option<Vec<u8>> {
     let (queries, outranks_until, next_at) = (JoinSet::new(), Vec::new(), Instant::now());
-    Failover { plan, health, query, queries, outranks_until, next_at, negative: None, failure: None }.run().await
+    let mut failover =
+        Failover { plan, health, query, queries, outranks_until, next_at, negative: None, failure: None, failures: 0 };
+    let response = failover.run().await;
+    // A target that is still open was too slow, unless it was the last one asked.
+    let too_slow = failover.outranks_until.iter().rev().skip(1).flatten().count();
+    stats.count_upstream(failover.outranks_until.len(), failover.failures + too_slow);
+    response
 }
 
 impl Failover<'_> {
-    async fn run(mut self) -> Option<Vec<u8>> {
+    async fn run(&mut self) -> Option<Vec<u8>> {
         loop {
             let now = Instant::now();
             let wake_at = match &self.negative {
                 Some((index, _)) => match self.outranks_until[..*index].iter().flatten().max() {
                     Some(until) if *until > now => Some(*until),
-                    _ => return self.negative.map(|(_, response)| response),
+                    _ => return self.negative.take().map(|(_, response)| response),
                 },
                 None if self.outranks_until.len() == self.plan.targets.len() => None,
                 None if self.next_at > now => Some(self.next_at),
@@ -76,7 +85,7 @@ impl Failover<'_> {
                     }
                 }
                 () = sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {}
-                else => return self.failure,
+                else => return self.failure.take(),
             }
         }
     }
@@ -111,13 +120,14 @@ impl Failover<'_> {
         }
         let target = &self.plan.targets[index];
         let Some(response) = response else {
+            self.failures += 1;
             self.health.probe(target, self.plan.timeout);
             return None;
         };
         self.health.record_response(target.address);
         match outcome(&response) {
             Outcome::Answer | Outcome::Truncated => return Some(response),
-            Outcome::Failure => self.failure = Some(response),
+            Outcome::Failure => (self.failure, self.failures) = (Some(response), self.failures + 1),
             Outcome::NoData | Outcome::NxDomain => {
                 if index < self.plan.trusted && self.negative.as_ref().is_none_or(|(best, _)| index < *best) {
                     self.negative = Some((index, response));

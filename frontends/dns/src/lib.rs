@@ -18,6 +18,7 @@ mod listeners;
 mod quota;
 mod relay;
 mod service;
+mod stats;
 mod upstream;
 
 pub use config::Flags;

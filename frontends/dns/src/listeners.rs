@@ -120,7 +120,10 @@ async fn serve_udp(
                         None
                     }
                     // Forged queries can use up an endpoint's quota, but not its TCP connections.
-                    None => dns_core::retry_over_tcp(query),
+                    None => {
+                        service.stats.count_throttled();
+                        dns_core::retry_over_tcp(query)
+                    }
                 }
             }
         };
@@ -143,7 +146,10 @@ async fn serve_tcp(service: Arc<Service>, listener: DnsListener, socket: tokio::
             Ok((_, from)) if !service.accepts(&listener, from.ip()) => {}
             Ok((stream, from)) => {
                 // Close the connection immediately if it exceeds the quota.
-                let Some(permit) = service.connections.take(service.account(&listener, from.ip())) else { continue };
+                let Some(permit) = service.connections.take(service.account(&listener, from.ip())) else {
+                    service.stats.count_throttled();
+                    continue;
+                };
                 let (service, listener) = (Arc::clone(&service), listener.clone());
                 tokio::spawn(async move {
                     // A timeout or disconnect affects only this client.

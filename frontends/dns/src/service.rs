@@ -6,13 +6,16 @@ use crate::failover::{self, Plan};
 use crate::health::Health;
 use crate::listeners::Listeners;
 use crate::quota::{Account, Quota};
+use crate::stats::Stats;
 use crate::upstream::{HostResolver, Upstream};
 use dns_core::{Client, Domain, Overrides, Reply, Table, query_name};
 use model::dns::{DnsEndpoint, DnsListener};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Instant;
 use tokio::sync::Notify;
+use traffic::dns::Report;
 
 /// Maximum number of UDP queries that are being forwarded.
 const MAX_FORWARDED_QUERIES: usize = 4096;
@@ -34,6 +37,7 @@ pub(crate) struct Service {
     pub(crate) forwarded_queries: Arc<Quota>,
     pub(crate) connections: Arc<Quota>,
     pub(crate) listeners: Listeners,
+    pub(crate) stats: Arc<Stats>,
 }
 
 impl Service {
@@ -50,7 +54,13 @@ impl Service {
             forwarded_queries: Quota::new(MAX_FORWARDED_QUERIES.min(descriptors / DESCRIPTORS_PER_QUERY)),
             connections: Quota::new(MAX_CONNECTIONS),
             listeners: Listeners::default(),
+            stats: Arc::default(),
         }
+    }
+
+    /// Returns the state to report to the daemon.
+    pub(crate) fn report(&self) -> Report {
+        self.stats.report()
     }
 
     pub(crate) fn table(&self) -> RwLockReadGuard<'_, Table> {
@@ -69,7 +79,13 @@ impl Service {
             Some(network) => Client::Endpoint { network, address: from.to_canonical(), internal: listener.internal },
             None => Client::External,
         };
-        dns_core::reply(&self.table(), &self.domain, query, client, tcp)
+        let reply = dns_core::reply(&self.table(), &self.domain, query, client, tcp);
+        match &reply {
+            Reply::Answer(response) => self.stats.count_local(Some(response)),
+            Reply::Drop => self.stats.count_local(None),
+            Reply::Forward(_) => {}
+        }
+        reply
     }
 
     /// Returns whether to serve a client. A network's listener is only for the endpoints on this host.
@@ -97,10 +113,13 @@ impl Service {
     ) -> impl Future<Output = Option<Vec<u8>>> + use<> {
         let plan = self.plan(&query_name(query).unwrap_or_default(), listener, from, tcp);
         let (health, query) = (Arc::clone(&self.health), Arc::<[u8]>::from(query));
+        let (stats, start) = (Arc::clone(&self.stats), Instant::now());
         async move {
-            let response = failover::forward(&plan, &health, Arc::clone(&query)).await;
-            let response = overrides.apply(response).or_else(|| dns_core::servfail(&query))?;
-            if tcp { Some(response) } else { dns_core::fit_udp(response, &query) }
+            let response = failover::forward(&plan, &health, &stats, Arc::clone(&query)).await;
+            let response = overrides.apply(response).or_else(|| dns_core::servfail(&query));
+            let response = if tcp { response } else { response.and_then(|full| dns_core::fit_udp(full, &query)) };
+            stats.count_forwarded(response.as_deref(), start.elapsed());
+            response
         }
     }
 

@@ -1,0 +1,18 @@
+//! Traffic counters, and the arithmetic that turns them into rates and totals.
+//!
+//! The daemon reads the kernel's counters on demand and returns them as a [`Sample`]. It keeps no history, so a client
+//! derives [`Rates`] from two samples. A [`Ledger`] keeps each network's totals from decreasing when a container
+//! leaves.
+
+#![forbid(unsafe_code)]
+
+mod counters;
+pub mod dns;
+mod ledger;
+mod sample;
+
+pub use counters::{Counters, Flow, FlowRate, Rates};
+pub use ledger::{Ledger, Role, Totals};
+pub use sample::{
+    EndpointTraffic, HostStats, InterfaceTraffic, NetworkTraffic, Sample, Stats, TunnelKind, TunnelTraffic,
+};

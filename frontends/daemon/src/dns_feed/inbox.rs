@@ -1,0 +1,101 @@
+//! Reads the messages from a DNS server: confirmations of updates, and reports of its state.
+
+use parking_lot::Mutex;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+use traffic::dns::Report;
+
+/// The size of the receive buffer. A report needs less than 2 KiB.
+const MAX_MESSAGE_BYTES: usize = 4096;
+
+/// The maximum number of messages to read at a time, so that a flood cannot hold up updates forever.
+const MAX_MESSAGES: usize = 1024;
+
+/// The latest report of each connected DNS server, by socket.
+#[derive(Debug, Default)]
+pub(crate) struct Reports(Mutex<BTreeMap<RawFd, Report>>);
+
+impl Reports {
+    /// Returns the DNS server's latest report, or `None` if no server is connected.
+    pub(crate) fn latest(&self) -> Option<Report> {
+        self.0.lock().values().next().cloned()
+    }
+}
+
+/// The receiving side of one connection. Dropping it withdraws the server's report.
+pub(super) struct Inbox<'a> {
+    stream: &'a UnixStream,
+    reports: &'a Reports,
+}
+
+impl<'a> Inbox<'a> {
+    pub(super) fn new(stream: &'a UnixStream, reports: &'a Reports) -> Self {
+        Self { stream, reports }
+    }
+
+    /// Reads the pending messages without blocking. Fails with [`ErrorKind::BrokenPipe`] if the server has disconnected.
+    pub(super) fn poll(&self) -> io::Result<()> {
+        self.receive(RecvFlags::DONTWAIT, None).map(drop)
+    }
+
+    /// Waits for the confirmation of `batch`. Returns `false` if the socket's receive timeout expires.
+    pub(super) fn await_confirmation(&self, batch: u64) -> io::Result<bool> {
+        self.receive(RecvFlags::empty(), Some(batch))
+    }
+
+    fn receive(&self, flags: RecvFlags, batch: Option<u64>) -> io::Result<bool> {
+        let mut buffer = [0; MAX_MESSAGE_BYTES];
+        for _ in 0..MAX_MESSAGES {
+            let message = match recv(self.stream, &mut buffer[..], flags) {
+                Ok((0, _)) => return Err(ErrorKind::BrokenPipe.into()),
+                Ok((length, _)) => &buffer[..length],
+                Err(Errno::AGAIN | Errno::INTR) => break,
+                Err(errno) => return Err(errno.into()),
+            };
+            if batch.is_some_and(|batch| message == batch.to_string().as_bytes()) {
+                return Ok(true);
+            }
+            // Anything else is a late confirmation, or comes from a newer version.
+            if let Ok(mut report) = serde_json::from_slice::<Report>(message) {
+                report.unresponsive.truncate(Report::MAX_SERVERS);
+                self.reports.0.lock().insert(self.stream.as_raw_fd(), report);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Drop for Inbox<'_> {
+    fn drop(&mut self) {
+        self.reports.0.lock().remove(&self.stream.as_raw_fd());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, send, socketpair};
+
+    #[test]
+    fn reports_are_kept_while_the_server_is_connected() {
+        let (daemon, server) =
+            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).unwrap();
+        let (stream, reports) = (UnixStream::from(daemon), Reports::default());
+        let inbox = Inbox::new(&stream, &reports);
+        for message in [r#"{"throttled":1}"#, "6", "{", "7", r#"{"throttled":2,"future":0}"#] {
+            send(&server, message.as_bytes(), SendFlags::empty()).unwrap();
+        }
+        assert!(inbox.await_confirmation(7).unwrap());
+        assert_eq!(reports.latest().unwrap().throttled, 1);
+        inbox.poll().unwrap();
+        assert_eq!(reports.latest().unwrap().throttled, 2);
+        drop(server);
+        assert_eq!(inbox.poll().unwrap_err().kind(), ErrorKind::BrokenPipe);
+        drop(inbox);
+        assert_eq!(reports.latest(), None);
+    }
+}
