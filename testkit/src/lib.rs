@@ -44,6 +44,7 @@ mod service;
 mod supervisor;
 mod switch;
 mod wait;
+mod web_server;
 
 use std::env;
 use std::path::PathBuf;
@@ -71,6 +72,7 @@ pub use server::{
 pub use service::Listener;
 pub use switch::{Port, Switch, SwitchPort};
 pub use wait::{until, wait_for};
+pub use web_server::WebServer;
 
 /// Returns the path of a file that `cargo xtask setup` puts in the cache.
 pub fn cached(path: &str) -> PathBuf {

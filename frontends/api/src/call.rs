@@ -50,6 +50,16 @@ pub fn status() -> Call<Status> {
     call(Method::GET, path::STATUS)
 }
 
+/// Gets the hosts, networks and endpoints of the cluster, with their problems.
+pub fn topology() -> Call<topology::Topology> {
+    call(Method::GET, path::TOPOLOGY)
+}
+
+/// Gets the viewer token, after creating it if there is none. With `rotate`, first replaces it.
+pub fn viewer_token(rotate: bool) -> Call<crate::ViewerToken> {
+    call(Method::POST, format!("{}?rotate={rotate}", path::VIEWER_TOKEN))
+}
+
 /// Lists all networks.
 pub fn networks() -> Call<Vec<NetworkView>> {
     call(Method::GET, path::NETWORKS)

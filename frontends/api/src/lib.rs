@@ -40,6 +40,15 @@ pub const NAMES_SOCKET: &str = "names.sock";
 /// Maximum size of a request body, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
 
+/// The secret that unlocks the unredacted topology and `explain` on the public socket.
+// It does not implement `Debug`, so that it cannot be logged by accident.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ViewerToken {
+    /// 64 hexadecimal digits, to be sent as `Authorization: Bearer TOKEN`.
+    pub token: String,
+}
+
 /// The body of an error response, or the last line of a stream that ended early.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

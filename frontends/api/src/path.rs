@@ -10,6 +10,11 @@ pub const OPENAPI: &str = "/v1/openapi.json";
 pub const VERSION: &str = "/v1/version";
 /// GET returns a [`model::view::Status`].
 pub const STATUS: &str = "/v1/status";
+/// GET returns a [`topology::Topology`]. On the public socket, it is cached, and redacted unless the request has a
+/// viewer token.
+pub const TOPOLOGY: &str = "/v1/topology";
+/// POST returns the [`crate::ViewerToken`]. With `?rotate=true`, it first replaces the token.
+pub const VIEWER_TOKEN: &str = "/v1/viewer-token";
 /// GET lists the networks. POST creates one from a [`model::NetworkSpec`] and returns [`model::view::NetworkCreated`],
 /// or a [`model::view::DryRun`] with `?dry_run=true`.
 pub const NETWORKS: &str = "/v1/networks";

@@ -97,6 +97,12 @@ enum Command {
     /// Show the status of the daemon and the store
     #[command(alias = "info")]
     Status(status::Args),
+    /// Serve a live map of the cluster to your browser
+    ///
+    /// The page is read-only. Without the viewer token, it shows only what any user of this host can list. With sudo,
+    /// this command prints a URL that contains the token, and then runs as the user `nobody`. The Debian package
+    /// includes `trunkline-web.service`, which is disabled by default.
+    Web(crate::web::Args),
     /// Show the client and daemon versions
     Version,
     /// Diagnose configuration problems or test connectivity between hosts
@@ -155,6 +161,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Store(command) => store::dispatch(&command, &session),
         Command::Events(args) => events::run(&args, &session),
         Command::Status(args) => status::run(&args, &session),
+        Command::Web(args) => crate::web::run(&args, &session),
         Command::Version => version::run(&session),
         Command::Check(args) => check::run(&args, &session),
         Command::Gc(args) => gc::run(&args, &session),

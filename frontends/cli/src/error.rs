@@ -18,6 +18,9 @@ pub(crate) enum Error {
     /// The DNS server exited with an error.
     #[error(transparent)]
     Dns(#[from] ::dns::Error),
+    /// The web server exited with an error.
+    #[error(transparent)]
+    Web(#[from] ::web::Error),
     /// Writing to standard output failed.
     #[error("failed to write output: {0}")]
     Output(#[from] io::Error),
@@ -115,6 +118,7 @@ impl Error {
             Self::Dns(_) | Self::Output(_) | Self::File { .. } | Self::Process { .. } | Self::NoPlugin { .. } => {
                 ErrorCode::IoError
             }
+            Self::Web(_) => ErrorCode::IoError,
             Self::Exists { .. } | Self::UnmanagedFile { .. } => ErrorCode::FileExists,
             Self::Preparation(_) | Self::CommandNotFound { .. } | Self::CommandNotExecutable { .. } => {
                 ErrorCode::CommandFailed

@@ -40,6 +40,7 @@ mod store;
 mod style;
 mod template;
 mod version;
+mod web;
 
 use clap::{CommandFactory, FromArgMatches};
 use std::process::ExitCode;

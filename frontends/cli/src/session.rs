@@ -26,6 +26,11 @@ impl Session {
         &self.socket
     }
 
+    /// Returns the path of the public socket.
+    pub(crate) fn public_socket(&self) -> &Path {
+        &self.public
+    }
+
     /// Queries the daemon for its runtime directory.
     pub(crate) fn run_dir(&self) -> Result<PathBuf, Error> {
         let version = self.daemon()?.send(&call::version())?;

@@ -34,6 +34,7 @@ pub(crate) struct App {
     /// The managed cluster, or `None` if the router is used without the daemon.
     pub(crate) managed: Option<Arc<cluster::Managed>>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) topology: Arc<crate::topology::Cache>,
     /// The status cache, which is set only on the public socket. When it is set, responses are redacted.
     pub(crate) public: Option<Arc<StatusCache>>,
     /// Becomes true on shutdown, which ends streaming responses.
@@ -47,7 +48,7 @@ pub(crate) type Payload = Result<Bytes, BytesRejection>;
 /// Returns the API router for `engine`. Its handlers block, so serve it with [`crate::Server`]. Event streams end when
 /// `stopping` becomes true.
 pub fn router(engine: Arc<Engine>, stopping: watch::Receiver<bool>) -> Router {
-    routes(App { engine, membership: None, managed: None, metrics: Arc::default(), public: None, stopping })
+    routes(App::new(engine, stopping))
 }
 
 /// Returns every path of the API with its handlers. A test compares this list with the OpenAPI document.
@@ -56,6 +57,8 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::OPENAPI, get(openapi)),
         (path::VERSION, get(version)),
         (path::STATUS, get(status)),
+        (path::TOPOLOGY, get(crate::topology::current)),
+        (path::VIEWER_TOKEN, post(crate::viewer::issue_token)),
         (path::NETWORKS, get(networks).post(create_network)),
         (path::PRUNE, post(prune_networks)),
         (path::NETWORK, get(network).patch(update_network).put(define_network).delete(remove_network)),
@@ -96,6 +99,12 @@ pub(crate) fn routes(app: App) -> Router {
 }
 
 impl App {
+    /// Creates the state for a standalone engine that runs without the daemon.
+    pub(crate) fn new(engine: Arc<Engine>, stopping: watch::Receiver<bool>) -> Self {
+        let (metrics, topology) = Default::default();
+        Self { engine, membership: None, managed: None, metrics, topology, public: None, stopping }
+    }
+
     /// Runs a privileged engine call and returns its result as JSON. The call blocks, and completes even if the client
     /// disconnects.
     fn call<T: Serialize>(&self, call: impl FnOnce(&Engine) -> Result<T, ApiError>) -> ApiResult {

@@ -61,7 +61,7 @@ impl UnprivilegedClient {
     /// Fails if the tokio runtime cannot be created.
     pub fn new(engine: Arc<Engine>) -> io::Result<Self> {
         let (stop, stopping) = watch::channel(false);
-        let app = App { engine, membership: None, managed: None, metrics: Arc::default(), public: None, stopping };
+        let app = App::new(engine, stopping);
         Ok(Self {
             runtime: Builder::new_current_thread().enable_all().build()?,
             api: TowerToHyperService::new(app::routes(app.clone())),

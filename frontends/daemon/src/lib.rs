@@ -3,6 +3,7 @@
 //! - `service` handles startup and shutdown, using the settings from [`config`] and the sockets from `listen`.
 //! - `serve` accepts connections and enforces their limits.
 //! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
+//! - `topology` builds the map of the cluster, and `viewer` serves it to the holders of the viewer token.
 //! - `docker` and `cni` handle requests from container runtimes.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
 //! - `remote` sends typed queries to other hosts, and dispatches theirs.
@@ -17,6 +18,7 @@ mod cni;
 pub mod config;
 mod dns_feed;
 mod docker;
+mod document;
 mod error;
 mod events;
 mod export;
@@ -36,6 +38,8 @@ mod sandbox_logs;
 mod serve;
 mod service;
 mod startup_error;
+mod topology;
+mod viewer;
 mod vtep;
 
 pub use app::router;

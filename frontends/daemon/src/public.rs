@@ -41,7 +41,8 @@ async fn serialize_requests(State(lock): State<RequestLock>, request: Request, n
 
 /// Returns the router for the public socket. All routes that are not listed return 403 Forbidden.
 pub(crate) fn routes(app: App) -> Router {
-    routes_with_lock(app, RequestLock::default())
+    // Viewers wait for other hosts, so their requests bypass the lock.
+    crate::viewer::unlock(routes_with_lock(app.clone(), RequestLock::default()), app)
 }
 
 fn routes_with_lock(app: App, lock: RequestLock) -> Router {
@@ -59,6 +60,7 @@ fn routes_with_lock(app: App, lock: RequestLock) -> Router {
         .route(path::OPENAPI, get(app::openapi))
         .route(path::VERSION, get(app::version))
         .route(path::STATUS, get(status))
+        .route(path::TOPOLOGY, get(crate::topology::for_public))
         .route(path::METRICS, get(app::metrics))
         .fallback(async || permission_denied())
         .method_not_allowed_fallback(async || permission_denied())
@@ -233,12 +235,16 @@ impl Redact for StoreState {
     }
 }
 
+/// Returns the scheme of a store's URL. The rest contains server addresses, usernames or paths.
+pub(crate) fn store_type(url: &str) -> String {
+    url.split(':').next().unwrap_or_default().into()
+}
+
 impl Redact for Status {
     fn redact(self) -> Self {
         Self {
             version: self.version,
-            // Keep only the scheme, because the rest of the URL contains server addresses, usernames or paths.
-            store: self.store.split(':').next().unwrap_or_default().into(),
+            store: store_type(&self.store),
             store_state: self.store_state.redact(),
             store_epoch: self.store_epoch,
             host: self.host.map(Redact::redact),
@@ -281,7 +287,7 @@ mod tests {
         kernel.add_namespace("/proc/thread-self/ns/net".as_ref());
         let engine = Engine::open(settings, Arc::new(kernel), Arc::new(store)).unwrap();
         let (_stop, stopping) = tokio::sync::watch::channel(false);
-        let app = App { engine, membership: None, managed: None, metrics: Arc::default(), public: None, stopping };
+        let app = App::new(engine, stopping);
         let lock = RequestLock::default();
         let routes = TowerToHyperService::new(routes_with_lock(app, Arc::clone(&lock)));
         let mut context = Context::from_waker(Waker::noop());

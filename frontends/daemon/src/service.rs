@@ -227,6 +227,7 @@ fn serve(
         membership,
         managed: Some(Arc::clone(managed)),
         metrics,
+        topology: Arc::default(),
         public: None,
         stopping,
     };

@@ -52,3 +52,4 @@ mod underlay;
 mod upgrade;
 mod users;
 mod vm;
+mod web;

@@ -33,6 +33,24 @@ trunkline dns --domain containers.home.arpa
 trunkline dns --server corp.example=10.0.0.53 --server 192.168.1.1",
     ),
     (
+        "web",
+        r"
+# Serve the page on this host, and print its URL
+trunkline web
+
+# Serve it to other machines, with TLS and the viewer token
+trunkline web --listen 0.0.0.0:9680 --allow-host map.example.com",
+    ),
+    (
+        "web token",
+        r"
+# Print the viewer token
+trunkline web token
+
+# Lock out everyone who has the current token
+trunkline web token --rotate",
+    ),
+    (
         "cluster init",
         r"
 # Create a cluster and print the command that adds a host

@@ -30,6 +30,7 @@ pub(super) fn describe(api: &mut Builder) {
     encryption(api);
     cluster(api);
     maintenance(api);
+    viewers(api);
 }
 
 fn daemon(api: &mut Builder) {
@@ -55,6 +56,21 @@ fn daemon(api: &mut Builder) {
         .query::<Timestamp>("since", "Replay buffered events from this Unix time, in milliseconds.")
         .query::<bool>("follow", "Keep the connection open and send new events as they occur.")
         .response_as::<Event>(200, NDJSON, "One event per line.");
+}
+
+fn viewers(api: &mut Builder) {
+    api.operation("get", path::TOPOLOGY, "getTopology", "Get the topology of the cluster")
+        .public()
+        .description(
+            "Queries every host, and marks the result as partial if one does not respond within two seconds. The \
+             public socket caches the response and supports `If-None-Match`. It queries no other host and redacts the \
+             response, unless the request has the header `Authorization: Bearer VIEWER_TOKEN`.",
+        )
+        .response::<topology::Topology>(200, "The hosts, networks and endpoints, with their problems.")
+        .error(401, "The viewer token is invalid.");
+    api.operation("post", path::VIEWER_TOKEN, "getViewerToken", "Get or replace the viewer token")
+        .query::<bool>("rotate", "Replace the token. The old one stops working immediately.")
+        .response::<api::ViewerToken>(200, "The token, which is created on first use.");
 }
 
 fn networks(api: &mut Builder) {

@@ -39,7 +39,7 @@ fn test_app() -> (TempDir, App) {
     let store = store::Redb::in_memory().unwrap();
     let engine = Engine::open(EngineConfig::new(directory.path()), Arc::new(kernel), Arc::new(store)).unwrap();
     let (_, stopping) = tokio::sync::watch::channel(false);
-    (directory, App { engine, membership: None, managed: None, metrics: Arc::default(), public: None, stopping })
+    (directory, App::new(engine, stopping))
 }
 
 async fn send(router: &Router, method: &str, path: &str) -> Response {

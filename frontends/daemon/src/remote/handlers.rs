@@ -11,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// Every query that other hosts can send.
 #[rustfmt::skip]
 const HANDLERS: &[Handler] = &[
+    Handler::of::<crate::topology::ReportQuery>(),
 ];
 
 struct Handler {

@@ -34,12 +34,12 @@ impl Limits {
     /// Limits for the Docker plugin sockets. The timeout is long because Docker reuses idle connections.
     pub const DOCKER: Self = Self { request_timeout: Duration::from_secs(600), ..Self::API };
 
-    /// Limits for the public socket, which any local user can open.
+    /// Limits for the public socket, which any local user can open. A connection must outlast a viewer's `explain`.
     pub const PUBLIC: Self = Self {
         max_connections: 128,
         max_unprivileged: 96,
         max_per_user: 32,
-        connection_timeout: Some(Duration::from_secs(10)),
+        connection_timeout: Some(Duration::from_secs(30)),
         ..Self::API
     };
 

@@ -1,0 +1,164 @@
+//! Merges the hosts' reports into one topology.
+
+use crate::findings::add_unique;
+use crate::map::{Attachment, Endpoint, Host, HostEvent, Network, Store, Topology};
+use crate::report::{Inventory, Report};
+use model::view::{HostView, StoreState};
+use model::{DriverKind, HostId, NetworkId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of events in a report and in a topology.
+pub const MAX_EVENTS: usize = 200;
+
+/// The outcome of querying one host.
+#[derive(Debug, Clone, Copy)]
+pub enum Reply<'a> {
+    /// The host described itself.
+    Report(&'a Report),
+    /// The query failed for this reason.
+    Failed(&'a str),
+    /// The host was not queried, because the request is unprivileged.
+    NotQueried,
+}
+
+/// The inputs of [`Topology::assemble`].
+#[derive(Debug)]
+pub struct Sources<'a> {
+    /// Whether the hosts share a store.
+    pub clustered: bool,
+    /// Whether the other fields have been redacted.
+    pub redacted: bool,
+    /// Store type and location.
+    pub store_name: String,
+    /// Whether the store is reachable.
+    pub store_state: StoreState,
+    /// Every host of the cluster, sorted by name.
+    pub hosts: Vec<(&'a HostView, Reply<'a>)>,
+    /// The store's records, which stand in for the hosts without a report.
+    pub stored: &'a Inventory,
+}
+
+impl<'a> Sources<'a> {
+    /// Returns the reports, starting with the serving host's, whose network settings take precedence.
+    fn reports(&self) -> Vec<(&'a HostView, &'a Report)> {
+        let report = |(host, reply): &(&'a HostView, Reply<'a>)| match reply {
+            Reply::Report(report) => Some((*host, *report)),
+            Reply::Failed(_) | Reply::NotQueried => None,
+        };
+        let mut reports: Vec<_> = self.hosts.iter().filter_map(report).collect();
+        reports.sort_by_key(|(host, _)| !host.this);
+        reports
+    }
+}
+
+impl Topology {
+    /// Builds the topology. A host's report is trusted only for that host's own endpoints.
+    pub fn assemble(sources: &Sources<'_>) -> Self {
+        let reports = sources.reports();
+        let mut networks = merge_networks(sources, &reports);
+        let mut endpoints = merge_endpoints(sources, &reports);
+        endpoints.retain(|endpoint| networks.contains_key(&endpoint.network));
+        let has_failure = sources.hosts.iter().any(|(_, reply)| matches!(reply, Reply::Failed(_)));
+        let is_store_down = matches!(sources.store_state, StoreState::Unreachable { .. } | StoreState::Stale { .. });
+        let users: BTreeSet<_> = endpoints.iter().map(|endpoint| (&endpoint.network, &endpoint.host)).collect();
+        for network in networks.values_mut() {
+            network.hosts = attachments(sources, network, &users);
+        }
+        let mut networks: Vec<Network> = networks.into_values().collect();
+        networks.sort_by(|a, b| a.name.cmp(&b.name));
+        let mut topology = Self {
+            clustered: sources.clustered,
+            redacted: sources.redacted,
+            partial: has_failure || (is_store_down && reports.len() < sources.hosts.len()),
+            store: Store { name: sources.store_name.clone(), state: sources.store_state.clone(), findings: Vec::new() },
+            hosts: sources.hosts.iter().map(|(view, reply)| host(view, *reply)).collect(),
+            networks,
+            endpoints,
+            events: recent_events(&reports),
+        };
+        for (host, report) in reports {
+            topology.add_findings(&host.id, &report.findings);
+        }
+        topology
+    }
+}
+
+fn host(view: &HostView, reply: Reply<'_>) -> Host {
+    let (interfaces, unavailable) = match reply {
+        Reply::Report(report) => (report.interfaces.clone(), None),
+        Reply::Failed(reason) => (Vec::new(), Some(reason.to_owned())),
+        Reply::NotQueried => (Vec::new(), None),
+    };
+    Host {
+        id: view.id.clone(),
+        name: view.name.clone(),
+        this: view.this,
+        state: view.status,
+        version: view.version.clone(),
+        address: view.vtep,
+        unavailable,
+        interfaces,
+        findings: Vec::new(),
+    }
+}
+
+fn merge_networks(sources: &Sources<'_>, reports: &[(&HostView, &Report)]) -> BTreeMap<NetworkId, Network> {
+    let mut merged: BTreeMap<NetworkId, Network> = BTreeMap::new();
+    for network in reports.iter().flat_map(|(_, report)| &report.inventory.networks) {
+        let known = merged.entry(network.id.clone()).or_insert_with(|| network.clone());
+        merge_subnets(known, network);
+        network.findings.iter().for_each(|finding| add_unique(&mut known.findings, finding.clone()));
+    }
+    for network in &sources.stored.networks {
+        merge_subnets(merged.entry(network.id.clone()).or_insert_with(|| network.clone()), network);
+    }
+    merged
+}
+
+fn merge_subnets(known: &mut Network, other: &Network) {
+    for subnet in &other.subnets {
+        match known.subnets.iter_mut().find(|known| known.prefix == subnet.prefix) {
+            Some(known) => known.merge(subnet),
+            None => known.subnets.push(subnet.clone()),
+        }
+    }
+}
+
+fn merge_endpoints(sources: &Sources<'_>, reports: &[(&HostView, &Report)]) -> Vec<Endpoint> {
+    let silent = sources.hosts.iter().filter(|(_, reply)| !matches!(reply, Reply::Report(_)));
+    let silent: BTreeSet<&HostId> = silent.map(|(host, _)| &host.id).collect();
+    let stored = sources.stored.endpoints.iter().filter(|endpoint| silent.contains(&endpoint.host));
+    let reported = reports
+        .iter()
+        .flat_map(|(host, report)| report.inventory.endpoints.iter().filter(|endpoint| endpoint.host == host.id));
+    let mut ids = BTreeSet::new();
+    let mut endpoints: Vec<_> = reported.chain(stored).filter(|endpoint| ids.insert(&endpoint.id)).collect();
+    endpoints.sort_by_key(|endpoint| (&endpoint.name, &endpoint.id));
+    endpoints.into_iter().cloned().collect()
+}
+
+/// Lists the hosts that use `network`. `users` has the network and host of every endpoint.
+fn attachments(sources: &Sources<'_>, network: &Network, users: &BTreeSet<(&NetworkId, &HostId)>) -> Vec<Attachment> {
+    let reserved = network.subnets.iter().flat_map(|subnet| &subnet.reserved);
+    let with_access: BTreeSet<&HostId> = reserved.filter_map(|reserved| reserved.host.as_ref()).collect();
+    let is_user = |id: &HostId| !sources.clustered || users.contains(&(&network.id, id)) || with_access.contains(id);
+    let hosts = sources.hosts.iter().filter(|(host, _)| is_user(&host.id));
+    hosts.map(|(host, reply)| Attachment { host: host.id.clone(), interface: carrier(network, *reply) }).collect()
+}
+
+/// Returns the name of the interface that carries `network` on a host.
+fn carrier(network: &Network, reply: Reply<'_>) -> Option<String> {
+    let Reply::Report(report) = reply else { return network.parent.clone() };
+    if network.driver == DriverKind::Overlay {
+        return report.interfaces.iter().find(|interface| interface.underlay).map(|interface| interface.name.clone());
+    }
+    report.inventory.networks.iter().find(|own| own.id == network.id).unwrap_or(network).parent.clone()
+}
+
+fn recent_events(reports: &[(&HostView, &Report)]) -> Vec<HostEvent> {
+    let mut events: Vec<_> =
+        reports.iter().flat_map(|(host, report)| report.events.iter().map(|event| (&host.id, event))).collect();
+    events.sort_by_key(|(_, event)| event.time);
+    let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));
+    recent.map(|(host, event)| HostEvent { host: (*host).clone(), event: (*event).clone() }).collect()
+}

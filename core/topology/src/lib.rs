@@ -1,0 +1,20 @@
+//! The map of a cluster: its hosts, interfaces, networks and endpoints, with each problem attached to the object that
+//! it concerns.
+//!
+//! Each host describes itself in a [`Report`]. The host that serves a request collects the reports and passes them to
+//! [`Topology::assemble`], together with the store's [`Inventory`] for the hosts that did not respond.
+
+#![forbid(unsafe_code)]
+
+mod assemble;
+mod findings;
+mod map;
+mod report;
+mod subnet;
+#[cfg(test)]
+mod tests;
+
+pub use assemble::{MAX_EVENTS, Reply, Sources};
+pub use map::{Attachment, Endpoint, Finding, Host, HostEvent, Interface, Network, Store, Topology};
+pub use report::{Inventory, Report};
+pub use subnet::{Purpose, Range, Reserved, Subnet};

@@ -1,0 +1,90 @@
+//! The parts of the topology that one host knows.
+
+use crate::map::{Endpoint, Finding, Interface, Network};
+use crate::subnet::Subnet;
+use model::HostId;
+use model::view::{self, EndpointView, Event, Health, NetworkView};
+use serde::{Deserialize, Serialize};
+
+/// A host's description of itself. Hosts of different versions exchange it, so new fields need defaults.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// All networks, and the host's own endpoints.
+    pub inventory: Inventory,
+    /// The host's interfaces.
+    pub interfaces: Vec<Interface>,
+    /// The problems that the host detects.
+    pub findings: Vec<view::Finding>,
+    /// The host's most recent events, oldest first.
+    pub events: Vec<Event>,
+}
+
+/// Networks and endpoints, as one host sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inventory {
+    /// The networks, without their `hosts`.
+    pub networks: Vec<Network>,
+    /// The endpoints.
+    pub endpoints: Vec<Endpoint>,
+}
+
+impl Inventory {
+    /// Converts the views that `observer` has of the networks.
+    pub fn new(observer: &HostId, views: &[NetworkView]) -> Self {
+        Self {
+            networks: views.iter().map(|view| network(observer, view)).collect(),
+            endpoints: views.iter().flat_map(|view| &view.endpoints).map(|view| endpoint(observer, view)).collect(),
+        }
+    }
+}
+
+fn network(observer: &HostId, view: &NetworkView) -> Network {
+    Network {
+        id: view.id.clone(),
+        name: view.name.clone(),
+        driver: view.driver,
+        parent: Some(view.parent.clone()).filter(|parent| !parent.is_empty()),
+        vni: view.vni,
+        encrypted: view.settings.encrypted,
+        internal: view.internal,
+        dhcp: view.settings.dhcp,
+        dns_servers: view.name_servers.clone(),
+        mtu: view.settings.mtu,
+        subnets: view.subnets.iter().map(|usage| Subnet::new(observer, view, usage)).collect(),
+        hosts: Vec::new(),
+        findings: health_findings(observer, "network", &view.name, &view.health),
+    }
+}
+
+fn endpoint(observer: &HostId, view: &EndpointView) -> Endpoint {
+    let learned = view.advertised.iter().filter(|address| !view.addresses.contains(address));
+    Endpoint {
+        id: view.id.clone(),
+        name: view.name.clone(),
+        aliases: view.aliases.clone(),
+        network: view.network_id.clone(),
+        host: view.host.clone(),
+        runtime: view.owner.as_ref().map(|owner| owner.engine),
+        addresses: view.addresses.iter().chain(learned).copied().collect(),
+        mac: view.link_mac.or(view.mac),
+        interface: view.link.clone(),
+        mtu: view.mtu,
+        published: view.published.clone(),
+        created: view.created,
+        findings: health_findings(observer, "endpoint", &view.name, &view.health),
+    }
+}
+
+fn health_findings(observer: &HostId, object: &str, name: &str, health: &Health) -> Vec<Finding> {
+    let Health::Degraded { code, reason, hint } = health else { return Vec::new() };
+    vec![Finding {
+        code: *code,
+        object: object.into(),
+        name: name.into(),
+        problem: reason.clone(),
+        hint: hint.clone(),
+        reported_by: vec![observer.clone()],
+    }]
+}

@@ -1,0 +1,107 @@
+//! Subnets, with the details that an address map needs.
+
+use ipnet::IpNet;
+use model::HostId;
+use model::view::{NetworkView, SubnetUse};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// A subnet and the usage of its addresses. The endpoints list their own addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopologySubnet"))]
+pub struct Subnet {
+    /// Subnet in CIDR notation.
+    pub prefix: IpNet,
+    /// Default gateway, which may be outside the subnet.
+    pub gateway: Option<IpAddr>,
+    /// Ranges for dynamic allocation. If empty, the whole subnet is used.
+    pub ranges: Vec<Range>,
+    /// Number of addresses in use, including the network, broadcast and reserved addresses.
+    pub in_use: u128,
+    /// Number of addresses available for dynamic allocation. Can exceed 64 bits for IPv6. If a DHCP server manages the
+    /// subnet, this does not account for the server's pool or its other clients.
+    pub available: u128,
+    /// Addresses in the subnet that endpoints cannot get, in ascending order.
+    pub reserved: Vec<Reserved>,
+}
+
+/// An inclusive range of IP addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopologyRange"))]
+pub struct Range {
+    /// First address.
+    pub first: IpAddr,
+    /// Last address.
+    pub last: IpAddr,
+}
+
+/// An address that is used by something other than an endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ReservedAddress"))]
+pub struct Reserved {
+    /// IP address.
+    pub address: IpAddr,
+    /// The address's purpose. An address with two purposes is listed twice.
+    pub purpose: Purpose,
+    /// Name of an auxiliary address.
+    pub name: Option<String>,
+    /// The host that owns a host-access address.
+    pub host: Option<HostId>,
+}
+
+/// The purpose of a reserved address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AddressPurpose"))]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    /// The default gateway.
+    Gateway,
+    /// An address excluded with `--aux-address`.
+    Auxiliary,
+    /// A host's own address on a network with `host_access`.
+    HostAccess,
+    /// The Trunkline DNS server.
+    Dns,
+}
+
+impl Subnet {
+    /// Describes one subnet of `network`, as the host `observer` sees it.
+    pub(crate) fn new(observer: &HostId, network: &NetworkView, usage: &SubnetUse) -> Self {
+        let model::Subnet { prefix, gateway, ranges, aux, .. } = &usage.subnet;
+        let mut subnet = Self {
+            prefix: *prefix,
+            gateway: *gateway,
+            ranges: ranges.iter().map(|range| Range { first: range.first(), last: range.last() }).collect(),
+            in_use: usage.ips_in_use,
+            available: usage.dynamic_ips_available,
+            reserved: Vec::new(),
+        };
+        let entry = |address: &IpAddr, purpose| Reserved { address: *address, purpose, name: None, host: None };
+        let gateway = gateway.iter().map(|address| entry(address, Purpose::Gateway));
+        let dns = network.name_servers.iter().map(|address| entry(address, Purpose::Dns));
+        let aux = aux.iter().map(|(name, ip)| Reserved { name: Some(name.clone()), ..entry(ip, Purpose::Auxiliary) });
+        let own = |address| Reserved { host: Some(observer.clone()), ..entry(address, Purpose::HostAccess) };
+        let host_access = network.host_addresses.iter().map(own);
+        gateway.chain(dns).chain(aux).chain(host_access).for_each(|reserved| subnet.reserve(reserved));
+        subnet
+    }
+
+    /// Adds what another host knows about the same subnet.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        // A host counts only the allocations of the networks that it uses, so the highest count is the complete one.
+        if other.in_use > self.in_use {
+            (self.in_use, self.available) = (other.in_use, other.available);
+        }
+        let host_access = other.reserved.iter().filter(|reserved| reserved.purpose == Purpose::HostAccess);
+        host_access.for_each(|reserved| self.reserve(reserved.clone()));
+    }
+
+    /// Adds a reserved address, unless it is outside the subnet or already listed.
+    fn reserve(&mut self, reserved: Reserved) {
+        if self.prefix.contains(&reserved.address)
+            && let Err(position) = self.reserved.binary_search(&reserved)
+        {
+            self.reserved.insert(position, reserved);
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Tests of merging reports and placing findings.
+
+use crate::*;
+use model::view::{self, Event, HostState, HostView, StoreState};
+use model::{DriverKind, EndpointId, FindingCode, HostId, NetworkId, Timestamp};
+
+fn host_id(n: u8) -> HostId {
+    HostId::from_entropy([n; 32])
+}
+
+fn host(n: u8) -> HostView {
+    HostView {
+        id: host_id(n),
+        name: format!("h{n}"),
+        this: n == 0,
+        status: HostState::Alive,
+        vtep: None,
+        gossip: None,
+        underlay_mtu: None,
+        endpoints: 0,
+        version: "1".into(),
+    }
+}
+
+fn network(parent: &str, in_use: u128) -> Network {
+    let prefix = "10.0.0.0/24".parse().unwrap();
+    let subnet = Subnet { prefix, gateway: None, ranges: vec![], in_use, available: 256 - in_use, reserved: vec![] };
+    Network {
+        id: NetworkId::from_entropy([1; 32]),
+        name: "lan".into(),
+        driver: DriverKind::Macvlan,
+        parent: Some(parent.into()),
+        vni: None,
+        encrypted: false,
+        internal: false,
+        dhcp: false,
+        dns_servers: vec![],
+        mtu: None,
+        subnets: vec![subnet],
+        hosts: vec![],
+        findings: vec![],
+    }
+}
+
+fn endpoint(id: u8, name: &str, host: u8) -> Endpoint {
+    Endpoint {
+        id: EndpointId::from_entropy([id; 32]),
+        name: name.into(),
+        aliases: vec![],
+        network: NetworkId::from_entropy([1; 32]),
+        host: host_id(host),
+        runtime: None,
+        addresses: vec![],
+        mac: None,
+        interface: None,
+        mtu: None,
+        published: vec![],
+        created: Timestamp(0),
+        findings: vec![],
+    }
+}
+
+fn report(network: Network, endpoints: Vec<Endpoint>) -> Report {
+    let interface = Interface {
+        name: network.parent.clone().unwrap(),
+        kind: "physical".into(),
+        vlan: None,
+        lower: None,
+        master: None,
+        up: true,
+        carrier: true,
+        mtu: 1500,
+        subnets: vec![],
+        underlay: false,
+        findings: vec![],
+    };
+    let inventory = Inventory { networks: vec![network], endpoints };
+    Report { inventory, interfaces: vec![interface], ..Report::default() }
+}
+
+fn assemble(replies: [Reply<'_>; 2], stored: &Inventory) -> Topology {
+    let hosts = [host(0), host(1)];
+    Topology::assemble(&Sources {
+        clustered: true,
+        redacted: false,
+        store_name: "etcd".into(),
+        store_state: StoreState::Reachable { since: Timestamp(0) },
+        hosts: hosts.iter().zip(replies).collect(),
+        stored,
+    })
+}
+
+fn of_reports(reports: &[Report; 2]) -> Topology {
+    assemble(reports.each_ref().map(Reply::Report), &Inventory::default())
+}
+
+fn names(topology: &Topology) -> Vec<&str> {
+    topology.endpoints.iter().map(|endpoint| endpoint.name.as_str()).collect()
+}
+
+fn finding(object: &str, name: &str) -> view::Finding {
+    view::Finding::new(FindingCode::RepairFailed, object, name, "broken")
+}
+
+#[test]
+fn usage_and_parent_come_from_the_host_that_uses_the_network() {
+    let topology =
+        of_reports(&[report(network("eth0", 2), vec![]), report(network("ens3", 3), vec![endpoint(1, "db", 1)])]);
+    let network = &topology.networks[0];
+    assert_eq!((network.subnets[0].in_use, network.subnets[0].available), (3, 253));
+    assert_eq!(network.hosts, [Attachment { host: host_id(1), interface: Some("ens3".into()) }]);
+    assert!(!topology.partial);
+}
+
+#[test]
+fn store_stands_in_only_for_hosts_without_a_report() {
+    let stored = Inventory { networks: vec![], endpoints: vec![endpoint(1, "detached", 0), endpoint(2, "db", 1)] };
+    let local = report(network("eth0", 2), vec![endpoint(3, "web", 0)]);
+    let topology = assemble([Reply::Report(&local), Reply::Failed("timed out")], &stored);
+    assert_eq!(names(&topology), ["db", "web"]);
+    assert_eq!((topology.partial, topology.hosts[1].unavailable.as_deref()), (true, Some("timed out")));
+    assert!(!assemble([Reply::Report(&local), Reply::NotQueried], &stored).partial);
+}
+
+#[test]
+fn report_cannot_add_foreign_duplicate_or_dangling_endpoints() {
+    let dangling = Endpoint { network: NetworkId::from_entropy([9; 32]), ..endpoint(3, "dangling", 1) };
+    let hostile = report(network("eth0", 2), vec![endpoint(2, "foreign", 0), endpoint(1, "duplicate", 1), dangling]);
+    assert_eq!(names(&of_reports(&[report(network("eth0", 2), vec![endpoint(1, "web", 0)]), hostile])), ["web"]);
+}
+
+#[test]
+fn findings_are_attached_to_their_objects() {
+    type Place = fn(&Topology) -> &Vec<Finding>;
+    let cases: [(&str, &str, Place); 8] = [
+        ("endpoint", "web", |t| &t.endpoints[1].findings),
+        ("pool", "lan", |t| &t.networks[0].findings),
+        ("parent", "eth0", |t| &t.hosts[1].interfaces[0].findings),
+        ("link", "trunkline parent eth0", |t| &t.hosts[1].interfaces[0].findings),
+        ("host", "h0", |t| &t.hosts[0].findings),
+        ("claim", "10.0.0.9", |t| &t.store.findings),
+        ("endpoint", "removed", |t| &t.hosts[1].findings),
+        ("intent", "attach", |t| &t.hosts[1].findings),
+    ];
+    let reports = [0, 1].map(|n| report(network("eth0", 2), vec![endpoint(n, "web", n)]));
+    for (object, name, place) in cases {
+        let mut topology = of_reports(&reports);
+        topology.add_findings(&host_id(1), &[finding(object, name), finding(object, name)]);
+        assert_eq!(place(&topology).len(), 1, "{object} {name}");
+        assert_eq!(format!("{topology:?}").matches("broken").count(), 1, "{object} {name}");
+    }
+}
+
+#[test]
+fn same_problem_from_two_hosts_is_listed_once() {
+    let report = Report { findings: vec![finding("network", "lan")], ..report(network("eth0", 2), vec![]) };
+    let topology = of_reports(&[report.clone(), report]);
+    let reporters: Vec<_> = topology.networks[0].findings.iter().map(|finding| &finding.reported_by).collect();
+    assert_eq!(reporters, [&[host_id(0), host_id(1)]]);
+}
+
+#[test]
+fn events_are_merged_by_time_and_limited() {
+    let event = |time: usize| Event {
+        time: Timestamp(time as u64),
+        object: "endpoint".into(),
+        action: "connect".into(),
+        id: String::new(),
+        name: String::new(),
+        attributes: Default::default(),
+    };
+    let report = |n: usize| Report { events: (0..MAX_EVENTS).map(|i| event(2 * i + n)).collect(), ..Report::default() };
+    let times: Vec<_> = of_reports(&[report(0), report(1)]).events.iter().map(|e| e.event.time.0 as usize).collect();
+    assert_eq!(times, Vec::from_iter(MAX_EVENTS..2 * MAX_EVENTS));
+}

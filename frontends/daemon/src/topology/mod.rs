@@ -1,0 +1,91 @@
+//! Serves `GET /v1/topology`.
+//!
+//! The cost of a request depends on who sends it:
+//!
+//! | Client | Other hosts | Freshness |
+//! |---|---|---|
+//! | The API socket | Queried | Everything is computed for the request |
+//! | A viewer token | Queried, but they send only a changed report | Cached; see `report` |
+//! | Any other user | Never queried | Cached and redacted |
+//!
+//! All work happens in requests, so an unwatched daemon does none.
+
+mod interfaces;
+mod memo;
+mod replies;
+mod report;
+
+pub(crate) use report::ReportQuery;
+
+use crate::app::App;
+use crate::document::Document;
+use crate::public::{self, Redact};
+use crate::response::json;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use memo::Memo;
+use parking_lot::Mutex;
+use replies::Replies;
+use std::sync::Arc;
+use std::time::Duration;
+use topology::{Inventory, Reply, Report, Sources, Topology};
+
+/// Minimum time between two rounds of queries for viewers, however many there are.
+const VIEWER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The cached responses and their inputs.
+#[derive(Debug, Default)]
+pub(crate) struct Cache {
+    report: report::Cache,
+    stored: Memo<Arc<Inventory>>,
+    public: Memo<Document>,
+    viewer: Memo<Document>,
+    /// The inputs of the viewers' latest document, to skip rebuilding it if nothing has changed.
+    previous: Mutex<Option<(Replies, Document)>>,
+}
+
+/// Returns the current topology.
+pub(crate) async fn current(State(app): State<App>) -> Response {
+    json(StatusCode::OK, &Replies::fresh(&app).assemble(&app))
+}
+
+/// Returns the cached topology to the holder of a viewer token.
+pub(crate) async fn for_viewer(State(app): State<App>, headers: HeaderMap) -> Response {
+    let document = app.topology.viewer.get(0, || {
+        let mut previous = app.topology.previous.lock();
+        let replies = Replies::cached(&app, previous.as_ref().map(|(replies, _)| replies));
+        let unchanged = previous.take().filter(|(old, _)| *old == replies).map(|(_, document)| document);
+        let document = unchanged.unwrap_or_else(|| Document::json(&replies.assemble(&app)));
+        *previous = Some((replies, document.clone()));
+        (document, VIEWER_INTERVAL)
+    });
+    document.respond(&headers)
+}
+
+/// Returns the cached, redacted topology to any user.
+pub(crate) async fn for_public(State(app): State<App>, headers: HeaderMap) -> Response {
+    let document = app.topology.public.get(report::event_count(&app.engine), || {
+        let topology = redacted(&app);
+        (Document::json(&topology), report::inventory_lifetime(topology.endpoints.len()))
+    });
+    document.respond(&headers)
+}
+
+/// Builds the topology only from values that have passed through [`Redact`], so that a new field cannot leak anything.
+fn redacted(app: &App) -> Topology {
+    let hosts = app.engine.cached_hosts().redact();
+    let this = hosts.iter().find(|host| host.this);
+    let stored = this.map(|host| Inventory::new(&host.id, &app.engine.networks().redact())).unwrap_or_default();
+    let findings = report::cached_findings(app, this.map_or(0, |host| host.endpoints)).redact();
+    let report = Report { inventory: stored.clone(), findings, ..Report::default() };
+    let reply = |this| if this { Reply::Report(&report) } else { Reply::NotQueried };
+    Topology::assemble(&Sources {
+        clustered: app.membership.is_some(),
+        redacted: true,
+        store_name: public::store_type(&replies::store_name(app)),
+        store_state: app.engine.store_state().redact(),
+        hosts: hosts.iter().map(|host| (host, reply(host.this))).collect(),
+        stored: &stored,
+    })
+}

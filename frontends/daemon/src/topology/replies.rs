@@ -1,0 +1,111 @@
+//! Collects the reports of all hosts in bounded time.
+
+use super::report::{self, ReportQuery, Versioned};
+use crate::app::App;
+use crate::remote;
+use model::HostId;
+use model::view::{HostState, HostView, StoreState};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
+use topology::{Inventory, Reply, Sources, Topology};
+
+/// Time that a live host has to respond.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time that a host without a store lease has to respond. It is probably down, but may have lost only the store.
+const SUSPECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Time to wait for the store's endpoints. A store that has just failed blocks reads until the engine notices.
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A host's report, or the reason why there is none.
+type Outcome = Result<Arc<Versioned>, String>;
+
+/// Everything that a topology is built from.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Replies {
+    hosts: Vec<(HostView, Outcome)>,
+    store_state: StoreState,
+    /// The store's records. Empty if every host has responded.
+    stored: Arc<Inventory>,
+}
+
+impl Replies {
+    /// Requests a new report from every host.
+    pub(super) fn fresh(app: &App) -> Self {
+        Self::collect(app, &ReportQuery::default(), &[], |this| Arc::new(read_store(app, this)))
+    }
+
+    /// Requests the cached reports. Hosts do not resend those in `previous`.
+    pub(super) fn cached(app: &App, previous: Option<&Self>) -> Self {
+        let previous = previous.map_or(&[][..], |previous| &previous.hosts);
+        let known = previous.iter().filter_map(|(_, outcome)| Some(outcome.as_ref().ok()?.digest)).collect();
+        Self::collect(app, &ReportQuery { cached: true, known }, previous, |this| {
+            app.topology.stored.get(report::event_count(&app.engine), || {
+                let stored = read_store(app, this);
+                let lifetime = report::inventory_lifetime(stored.endpoints.len());
+                (Arc::new(stored), lifetime)
+            })
+        })
+    }
+
+    fn collect(
+        app: &App,
+        query: &ReportQuery,
+        previous: &[(HostView, Outcome)],
+        stored: impl FnOnce(&HostId) -> Arc<Inventory>,
+    ) -> Self {
+        let is_live = |host: &HostView| host.this || host.status == HostState::Alive;
+        let (live, suspect): (Vec<_>, Vec<_>) = app.engine.cached_hosts().into_iter().partition(is_live);
+        let mut responses = remote::call_each(app, live, query, TIMEOUT);
+        responses.extend(remote::call_each(app, suspect, query, SUSPECT_TIMEOUT));
+        responses.sort_by(|(a, _), (b, _)| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+        let unchanged = |id: &HostId| {
+            let found = previous.iter().find(|(host, _)| host.id == *id);
+            found.map_or_else(|| Err("the host sent no report".to_owned()), |(_, outcome)| outcome.clone())
+        };
+        let mut hosts = Vec::new();
+        for (host, response) in responses {
+            let outcome = match response {
+                Ok(Some(report)) => Ok(Arc::new(report)),
+                Ok(None) => unchanged(&host.id),
+                Err(error) => Err(error.message),
+            };
+            hosts.push((host, outcome));
+        }
+        let is_partial = hosts.iter().any(|(_, outcome)| outcome.is_err());
+        let this = hosts.iter().find(|(host, _)| host.this && is_partial);
+        let stored = this.map(|(host, _)| stored(&host.id)).unwrap_or_default();
+        Self { hosts, store_state: app.engine.store_state(), stored }
+    }
+
+    /// Builds the unredacted topology.
+    pub(super) fn assemble(&self, app: &App) -> Topology {
+        let hosts = self.hosts.iter().map(|(host, outcome)| match outcome {
+            Ok(versioned) => (host, Reply::Report(&versioned.report)),
+            Err(reason) => (host, Reply::Failed(reason)),
+        });
+        Topology::assemble(&Sources {
+            clustered: app.membership.is_some(),
+            redacted: false,
+            store_name: store_name(app),
+            store_state: self.store_state.clone(),
+            hosts: hosts.collect(),
+            stored: &self.stored,
+        })
+    }
+}
+
+/// Lists the networks with the endpoints of all hosts. Returns an empty inventory if the store is too slow.
+fn read_store(app: &App, this: &HostId) -> Inventory {
+    let (engine, (sender, receiver)) = (Arc::clone(&app.engine), mpsc::channel());
+    // If the thread cannot start, the sender is dropped and the wait ends immediately.
+    let _ = thread::Builder::new().name("topology".into()).spawn(move || sender.send(engine.networks()));
+    Inventory::new(this, &receiver.recv_timeout(STORE_TIMEOUT).unwrap_or_default())
+}
+
+/// Returns the store's type and location.
+pub(super) fn store_name(app: &App) -> String {
+    app.managed.as_ref().map(|managed| managed.config.store.address.to_string()).unwrap_or_default()
+}

@@ -1,0 +1,103 @@
+//! This host's report, and the query with which hosts request it.
+//!
+//! An event invalidates the cached report. Changes that cause no event appear when it expires. Lifetimes grow with the
+//! number of endpoints, as the cost does, so that viewers use a small and constant share of a CPU.
+
+use super::interfaces;
+use super::memo::Memo;
+use crate::app::App;
+use crate::document::digest;
+use crate::remote::{Incoming, Query};
+use crate::response::ApiError;
+use engine::Engine;
+use model::Timestamp;
+use model::view::{Event, Finding, HostView};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use topology::{Inventory, MAX_EVENTS, Report};
+
+/// The cached report and its most expensive part.
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    report: Memo<Arc<Versioned>>,
+    findings: Memo<Vec<Finding>>,
+}
+
+/// A report with a hash of its contents.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Versioned {
+    pub(super) digest: u64,
+    pub(super) report: Report,
+}
+
+/// Requests a host's report. The response is `None` if the report is one of those in `known`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ReportQuery {
+    /// Whether a cached report is acceptable.
+    pub(super) cached: bool,
+    /// The digests of the cached reports that the caller already has.
+    pub(super) known: Vec<u64>,
+}
+
+impl Query for ReportQuery {
+    const NAME: &'static str = "topology";
+    type Response = Option<Versioned>;
+
+    fn handle(self, app: &App, incoming: &mut Incoming<'_>) -> Result<Self::Response, ApiError> {
+        let this = app.engine.cached_hosts().into_iter().find(|host| host.this);
+        let this = this.ok_or_else(|| {
+            ApiError::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, "the host has not registered with the store yet")
+                .with_code(model::ErrorCode::HostNotFound)
+        })?;
+        if !self.cached {
+            // The full check reads the whole store, so only the host that serves the request runs it.
+            let findings = if incoming.host().is_none() { app.engine.status().degraded } else { findings(&app.engine) };
+            return Ok(Some(build(app, &this, findings)));
+        }
+        let cached = app.topology.report.report.get(event_count(&app.engine), || {
+            (Arc::new(build(app, &this, cached_findings(app, this.endpoints))), inventory_lifetime(this.endpoints))
+        });
+        Ok((!self.known.contains(&cached.digest)).then(|| Versioned::clone(&cached)))
+    }
+}
+
+fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
+    let mut inventory = Inventory::new(&this.id, &app.engine.networks());
+    inventory.endpoints.retain(|endpoint| endpoint.host == this.id);
+    let events = app.engine.events_since(Timestamp(0));
+    let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));
+    let events = recent.map(|event| Event::clone(event)).collect();
+    let report = Report { inventory, interfaces: interfaces::list(app, this.vtep), findings, events };
+    // The host's ID keeps two hosts with identical reports from having the same digest.
+    Versioned { digest: digest(&serde_json::to_vec(&(&this.id, &report)).unwrap_or_default()), report }
+}
+
+fn findings(engine: &Engine) -> Vec<Finding> {
+    engine.status().degraded
+}
+
+/// Returns this host's cached findings. Computing them inspects the namespace of each of the host's `endpoints`.
+pub(super) fn cached_findings(app: &App, endpoints: usize) -> Vec<Finding> {
+    // Containers start and stop all the time, and doing so rarely affects the findings.
+    let is_routine = |object, action| object == "sandbox" || matches!(action, "reserve" | "connect" | "disconnect");
+    let counts = app.engine.event_counts().into_iter();
+    let version = counts.filter(|((object, action), _)| !is_routine(*object, *action)).map(|(_, count)| count).sum();
+    app.topology.report.findings.get(version, || (findings(&app.engine), lifetime(endpoints, 50)))
+}
+
+/// Returns the number of events since startup, which serves as the version of the cached values.
+pub(super) fn event_count(engine: &Engine) -> u64 {
+    engine.event_counts().values().sum()
+}
+
+/// Returns the lifetime of a cached list of `endpoints` endpoints.
+pub(super) fn inventory_lifetime(endpoints: usize) -> Duration {
+    lifetime(endpoints, 10)
+}
+
+/// Returns one second plus `millis_per_endpoint` for each endpoint, up to one minute.
+fn lifetime(endpoints: usize, millis_per_endpoint: u64) -> Duration {
+    Duration::from_millis(1000 + (endpoints as u64).saturating_mul(millis_per_endpoint).min(59_000))
+}

@@ -1,0 +1,95 @@
+//! The web server for the map of the cluster (`trunkline web`).
+//!
+//! The server holds no privilege and no data. It serves the page's files, and relays three API routes to the daemon's
+//! public socket together with the browser's viewer token. The daemon verifies the token and caches the responses.
+//!
+//! - `connections` accepts connections and limits their number and lifetime.
+//! - `guard` checks each request's `Host` and `Origin`, and adds the security headers.
+//! - `page` serves the files, and `relay` serves `/api`.
+
+#![forbid(unsafe_code)]
+
+mod config;
+mod connections;
+mod error;
+mod guard;
+mod page;
+mod relay;
+mod tls;
+
+pub use config::Flags;
+pub use error::Error;
+
+use guard::Guard;
+use page::Page;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::sync::Arc;
+use tls::Identity;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// A server that has opened its port and read its files, and therefore needs no further privileges.
+#[derive(Debug)]
+pub struct Server {
+    listener: TcpListener,
+    address: SocketAddr,
+    identity: Option<Identity>,
+    guard: Guard,
+    page: Page,
+}
+
+impl Server {
+    /// Reads the page and the certificate, and listens. Starts no threads, so the caller can then drop its privileges.
+    ///
+    /// # Errors
+    /// Fails if the page is not installed, the certificate is unusable, or the address cannot be bound.
+    pub fn bind(flags: &Flags) -> Result<Self, Error> {
+        let page = Page::find(flags.assets.as_deref())?;
+        let failed = |source| Error::Listen { address: flags.listen, source };
+        let listener = TcpListener::bind(flags.listen).map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let names: Vec<String> = flags.allow_host.iter().cloned().chain([host_name]).collect();
+        let identity = Identity::for_flags(flags, &names)?;
+        let guard = Guard { is_loopback: flags.is_loopback(), is_tls: identity.is_some(), names };
+        Ok(Self { listener, address, identity, guard, page })
+    }
+
+    /// Returns the page's URL. For a wildcard address, it has the first `--allow-host` name or else the host's name.
+    pub fn url(&self) -> String {
+        let scheme = if self.identity.is_some() { "https" } else { "http" };
+        match self.guard.names.first().filter(|_| self.address.ip().is_unspecified()) {
+            Some(name) => format!("{scheme}://{name}:{}/", self.address.port()),
+            None => format!("{scheme}://{}/", self.address),
+        }
+    }
+
+    /// Returns the SHA-256 fingerprint of the certificate, or `None` if the server does not use TLS.
+    pub fn fingerprint(&self) -> Option<&str> {
+        self.identity.as_ref().map(|identity| identity.fingerprint.as_str())
+    }
+
+    /// Serves requests until SIGTERM or SIGINT. `public_socket` is the path of the daemon's public socket.
+    ///
+    /// # Errors
+    /// Fails if the async runtime or the signal handlers cannot be set up.
+    pub fn run(self, public_socket: &Path) -> Result<(), Error> {
+        let failed = |operation| move |source| Error::Start { operation, source };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let router = relay::routes(public_socket)
+            .merge(self.page.routes())
+            .layer(axum::middleware::from_fn_with_state(Arc::new(self.guard), guard::check));
+        runtime.map_err(failed("start the async runtime"))?.block_on(async {
+            let stop = |kind| signal(kind).map_err(failed("install signal handlers"));
+            let (mut term, mut int) = (stop(SignalKind::terminate())?, stop(SignalKind::interrupt())?);
+            self.listener.set_nonblocking(true).map_err(failed("configure the socket"))?;
+            let listener = tokio::net::TcpListener::from_std(self.listener).map_err(failed("register the socket"))?;
+            tokio::select! {
+                () = connections::serve(listener, self.identity.map(|identity| identity.config.into()), router) => {}
+                _ = term.recv() => {}
+                _ = int.recv() => {}
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! Loads the server's certificate, or creates a self-signed one.
+
+use crate::config::Flags;
+use crate::error::Error;
+use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair};
+use ring::digest::{SHA256, digest};
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::fmt::Display;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// Name of the file with the self-signed certificate and its key.
+const FILE_NAME: &str = "self-signed.pem";
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Validity of a self-signed certificate. Apple's systems reject more than 825 days.
+const VALID_DAYS: u32 = 800;
+
+/// Age after which the next start replaces a saved certificate.
+const RENEWAL_DAYS: u32 = 700;
+
+/// The TLS configuration and the fingerprint of its certificate.
+#[derive(Debug)]
+pub(crate) struct Identity {
+    pub(crate) config: Arc<ServerConfig>,
+    /// The SHA-256 hash of the certificate, formatted as browsers and OpenSSL show it.
+    pub(crate) fingerprint: String,
+}
+
+impl Identity {
+    /// Returns the identity for a server with the DNS `names`, or `None` if it does not use TLS.
+    pub(crate) fn for_flags(flags: &Flags, names: &[String]) -> Result<Option<Self>, Error> {
+        let read = |path: &Path| fs::read(path).map_err(Error::file("read", path));
+        if let Some((certificate, key)) = flags.tls_cert.as_deref().zip(flags.tls_key.as_deref()) {
+            return Self::from_pem(&read(certificate)?, &read(key)?).map(Some);
+        }
+        if flags.is_loopback() {
+            return Ok(None);
+        }
+        let saved = flags.state_dir.as_ref().map(|directory| directory.join(FILE_NAME));
+        if let Some(identity) = saved.as_deref().and_then(Self::restore) {
+            return Ok(Some(identity));
+        }
+        let address = Some(flags.listen.ip()).filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string());
+        let pem = self_signed(names.iter().cloned().chain(address).collect()).map_err(tls_error)?;
+        if let Some(path) = &saved {
+            save(path, &pem).map_err(Error::file("write", path))?;
+        }
+        Self::from_pem(pem.as_bytes(), pem.as_bytes()).map(Some)
+    }
+
+    /// Loads a saved certificate. Returns `None` if it is missing, damaged or due for renewal.
+    fn restore(path: &Path) -> Option<Self> {
+        let age = fs::metadata(path).ok()?.modified().ok()?.elapsed().unwrap_or_default();
+        let pem = fs::read(path).ok().filter(|_| age < DAY * RENEWAL_DAYS)?;
+        Self::from_pem(&pem, &pem).ok()
+    }
+
+    fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, Error> {
+        let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>().map_err(tls_error)?;
+        let leaf = chain.first().ok_or_else(|| tls_error("the certificate file contains no PEM certificate"))?;
+        let fingerprint: Vec<_> = digest(&SHA256, leaf).as_ref().iter().map(|byte| format!("{byte:02X}")).collect();
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| tls_error("the key file contains no PEM key"))?;
+        let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().map_err(tls_error)?;
+        let config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(tls_error)?;
+        Ok(Self { config: Arc::new(config), fingerprint: fingerprint.join(":") })
+    }
+}
+
+fn tls_error(reason: impl Display) -> Error {
+    Error::Tls(reason.to_string())
+}
+
+/// Returns a new certificate for `names` and its key, in PEM format.
+fn self_signed(names: Vec<String>) -> Result<String, rcgen::Error> {
+    let (mut params, key) = (CertificateParams::new(names)?, KeyPair::generate()?);
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, "Trunkline web server");
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    // The certificate is backdated because the viewer's clock may be behind.
+    let start = time::OffsetDateTime::UNIX_EPOCH + SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default() - DAY;
+    (params.not_before, params.not_after) = (start, start + DAY * VALID_DAYS);
+    Ok(params.self_signed(&key)?.pem() + &key.serialize_pem())
+}
+
+fn save(path: &Path, pem: &str) -> io::Result<()> {
+    // Creating a new file ensures its mode, and never follows a symbolic link.
+    let _ = fs::remove_file(path);
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?.write_all(pem.as_bytes())
+}

@@ -1,0 +1,77 @@
+//! `GET /v1/topology` on a cluster, while hosts and the store fail.
+
+use super::{bearer, request};
+use crate::fixtures::cluster::{Cluster, Underlay};
+use serde_json::{Value, json};
+use testkit::{TestDaemon, until};
+
+fn fresh(daemon: &TestDaemon<'_>) -> Value {
+    request(daemon, "trunkline.sock", "/v1/topology", &[]).json()
+}
+
+/// Returns one field of each element of a list.
+fn column(list: &Value, field: &str) -> Value {
+    list.as_array().unwrap().iter().map(|item| item[field].clone()).collect()
+}
+
+/// Returns the element of a list that has the given name, or null.
+fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+    list.as_array().unwrap().iter().find(|item| item["name"] == name).unwrap_or(&Value::Null)
+}
+
+#[test]
+fn topology_follows_the_cluster_and_is_partial_without_a_host() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let mut cluster = Cluster::with_net(&underlay, &etcd);
+    let token = bearer(&cluster.ok(0, "web token"));
+    let poll =
+        |cluster: &Cluster<'_>, flags: &[&str]| request(&cluster.daemons[0], "public.sock", "/v1/topology", flags);
+    let viewed = |cluster: &Cluster<'_>| poll(cluster, &["-H", &token]).json();
+    until!(viewed(&cluster)["partial"] == false);
+    until!({
+        let etag = format!("If-None-Match: {}", poll(&cluster, &["-H", &token]).header("etag"));
+        poll(&cluster, &["-H", &token, "-H", &etag]).status == 304
+    });
+
+    // h0 does not use this network, so it receives no updates about it from the store.
+    cluster.ok(1, "network create --subnet 10.1.0.0/24 --gateway 10.1.0.1 -o parent=eth0 -o host_access=true lan");
+    cluster.ok(1, "run -d --name db --net lan --ip 10.1.0.9 sleep 3600");
+    until!(column(&viewed(&cluster)["endpoints"], "name") == json!(["c0", "c1", "db"]));
+    until!(column(&poll(&cluster, &[]).json()["endpoints"], "name") == json!(["c0", "c1", "db"]));
+    let topology =
+        testkit::wait_for("all hosts", || Some(fresh(&cluster.daemons[0])).filter(|t| t["partial"] == false));
+    let (h1, lan) = (named(&topology["hosts"], "h1"), named(&topology["networks"], "lan"));
+    assert_eq!(named(&h1["interfaces"], "eth0")["underlay"], true, "{h1}");
+    assert_eq!(lan["hosts"], json!([{"host": h1["id"], "interface": "eth0"}]));
+    assert_eq!(lan["subnets"][0]["in_use"], 5, "{lan}");
+    assert_eq!(column(&lan["subnets"][0]["reserved"], "purpose"), json!(["gateway", "host_access"]));
+    assert_eq!(named(&topology["endpoints"], "db")["interface"], "eth0");
+    assert_eq!(named(&topology["events"], "db")["host"], h1["id"]);
+
+    // Only h1 can detect this, and it emits no event.
+    cluster.ok(1, "exec db ip address flush dev eth0");
+    until!(named(&viewed(&cluster)["endpoints"], "db")["findings"][0]["reported_by"] == json!([h1["id"]]));
+
+    underlay.connect(1, false);
+    let is_from_store = |topology: Value| {
+        let has_reason = named(&topology["hosts"], "h1")["unavailable"].is_string();
+        topology["partial"] == true && has_reason && named(&topology["endpoints"], "db")["host"] == h1["id"]
+    };
+    until!(is_from_store(fresh(&cluster.daemons[0])) && is_from_store(viewed(&cluster)));
+    let public = poll(&cluster, &[]).json();
+    assert_eq!(column(&public["hosts"], "unavailable"), json!([null, null]), "other hosts are not queried");
+    assert_eq!((&public["store"]["name"], column(&public["hosts"], "address")), (&json!("etcd"), json!([null, null])));
+    assert!(public["networks"].as_array().unwrap().iter().all(|network| network["vni"].is_null()), "{public}");
+
+    underlay.connect(1, true);
+    cluster.daemons[1].restart().unwrap();
+    until!(viewed(&cluster)["partial"] == false);
+    underlay.store.set_down("eth0").unwrap();
+    until!({
+        let topology = viewed(&cluster);
+        topology["store"]["state"]["state"] == "unreachable"
+            && topology["store"]["findings"][0]["code"] == "store_unreachable"
+            && column(&topology["endpoints"], "name") == json!(["c0", "c1", "db"])
+    });
+}
