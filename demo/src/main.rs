@@ -18,6 +18,7 @@ mod svg;
 mod tools;
 mod tour;
 mod trunk;
+mod web;
 
 use clap::Parser;
 use fixture::Fixture;
@@ -40,6 +41,12 @@ enum Command {
     Lan,
     /// An overlay between two hosts on etcd, observed by a Serf agent
     Overlay,
+    /// A cluster that keeps running, with its live map in your browser
+    Web {
+        /// Address of the web server. Port 0 selects a free port
+        #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0")]
+        listen: String,
+    },
 }
 
 /// Runs the selected demo and exits with code 1 if any check fails.
@@ -51,6 +58,7 @@ fn main() -> ExitCode {
         Command::Tour { svg } => tour::run(svg.as_deref()),
         Command::Lan => lan().map_err(Into::into),
         Command::Overlay => overlay::overlay().map_err(Into::into),
+        Command::Web { listen } => web::run(&listen),
     };
     result.map_or_else(
         |error| {

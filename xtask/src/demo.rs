@@ -15,6 +15,9 @@ pub(crate) struct Args {
     /// Also save the terminal output as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
+    /// Keep a cluster running and serve its live map to your browser; installs etcd-server and Node.js
+    #[arg(long, conflicts_with_all = ["demo", "svg"])]
+    web: bool,
     #[command(flatten)]
     binaries: dist::Prebuilt,
 }
@@ -34,6 +37,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     setup::require_root_on_debian("installs packages and creates network namespaces")?;
     setup::require_namespaces()?;
     let (name, extra_packages) = match args.demo {
+        _ if args.web => ("web", packages::WEB_DEMO),
         Demo::Tour => ("tour", [].as_slice()),
         Demo::Lan => ("lan", packages::LAN_DEMO),
         Demo::Overlay => ("overlay", packages::OVERLAY_DEMO),
@@ -47,5 +51,9 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         }
         command.push(format!("--svg={}", path.display()));
     }
-    vm::run_on_suitable_kernel(command, &[("TRUNKLINE_BIN", binaries.join("trunkline"))], args.demo == Demo::Lan)
+    let mut variables = vec![("TRUNKLINE_BIN", binaries.join("trunkline"))];
+    if args.web {
+        variables.push(("TRUNKLINE_WEB_DIR", args.binaries.page()?));
+    }
+    vm::run_on_suitable_kernel(command, &variables, args.demo == Demo::Lan)
 }

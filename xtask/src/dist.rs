@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::error::Error;
 use crate::setup::packages;
-use crate::{cargo, process, progress};
+use crate::{cargo, process, progress, web};
 
 /// The shipped binaries: the daemon with its CLI, and the plugins for Podman and CNI.
 pub(crate) const BINARIES: [&str; 3] = ["trunkline", "trunkline-netavark", "trunkline-cni"];
@@ -26,6 +26,20 @@ impl Prebuilt {
             None => packages::install(&[packages::BUILD]).and_then(|()| build()),
         }
     }
+
+    /// Returns the directory of the web page. Builds the page unless the user's directory contains it.
+    pub(crate) fn page(&self) -> Result<PathBuf, Error> {
+        let given = self.bin_dir.as_ref().and_then(|directory| directory.join("web").canonicalize().ok());
+        given.map_or_else(web::build, Ok)
+    }
+}
+
+/// Builds the shipped binaries and the web page, and prints their directory.
+pub(crate) fn run() -> Result<(), Error> {
+    let directory = build()?;
+    web::build_into(&directory)?;
+    println!("{}", directory.display());
+    Ok(())
 }
 
 /// Builds all shipped binaries and returns the directory that contains them.

@@ -12,8 +12,8 @@ pub(crate) fn run(binaries: &dist::Prebuilt) -> Result<(), Error> {
     if !has_systemd {
         eprintln!("warning: systemd is not running, so the daemon will not start automatically");
     }
-    let binaries = binaries.or_build(dist::build)?;
-    let package = progress::phase("Creating the package", || deb::build(&binaries, deb::Packing::Fast))?;
+    let (page, binaries) = (binaries.page()?, binaries.or_build(dist::build)?);
+    let package = progress::phase("Creating the package", || deb::build(&binaries, &page, deb::Packing::Fast))?;
     apt::install_file(&package)?;
     if !has_systemd {
         println!("Trunkline is installed. Start it with `trunkline daemon --docker-plugins /run/docker/plugins`.");

@@ -5,13 +5,14 @@ use std::time::Instant;
 use crate::error::Error;
 use crate::progress::{self, phase};
 use crate::setup::cargo_tools::{DENY, MDBOOK};
-use crate::{cargo, deps, dist, process, test};
+use crate::{cargo, deps, dist, process, test, web};
 
 /// Runs every check and stops at the first failure.
 pub(crate) fn run() -> Result<(), Error> {
     let started = Instant::now();
     deps::run()?;
     process::run(cargo::command().args(["fmt", "--all", "--check"]))?;
+    web::run_script("Checking the TypeScript", "lint")?;
     phase("Running clippy", clippy)?;
     let doc = ["doc", "--locked", "--no-deps", "--workspace"];
     phase("Running rustdoc", || process::run(cargo::command().args(doc).env("RUSTDOCFLAGS", "-D warnings")))?;

@@ -19,6 +19,7 @@ mod rootfs;
 mod setup;
 mod test;
 mod vm;
+mod web;
 
 use std::process::ExitCode;
 
@@ -44,7 +45,7 @@ enum Command {
         /// The Git revision to upgrade from
         commit: String,
     },
-    /// Check formatting, clippy, documentation, licenses and crate layering
+    /// Check formatting, clippy, TypeScript, documentation, licenses and crate layering
     Lint,
     /// Build the user guide into target/book
     Docs,
@@ -57,7 +58,9 @@ enum Command {
     Vm(vm::Args),
     /// Run the fuzz targets
     Fuzz(fuzz::Args),
-    /// Build the static release binaries and print their directory
+    /// Build the page of `trunkline web` and print its directory
+    Web,
+    /// Build the static release binaries and the web page, and print their directory
     Dist,
     /// Build the Debian package and print its path
     Deb(deb::Args),
@@ -78,7 +81,8 @@ fn main() -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Vm(args) => vm::run(&args),
         Command::Fuzz(args) => fuzz::run(&args).map(|()| 0),
-        Command::Dist => dist::build().map(|directory| println!("{}", directory.display())).map(|()| 0),
+        Command::Web => web::build().map(|directory| println!("{}", directory.display())).map(|()| 0),
+        Command::Dist => dist::run().map(|()| 0),
         Command::Deb(args) => deb::run(&args).map(|()| 0),
         Command::Deps => deps::run().map(|()| 0),
         Command::Setup => setup::everything().map(|()| 0),

@@ -186,6 +186,36 @@ fn dns_server_runs_unprivileged_and_restarts_without_daemon() {
     assert!(fixture.machine.ok("systemctl is-active trunkline.service").is_err());
 }
 
+#[test]
+fn web_server_is_off_by_default_and_runs_unprivileged() {
+    let (_switch, host, router) = lan();
+    host.add_address("eth0", "192.168.1.5/24").unwrap();
+    let fixture = PackageFixture::installed(&host, &router);
+    let property = |name: &str| fixture.ok(&format!("systemctl show trunkline-web.service -P {name}"));
+    assert_eq!([property("UnitFileState"), property("ActiveState")], ["disabled", "inactive"]);
+    fixture.ok("test -s /usr/share/trunkline/web/licenses.txt");
+    fixture.ok("echo TRUNKLINE_WEB_LISTEN=0.0.0.0:9680 > /etc/trunkline/web.env");
+    fixture.ok("systemctl enable --now trunkline-web.service");
+    let pid = property("MainPID");
+    assert_eq!(fixture.ok(&format!("stat -c %U /proc/{pid}")), "trunkline-web");
+    assert!(fixture.ok(&format!("grep CapBnd /proc/{pid}/status")).ends_with("\t0000000000000000"));
+
+    // An upgrade restarts the server, which keeps its certificate.
+    let certificate = "md5sum /var/lib/trunkline-web/self-signed.pem";
+    let (before, token) = (fixture.ok(certificate), fixture.ok("trunkline web token"));
+    fixture.ok("dpkg -i /root/trunkline.deb");
+    assert_ne!(property("MainPID"), pid);
+    assert_eq!(fixture.ok(certificate), before);
+    let get = |path: &str| {
+        let (header, url) = (format!("Authorization: Bearer {token}"), format!("https://192.168.1.5:9680{path}"));
+        router.run("curl", ["-sSfk", "-H", &header, &url]).unwrap().stdout
+    };
+    assert!(get("/").contains("<script") && get("/api/topology").contains(r#""redacted":false"#));
+    assert!(!fixture.ok("journalctl --no-pager -u 'trunkline*'").contains(&token));
+    fixture.ok("dpkg -P trunkline && test ! -e /var/lib/trunkline-web && test ! -e /usr/share/trunkline");
+    assert_eq!(property("MainPID"), "0");
+}
+
 /// Configures systemd-resolved as described in `man trunkline-dns`.
 #[test]
 fn systemd_resolved_resolves_container_names() {

@@ -32,14 +32,14 @@ pub(crate) enum Packing {
 /// Builds the package and prints its path, which is the only output on stdout.
 pub(crate) fn run(args: &Args) -> Result<(), Error> {
     process::find("dpkg-deb").ok_or(Error::NotDebian)?;
-    let binaries = args.binaries.or_build(dist::build)?;
+    let (page, binaries) = (args.binaries.page()?, args.binaries.or_build(dist::build)?);
     let packing = if args.fast { Packing::Fast } else { Packing::Release };
-    println!("{}", progress::phase("Creating the package", || build(&binaries, packing))?.display());
+    println!("{}", progress::phase("Creating the package", || build(&binaries, &page, packing))?.display());
     Ok(())
 }
 
-/// Packages the binaries in `programs` and returns the package's path.
-pub(crate) fn build(programs: &Path, packing: Packing) -> Result<PathBuf, Error> {
+/// Packages the binaries in `programs` and the web page in `page`, and returns the package's path.
+pub(crate) fn build(programs: &Path, page: &Path, packing: Packing) -> Result<PathBuf, Error> {
     let metadata = cargo::metadata()?;
     let architecture = process::output(process::command("dpkg").arg("--print-architecture"))?.trim().to_owned();
     let version = env!("CARGO_PKG_VERSION");
@@ -47,6 +47,7 @@ pub(crate) fn build(programs: &Path, packing: Packing) -> Result<PathBuf, Error>
     let name = format!("trunkline_{version}_{architecture}");
     let tree = Tree::new(directory.join(&name))?;
     fill(&tree, &metadata, programs)?;
+    tree.copy_directory(page, "usr/share/trunkline/web")?;
     tree.control(version, &architecture, packing)?;
     let package = directory.join(format!("{name}.deb"));
     let compression = match packing {

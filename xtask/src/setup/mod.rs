@@ -12,7 +12,7 @@ use crate::{process, rootfs, vm};
 /// Installs the dependencies of every xtask command.
 pub(crate) fn everything() -> Result<(), Error> {
     require_root_on_debian("installs packages")?;
-    packages::install(&[packages::BUILD, packages::BENCHMARKS])?;
+    packages::install(&[packages::BUILD, packages::WEB, packages::BENCHMARKS])?;
     for_tests()?;
     rootfs::newest()?;
     [cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))

@@ -21,6 +21,11 @@ pub(crate) const TOUR: List = &[
     ("busybox", "busybox-static"),
 ];
 
+/// The tools that build the web page. Other distributions of Node.js include npm, and conflict with Debian's package.
+pub(crate) const WEB: List = &[("node", "nodejs"), ("npm", "npm")];
+
+pub(crate) const WEB_DEMO: List = &[("etcd", "etcd-server"), ("nft", "nftables"), ("wireguard-go", "wireguard-go")];
+
 pub(crate) const LAN_DEMO: List = &[("nmap", "nmap"), ("fping", "fping"), ("traceroute", "traceroute")];
 
 pub(crate) const OVERLAY_DEMO: List = &[
@@ -33,6 +38,7 @@ pub(crate) const OVERLAY_DEMO: List = &[
 ];
 
 pub(crate) const TESTS: List = &[
+    ("chromium", "chromium"),
     ("debootstrap", "debootstrap"),
     ("dig", "bind9-dnsutils"),
     ("iptables-nft", "iptables"),

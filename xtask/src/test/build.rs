@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::ENABLE_SYSTEM_TESTS;
 use crate::error::Error;
-use crate::{cargo, deb, dist, process};
+use crate::{cargo, deb, dist, process, web};
 
 /// The cargo arguments that select every test. Always using the same selection keeps cargo from rebuilding
 /// dependencies with different features.
@@ -32,7 +32,8 @@ impl Build {
         // The shipped CNI plugin has no libc, so both variants are tested.
         build.add(&target.join("debug/trunkline-cni"), "trunkline-cni-std")?;
         build.add(&dist::cni()?, "trunkline-cni")?;
-        build.add(&deb::build(build.directory.path(), deb::Packing::Fast)?, PACKAGE)?;
+        let page = web::build_into(build.directory.path())?;
+        build.add(&deb::build(build.directory.path(), &page, deb::Packing::Fast)?, PACKAGE)?;
         Ok(build)
     }
 
@@ -47,6 +48,7 @@ impl Build {
             ("TRUNKLINE_BIN_DIR", self.directory.path().to_owned()),
             ("TRUNKLINE_BIN", self.path("trunkline")),
             ("TRUNKLINE_CNI_BIN", self.path("trunkline-cni")),
+            ("TRUNKLINE_WEB_DIR", self.path("web")),
             ("TRUNKLINE_DEB", self.path(PACKAGE)),
         ];
         paths.map(|(name, path)| (name.to_owned(), path.display().to_string())).into()

@@ -85,7 +85,7 @@ pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
 fn prepare(latest_runtimes: bool) -> Result<Build, Error> {
     setup::require_root_on_debian("installs packages and creates network namespaces and virtual machines")?;
     setup::require_namespaces()?;
-    packages::install(&[packages::BUILD])?;
+    packages::install(&[packages::BUILD, packages::WEB])?;
     let install = || setup::for_tests().and_then(|()| latest_runtimes.then(rootfs::newest).transpose());
     let (installed, build) = progress::join(install, || phase("Building the tests", Build::new));
     installed.and(build)

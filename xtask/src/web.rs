@@ -1,0 +1,49 @@
+//! `cargo xtask web`: builds the page of `trunkline web` from the TypeScript in `web/`.
+//!
+//! The page ships as files next to the binary, so Cargo never needs Node.js and changing the page rebuilds no crate.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::error::Error;
+use crate::setup::packages;
+use crate::{cargo, process, progress};
+
+/// Builds the page and returns its directory.
+pub(crate) fn build() -> Result<PathBuf, Error> {
+    run_script("Building the web page", "build")?;
+    Ok(source().join("dist"))
+}
+
+/// Runs a script from `package.json` as a named phase, after installing what it needs.
+pub(crate) fn run_script(phase: &str, script: &str) -> Result<(), Error> {
+    packages::install(&[packages::WEB])?;
+    if !has_current_modules() {
+        // No dependency needs an install script, and they would often run as root.
+        progress::phase("Installing npm packages", || npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
+    }
+    progress::phase(phase, || npm(&["run", "--silent", script]))
+}
+
+/// Builds the page and copies it to `binaries/web`, where the `trunkline` in `binaries` finds it.
+pub(crate) fn build_into(binaries: &Path) -> Result<PathBuf, Error> {
+    let (page, destination) = (build()?, binaries.join("web"));
+    let _ = fs::remove_dir_all(&destination);
+    process::output(process::command("cp").arg("-r").arg(page).arg(&destination))?;
+    Ok(destination)
+}
+
+fn source() -> PathBuf {
+    cargo::root().join("web")
+}
+
+/// Returns whether `npm ci` has completed since the lockfile last changed. npm writes its own copy as the last step.
+fn has_current_modules() -> bool {
+    let modified = |file| fs::metadata(source().join(file)).and_then(|metadata| metadata.modified()).ok();
+    modified("node_modules/.package-lock.json") > modified("package-lock.json")
+}
+
+fn npm(arguments: &[&str]) -> Result<(), Error> {
+    // Some commands reserve stdout for the path of their result.
+    process::run(process::command("npm").args(arguments).current_dir(source()).stdout(io::stderr()))
+}
