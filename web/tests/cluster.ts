@@ -82,7 +82,7 @@ await step(session, "explain draws a working path and a broken one", async () =>
   const verdict = await explain("c0.net", "c1.net", "81");
   await shown(verdict.getByText("not_listening"));
   await shown(verdict.getByRole("heading", { name: "Fix" }));
-  await shown(map.getByText("Request stops here: Socket"));
+  await shown(map.getByText("Fails here: Socket"));
   await until(async () => {
     const marker = await page.locator(".trace-marker.step-failed").boundingBox();
     const row = await stop("Container c1").boundingBox();

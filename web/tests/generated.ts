@@ -49,7 +49,7 @@ async function largeCluster() {
     const verdict = await explain("api-1", "backup-200", "80");
     await shown(verdict.getByRole("list", { name: "Evidence" }).getByText("-A INPUT"));
     await shown(verdict.getByRole("button", { name: "Copy iptables -D INPUT" }));
-    await shown(map.getByText("Request stops here: Firewall"));
+    await shown(map.getByText("Fails here: Firewall"));
     await page.keyboard.press("Escape");
   });
 

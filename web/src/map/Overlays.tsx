@@ -78,8 +78,7 @@ function TraceMarker({ marker, highlighted }: { marker: Marker; highlighted: Ste
   );
 }
 
-function markerLabel({ kind, status, direction }: Step): string {
-  const subject = direction === "reply" ? "Reply" : "Request";
-  if (status === "failed") return `${subject} stops here: ${stepTitle(kind)}`;
+function markerLabel({ kind, status }: Step): string {
+  if (status === "failed") return `Fails here: ${stepTitle(kind)}`;
   return status === "unknown" ? `Not verified: ${stepTitle(kind)}` : stepTitle(kind);
 }

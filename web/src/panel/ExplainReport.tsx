@@ -29,20 +29,18 @@ function Evidence({ lines }: { lines: string[] }) {
   );
 }
 
-/** Shows a fix. Each command in it gets its own line, with a button that copies it. */
+/** Shows a fix. If it ends with a command, that gets its own line and a button that copies it. */
 function Fix({ text }: { text: string }) {
-  const isCommand = (part: string, index: number) => index % 2 === 1 && part.includes(" ");
-  const commands = [...new Set(text.split(/`([^`]+)`/).filter(isCommand))];
-  const endsWithCommand = commands.length === 1 && text.endsWith(`\`${commands[0]}\``);
+  const [, lead = text, command] = text.match(/^(.*\b[Rr]un|.*:) `([^`]+)`$/s) ?? [];
   return (
     <div className="fix">
       <h4>
         <Wrench /> Fix
       </h4>
       <p>
-        <Message text={endsWithCommand ? text.replace(/`[^`]+`$/, "") : text} />
+        <Message text={lead} />
       </p>
-      {endsWithCommand && commands.map((command) => <Copyable key={command} text={command} className="command" />)}
+      {command && <Copyable text={command} className="command" />}
     </div>
   );
 }
@@ -82,20 +80,19 @@ function StepRow({ step, isDeciding }: { step: Step; isDeciding: boolean }) {
   );
 }
 
+/** Groups consecutive steps by direction. A path through a proxy has more than one request. */
+function legsOf({ steps }: Report) {
+  const legs: { direction: Step["direction"]; steps: Step[] }[] = [];
+  for (const step of steps) {
+    if (legs.at(-1)?.direction !== step.direction) legs.push({ direction: step.direction, steps: [] });
+    legs.at(-1)?.steps.push(step);
+  }
+  return legs;
+}
+
 export function ExplainReport({ report }: { report: Report }) {
   const { health, title } = VERDICTS[report.verdict];
   const deciding = decidingStep(report);
-  const steps = (direction: Step["direction"], title: string) => {
-    const matching = report.steps.filter((step) => step.direction === direction);
-    const rows = matching.map((step, index) => <StepRow key={index} step={step} isDeciding={step === deciding} />);
-    return (
-      rows.length > 0 && (
-        <Section title={title}>
-          <ol className="steps">{rows}</ol>
-        </Section>
-      )
-    );
-  };
   return (
     <>
       <div className={`verdict is-${health}`} role="alert">
@@ -114,8 +111,15 @@ export function ExplainReport({ report }: { report: Report }) {
         <Evidence lines={deciding?.evidence ?? []} />
         {report.fix && <Fix text={report.fix} />}
       </div>
-      {steps("request", "Request")}
-      {steps("reply", "Reply")}
+      {legsOf(report).map(({ direction, steps }, leg) => (
+        <Section key={leg} title={direction === "request" ? "Request" : "Reply"}>
+          <ol className="steps">
+            {steps.map((step, index) => (
+              <StepRow key={index} step={step} isDeciding={step === deciding} />
+            ))}
+          </ol>
+        </Section>
+      ))}
     </>
   );
 }

@@ -16,6 +16,9 @@ interface Props {
   onZoom: (block: Block) => void;
 }
 
+/** A grid with up to this many blocks has room for their prefixes. */
+const MAX_ROOMY_CELLS = 16;
+
 const LEGEND = {
   "endpoint-cell": "Container",
   "block-cell": "Has containers",
@@ -47,7 +50,8 @@ function cellClass(cell: Cell): string {
 }
 
 export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
-  const columns = useDisplay((display) => (display.isPhone ? 16 : 32));
+  const isRoomy = cells.length <= MAX_ROOMY_CELLS && !cells.some(isSingle);
+  const columns = useDisplay((display) => (isRoomy ? 4 : 32) / (display.isPhone ? 2 : 1));
   const [focused, setFocused] = useState(0);
   const [pointed, setPointed] = useState<number>();
   const busiest = Math.max(1, ...cells.map((cell) => cell.assignments.length));
@@ -70,7 +74,7 @@ export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
   return (
     <>
       <div
-        className="address-grid"
+        className={classes("address-grid", isRoomy && "roomy")}
         role="group"
         aria-label="Addresses. Use the arrow keys to move."
         style={{ "--columns": columns } as CSSProperties}
@@ -89,7 +93,7 @@ export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
             onFocus={() => [setFocused, setPointed].forEach((set) => set(index))}
             onClick={() => activate(cell)}
           >
-            {cellLabel(cell)}
+            {isRoomy ? describeCell(cell, isLeased).map((line) => <span key={line}>{line}</span>) : cellLabel(cell)}
           </button>
         ))}
       </div>

@@ -1,7 +1,7 @@
 /** The address map of each subnet. A subnet with more than 256 addresses is shown as blocks to zoom in on. */
 
 import { ChevronRight, Grid3x3 } from "lucide-react";
-import { useMemo } from "react";
+import { useMemo, useState } from "react";
 import type { Subnet } from "../api/topology";
 import { type Assignment, type Block, assignments, blockAround, cellsOf, contains } from "../model/addresses";
 import { formatAddress, formatBlock, parseBlock, zoomToUsed } from "../model/addresses";
@@ -81,7 +81,7 @@ function SubnetMap({ cluster, selected, entry: { key, network, subnet, whole } }
         {name}
       </h2>
       <p className="muted">
-        {cellLength !== block.bits && `Each square is a /${cellLength}. Select one to zoom in. `}
+        {cellLength !== block.bits && `Each cell is a /${cellLength}. Select one to zoom in. `}
         {isLeased && "The LAN's DHCP server manages this subnet, so other devices may use any of the other addresses."}
         {!isLeased && `Trunkline allocates addresses from ${pool || "the whole subnet"}.`}
       </p>
@@ -105,7 +105,10 @@ export function AddressView(props: Props) {
       return whole ? [{ key: `${network.slug}/${subnet.prefix}`, network, subnet, whole }] : [];
     }),
   );
-  const current = entries.find((entry) => entry.key === requested) ?? entries[0];
+  // Start with the selection's network, but do not follow later selections, which the user makes in this view.
+  const [initial] = useState(props.selected?.kind === "endpoint" ? props.selected.network.id : props.selected?.id);
+  const current =
+    entries.find(({ key }) => key === requested) ?? entries.find(({ network }) => network.id === initial) ?? entries[0];
   if (!current) {
     return (
       <Empty icon={Grid3x3} title="No subnets yet">
@@ -119,7 +122,7 @@ export function AddressView(props: Props) {
         {entries.map(({ key, network, subnet }) => (
           <a key={key} href={href({ subnet: key, block: null })} aria-current={key === current.key}>
             <span className="subnet-network">
-              <ItemIcon item={network} /> {network.name}
+              <ItemIcon item={network} /> <span className="row-name">{network.name}</span>
             </span>
             <PoolUsage network={network} subnet={subnet} />
           </a>
