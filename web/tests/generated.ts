@@ -31,7 +31,7 @@ async function largeCluster() {
 
   await step(session, "an update moves no host", async () => {
     const before = await stop("Host host50").boundingBox();
-    attach(server.topology, "newcomer", server.topology.hosts[0]!, server.topology.networks[0]!);
+    attach(server.topology, "extra", server.topology.hosts[0]!, server.topology.networks[0]!);
     await shown(panel.getByText("2,001"));
     assert.deepEqual(await stop("Host host50").boundingBox(), before);
   });

@@ -42,7 +42,7 @@ export function Details({ cluster, item }: { cluster: Cluster; item: Item }) {
       {item.health === "unknown" && (
         <p className="section muted">This container's host is not responding, so this is its last known state.</p>
       )}
-      <TrafficSection series={item.id} />
+      <TrafficSection cluster={cluster} item={item} />
       {item.kind === "host" && <HostDetails host={item} />}
       {item.kind === "network" && <NetworkDetails network={item} />}
       {item.kind === "endpoint" && <EndpointDetails endpoint={item} />}

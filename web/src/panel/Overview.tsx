@@ -2,7 +2,7 @@
 
 import { type Cluster, type Health, isSilent } from "../model/cluster";
 import { count, plural } from "../model/format";
-import { seriesKey } from "../model/traffic";
+
 import { traffic, useLive } from "../state/live";
 import { HealthIcon } from "../ui/Health";
 import { EndpointList, Events, Problems } from "./Sections";
@@ -64,7 +64,7 @@ export function Overview({ cluster }: { cluster: Cluster }) {
         ))}
       </dl>
       <Problems problems={cluster.problems} linked />
-      {endpoints.length > 0 && <TrafficSection series={seriesKey.cluster} />}
+      {endpoints.length > 0 && <TrafficSection cluster={cluster} />}
       <Busiest cluster={cluster} />
       <Events cluster={cluster} />
     </>

@@ -2,8 +2,9 @@
 
 import { useEffect, useRef, useState } from "react";
 import uPlot from "uplot";
+import { type Cluster, type Item, isSilent } from "../model/cluster";
 import { bitRate, count } from "../model/format";
-import type { Point } from "../model/traffic";
+import { type Point, seriesKey } from "../model/traffic";
 import { useDisplay } from "../state/display";
 import { traffic, useLive } from "../state/live";
 import { MIN_SCALE } from "../ui/Traffic";
@@ -69,7 +70,7 @@ function chartOptions(element: HTMLElement, onHover: (time: number | undefined) 
   };
 }
 
-function Chart({ series }: { series: string }) {
+function Chart({ series, absence }: { series: string; absence: string | undefined }) {
   const element = useRef<HTMLDivElement>(null);
   const chart = useRef<uPlot>(null);
   const [hovered, setHovered] = useState<number>();
@@ -91,7 +92,7 @@ function Chart({ series }: { series: string }) {
   useEffect(() => chart.current?.setData(toColumns(traffic.points(series), sampled)), [series, sampled, theme]);
 
   const points = traffic.points(series);
-  const placeholder = error ? `Traffic is unavailable: ${error.message}` : "Waiting for samples…";
+  const placeholder = error ? `Traffic is unavailable: ${error.message}` : (absence ?? "Waiting for samples…");
   const rates = points.find((point) => (point.time - sampled) / 1000 === hovered) ?? traffic.rates(series);
   return (
     <>
@@ -118,10 +119,23 @@ function Figure({ label, value, className }: { label: string; value: string | un
   );
 }
 
-export function TrafficSection({ series }: { series: string }) {
+/** Returns why an object has no traffic to show, if it has a lasting reason. */
+function absenceOf(item: Item, isLimited: boolean): string | undefined {
+  if (item.kind === "network") return item.segments.length === 0 ? "No host uses this network." : undefined;
+  const host = item.kind === "host" ? item : item.host;
+  if (isSilent(host.data)) return "The host is not responding.";
+  if (isLimited && !host.data.this) return "Unlock the page to see the traffic of other hosts.";
+  return host.segments.length === 0 ? "This host has no containers." : undefined;
+}
+
+/** Shows the traffic of `item`, or of all containers. */
+export function TrafficSection({ cluster, item }: { cluster: Cluster; item?: Item }) {
+  // Without a token, the server reports only its own host's counters.
+  const isLimited = cluster.topology.redacted && cluster.hosts.length > 1;
+  const isSum = !item || item.kind === "network";
   return (
-    <Section title="Traffic">
-      <Chart series={series} />
+    <Section title={isLimited && isSum ? "Traffic on this host" : "Traffic"}>
+      <Chart series={item?.id ?? seriesKey.cluster} absence={item && absenceOf(item, isLimited)} />
     </Section>
   );
 }

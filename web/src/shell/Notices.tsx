@@ -59,7 +59,8 @@ function ClusterNotices({ cluster }: { cluster: Cluster }) {
       )}
       {redacted && (
         <Notice icon={Lock} health="unknown" title="Limited view.">
-          Events, problem details and Explain need a token. <button onClick={() => showDialog("unlock")}>Unlock</button>
+          Events, Explain and the state of other hosts need a token.{" "}
+          <button onClick={() => showDialog("unlock")}>Unlock</button>
         </Notice>
       )}
     </>
