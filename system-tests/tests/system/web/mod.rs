@@ -1,6 +1,7 @@
 //! Tests of the topology and of `trunkline web`.
 
 mod access;
+mod page;
 mod topology;
 
 use serde_json::Value;
