@@ -17,6 +17,8 @@ enum Layer {
     Core,
     /// Access to the kernel, the network and the stores.
     Platform,
+    /// Observation and probes for `trunkline explain`, which combine other platform crates.
+    Probe,
     Engine,
     /// Membership, certificates and the managed etcd.
     Cluster,
@@ -39,13 +41,16 @@ enum Layer {
     Xtask,
 }
 
-use Layer::{Api, Bench, Binary, Cluster, Core, Engine, Frontend, Platform, Plugin, Protocol, Shim, Testkit, Xtask};
+use Layer::{
+    Api, Bench, Binary, Cluster, Core, Engine, Frontend, Platform, Plugin, Probe, Protocol, Shim, Testkit, Xtask,
+};
 
 impl Layer {
     /// Returns the layer for a directory relative to the workspace root, or `None` if it has none.
     fn of(directory: &str) -> Option<Layer> {
         Some(match directory.split_once('/').unwrap_or((directory, "")) {
             ("core", _) => Core,
+            ("platform", "path-probe") => Probe,
             ("platform", _) => Platform,
             ("engine", _) => Engine,
             ("cluster", _) => Cluster,
@@ -66,11 +71,11 @@ impl Layer {
         let allowed: &[Layer] = match self {
             Core | Api => &[Core],
             Platform => &[Core],
-            Engine => &[Core, Platform],
+            Engine | Probe => &[Core, Platform],
             Cluster => &[Core, Platform, Engine],
             Testkit => &[Core, Platform],
             Protocol => &[Core, Engine],
-            Frontend => &[Core, Platform, Engine, Cluster, Api, Protocol],
+            Frontend => &[Core, Platform, Probe, Engine, Cluster, Api, Protocol],
             // Every dependency adds to the startup time of each plugin call.
             Plugin => &[Core, Api],
             Binary => &[Core, Platform, Engine, Api, Frontend],
@@ -121,7 +126,8 @@ const SHIM_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "
 const TEST_EXTERNAL: [&str; 4] = ["proptest", "pulldown-cmark", "shlex", "tempfile"];
 
 /// The targets that may contain `unsafe`, for system calls or for entry points without libc or under libFuzzer.
-const UNSAFE: [(&str, &[&str]); 5] = [
+const UNSAFE: [(&str, &[&str]); 6] = [
+    ("platform/path-probe", &["lib"]),
     ("platform/kernel", &["lib"]),
     ("testkit", &["lib", "bin"]),
     ("frontends/cli", &["lib", "bin"]),

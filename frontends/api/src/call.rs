@@ -217,6 +217,11 @@ pub fn check() -> Call<Vec<Finding>> {
     call(Method::POST, path::CHECK)
 }
 
+/// Tests whether a source can reach a destination, and explains the result.
+pub fn explain(request: &explain::Request) -> Call<explain::Report> {
+    post(path::EXPLAIN, request)
+}
+
 /// Tests underlay connectivity to every other host.
 pub fn check_peers() -> Call<Vec<PeerCheck>> {
     call(Method::POST, path::CHECK_PEERS)

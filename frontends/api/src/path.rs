@@ -78,6 +78,8 @@ pub const PARENTS: &str = "/v1/parents";
 pub const EVENTS: &str = "/v1/events";
 /// POST returns the differences between the stored records and the kernel.
 pub const CHECK: &str = "/v1/check";
+/// POST takes an [`explain::Request`], probes the path and returns an [`explain::Report`].
+pub const EXPLAIN: &str = "/v1/explain";
 /// POST tests underlay connectivity to every other host and returns [`model::view::PeerCheck`]s.
 pub const CHECK_PEERS: &str = "/v1/check/peers";
 /// GET returns the shared records as one JSON object per line, the format that `trunkline store import` reads.

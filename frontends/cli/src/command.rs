@@ -3,8 +3,8 @@
 use crate::error::Error;
 use crate::session::Session;
 use crate::{
-    check, cluster, daemon, dns, document, endpoint, events, exec, gc, host, install, logs, network, parent, peers, ps,
-    rm, run, status, stop, store, version,
+    check, cluster, daemon, dns, document, endpoint, events, exec, explain, gc, host, install, logs, network, parent,
+    peers, ps, rm, run, status, stop, store, version,
 };
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
@@ -108,8 +108,15 @@ enum Command {
     /// Diagnose configuration problems or test connectivity between hosts
     ///
     /// By default, this command compares the state of this host with the store and reports each problem with a code. It
-    /// does not test connectivity between containers.
+    /// does not test connectivity between containers. For that, use `trunkline explain`.
     Check(check::Args),
+    /// Explain why a container or host can or cannot reach a destination
+    ///
+    /// This command sends a probe from the source, follows it through every interface on both hosts, and shows the path
+    /// step by step. If the probe fails, it marks the failing step, and shows the evidence and a fix.
+    ///
+    /// The probe is a TCP connection without data, an empty UDP datagram or a ping. Nothing is changed.
+    Explain(explain::Args),
     /// Remove orphaned endpoints and other leftover resources
     ///
     /// This cleans up after containers that no longer exist and after interrupted operations.
@@ -133,6 +140,7 @@ impl Cli {
     pub(crate) fn exit_code_mapper(&self) -> fn(&Error) -> u8 {
         match self.command {
             Command::Run(_) | Command::Exec(_) => Error::run_exit_code,
+            Command::Explain(_) => explain::exit_code,
             _ => Error::code,
         }
     }
@@ -164,6 +172,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Web(args) => crate::web::run(&args, &session),
         Command::Version => version::run(&session),
         Command::Check(args) => check::run(&args, &session),
+        Command::Explain(args) => explain::run(&args, &session),
         Command::Gc(args) => gc::run(&args, &session),
         Command::Install(args) => install::run(&args),
         Command::Completions(args) => document::completions(&args),

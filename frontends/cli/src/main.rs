@@ -15,6 +15,7 @@ mod endpoint;
 mod error;
 mod events;
 mod exec;
+mod explain;
 mod filter;
 mod gc;
 mod help;

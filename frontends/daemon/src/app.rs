@@ -79,6 +79,7 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::EVENTS, get(events::stream)),
         (path::CHECK, post(check)),
         (path::CHECK_PEERS, post(check_peers)),
+        (path::EXPLAIN, post(crate::explain::handle)),
         (path::GC, post(gc)),
         (path::EXPORT, get(records)),
         (path::METRICS, get(metrics)),

@@ -21,6 +21,7 @@ mod docker;
 mod document;
 mod error;
 mod events;
+mod explain;
 mod export;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

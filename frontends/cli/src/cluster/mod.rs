@@ -5,6 +5,8 @@ mod recovery;
 mod status;
 mod wait;
 
+pub(crate) use wait::with_progress;
+
 use crate::error::Error;
 use crate::session::Session;
 use crate::status::Style;
@@ -12,7 +14,7 @@ use crate::{clock, listing, output};
 use api::call;
 use model::cluster::{InitRequest, JoinRequest, JoinToken, LeaveRequest, TokenRequest};
 use std::io::{self, BufRead, IsTerminal, Read};
-use wait::{switch, with_progress};
+use wait::switch;
 
 /// Maximum length of a line on standard input, in bytes.
 const MAX_LINE_BYTES: u64 = 4096;

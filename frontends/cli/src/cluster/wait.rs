@@ -16,7 +16,7 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(90);
 const RETRIES: usize = 20;
 
 /// Runs `work`. On a terminal, shows `activity` and the elapsed time until it returns.
-pub(super) fn with_progress<T>(activity: &str, work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_progress<T>(activity: &str, work: impl FnOnce() -> T) -> T {
     if !io::stderr().is_terminal() {
         return work();
     }

@@ -280,6 +280,21 @@ trunkline check
 # Test connectivity to other hosts and show only the failures
 trunkline check --peers --filter ok=false",
     ),
+    (
+        "explain",
+        r"
+# Can the container web connect to port 5432 of the container db?
+trunkline explain web db:5432
+
+# Test DNS, routing and NAT on the way to the internet
+trunkline explain web example.com:443
+
+# Test a published port from another host
+trunkline explain host2 host1:8080
+
+# Test a UDP service, for a script
+trunkline explain --format json web 192.168.1.1:53/udp",
+    ),
     ("gc", "trunkline gc --dry-run"),
     (
         "install",

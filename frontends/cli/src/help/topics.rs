@@ -35,6 +35,13 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
                 USAGE_ERROR,
             ]),
         ],
+        "explain" => vec![exit_status(&[
+            ("0", "The destination is reachable"),
+            ("1", "The destination is unreachable"),
+            ("2", "Invalid arguments, or the source is unknown or ambiguous"),
+            ("3", "Inconclusive: no fault was found, but the path could not be verified"),
+            ("4", "The test failed to run"),
+        ])],
         "run" | "exec" => vec![exit_status(&[
             USAGE_ERROR,
             ("125", "Trunkline failed to start the command"),

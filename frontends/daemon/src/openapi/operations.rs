@@ -240,6 +240,11 @@ fn maintenance(api: &mut Builder) {
         .error(409, "The network does not match `define`.");
     api.operation("post", path::CHECK_PEERS, "checkPeers", "Test connectivity to the other hosts")
         .response::<Vec<PeerCheck>>(200, "One result per host and test.");
+    api.operation("post", path::EXPLAIN, "explain", "Explain whether a source can reach a destination")
+        .description("Sends probes and inspects the hosts on the path. A path that fails takes 5 to 15 seconds.")
+        .body::<explain::Request>()
+        .response::<explain::Report>(200, "The verdict and the steps of the path.")
+        .error(404, "The source does not exist.");
     api.operation("post", path::GC, "collectGarbage", "Remove orphaned resources")
         .query::<bool>("dry_run", "List the resources without removing them.")
         .response::<Vec<Finding>>(200, "The resources that were, or would be, removed.");

@@ -12,6 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 #[rustfmt::skip]
 const HANDLERS: &[Handler] = &[
     Handler::of::<crate::topology::ReportQuery>(),
+    Handler::of::<explain::query::Query>(),
 ];
 
 struct Handler {

@@ -1,0 +1,81 @@
+//! Problems with a container's address that a working probe does not rule out.
+
+use crate::case::Case;
+use crate::inventory::Side;
+use crate::query::Outcome;
+use crate::round::{Interface, Round};
+use crate::trail::Handoff;
+use crate::{Cause, Family, Protocol, Status, Step, StepKind};
+use model::Lease;
+use std::net::IpAddr;
+
+const DHCP_SERVER_PORT: u16 = 67;
+/// How long to wait for a "port unreachable" error from the DHCP server's machine, in milliseconds.
+const DHCP_WAIT_MS: u32 = 300;
+/// The time that a renewal may take before it counts as overdue, in milliseconds.
+const RENEWAL_GRACE_MS: u64 = 10_000;
+
+/// Reports another device that answers for the address of a container on a LAN.
+pub(crate) fn duplicate(case: &Case<'_>, round: &Round, side: &Side<'_>) -> Option<Step> {
+    let family = Family::of(round.flow.destination.ip());
+    let own: Vec<IpAddr> =
+        crate::inventory::addresses(side.endpoint()?).filter(|own| Family::of(*own) == family).collect();
+    let is_own = |at: &Interface<'_>| at.shares_parent() && !at.link.no_arp && own.iter().any(|own| at.has(*own));
+    let at = round.interfaces_in(side.site.as_ref()?).find(is_own)?;
+    let (address, other) = case.solicit(at, &own)?.into_iter().find(|(_, mac)| Some(*mac) != at.link.mac)?;
+    let summary = format!("Another device, {other}, also has the address {address} of {}", side.name);
+    Some(
+        Step::failed(StepKind::Neighbor, Cause::DuplicateAddress, case.place_of(at), summary)
+            .note("Neighbors send their packets to whichever of the two answered last")
+            .with_fix(format!(
+                "Change the address of {other}, or exclude it from the network's range and restart {}",
+                side.name
+            )),
+    )
+}
+
+/// Reports that several devices answer for a destination outside the cluster.
+pub(crate) fn contested(case: &Case<'_>, handoff: &Handoff<'_>) -> Option<Step> {
+    let owners = case.solicit(handoff.at, &[handoff.next_hop()])?;
+    let [(address, a), (_, b), ..] = owners[..] else { return None };
+    let summary = format!("Both {a} and {b} answer for {address}");
+    // A machine with two interfaces on one LAN does this too, without harm.
+    let step = Step::failed(StepKind::Neighbor, Cause::DuplicateAddress, case.place_of(handoff.at), summary);
+    Some(step.with_status(Status::Unknown).with_fix("Unless both belong to one machine, change the address of one"))
+}
+
+/// Reports a lease of the interface's container that has run out.
+pub(crate) fn expired_lease(case: &Case<'_>, at: Interface<'_>) -> Option<Step> {
+    let lease =
+        at.state.leases.iter().find(|lease| lease.expires_at().is_some_and(|end| end <= case.observer.now()))?;
+    let summary = format!("The DHCP lease of {} for {} has expired", case.name(at.site), lease.address.addr());
+    Some(Step::failed(StepKind::Address, Cause::DhcpFailed, case.place_of(at), summary).with_fix(dhcp_fix(lease)))
+}
+
+/// Warns about a lease whose server is down, because the container will lose its address.
+pub(crate) fn lease_at_risk(case: &Case<'_>, round: &Round, side: &Side<'_>) -> Option<Step> {
+    let site = side.site.as_ref()?;
+    round.states.get(site)?.leases.iter().find_map(|lease| {
+        let (server, now, end) = (lease.server, case.observer.now(), lease.expires_at()?);
+        let is_overdue = lease.renew_at().is_some_and(|due| now.0 > due.0.saturating_add(RENEWAL_GRACE_MS));
+        let flow = case.flow(Protocol::Udp, None, (server, DHCP_SERVER_PORT).into());
+        let evidence = match is_overdue {
+            true => "The renewal is overdue".to_owned(),
+            false if case.probe(site, flow, DHCP_WAIT_MS)? == Outcome::Refused => {
+                format!("Nothing listens on UDP port {DHCP_SERVER_PORT} of {server}")
+            }
+            false => return None,
+        };
+        let remaining = match end.0.saturating_sub(now.0) / 1000 {
+            0 => "has expired".to_owned(),
+            seconds => format!("expires in {seconds} seconds"),
+        };
+        let summary = format!("DHCP server {server} is not responding, and the lease of {} {remaining}", side.name);
+        let step = Step::failed(StepKind::Address, Cause::DhcpFailed, case.place(site), summary);
+        Some(step.with_status(Status::Warning).note(evidence).with_fix(dhcp_fix(lease)))
+    })
+}
+
+fn dhcp_fix(lease: &Lease) -> String {
+    format!("Check that the DHCP server at {} is running", lease.server)
+}

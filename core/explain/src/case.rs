@@ -1,0 +1,137 @@
+//! The context of one request: typed queries, and the hosts that did not answer.
+
+use crate::inventory::{Inventory, Site, addresses};
+use crate::observation::{Entry, Flow, Route};
+use crate::query::{Action, Answer, Observer, Outcome, Query};
+use crate::round::Interface;
+use crate::{Place, Protocol};
+use model::{HostId, MacAddr};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+/// Probes use source ports above Linux's ephemeral range, so that they are not confused with other traffic.
+const FIRST_MARK: u16 = 61_000;
+
+pub(crate) struct Case<'a> {
+    pub(crate) inventory: &'a Inventory,
+    pub(crate) observer: &'a dyn Observer,
+    /// The hosts that failed to answer, with the reason. They are not asked again.
+    uninspected: RefCell<BTreeMap<HostId, String>>,
+    /// The answers to lookups that several steps need.
+    remembered: RefCell<Vec<(Site, Action, Option<Answer>)>>,
+}
+
+impl<'a> Case<'a> {
+    pub(crate) fn new(inventory: &'a Inventory, observer: &'a dyn Observer) -> Self {
+        Self { inventory, observer, uninspected: RefCell::default(), remembered: RefCell::default() }
+    }
+
+    pub(crate) fn ask(&self, host: &HostId, query: &Query) -> Option<Answer> {
+        if !self.is_inspected(host) {
+            return None;
+        }
+        self.observer.ask(host, query).map_err(|reason| self.give_up(host, reason)).ok()
+    }
+
+    pub(crate) fn give_up(&self, host: &HostId, reason: String) {
+        self.uninspected.borrow_mut().entry(host.clone()).or_insert(reason);
+    }
+
+    pub(crate) fn is_inspected(&self, host: &HostId) -> bool {
+        !self.uninspected.borrow().contains_key(host)
+    }
+
+    /// Returns each host that failed to answer as `NAME: REASON`.
+    pub(crate) fn uninspected(&self) -> Vec<String> {
+        let describe = |(host, reason)| format!("{}: {reason}", self.inventory.host_name(host));
+        self.uninspected.borrow().iter().map(describe).collect()
+    }
+
+    pub(crate) fn act(&self, site: &Site, action: Action) -> Option<Answer> {
+        self.ask(&site.host, &Query::In(site.space.clone(), action))
+    }
+
+    fn act_once(&self, site: &Site, action: Action) -> Option<Answer> {
+        if let Some(known) = self.remembered.borrow().iter().find(|known| known.0 == *site && known.1 == action) {
+            return known.2.clone();
+        }
+        let answer = self.act(site, action.clone());
+        self.remembered.borrow_mut().push((site.clone(), action, answer.clone()));
+        answer
+    }
+
+    /// Returns a flow with a new mark.
+    pub(crate) fn flow(&self, protocol: Protocol, source: Option<IpAddr>, destination: SocketAddr) -> Flow {
+        let offset = self.observer.random() % u64::from(u16::MAX - FIRST_MARK);
+        Flow { protocol, source, mark: FIRST_MARK + offset as u16, destination }
+    }
+
+    pub(crate) fn probe(&self, site: &Site, flow: Flow, wait_ms: u32) -> Option<Outcome> {
+        let Answer::Outcome(outcome) = self.act(site, Action::Probe { flow, wait_ms })? else { return None };
+        Some(outcome)
+    }
+
+    pub(crate) fn route(&self, site: &Site, flow: Flow, input: Option<u32>) -> Option<Route> {
+        let Answer::Route(route) = self.act_once(site, Action::Route { flow, input })? else { return None };
+        Some(route)
+    }
+
+    /// Looks up the route for a local packet of any protocol.
+    pub(crate) fn route_to(&self, site: &Site, address: IpAddr) -> Option<Route> {
+        self.route(
+            site,
+            Flow { protocol: Protocol::Icmp, source: None, mark: 0, destination: (address, 0).into() },
+            None,
+        )
+    }
+
+    /// Returns the route to an arbitrary distant address (RFC 5737, RFC 3849).
+    pub(crate) fn default_route(&self, site: &Site, ipv6: bool) -> Option<Route> {
+        self.route_to(
+            site,
+            if ipv6 { [0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1].into() } else { [203, 0, 113, 254].into() },
+        )
+    }
+
+    pub(crate) fn entries(&self, site: &Site, lookup: Action) -> Option<Vec<Entry>> {
+        let Answer::Entries(entries) = self.act_once(site, lookup)? else { return None };
+        Some(entries)
+    }
+
+    /// Asks for `targets` on an interface's link. Returns `None` if the requests could not be sent.
+    pub(crate) fn solicit(&self, at: Interface<'_>, targets: &[IpAddr]) -> Option<Vec<(IpAddr, MacAddr)>> {
+        let action = Action::Solicit { link: at.link.index, targets: targets.to_vec() };
+        let Answer::Owners(owners) = self.act_once(at.site, action)? else { return None };
+        Some(owners)
+    }
+
+    pub(crate) fn place(&self, site: &Site) -> Place {
+        self.inventory.place(site, |_| true)
+    }
+
+    pub(crate) fn place_of(&self, at: Interface<'_>) -> Place {
+        let place = self.inventory.place(at.site, |endpoint| addresses(endpoint).any(|address| at.has(address)));
+        Place { interface: Some(at.link.name.clone()), ..place }
+    }
+
+    pub(crate) fn name(&self, site: &Site) -> String {
+        self.inventory.describe(site)
+    }
+
+    /// Returns an interface's name for use in a sentence, such as `eth0 of web`.
+    pub(crate) fn name_of(&self, at: Interface<'_>) -> String {
+        format!("{} of {}", at.link.name, self.name(at.site))
+    }
+
+    /// Returns the instruction to run `command` in the namespace at `path`, which is empty for the host.
+    pub(crate) fn run_in(&self, site: &Site, path: &str, command: &str) -> String {
+        let prefix = if path.is_empty() { String::new() } else { format!("nsenter --net={path} ") };
+        let command = command.replace(" && ", &format!(" && {prefix}"));
+        format!("On {}, run `{prefix}{command}`", self.inventory.host_name(&site.host))
+    }
+
+    pub(crate) fn run_at(&self, at: Interface<'_>, command: &str) -> String {
+        self.run_in(at.site, &at.state.path, command)
+    }
+}

@@ -1,0 +1,89 @@
+//! The stable codes for what is wrong with a path.
+
+use serde::{Deserialize, Serialize};
+
+/// Why a path does not work, or why it could not be verified. Never rename or reuse a code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The source's DNS server reports that the name does not exist or has no address.
+    DnsNameNotFound,
+    /// The source has no DNS server, or none of them gives a usable response.
+    DnsServerFailed,
+    /// The source's DNS server works, but the upstream server to which it forwards does not.
+    DnsUpstreamFailed,
+    /// The name resolves to an address that the container with that name does not have.
+    DnsWrongAddress,
+    /// The interface lacks the address that was assigned to it.
+    AddressMissing,
+    /// Another device answers for the address.
+    DuplicateAddress,
+    /// The DHCP lease is not being renewed, or has expired.
+    DhcpFailed,
+    /// There is no route, or the route rejects or discards packets.
+    NoRoute,
+    /// A route leads away from the destination.
+    WrongRoute,
+    /// IP forwarding is disabled on the interface that receives the packet.
+    ForwardingDisabled,
+    /// Reverse path filtering (`rp_filter`) discards the packet.
+    ReversePathFilter,
+    /// The gateway does not answer ARP or neighbor solicitations.
+    GatewayUnreachable,
+    /// The destination does not answer ARP or neighbor solicitations.
+    NeighborUnreachable,
+    /// A neighbor entry has a MAC address that is not the receiver's.
+    WrongNeighbor,
+    /// An interface is administratively down.
+    InterfaceDown,
+    /// An interface has no carrier.
+    NoCarrier,
+    /// An interface or a namespace on the path does not exist.
+    InterfaceMissing,
+    /// A bridge port is detached, isolated or not forwarding.
+    BridgePortBlocked,
+    /// The driver or the network's settings keep the two sides apart, such as a macvlan interface and its host.
+    Isolated,
+    /// The switch passes frames with the host's MAC address, but not those with a container's.
+    SwitchDropsMac,
+    /// The switch does not carry the VLAN.
+    VlanBlocked,
+    /// The forwarding database has no entry for the destination's MAC address.
+    FdbMissing,
+    /// The forwarding database sends the destination's MAC address to the wrong place.
+    FdbWrong,
+    /// VXLAN or WireGuard packets do not get from one host to the other.
+    TunnelBlocked,
+    /// The packet leaves the host with a private source address that nothing routes back.
+    NatMissing,
+    /// Small packets arrive, but full-size packets do not.
+    MtuExceeded,
+    /// A firewall rule or policy drops or rejects the packet.
+    FirewallDrop,
+    /// A traffic control filter or queueing discipline, or an XDP program, drops the packet.
+    TrafficControlDrop,
+    /// The connection tracking table is full.
+    ConntrackFull,
+    /// Nothing listens on the port.
+    NotListening,
+    /// The service listens on the port, but only on another address, such as 127.0.0.1.
+    WrongListenAddress,
+    /// The service listens, but does not accept its connections.
+    ListenQueueFull,
+    /// The destination is configured to ignore ICMP echo requests.
+    EchoIgnored,
+    /// A router or the destination responded with an ICMP error.
+    IcmpError,
+    /// The kernel counted the packet as discarded for another reason, which the evidence names.
+    KernelDrop,
+    /// The packet disappeared for an unknown reason. The step says where it was last seen.
+    PacketLost,
+    /// Inconclusive: nothing rejected the UDP datagram, but nothing replied.
+    NoReply,
+    /// Inconclusive: a host or a device on the path could not be inspected.
+    NotInspected,
+    /// A code from a newer version.
+    #[serde(other)]
+    Unknown,
+}

@@ -1,0 +1,66 @@
+//! Linux bridges: those of overlays, the egress bridge and Docker's.
+
+use super::{Leg, interface};
+use crate::observation::Space;
+use crate::query::Action;
+use crate::round::{Hop, Interface};
+use crate::{Cause, Step, StepKind};
+use model::MacAddr;
+use plan::overlay::VXLAN;
+
+/// Examines why a bridge did not pass on a frame that it got from a port or from its own namespace.
+pub(super) fn forward(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    forward_to(leg, hop, hop.seen.macs?.1)
+}
+
+/// Examines why a bridge did not pass on a frame to the owner of `mac`.
+pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<Step> {
+    let (case, site) = (leg.case, hop.at.site);
+    let bridge = hop.at.master().unwrap_or(hop.at);
+    if let Some(step) = interface::chain(leg, hop.at) {
+        return Some(step);
+    }
+    if bridge.link.mac == Some(mac) {
+        return None;
+    }
+    let Some(port) = port_for(leg, hop, mac) else {
+        let is_sent = matches!(site.space, Space::Overlay(_)) && hop.at.link.vxlan.is_none();
+        return is_sent.then(|| {
+            let summary = format!("{} has no {VXLAN}", case.name(site));
+            Step::failed(StepKind::Tunnel, Cause::InterfaceMissing, case.place(site), summary)
+                .with_fix("Run `trunkline check` on that host")
+        });
+    };
+    if let Some(step) = interface::chain(leg, port).or_else(|| wrong_port(leg, port, mac)) {
+        return Some(step);
+    }
+    let is_isolated = |at: Interface<'_>| at.link.port.is_some_and(|port| port.isolated);
+    (is_isolated(hop.at) && is_isolated(port)).then(|| {
+        let summary =
+            format!("Ports {} and {} of {} are isolated", hop.at.link.name, port.link.name, case.name_of(bridge));
+        let fix = match site.space {
+            Space::Overlay(_) => case.run_at(port, &format!("bridge link set dev {} isolated off", port.link.name)),
+            _ => "Use the container's address on a network that both sides are connected to".into(),
+        };
+        Step::failed(StepKind::Bridge, Cause::BridgePortBlocked, case.place_of(port), summary).with_fix(fix)
+    })
+}
+
+/// Returns the port that leads to `mac`: that of a local container, or else the VXLAN device.
+pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: MacAddr) -> Option<Interface<'a>> {
+    let ports = || leg.round.interfaces_in(hop.at.site);
+    let local = ports().find(|port| leg.round.lower(*port).is_some_and(|peer| peer.link.mac == Some(mac)));
+    local.or_else(|| ports().find(|port| port.link.vxlan.is_some() && !port.is(hop.at)))
+}
+
+/// Reports a bridge entry that sends `mac` to another port than `port`.
+pub(super) fn wrong_port(leg: &Leg<'_>, port: Interface<'_>, mac: MacAddr) -> Option<Step> {
+    let (case, bridge) = (leg.case, port.master()?);
+    let entries = case.entries(port.site, Action::Fdb(mac))?;
+    let entry =
+        entries.iter().find(|entry| entry.of_bridge && entry.mac == Some(mac) && entry.link != port.link.index)?;
+    let other = leg.round.interface(port.site, entry.link).map_or("another port", |at| &at.link.name);
+    let summary = format!("{} sends {mac} to {other} instead of {}", case.name_of(bridge), port.link.name);
+    let fix = case.run_at(port, &format!("bridge fdb replace {mac} dev {} master static", port.link.name));
+    Some(Step::failed(StepKind::Fdb, Cause::FdbWrong, case.place_of(bridge), summary).with_fix(fix))
+}

@@ -1,0 +1,84 @@
+//! Firewall rules, traffic control and the kernel's drop counters.
+
+use super::Leg;
+use crate::case::Case;
+use crate::inventory::Site;
+use crate::observation::{Block, State, Traced};
+use crate::round::Round;
+use crate::step::list;
+use crate::{Cause, Direction, Step, StepKind};
+
+/// Reports a rule that was seen to stop a packet that `select` accepts, preferably where the trail ends.
+pub(super) fn traced(leg: &Leg<'_>, select: impl Fn(Traced, Direction) -> bool) -> Option<Step> {
+    let last = leg.trail.last().map(|hop| hop.at.site).or(leg.origin);
+    let (site, state, block) = blocks(leg.round)
+        .filter(|(.., block)| block.packet.is_some_and(|(traced, way)| select(traced, way)))
+        .min_by_key(|(site, ..)| Some(*site) != last)?;
+    Some(step(leg.case, site, state, block, leg.packet()))
+}
+
+/// Reports the first rule that was seen to stop any packet of the probe.
+pub(crate) fn any(case: &Case<'_>, round: &Round) -> Option<Step> {
+    blocks(round).find_map(|(site, state, block)| match block.packet {
+        Some((Traced::Probe(_), way)) => Some(step(case, site, state, block, "packet").with_direction(way)),
+        _ => None,
+    })
+}
+
+fn blocks(round: &Round) -> impl Iterator<Item = (&Site, &State, &Block)> {
+    round.states.iter().flat_map(|(site, state)| state.blocks.iter().map(move |block| (site, state, block)))
+}
+
+/// Reports a rule or a kernel check whose drop counter increased in `site` during the probe.
+pub(super) fn counted(leg: &Leg<'_>, site: &Site) -> Option<Step> {
+    let (state, case, packet) = (leg.round.states.get(site)?, leg.case, leg.packet());
+    if let Some(block) = state.blocks.iter().find(|block| block.packet.is_none()) {
+        return Some(step(case, site, state, block, packet).note("Its drop counter increased during the probe"));
+    }
+    let (name, place) = (case.name(site), case.place(site));
+    if state.conntrack_full {
+        let summary = format!("The connection tracking table of {name} is full");
+        let fix =
+            format!("Raise the net.netfilter.nf_conntrack_max sysctl on {}", case.inventory.host_name(&site.host));
+        return Some(Step::failed(StepKind::Firewall, Cause::ConntrackFull, place, summary).with_fix(fix));
+    }
+    if let Some(link) = state.links.iter().find(|link| link.xdp && link.dropped > 0) {
+        let summary = format!("The XDP program on {} of {name} drops the {packet}", link.name);
+        let fix = case.run_in(site, &state.path, &format!("ip link set {} xdp off", link.name));
+        return Some(Step::failed(StepKind::Firewall, Cause::TrafficControlDrop, place, summary).with_fix(fix));
+    }
+    let first = state.drops.keys().next()?;
+    let (reason, fix) = match first.as_str() {
+        name if name.starts_with("Xfrm") => ("an IPsec policy", "Review `ip xfrm policy`"),
+        name if name.contains("Csum") => ("a bad checksum", "Turn off the sender's checksum offload with `ethtool -K`"),
+        name if name.contains("Hdr") => ("an invalid IP header or an expired TTL", "Check the sender's default TTL"),
+        name if name.contains("Rcvbuf") => ("a full socket buffer", "Check that the service reads from its socket"),
+        _ => ("a kernel check", "Look up the counter in the kernel's SNMP counter documentation"),
+    };
+    let summary = format!("The kernel discards the {packet} in {name} because of {reason}");
+    let counters = list(state.drops.iter().map(|(counter, increase)| format!("{counter} +{increase}")));
+    Some(Step::failed(StepKind::Firewall, Cause::KernelDrop, place, summary).note(counters).with_fix(fix))
+}
+
+fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str) -> Step {
+    let subject = match block.packet {
+        Some((Traced::Tunnel { destination, vni, .. }, _)) => {
+            let protocol = if vni.is_some() { "VXLAN" } else { "WireGuard" };
+            format!("{protocol} traffic to UDP port {}", destination.port())
+        }
+        Some((Traced::Neighbor(address), _)) if address.is_ipv4() => format!("ARP for {address}"),
+        Some((Traced::Neighbor(address), _)) => format!("Neighbor discovery for {address}"),
+        _ => format!("The {packet}"),
+    };
+    let action = if block.rejects { "rejected" } else { "dropped" };
+    let summary = format!("{subject} is {action} in {} by {}", case.name(site), block.location);
+    let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
+    let fix = match &block.fix {
+        Some(command) => case.run_in(site, &state.path, command),
+        None if !block.is_ours => format!("Allow the traffic in the firewall of {}", case.name(site)),
+        None => "The rule is part of Trunkline's isolation of networks. Put both sides on one network, or publish the \
+                 port, and send only from assigned addresses"
+            .into(),
+    };
+    Step::failed(StepKind::Firewall, cause, case.place(site), summary).note(block.rule.clone()).with_fix(fix)
+}

@@ -1,0 +1,132 @@
+//! Interfaces that are missing, down or misconfigured.
+
+use super::Leg;
+use crate::inventory::{Side, addresses};
+use crate::observation::Space;
+use crate::round::Interface;
+use crate::trail::Handoff;
+use crate::{Cause, Family, Step, StepKind, address};
+use model::view::EndpointView;
+use plan::overlay::{BRIDGE, GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
+use std::net::IpAddr;
+
+/// The most interfaces that are stacked on each other, such as macvlan, VLAN, VLAN and bond.
+const MAX_DEPTH: usize = 6;
+
+/// Checks the interfaces through which the packet should leave its sender.
+pub(super) fn of_sender(leg: &Leg<'_>) -> Option<Step> {
+    let (site, destination) = (leg.origin?, leg.flow.destination.ip());
+    let routed = Handoff::predict(leg.case, leg.round, site, leg.flow, None);
+    let is_neighbor = |endpoint: &&&EndpointView| endpoint.addresses.iter().any(|own| own.contains(&destination));
+    // An interface that is down loses its routes, so the lookup does not lead to it.
+    let own = match (leg.from.endpoints.iter().find(is_neighbor), routed) {
+        (Some(endpoint), _) => of_endpoint(leg, leg.from, endpoint),
+        (None, Some(routed)) => {
+            let uses = |endpoint: &&&EndpointView| link_of(leg, leg.from, endpoint).is_some_and(|at| at.is(routed.at));
+            leg.from.endpoints.iter().find(uses).and_then(|endpoint| of_endpoint(leg, leg.from, endpoint))
+        }
+        (None, None) if leg.trail.is_empty() => {
+            let of_endpoints = leg.from.endpoints.iter().find_map(|endpoint| of_endpoint(leg, leg.from, endpoint));
+            let is_candidate = |at: &Interface<'_>| match site.space {
+                Space::Host => at.link.addresses.iter().any(|own| own.contains(&destination)),
+                _ => !at.link.addresses.is_empty(),
+            };
+            of_endpoints.or_else(|| leg.round.interfaces_in(site).filter(is_candidate).find_map(|at| chain(leg, at)))
+        }
+        (None, None) => None,
+    };
+    own.or_else(|| chain(leg, routed?.at))
+}
+
+/// Checks the interfaces through which the packet should reach its receiver.
+pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
+    let site = leg.to.site.as_ref().filter(|site| leg.case.is_inspected(&site.host))?;
+    let sent_to = leg.trail.last().map_or(leg.flow.destination, |hop| hop.seen.destination);
+    let published = leg.case.inventory.published(&site.host, leg.flow.protocol, sent_to);
+    let destination = published.filter(|_| leg.to.endpoint().is_some()).map_or(sent_to, |(_, to)| to).ip();
+    let assigned = leg.to.endpoints.iter().find(|endpoint| addresses(endpoint).any(|own| own == destination));
+    match assigned {
+        Some(endpoint) => of_endpoint(leg, leg.to, endpoint),
+        None => chain(leg, leg.round.interfaces_in(site).find(|at| at.has(destination))?),
+    }
+}
+
+fn link_of<'a>(leg: &Leg<'a>, side: &Side<'_>, endpoint: &EndpointView) -> Option<Interface<'a>> {
+    let links = || side.site.iter().flat_map(|site| leg.round.interfaces_in(site));
+    let by_address = links().find(|at| addresses(endpoint).any(|own| at.has(own)));
+    let by_mac = || links().find(|at| at.link.mac.is_some() && at.link.mac == endpoint.mac.or(endpoint.link_mac));
+    let by_name = || links().find(|at| Some(&at.link.name) == endpoint.link.as_ref());
+    by_address.or_else(by_mac).or_else(by_name).or_else(|| links().find(|at| at.link.kind == "ipvlan"))
+}
+
+/// Compares an endpoint's interface with its record.
+fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Option<Step> {
+    let (case, name, network) = (leg.case, &side.name, &endpoint.network);
+    let Some(at) = link_of(leg, side, endpoint) else {
+        let summary = format!("{name} has no interface on network {network}");
+        return Some(
+            Step::failed(StepKind::Interface, Cause::InterfaceMissing, case.place(side.site.as_ref()?), summary)
+                .with_fix(format!("Restart {name}, or run `trunkline check` on its host")),
+        );
+    };
+    if let Some(step) = chain(leg, at) {
+        return Some(step);
+    }
+    let is_relevant = |own: IpAddr| Family::of(own) == Family::of(leg.flow.destination.ip());
+    let mut assigned = endpoint.addresses.iter().filter(|own| is_relevant(own.addr()));
+    if let Some(missing) = assigned.find(|own| !at.has(own.addr())) {
+        let summary = format!("{} does not have its address {missing}", case.name_of(at));
+        let step = Step::failed(StepKind::Address, Cause::AddressMissing, case.place_of(at), summary)
+            .with_fix(case.run_at(at, &format!("ip address add {missing} dev {}", at.link.name)));
+        return address::expired_lease(case, at).or(Some(step));
+    }
+    let (mac, actual) = endpoint.mac.zip(at.link.mac).filter(|(mac, actual)| mac != actual)?;
+    case.inventory.is_overlay(&endpoint.network_id).then(|| {
+        let summary = format!("{} has the MAC address {actual}, but overlay {network} expects {mac}", case.name_of(at));
+        Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, case.place_of(at), summary)
+            .with_fix(case.run_at(at, &format!("ip link set {} address {mac}", at.link.name)))
+    })
+}
+
+/// Checks an interface and those that it depends on. The lowest broken one is the cause, because it takes the carrier
+/// from those above it.
+pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
+    let mut stack = vec![top];
+    while let Some(&last) = stack.last().filter(|_| stack.len() < MAX_DEPTH) {
+        let is_new = |next: &Interface<'_>| stack.iter().all(|known| !known.is(*next));
+        let Some(next) = leg.round.lower(last).filter(is_new).or(last.master().filter(is_new)) else { break };
+        stack.push(next);
+    }
+    let case = leg.case;
+    let fail = |at: Interface<'_>, kind, cause, problem: &str| {
+        Step::failed(kind, cause, case.place_of(at), format!("{} {problem}", case.name_of(at)))
+    };
+    let link_set =
+        |at: Interface<'_>, setting: &str| case.run_at(at, &format!("ip link set {} {setting}", at.link.name));
+    if let Some(&at) = stack.iter().rfind(|at| !at.link.up) {
+        return Some(fail(at, StepKind::Interface, Cause::InterfaceDown, "is down").with_fix(link_set(at, "up")));
+    }
+    if let Some((at, bridge)) = stack.iter().find_map(|at| Some((*at, missing_bridge(*at)?))) {
+        let step = fail(at, StepKind::Bridge, Cause::BridgePortBlocked, &format!("is not attached to {bridge}"));
+        return Some(step.with_fix(link_set(at, &format!("master {bridge}"))));
+    }
+    if let Some(&at) = stack.iter().find(|at| at.link.carrier && at.link.port.is_some_and(|port| !port.forwarding)) {
+        let step = fail(at, StepKind::Bridge, Cause::BridgePortBlocked, "is not in the forwarding state");
+        return Some(step.with_fix(case.run_at(at, &format!("bridge link set dev {} state 3", at.link.name))));
+    }
+    let &at = stack.iter().rfind(|at| !at.link.carrier)?;
+    Some(
+        fail(at, StepKind::Interface, Cause::NoCarrier, "has no carrier")
+            .with_fix("Check its cable and the switch port"),
+    )
+}
+
+/// Returns the bridge that an interface was created for, if it is not attached to any.
+fn missing_bridge(at: Interface<'_>) -> Option<&'static str> {
+    match (&at.site.space, at.link.kind.as_str()) {
+        _ if at.link.master.is_some() => None,
+        (Space::Overlay(_), "veth" | "vxlan") => Some(BRIDGE),
+        (Space::Host, "veth") if at.link.name.starts_with(GATEWAY_PORT_PREFIX) => Some(GATEWAY_BRIDGE),
+        _ => None,
+    }
+}

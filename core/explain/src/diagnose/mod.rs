@@ -1,0 +1,133 @@
+//! Finds out why a trail ends where it does.
+//!
+//! Each function examines one kind of evidence and returns the failing step, or `None` if that evidence shows nothing
+//! wrong. [`Leg::diagnose`] tries the conclusive kinds first.
+
+mod bridge;
+mod firewall;
+mod interface;
+mod neighbor;
+mod routing;
+mod socket;
+mod switch;
+mod tunnel;
+
+use crate::case::Case;
+use crate::inventory::{Side, Site};
+use crate::narrate::{self, position};
+use crate::observation::{Flow, Traced};
+use crate::round::{Hop, Round};
+use crate::{Cause, Direction, Step, StepKind, address};
+
+/// One direction of a flow, in which the packet was lost.
+#[derive(Clone, Copy)]
+pub(crate) struct Leg<'a> {
+    pub(crate) case: &'a Case<'a>,
+    pub(crate) round: &'a Round,
+    pub(crate) direction: Direction,
+    pub(crate) from: &'a Side<'a>,
+    pub(crate) to: &'a Side<'a>,
+    /// The namespace that sent the packet, if it is watched.
+    pub(crate) origin: Option<&'a Site>,
+    /// The packet's addresses when it was sent.
+    pub(crate) flow: Flow,
+    pub(crate) trail: &'a [Hop<'a>],
+}
+
+/// Where the failing step belongs.
+pub(crate) enum Loss {
+    /// The sender made a mistake, so the trail is irrelevant.
+    AtOrigin(Step),
+    /// The step follows the trail.
+    AfterTrail(Step),
+}
+
+impl Leg<'_> {
+    pub(crate) fn diagnose(&self) -> Loss {
+        let last = self.trail.last().copied();
+        let is_received = |hop: Hop<'_>| !hop.seen.outgoing && hop.seen.tunnel.is_none() && hop.at.link.port.is_none();
+        let arrived = last.is_some_and(|hop| is_received(hop) && Some(hop.at.site) == self.to.site.as_ref());
+        let en_route = |check: fn(&Self) -> Option<Step>| if arrived { None } else { check(self) };
+        if let Some(step) = en_route(interface::of_sender).or_else(|| en_route(routing::detour)) {
+            return Loss::AtOrigin(step.with_direction(self.direction));
+        }
+        let found = en_route(routing::separate_networks)
+            .or_else(|| {
+                firewall::traced(self, |traced, way| matches!(traced, Traced::Probe(_)) && way == self.direction)
+            })
+            .or_else(|| en_route(interface::of_receiver))
+            .or_else(|| en_route(|leg| address::duplicate(leg.case, leg.round, leg.to)))
+            .or_else(|| en_route(switch::isolated_siblings))
+            .or_else(|| neighbor::wrong_mac(self))
+            .or_else(|| match last {
+                None => routing::send(self, self.origin?, self.flow, None),
+                Some(hop) => self.after(hop),
+            });
+        let step = found.or_else(|| self.indirect_evidence()).unwrap_or_else(|| self.last_seen());
+        // Examining the destination can show that it is the reply that fails.
+        Loss::AfterTrail(if self.direction == Direction::Reply { step.with_direction(self.direction) } else { step })
+    }
+
+    /// Examines what should have happened to the packet after `hop`.
+    fn after(&self, hop: Hop<'_>) -> Option<Step> {
+        match (hop.seen.outgoing, hop.seen.tunnel) {
+            (true, None) if hop.at.link.vxlan.is_some() => tunnel::encapsulate(self, hop),
+            (true, Some(outer)) if self.round.is_uplink(hop.at) => tunnel::cross(self, hop, outer),
+            (true, None) if self.round.is_uplink(hop.at) => switch::cross(self, hop),
+            (true, _) if hop.at.link.kind == "bridge" => bridge::forward(self, hop),
+            (true, _) => interface::chain(self, hop.at),
+            (false, Some(outer)) => tunnel::decapsulate(self, hop, outer),
+            (false, None) if hop.at.link.port.is_some() => bridge::forward(self, hop),
+            (false, None) => routing::receive(self, hop),
+        }
+    }
+
+    /// Looks at counters and ICMP errors, which suggest a cause without proving it.
+    fn indirect_evidence(&self) -> Option<Step> {
+        let sites = match self.trail.last() {
+            None => vec![self.origin?],
+            Some(hop) if !hop.seen.outgoing => vec![hop.at.site],
+            Some(hop) if self.round.is_uplink(hop.at) => Vec::new(),
+            Some(hop) => {
+                let is_next = |site: &&Site| {
+                    site.host == hop.at.site.host
+                        && hop.at.link.lower.as_ref().is_some_and(|lower| lower.0 == site.space)
+                };
+                self.round.states.keys().filter(is_next).chain([hop.at.site]).collect()
+            }
+        };
+        sites.into_iter().find_map(|site| firewall::counted(self, site)).or_else(|| switch::rejection(self))
+    }
+
+    fn last_seen(&self) -> Step {
+        let (packet, case) = (self.packet(), self.case);
+        let gaps = |site| self.round.states.get(site).into_iter().flat_map(|state| state.gaps.clone());
+        let Some(&hop) = self.trail.last() else {
+            let place = self.origin.map(|site| case.place(site)).unwrap_or_default();
+            let summary = format!("The {packet} never leaves {}", self.from.name);
+            return Step::failed(StepKind::Interface, Cause::PacketLost, place, summary)
+                .notes(self.origin.into_iter().flat_map(gaps))
+                .with_fix(format!("Look for eBPF programs and IPsec policies in {}", self.from.name));
+        };
+        let (source, destination) = (narrate::socket(hop.seen.source), narrate::socket(hop.seen.destination));
+        let summary = format!("The {packet} was last seen {}", position(case, hop));
+        let addresses = format!("It was addressed from {source} to {destination}");
+        if hop.seen.outgoing && self.round.is_uplink(hop.at) {
+            return switch::beyond(self, summary).note(addresses);
+        }
+        let next = self.round.lower(hop.at).filter(|_| hop.seen.outgoing);
+        let dropped = [hop.at].into_iter().chain(next).filter(|at| at.link.dropped > 0);
+        Step::failed(StepKind::Interface, Cause::PacketLost, case.place_of(hop.at), summary)
+            .note(addresses)
+            .notes(dropped.map(|at| format!("{} dropped {} packets", case.name_of(at), at.link.dropped)))
+            .notes(gaps(hop.at.site))
+            .with_fix(format!("Look for eBPF programs, tc actions and IPsec policies in {}", case.name(hop.at.site)))
+    }
+
+    /// Returns what to call the packet.
+    fn packet(&self) -> &'static str {
+        if self.direction == Direction::Request { "request" } else { "reply" }
+    }
+}
+
+pub(crate) use firewall::any as firewall_block;

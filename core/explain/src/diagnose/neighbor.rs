@@ -1,0 +1,185 @@
+//! ARP and IPv6 neighbor discovery.
+
+use super::{Leg, bridge, firewall, routing, switch};
+use crate::observation::{Class, Route, Space, Traced};
+use crate::query::Action;
+use crate::round::Interface;
+use crate::step::list;
+use crate::trail::{self, Handoff};
+use crate::{Cause, Step, StepKind, narrate};
+use model::MacAddr;
+
+/// Returns the routing decisions on the trail that used a neighbor's MAC address, the latest first.
+fn handoffs<'a>(leg: &Leg<'a>) -> impl Iterator<Item = (usize, Handoff<'a>)> {
+    let leg = *leg;
+    let observed = move |index| Some((index, Handoff::observed(leg.case, leg.round, leg.trail, index)?));
+    (0..leg.trail.len()).rev().filter_map(observed).filter(|(_, handoff)| !handoff.at.link.no_arp)
+}
+
+/// Returns the watched interface that has the next hop's address. Hosts reuse the addresses of their local bridges.
+fn owner<'a>(leg: &Leg<'a>, handoff: &Handoff<'_>) -> Option<Interface<'a>> {
+    let next_hop = handoff.next_hop();
+    let owners = || leg.round.interfaces().filter(|at| at.has(next_hop));
+    let is_peer = |at: &Interface<'_>| {
+        Some(at.site) == leg.to.site.as_ref() || leg.case.inventory.vtep(&at.site.host) == Some(next_hop)
+    };
+    owners().find(|at| at.site.host == handoff.at.site.host).or_else(|| owners().find(is_peer))
+}
+
+fn answers(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Vec<MacAddr>> {
+    Some(leg.case.solicit(handoff.at, &[handoff.next_hop()])?.into_iter().map(|(_, mac)| mac).collect())
+}
+
+/// Reports a frame that was sent to another MAC address than the next hop's.
+pub(super) fn wrong_mac(leg: &Leg<'_>) -> Option<Step> {
+    let case = leg.case;
+    handoffs(leg).take(2).find_map(|(index, handoff)| {
+        let (used, next_hop, at) = (handoff.mac?, handoff.next_hop(), handoff.at);
+        let is_accepted = leg.trail[index..].iter().any(|hop| !hop.seen.outgoing && hop.at.link.mac == Some(used));
+        let known = owner(leg, &handoff).and_then(|at| at.link.mac);
+        if known == Some(used) || (is_accepted && known.is_none()) {
+            return None;
+        }
+        let answers = answers(leg, &handoff)?;
+        let right = known.or(answers.iter().copied().find(|mac| *mac != used))?;
+        let fail = |cause, summary: String| Step::failed(StepKind::Neighbor, cause, case.place_of(at), summary);
+        if answers.contains(&used) && at.link.kind != "veth" {
+            // A host answers for all of its addresses on each of its interfaces.
+            let step = fail(Cause::DuplicateAddress, format!("Both {right} and {used} answer for {next_hop}"));
+            return (!is_accepted).then(|| step.with_fix(format!("Find the device {used} and change its address")));
+        }
+        let entries = case.entries(at.site, Action::Neighbors(next_hop)).unwrap_or_default();
+        let is_permanent = entries.iter().any(|entry| entry.link == at.link.index && entry.permanent);
+        let summary =
+            format!("{} sends packets for {next_hop} to {used}, but that address is at {right}", case.name(at.site));
+        let step = fail(Cause::WrongNeighbor, summary);
+        Some(match answers.contains(&used) {
+            true => {
+                step.note("The wrong address comes from ARP replies").with_fix("Run `trunkline check` on that host")
+            }
+            false => step
+                .note(if is_permanent {
+                    "The neighbor entry is permanent"
+                } else {
+                    "The neighbor entry is out of date"
+                })
+                .with_fix(case.run_at(at, &format!("ip neigh del {next_hop} dev {}", at.link.name))),
+        })
+    })
+}
+
+/// Reports that the neighbor to which the packet was last sent no longer answers.
+pub(super) fn silent(leg: &Leg<'_>) -> Option<Step> {
+    let (_, handoff) = handoffs(leg).next()?;
+    answers(leg, &handoff)?.is_empty().then(|| unanswered(leg, &handoff))
+}
+
+/// Examines why the next hop does not answer.
+pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
+    let (case, at, next_hop) = (leg.case, handoff.at, handoff.next_hop());
+    let found = firewall::traced(leg, |traced, _| traced == Traced::Neighbor(next_hop))
+        .or_else(|| switch::own_host(leg, handoff))
+        .or_else(|| follow(leg, handoff))
+        .or_else(|| switch::filters_macs(leg, next_hop))
+        .or_else(|| switch::blocks_vlan(leg, handoff));
+    if let Some(step) = found {
+        return step;
+    }
+    let protocol = if next_hop.is_ipv4() { "ARP" } else { "neighbor solicitations" };
+    let (cause, subject) = match handoff.gateway {
+        Some(_) => (Cause::GatewayUnreachable, format!("Gateway {next_hop}")),
+        None => (Cause::NeighborUnreachable, next_hop.to_string()),
+    };
+    let requests = trail::of_class(leg.round, Some(at.site), Class::Solicit(next_hop));
+    let step = Step::failed(
+        StepKind::Neighbor,
+        cause,
+        case.place_of(at),
+        format!("{subject} does not answer {protocol} on {}", case.name_of(at)),
+    )
+    .notes(requests.last().map(|hop| format!("The request for it was last seen {}", narrate::position(case, *hop))));
+    let router = leg.round.lower(at).and_then(|parent| match case.default_route(parent.site, next_hop.is_ipv6())? {
+        Route::Via { link, gateway, .. } if link == parent.link.index && gateway != Some(next_hop) => {
+            Some((parent, gateway?))
+        }
+        _ => None,
+    });
+    match (handoff.gateway, router) {
+        (Some(_), Some((parent, router))) => step
+            .note(format!(
+                "The gateway on {} is {router} ({})",
+                case.name_of(parent),
+                list(&parent.link.addresses[..parent.link.addresses.len().min(1)])
+            ))
+            .with_fix(format!(
+                "If the router is {router}, correct the gateway in the network's settings or the container's routes"
+            )),
+        (Some(_), None) => step.with_fix("Check that the router is running and has this address"),
+        (None, _) => step.with_fix("Check that the device is running, has this address and is on the same VLAN"),
+    }
+}
+
+/// Follows the request for the next hop's address, and the answer, as far as they were seen.
+fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
+    let (case, next_hop, own) = (leg.case, handoff.next_hop(), handoff.at.link.mac);
+    let is_own = |mac| Some(mac) == own;
+    let asked = trail::follow(leg.round, Some(handoff.at.site), |seen| {
+        seen.class == Class::Solicit(next_hop) && seen.macs.is_some_and(|(source, _)| is_own(source))
+    });
+    let fail =
+        |at, summary: String| Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, case.place_of(at), summary);
+    let Some(&last) = asked.last() else { return firewall::counted(leg, handoff.at.site) };
+    let target = owner(leg, handoff);
+    if let Some(target) =
+        target.filter(|target| leg.round.hops_of(Class::Solicit(next_hop)).any(|hop| hop.at.is(*target)))
+    {
+        let answer = trail::follow(leg.round, Some(target.site), |seen| {
+            seen.class == Class::Advert(next_hop) && seen.macs.is_some_and(|(_, destination)| is_own(destination))
+        });
+        if let Some(&hop) = answer.last() {
+            let back = Leg { from: leg.to, to: leg.from, origin: Some(target.site), trail: &answer, ..*leg };
+            return hop.seen.tunnel.and_then(|_| back.after(hop)).or_else(|| back.indirect_evidence());
+        }
+        let ignores = format!("{} receives the requests for {next_hop}, but does not answer", case.name_of(target));
+        let (name, link) = (&target.link.name, target.link);
+        let setting = match (link.no_arp, link.arp_ignore) {
+            (true, _) => Some(("ARP is turned off on the interface".into(), format!("ip link set {name} arp on"))),
+            (_, mode @ 2..) if next_hop.is_ipv4() => Some((
+                format!("arp_ignore is {mode}"),
+                format!("sysctl -w net/ipv4/conf/all/arp_ignore=0 net/ipv4/conf/{name}/arp_ignore=0"),
+            )),
+            _ => None,
+        };
+        return setting
+            .map(|(note, command): (String, _)| {
+                fail(target, ignores).note(note).with_fix(case.run_at(target, &command))
+            })
+            .or_else(|| routing::reverse_path(leg, target, last.seen.source.ip()))
+            .or_else(|| firewall::counted(leg, target.site));
+    }
+    let request = Leg { trail: &asked, ..*leg };
+    let Space::Overlay(network) = &last.at.site.space else {
+        let is_dropped_here = last.seen.outgoing && !leg.round.is_uplink(last.at);
+        let tunneled = last.seen.tunnel.and_then(|_| request.after(last));
+        return tunneled.or_else(|| is_dropped_here.then(|| request.indirect_evidence()).flatten());
+    };
+    let is_local = target.is_some_and(|target| target.site.host == last.at.site.host);
+    if is_local || !last.seen.outgoing {
+        // The request was broadcast, so examine the bridge as if it had been addressed to the target.
+        let arrival = asked.iter().rfind(|hop| !hop.seen.outgoing && hop.at.link.port.is_some())?;
+        return bridge::forward_to(&request, *arrival, target?.link.mac?)
+            .or_else(|| firewall::counted(leg, last.at.site));
+    }
+    if !case.inventory.network(network)?.settings.driver.has_stored_peers() {
+        return request.after(last);
+    }
+    // The VXLAN device answers for the endpoints on other hosts from its own neighbor table.
+    let has_entry = case.entries(last.at.site, Action::Neighbors(next_hop))?.iter().any(|entry| entry.mac.is_some());
+    let fix = match leg.to.endpoint() {
+        Some(_) => "Run `trunkline check` on that host, which may not have learned of the endpoint",
+        None => "No container has this address. List the addresses in use with `trunkline endpoint ls`",
+    };
+    (!has_entry).then(|| {
+        fail(last.at, format!("{} has no neighbor entry for {next_hop}", case.name(last.at.site))).with_fix(fix)
+    })
+}

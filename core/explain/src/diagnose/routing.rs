@@ -1,0 +1,159 @@
+//! Routes, forwarding and reverse path filtering.
+
+use super::{Leg, interface, neighbor, socket};
+use crate::inventory::Site;
+use crate::narrate::route_text;
+use crate::observation::{Class, Flow, Route, Space};
+use crate::query::Action;
+use crate::round::{Hop, Interface};
+use crate::trail::{Handoff, flow_of};
+use crate::{Cause, Direction, Step, StepKind};
+use std::net::{IpAddr, SocketAddr};
+
+/// Reports a route that leads elsewhere although the destination is on one of the sender's own subnets.
+pub(super) fn detour(leg: &Leg<'_>) -> Option<Step> {
+    let (case, site, destination) = (leg.case, leg.origin?, leg.flow.destination.ip());
+    let mut subnets = leg.from.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
+    let own = subnets.find(|own| own.contains(&destination) && own.addr() != destination)?;
+    let expected = leg.round.interfaces_in(site).find(|at| at.has(own.addr()))?;
+    let taken = Handoff::predict(case, leg.round, site, leg.flow, None)?;
+    if taken.at.is(expected) && taken.gateway.is_none() {
+        return None;
+    }
+    let (name, link) = (&leg.from.name, &expected.link.name);
+    let summary = format!("{name} routes {destination} away from its subnet {} on {link}", own.trunc());
+    let table = taken.table.map(|table| format!(" table {table}")).unwrap_or_default();
+    Some(
+        Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary)
+            .note(format!("The route is {}", route_text(&taken)))
+            .with_fix(case.run_at(expected, &format!("ip route replace {destination} dev {link}{table}"))),
+    )
+}
+
+/// Reports a destination on an overlay that the sender is not connected to.
+pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
+    let (endpoint, site) = (leg.to.endpoint()?, leg.origin.filter(|_| leg.direction == Direction::Request)?);
+    let (from, to, network) = (&leg.from.name, &leg.to.name, &endpoint.network);
+    let is_own_host = site.space == Space::Host && site.host == endpoint.host && endpoint.egress.is_some();
+    let is_addressed = endpoint.addresses.iter().any(|own| own.addr() == leg.flow.destination.ip());
+    let enters = leg.trail.iter().any(|hop| hop.at.site.space == Space::Overlay(endpoint.network_id.clone()));
+    let is_separate = leg.case.inventory.is_overlay(&endpoint.network_id) && !leg.from.is_on(&endpoint.network_id);
+    (is_separate && is_addressed && !is_own_host && !enters).then(|| {
+        let summary = format!("{from} is not connected to overlay {network}, which {to} is on");
+        Step::failed(StepKind::Route, Cause::Isolated, leg.case.place(site), summary)
+            .with_fix(format!("Connect both to one network, or publish the port of {to} and use its host's address"))
+    })
+}
+
+/// Examines why `site` did not send a packet. `input` is the interface on which a forwarded packet arrived.
+pub(super) fn send(leg: &Leg<'_>, site: &Site, flow: Flow, input: Option<u32>) -> Option<Step> {
+    let (case, destination) = (leg.case, flow.destination.ip());
+    match case.route(site, flow, input)? {
+        Route::Local => interface::chain(leg, leg.round.interfaces_in(site).find(|at| at.link.kind == "loopback")?),
+        Route::Via { .. } => {
+            let handoff = Handoff::predict(case, leg.round, site, flow, input)?;
+            let entries = case.entries(site, Action::Neighbors(handoff.next_hop()))?;
+            let is_unresolved = entries.iter().any(|entry| entry.link == handoff.at.link.index && entry.mac.is_none());
+            interface::chain(leg, handoff.at).or_else(|| is_unresolved.then(|| neighbor::unanswered(leg, &handoff)))
+        }
+        route => Some(no_route(leg, site, destination, &route)),
+    }
+}
+
+fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &Route) -> Step {
+    let (case, name) = (leg.case, leg.case.name(site));
+    let path = leg.round.states.get(site).map_or("", |state| &state.path);
+    let fail = |summary: String| Step::failed(StepKind::Route, Cause::NoRoute, case.place(site), summary);
+    let ip = if destination.is_ipv4() { "ip" } else { "ip -6" };
+    if let Route::Rejected(kind) = route {
+        let show = case.run_in(site, path, &format!("{ip} route show table all type {kind}"));
+        return fail(format!("{name} has a route or rule of type {kind} for {destination}"))
+            .with_fix(format!("{show} and `{ip} rule`, and delete the entry"));
+    }
+    let step = fail(format!("{name} has no route to {destination}"));
+    let endpoints = if leg.from.site.as_ref() == Some(site) { &leg.from.endpoints[..] } else { &[] };
+    let mut networks = endpoints.iter().filter_map(|endpoint| case.inventory.network(&endpoint.network_id));
+    if let Some(network) = networks.find(|network| network.internal) {
+        return step
+            .note(format!("Network {} is internal, so it has no default route", network.name))
+            .with_fix(format!("Connect {name} to a network that is not internal"));
+    }
+    let mut planned = endpoints.iter().flat_map(|e| e.routes.iter().chain(e.egress.iter().flat_map(|e| &e.routes)));
+    match planned
+        .find_map(|route| Some((route.destination, route.gateway?)).filter(|(to, _)| to.contains(&destination)))
+    {
+        Some((to, gateway)) => step.with_fix(case.run_in(site, path, &format!("ip route add {to} via {gateway}"))),
+        None => step.with_fix(format!("Give {name} an address and a route for {destination}")),
+    }
+}
+
+/// Examines why a namespace neither forwarded nor answered a packet that it received.
+pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    let (case, at) = (leg.case, hop.at);
+    let destination = translated(leg, hop);
+    if let Some(step) = reverse_path(leg, at, hop.seen.source.ip()) {
+        return Some(step);
+    }
+    if case.route_to(at.site, destination.ip())? == Route::Local {
+        return socket::deliver(leg, hop);
+    }
+    if destination != hop.seen.destination && socket::is_refused(leg, at.site) {
+        let summary =
+            format!("{} does not forward port {} to {destination}", case.name(at.site), hop.seen.destination.port());
+        let step = Step::failed(StepKind::Nat, Cause::NatMissing, case.place(at.site), summary);
+        return super::firewall::counted(leg, at.site).or(Some(step.with_fix("Run `trunkline check` on that host")));
+    }
+    if !at.link.forwarding[usize::from(destination.is_ipv6())] {
+        let key = match destination {
+            SocketAddr::V4(_) => format!("net/ipv4/conf/{}/forwarding", at.link.name),
+            SocketAddr::V6(_) => "net/ipv6/conf/all/forwarding".into(),
+        };
+        let summary = format!("IP forwarding is disabled on {}", case.name_of(at));
+        let step = Step::failed(StepKind::Route, Cause::ForwardingDisabled, case.place_of(at), summary);
+        return Some(step.note(format!("{key} is 0")).with_fix(case.run_at(at, &format!("sysctl -w {key}=1"))));
+    }
+    send(leg, at.site, Flow { destination, ..flow_of(leg.round, hop.seen, hop.seen) }, Some(at.link.index))
+}
+
+/// Returns the destination that a received packet has after NAT.
+fn translated(leg: &Leg<'_>, hop: Hop<'_>) -> SocketAddr {
+    let (site, destination) = (hop.at.site, hop.seen.destination);
+    let found = match leg.direction {
+        _ if site.space != Space::Host => None,
+        Direction::Request if leg.case.route_to(site, destination.ip()) != Some(Route::Local) => None,
+        Direction::Request => {
+            let published = leg.case.inventory.published(&site.host, leg.flow.protocol, destination).map(|(_, to)| to);
+            let proxies = hop.at.state.proxies.iter().filter(|(_, to)| to.is_ipv4() == destination.is_ipv4());
+            published.or(proxies.copied().find(|(port, _)| *port == destination.port()).map(|(_, to)| to))
+        }
+        Direction::Reply => {
+            let mut requests = leg.round.hops_of(Class::Request);
+            requests.find(|request| request.at.site == site).map(|request| request.seen.source)
+        }
+    };
+    found.unwrap_or(destination)
+}
+
+/// Reports that `rp_filter` discards packets from `source` on an interface (RFC 3704).
+pub(super) fn reverse_path(leg: &Leg<'_>, at: Interface<'_>, source: IpAddr) -> Option<Step> {
+    if at.link.rp_filter == 0 || source.is_ipv6() {
+        return None;
+    }
+    let case = leg.case;
+    let other = match case.route_to(at.site, source)? {
+        Route::Via { link, .. } if at.link.rp_filter == 1 && link != at.link.index => {
+            leg.round.interface(at.site, link)?
+        }
+        Route::Via { .. } | Route::Local => return None,
+        route => {
+            return Some(no_route(leg, at.site, source, &route).note("Reverse path filtering discards its packets"));
+        }
+    };
+    let summary = format!("Reverse path filtering on {} discards packets from {source}", case.name_of(at));
+    let loosen = case.run_at(at, &format!("sysctl -w net/ipv4/conf/{}/rp_filter=2", at.link.name));
+    Some(
+        Step::failed(StepKind::Route, Cause::ReversePathFilter, case.place_of(at), summary)
+            .note(format!("rp_filter is 1 (strict), and the route back to {source} uses {}", other.link.name))
+            .with_fix(format!("{loosen}, or correct the route")),
+    )
+}

@@ -1,0 +1,203 @@
+//! The network between machines. It cannot be inspected, so these checks compare what passes with what does not.
+
+use super::{Leg, neighbor};
+use crate::inventory::{Side, Site};
+use crate::observation::{Class, IcmpError, Route, Space};
+use crate::query::Outcome;
+use crate::round::{Hop, Interface};
+use crate::trail::Handoff;
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind};
+use std::net::IpAddr;
+
+/// How long the host waits for a response when it repeats a container's probe, in milliseconds.
+const CONTROL_WAIT_MS: u32 = 1200;
+
+/// Examines why a packet that left a host was not seen again.
+pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    let next_hop =
+        Handoff::observed(leg.case, leg.round, leg.trail, 0).map_or(hop.seen.destination.ip(), |h| h.next_hop());
+    rejection(leg)
+        .or_else(|| neighbor::silent(leg))
+        .or_else(|| filters_macs(leg, next_hop))
+        .or_else(|| untranslated(leg, hop))
+}
+
+/// Returns the macvlan or ipvlan interface of a side's endpoint, and its parent.
+fn attachment<'a>(leg: &Leg<'a>, side: &Side<'_>) -> Option<(Interface<'a>, Interface<'a>)> {
+    let (site, endpoint) = (side.site.as_ref()?, side.endpoint()?);
+    let is_own = |at: &Interface<'_>| at.shares_parent() && endpoint.addresses.iter().any(|own| at.has(own.addr()));
+    let at = leg.round.interfaces_in(site).find(is_own)?;
+    Some((at, leg.round.lower(at)?))
+}
+
+/// Returns addresses that probably answer on a link: `first`, the gateways, and the other side's host.
+fn witnesses(leg: &Leg<'_>, host: &Site, first: IpAddr) -> Vec<IpAddr> {
+    let sides = [leg.from, leg.to];
+    let gateways = sides.into_iter().filter_map(Side::endpoint).flat_map(|endpoint| endpoint.gateways.iter().copied());
+    let hosts = sides.into_iter().filter_map(|side| leg.case.inventory.vtep(&side.site.as_ref()?.host));
+    let router = match leg.case.default_route(host, false) {
+        Some(Route::Via { gateway, .. }) => gateway,
+        _ => None,
+    };
+    let mut all = Vec::new();
+    for address in [first].into_iter().chain(gateways).chain(router).chain(hosts) {
+        let is_local = leg.round.interfaces().any(|at| at.site.host == host.host && at.has(address));
+        all.extend((!is_local && !all.contains(&address)).then_some(address));
+    }
+    all
+}
+
+/// Reports a switch port on which the host's MAC address gets answers, but a container's gets none.
+pub(super) fn filters_macs(leg: &Leg<'_>, next_hop: IpAddr) -> Option<Step> {
+    let case = leg.case;
+    [leg.from, leg.to].into_iter().find_map(|side| {
+        let (at, parent) = attachment(leg, side)?;
+        let (mac, host_mac) = at.link.mac.zip(parent.link.mac).filter(|(own, host)| own != host)?;
+        let targets = witnesses(leg, parent.site, next_hop);
+        if !case.solicit(at, &targets)?.is_empty() {
+            return None;
+        }
+        let &(witness, _) = case.solicit(parent, &targets)?.first()?;
+        let summary = format!("The switch port of {} drops frames with container MAC addresses", case.name_of(parent));
+        Some(
+            Step::failed(StepKind::Switch, Cause::SwitchDropsMac, case.place_of(parent), summary)
+                .note(format!("{witness} answers the host's MAC address {host_mac}"))
+                .note(format!("It does not answer {mac}, the MAC address of {}", side.name))
+                .with_fix(
+                    "Allow several MAC addresses on the port (port security on a switch, MAC spoofing or promiscuous \
+                     mode on a hypervisor), or use an ipvlan network",
+                ),
+        )
+    })
+}
+
+/// Reports a VLAN in which nothing answers, although its trunk works.
+pub(super) fn blocks_vlan(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
+    let case = leg.case;
+    let parents = [leg.from, leg.to].into_iter().filter_map(|side| Some(attachment(leg, side)?.1));
+    parents.chain([handoff.at]).find_map(|vlan| {
+        let (id, trunk) = (vlan.link.vlan?, leg.round.lower(vlan)?);
+        let targets = witnesses(leg, vlan.site, handoff.next_hop());
+        if !case.solicit(vlan, &targets)?.is_empty() {
+            return None;
+        }
+        let untagged =
+            case.solicit(trunk, &targets)?.first().map(|(witness, _)| format!("{witness} answers untagged frames"));
+        let summary = format!("Nothing answers in VLAN {id} on {}", case.name_of(trunk));
+        // Without any sign of life, it is as likely that the next hop is down.
+        (untagged.is_some() || leg.to.endpoint().is_some()).then(|| {
+            Step::failed(StepKind::Vlan, Cause::VlanBlocked, case.place_of(vlan), summary)
+                .notes(untagged)
+                .with_fix(format!("Allow VLAN {id} as a tagged VLAN on the switch port, and check the VLAN ID"))
+        })
+    })
+}
+
+/// Reports traffic between a macvlan or ipvlan interface and its own parent, which the kernel does not deliver.
+pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
+    let (next_hop, host) = (handoff.next_hop(), &handoff.at.site.host);
+    let target = leg.round.interfaces().find(|at| at.site.host == *host && at.has(next_hop))?;
+    let (child, parent) = if handoff.at.shares_parent() { (handoff.at, target) } else { (target, handoff.at) };
+    let place = leg.case.place_of(child);
+    let network = place.network.clone()?;
+    (child.shares_parent() && leg.round.lower(child)?.is(parent)).then(|| {
+        let summary = format!("The {} driver isolates {} from its own host", child.link.kind, leg.case.name(child.site));
+        Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
+            .note(format!("The kernel passes no frames between {} and the interfaces on top of it", leg.case.name_of(parent)))
+            .with_fix(format!("Run `trunkline network update {network} -o host_access=true`, and use the host's address on that network"))
+    })
+}
+
+/// Reports two containers on one parent whose mode keeps them apart.
+pub(super) fn isolated_siblings(leg: &Leg<'_>) -> Option<Step> {
+    let ((a, parent), (b, other)) = (attachment(leg, leg.from)?, attachment(leg, leg.to)?);
+    let (at, mode) = [a, b].into_iter().find_map(|at| Some((at, at.link.isolation.as_ref()?)))?;
+    let is_on_link = a.link.addresses.iter().any(|own| own.contains(&leg.flow.destination.ip()));
+    (parent.is(other) && is_on_link).then(|| {
+        let summary = format!("The {} mode {mode} isolates {} from {}", at.link.kind, leg.from.name, leg.to.name);
+        let hairpin = if mode == "vepa" { ", or enable hairpin forwarding on the switch port" } else { "" };
+        Step::failed(StepKind::Interface, Cause::Isolated, leg.case.place_of(at), summary)
+            .with_fix(format!("Use a network in bridge mode{hairpin}"))
+    })
+}
+
+/// Reports a request that left the host with the source address that it had on a local bridge.
+fn untranslated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    let is_local_bridge = |earlier: &&Hop<'_>| !earlier.seen.outgoing && earlier.at.link.kind == "bridge";
+    let bridge = leg.trail.iter().filter(|_| leg.direction == Direction::Request).find(is_local_bridge)?;
+    (bridge.at.site == hop.at.site && hop.at.link.port.is_none() && bridge.seen.source == hop.seen.source).then(|| {
+        let summary = format!(
+            "The request leaves {} with the private source address {}",
+            leg.case.name(hop.at.site),
+            hop.seen.source.ip()
+        );
+        Step::failed(StepKind::Nat, Cause::NatMissing, leg.case.place_of(hop.at), summary)
+            .note(format!("No masquerade rule applied to it after {}", bridge.at.link.name))
+            .with_fix("Look for NAT or notrack rules that take precedence, and run `trunkline check` on that host")
+    })
+}
+
+/// Reports a reset or an ICMP error that came back instead of a reply.
+pub(super) fn rejection(leg: &Leg<'_>) -> Option<Step> {
+    let is_rejection = |hop: &Hop<'_>| !hop.seen.outgoing && matches!(hop.seen.class, Class::Reset | Class::Error(_));
+    let is_own = |hop: &Hop<'_>| hop.at.link.kind == "loopback";
+    let hop = leg
+        .round
+        .hops()
+        .filter(|_| leg.direction == Direction::Request)
+        .filter(is_rejection)
+        .find(|hop| !is_own(hop))?;
+    let (sender, destination) = (hop.seen.source.ip(), leg.flow.destination);
+    let response = match hop.seen.class {
+        Class::Error(error) => format!("{sender} responds with ICMP \"{error}\""),
+        _ => format!("{sender} responds with a TCP reset"),
+    };
+    let is_watched = leg.to.site.as_ref().is_some_and(|site| leg.round.states.contains_key(site));
+    let fail = |kind, cause, summary: String| Step::failed(kind, cause, Place::default(), summary);
+    Some(match hop.seen.class {
+        Class::Reset | Class::Error(IcmpError::Port)
+            if sender == destination.ip() && !is_watched && destination.port() != 0 =>
+        {
+            fail(
+                StepKind::Socket,
+                Cause::NotListening,
+                format!("{} refuses {} port {}", leg.to.name, leg.flow.protocol, destination.port()),
+            )
+            .note(response)
+            .with_fix("Check that the service listens on this address and port, and that no firewall rejects it")
+        }
+        Class::Reset | Class::Error(IcmpError::Port | IcmpError::Prohibited) => {
+            fail(StepKind::Firewall, Cause::FirewallDrop, format!("A firewall rejects the request: {response}"))
+                .with_fix(format!("Allow the traffic in the firewall of {sender}, or of a device in front of it"))
+        }
+        Class::Error(IcmpError::TimeExceeded) => {
+            fail(StepKind::Route, Cause::IcmpError, response).with_fix(format!("Look for a routing loop at {sender}"))
+        }
+        _ => fail(StepKind::Route, Cause::IcmpError, response)
+            .with_fix(format!("Check that {} is running, and that {sender} has a route to it", destination.ip())),
+    })
+}
+
+/// Returns the step for a packet that left the watched hosts, without any sign of a fault.
+pub(super) fn beyond(leg: &Leg<'_>, summary: String) -> Step {
+    let (case, to) = (leg.case, &leg.to.name);
+    let step = Step::failed(StepKind::Switch, Cause::PacketLost, Place::default(), summary);
+    if leg.to.site.as_ref().is_some_and(|site| case.is_inspected(&site.host)) {
+        let fix = "Check the access lists and routes of the switches and routers in between";
+        return step.note(format!("It did not arrive at {to}")).with_fix(fix);
+    }
+    if leg.direction == Direction::Request && leg.flow.protocol == Protocol::Udp {
+        return Step { cause: Some(Cause::NoReply), status: Status::Unknown, ..step }
+            .note("Nothing rejected it, but most UDP services ignore an empty datagram")
+            .with_fix("Test with the service's own client");
+    }
+    let host =
+        leg.origin.filter(|site| site.space != Space::Host && leg.to.site.is_none()).map(|site| Site::host(&site.host));
+    let control = host.filter(|_| leg.direction == Direction::Request).and_then(|host| {
+        let outcome = case.probe(&host, case.flow(leg.flow.protocol, None, leg.flow.destination), CONTROL_WAIT_MS)?;
+        let result = if outcome == Outcome::Completed { "gets a reply" } else { "gets no reply either" };
+        Some(format!("The same probe from {} {result}", case.name(&host)))
+    });
+    step.notes(control)
+        .with_fix(format!("Check that {to} is running, its firewall and route back, and the routers in between"))
+}

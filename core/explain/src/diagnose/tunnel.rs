@@ -1,0 +1,140 @@
+//! VXLAN and WireGuard.
+
+use super::{Leg, bridge, firewall, interface, neighbor, routing};
+use crate::inventory::Site;
+use crate::observation::{Class, Flow, Space, Traced, Tunnel};
+use crate::query::Action;
+use crate::round::Hop;
+use crate::{Cause, Place, Protocol, Step, StepKind};
+use model::{HostId, MacAddr};
+use std::net::{IpAddr, SocketAddr};
+
+const REPAIR: &str =
+    "The daemon normally repairs this within seconds. If it does not, run `trunkline check` on that host";
+
+/// Examines why a VXLAN device did not send a frame that it was given.
+pub(super) fn encapsulate(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    let (case, at, (_, mac)) = (leg.case, hop.at, hop.seen.macs?);
+    if let Some(step) = bridge::port_for(leg, hop, mac).and_then(|port| bridge::wrong_port(leg, port, mac)) {
+        return Some(step);
+    }
+    let entries = case.entries(at.site, Action::Fdb(mac))?;
+    let own = entries.iter().filter(|entry| entry.link == at.link.index && entry.address.is_some());
+    let Some(remote) = own.max_by_key(|entry| entry.mac == Some(mac)).and_then(|entry| entry.address) else {
+        let summary = format!("{} has no forwarding entry for {mac}", case.name_of(at));
+        return Some(Step::failed(StepKind::Fdb, Cause::FdbMissing, case.place_of(at), summary).with_fix(REPAIR));
+    };
+    let underlay = Site { host: at.site.host.clone(), space: at.link.lower.clone()?.0 };
+    let destination = SocketAddr::new(remote, at.link.vxlan?.1);
+    wrong_vtep(leg, mac, remote).or_else(|| blocked(leg, remote)).or_else(|| send(leg, &underlay, destination))
+}
+
+fn send(leg: &Leg<'_>, site: &Site, destination: SocketAddr) -> Option<Step> {
+    routing::send(leg, site, Flow { protocol: Protocol::Udp, source: None, mark: 0, destination }, None)
+}
+
+fn blocked(leg: &Leg<'_>, vtep: IpAddr) -> Option<Step> {
+    firewall::traced(leg, |traced, _| matches!(traced, Traced::Tunnel { destination, .. } if destination.ip() == vtep))
+}
+
+/// Reports that the frames for an endpoint are sent to a host that it is not on.
+fn wrong_vtep(leg: &Leg<'_>, mac: MacAddr, remote: IpAddr) -> Option<Step> {
+    let case = leg.case;
+    let device = leg.trail.iter().rfind(|hop| hop.at.link.vxlan.is_some())?.at;
+    let endpoint = case.inventory.with_mac(mac).find(|e| device.site.space == Space::Overlay(e.network_id.clone()))?;
+    let settings = &case.inventory.network(&endpoint.network_id)?.settings;
+    let expected =
+        if settings.encrypted { plan::wireguard::address(&endpoint.host).into() } else { endpoint.locator? };
+    (settings.driver.has_stored_peers() && expected != remote).then(|| {
+        let summary =
+            format!("{} sends {mac} to {remote}, but {} is behind {expected}", case.name_of(device), endpoint.name);
+        Step::failed(StepKind::Fdb, Cause::FdbWrong, case.place_of(device), summary).with_fix(REPAIR)
+    })
+}
+
+/// Examines why a VXLAN packet that left one host did not reach the other.
+pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>, outer: Tunnel) -> Option<Step> {
+    let (case, remote) = (leg.case, outer.destination.ip());
+    if let Some(step) = wrong_vtep(leg, hop.seen.macs?.1, remote) {
+        return Some(step);
+    }
+    let peer = &leg.to.site.as_ref()?.host;
+    if hop.at.encrypts() {
+        return wireguard(leg, &hop.at.site.host, peer);
+    }
+    if let Some(step) = neighbor::silent(leg) {
+        return Some(step);
+    }
+    let (from, to, port) = (case.name(hop.at.site), case.inventory.host_name(peer), outer.destination.port());
+    let mut programs = leg.round.interfaces_in(&Site::host(peer)).filter(|at| at.link.xdp);
+    case.is_inspected(peer).then(|| {
+        let summary = format!("VXLAN packets from {from} do not arrive at {to}");
+        Step::failed(StepKind::Tunnel, Cause::TunnelBlocked, Place::default(), summary)
+            .note(format!("The packet left {} for {}", case.name_of(hop.at), outer.destination))
+            .notes(programs.next().map(|at| format!("{} has an XDP program, which may drop it", case.name_of(at))))
+            .with_fix(format!(
+                "Allow UDP port {port} from {} to {remote} in the network between the hosts",
+                outer.source
+            ))
+    })
+}
+
+/// Examines why a packet that entered WireGuard on `host` did not come out on `peer`.
+fn wireguard(leg: &Leg<'_>, host: &HostId, peer: &HostId) -> Option<Step> {
+    let (case, inventory) = (leg.case, leg.case.inventory);
+    // The handshake needs both directions.
+    for (sender, receiver) in [(host, peer), (peer, host)] {
+        let (Some(source), Some(vtep)) = (inventory.vtep(sender), inventory.vtep(receiver)) else { continue };
+        let seen = |on: &HostId, outgoing| {
+            let mut packets = leg.round.hops_of(Class::Encrypted).filter(|hop| hop.seen.outgoing == outgoing);
+            let is_between = |hop: &Hop<'_>| {
+                if outgoing { hop.seen.destination.ip() == vtep } else { hop.seen.source.ip() == source }
+            };
+            packets.find(|hop| hop.at.site.host == *on && is_between(hop))
+        };
+        let underlay = || send(leg, &Site::host(sender), (vtep, plan::wireguard::DEFAULT_PORT).into());
+        if let Some(step) = blocked(leg, vtep).or_else(underlay) {
+            return Some(step);
+        }
+        if let (Some(sent), None, true) = (seen(sender, true), seen(receiver, false), case.is_inspected(receiver)) {
+            let [from, to] = [sender, receiver].map(|host| inventory.host_name(host));
+            let summary = format!("WireGuard packets from {from} do not arrive at {to}");
+            let port = sent.seen.destination.port();
+            return Some(
+                Step::failed(StepKind::Tunnel, Cause::TunnelBlocked, Place::default(), summary)
+                    .note(format!("They leave {} for {}", case.name_of(sent.at), sent.seen.destination))
+                    .with_fix(format!("Allow UDP port {port} between the hosts, in both directions")),
+            );
+        }
+    }
+    let transit = Site { host: peer.clone(), space: Space::Transit };
+    let down = leg.round.interfaces_in(&transit).filter(|at| at.encrypts()).find_map(|at| interface::chain(leg, at));
+    let counted = || [peer, host].into_iter().find_map(|host| firewall::counted(leg, &Site::host(host)));
+    down.or_else(counted).or_else(|| {
+        let [from, to] = [host, peer].map(|host| inventory.host_name(host));
+        let summary = format!("The {} enters WireGuard on {from}, but {to} does not decrypt it", leg.packet());
+        let step = Step::failed(StepKind::Tunnel, Cause::TunnelBlocked, case.place(&transit), summary);
+        case.is_inspected(peer)
+            .then(|| step.with_fix("Run `trunkline check` on both hosts to compare their keys and peers"))
+    })
+}
+
+/// Examines why a host did not decapsulate a VXLAN packet that it received.
+pub(super) fn decapsulate(leg: &Leg<'_>, hop: Hop<'_>, outer: Tunnel) -> Option<Step> {
+    let (case, site) = (leg.case, hop.at.site);
+    if let Some(step) =
+        blocked(leg, outer.destination.ip()).or_else(|| routing::reverse_path(leg, hop.at, outer.source))
+    {
+        return Some(step);
+    }
+    let wanted = Some((outer.vni, outer.destination.port()));
+    let Some(device) = leg.round.interfaces().find(|at| at.site.host == site.host && at.link.vxlan == wanted) else {
+        let host = case.inventory.host_name(&site.host);
+        let summary =
+            format!("{host} has no VXLAN device for VNI {} on UDP port {}", outer.vni, outer.destination.port());
+        return Some(
+            Step::failed(StepKind::Tunnel, Cause::InterfaceMissing, case.place(site), summary).with_fix(REPAIR),
+        );
+    };
+    interface::chain(leg, device)
+}

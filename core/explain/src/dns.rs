@@ -1,0 +1,222 @@
+//! Resolves a name as the source would, and finds out which server is at fault if that fails.
+
+use crate::case::Case;
+use crate::inventory::{Side, Site};
+use crate::query::{Action, Answer, DnsResponse, ResolverConfig};
+use crate::step::list;
+use crate::{Cause, Family, Status, Step, StepKind};
+use model::dns::{LAN_IPV4, LAN_IPV6};
+use std::net::{IpAddr, Ipv4Addr};
+
+/// The address of Docker's embedded resolver in each container.
+const DOCKER_RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+/// The number of servers that the C library uses (resolv.conf(5)).
+const MAX_SERVERS: usize = 3;
+
+pub(crate) enum Resolution {
+    Found(IpAddr, Step),
+    Failed(Step),
+    /// A server outside Trunkline's control did not respond, so the path to it deserves a look.
+    Silent(IpAddr, Step),
+}
+
+struct Lookup<'a> {
+    case: &'a Case<'a>,
+    source: &'a Side<'a>,
+    site: &'a Site,
+    name: &'a str,
+    config: ResolverConfig,
+}
+
+/// Resolves `name`, trying `families` in order. Returns `None` if the source cannot be inspected.
+pub(crate) fn resolve(case: &Case<'_>, source: &Side<'_>, name: &str, families: &[Family]) -> Option<Resolution> {
+    let site = source.site.as_ref()?;
+    let lookup = Lookup { case, source, site, name, config: config(case, site, name)? };
+    let in_hosts = |family: &Family| lookup.config.hosts.iter().find(|address| Family::of(**address) == *family);
+    if let Some(&address) = families.iter().find_map(in_hosts) {
+        let summary = format!("{name} is {address} according to /etc/hosts");
+        return Some(Resolution::Found(address, Step::ok(StepKind::Dns, case.place(site), summary)));
+    }
+    let mut failures = Vec::new();
+    for &server in lookup.config.servers.iter().take(MAX_SERVERS) {
+        match lookup.search(server, families)? {
+            Ok(resolution) => return Some(lookup.after_failures(resolution, &failures)),
+            Err(response) => failures.push((server, response)),
+        }
+    }
+    Some(match failures.first() {
+        Some((server, response)) => lookup.blame(*server, response, lookup.site),
+        None => Resolution::Failed(
+            lookup.fail(Cause::DnsServerFailed, format!("{} has no DNS server", source.name)).with_fix(
+                "Add a nameserver line to its /etc/resolv.conf, or enable DNS on the network with `-o dns=true`",
+            ),
+        ),
+    })
+}
+
+fn config(case: &Case<'_>, site: &Site, name: &str) -> Option<ResolverConfig> {
+    let Answer::Resolver(config) = case.act(site, Action::Resolver(name.into()))? else { return None };
+    Some(config)
+}
+
+impl Lookup<'_> {
+    fn fail(&self, cause: Cause, summary: String) -> Step {
+        Step::failed(StepKind::Dns, cause, self.case.place(self.site), summary)
+    }
+
+    fn query(&self, site: &Site, server: IpAddr, name: &str, family: Family) -> Option<DnsResponse> {
+        let Answer::Dns(response) = self.case.act(site, Action::Dns { server, name: name.into(), family })? else {
+            return None;
+        };
+        Some(response)
+    }
+
+    /// Returns the names to try, in the order of resolv.conf(5).
+    fn candidates(&self) -> Vec<String> {
+        if self.name.ends_with('.') {
+            return vec![self.name.into()];
+        }
+        let domains =
+            self.config.search.iter().map(|domain| domain.trim_matches('.')).filter(|domain| !domain.is_empty());
+        let mut names: Vec<String> = domains.take(6).map(|domain| format!("{}.{domain}", self.name)).collect();
+        let position = if self.name.matches('.').count() >= self.config.ndots { 0 } else { names.len() };
+        names.insert(position, self.name.into());
+        names
+    }
+
+    /// Asks one server for each candidate. The error is the response that makes a resolver try the next server.
+    fn search(&self, server: IpAddr, families: &[Family]) -> Option<Result<Resolution, DnsResponse>> {
+        let (mut tried, mut rejected) = (Vec::new(), None);
+        for name in self.candidates() {
+            for family in families {
+                match self.query(self.site, server, &name, *family)? {
+                    DnsResponse::Addresses(found) if !found.is_empty() => {
+                        let summary = format!("{name} is {} according to {server}", found[0]);
+                        return Some(Ok(Resolution::Found(
+                            found[0],
+                            Step::ok(StepKind::Dns, self.case.place(self.site), summary),
+                        )));
+                    }
+                    response @ DnsResponse::Silent(_) => return Some(Err(response)),
+                    response @ DnsResponse::Rejected(_) => rejected = Some(response),
+                    response => tried.push(format!("{name}: {response}")),
+                }
+            }
+        }
+        tried.dedup();
+        let step = self.fail(Cause::DnsNameNotFound, format!("DNS server {server} has no address for {}", self.name));
+        Some(
+            rejected
+                .map_or_else(|| Ok(Resolution::Failed(step.notes(tried).with_fix(self.not_found_fix(server)))), Err),
+        )
+    }
+
+    fn not_found_fix(&self, server: IpAddr) -> String {
+        let label = self.name.split('.').next().unwrap_or_default();
+        let inventory = self.case.inventory;
+        let named = inventory.endpoints().filter(|e| e.name == label || e.aliases.iter().any(|alias| alias == label));
+        let Some(endpoint) = named.max_by_key(|endpoint| self.source.is_on(&endpoint.network_id)) else {
+            return "Check the spelling of the name. `trunkline endpoint ls` lists the containers".into();
+        };
+        let (network, source) = (&endpoint.network, &self.source.name);
+        match endpoint.name_servers.first() {
+            _ if !self.source.is_on(&endpoint.network_id) => {
+                format!("Connect {source} to network {network}, which {label} is on")
+            }
+            None => format!("Run `trunkline network update {network} -o dns=true`, and restart {source}"),
+            Some(ours) if !self.is_ours(server) => format!("Make {source} use Trunkline's DNS server, {ours}"),
+            Some(_) => format!("Use the name {label} or {label}.{network}"),
+        }
+    }
+
+    fn after_failures(&self, resolution: Resolution, failures: &[(IpAddr, DnsResponse)]) -> Resolution {
+        let notes =
+            failures.iter().map(|(server, response)| format!("DNS server {server} was tried first: {response}"));
+        match resolution {
+            Resolution::Found(address, step) if !failures.is_empty() => {
+                let step = Step { cause: Some(Cause::DnsServerFailed), status: Status::Warning, ..step };
+                Resolution::Found(
+                    address,
+                    step.notes(notes).with_fix("Repair or remove that server, which delays every lookup"),
+                )
+            }
+            other => other,
+        }
+    }
+
+    fn is_ours(&self, server: IpAddr) -> bool {
+        let is_link_local =
+            matches!(server, IpAddr::V4(v4) if v4.is_link_local() && (53..118).contains(&v4.octets()[2]));
+        let has_dns = self.source.endpoints.iter().any(|endpoint| !endpoint.name_servers.is_empty());
+        let is_listed = self.source.endpoints.iter().any(|endpoint| endpoint.name_servers.contains(&server));
+        is_listed || server == LAN_IPV4 || server == LAN_IPV6 || (has_dns && is_link_local)
+    }
+
+    /// Decides whether `server`, as queried from `site`, is at fault itself or forwards to a server that is.
+    fn blame(&self, server: IpAddr, response: &DnsResponse, site: &Site) -> Resolution {
+        let host = Site::host(&site.host);
+        let of_host = || {
+            config(self.case, &host, self.name)
+                .unwrap_or_default()
+                .servers
+                .into_iter()
+                .map(|server| (server, true))
+                .collect()
+        };
+        let upstreams: Vec<(IpAddr, bool)> = match server {
+            DOCKER_RESOLVER if !self.config.forwarders.is_empty() => self.config.forwarders.clone(),
+            DOCKER_RESOLVER => of_host(),
+            _ if self.is_ours(server) => of_host(),
+            _ => {
+                let step = self.fail(
+                    Cause::DnsServerFailed,
+                    format!("DNS server {server} fails to resolve {}: {response}", self.name),
+                );
+                let step = step.with_fix(format!("Check the DNS server at {server}, or configure another one"));
+                return if matches!(response, DnsResponse::Silent(_)) {
+                    Resolution::Silent(server, step)
+                } else {
+                    Resolution::Failed(step)
+                };
+            }
+        };
+        // Both forwarders know the source's own name without asking anyone.
+        let control = self.query(site, server, &self.source.name, Family::Ipv4);
+        if matches!((response, &control), (DnsResponse::Silent(_), Some(DnsResponse::Silent(_)))) {
+            let fix = match server {
+                DOCKER_RESOLVER => "Check that Docker is running".into(),
+                _ => format!("On {}, run `systemctl enable --now trunkline-dns`", self.case.name(&host)),
+            };
+            let step = self.fail(Cause::DnsServerFailed, format!("DNS server {server} is not responding: {response}"));
+            return Resolution::Silent(server, step.with_fix(fix));
+        }
+        let mut failed = Vec::new();
+        for (upstream, from_host) in upstreams.into_iter().filter(|(upstream, _)| *upstream != server).take(MAX_SERVERS)
+        {
+            match self.query(if from_host { &host } else { site }, upstream, self.name, Family::Ipv4) {
+                Some(response @ (DnsResponse::Silent(_) | DnsResponse::Rejected(_))) => {
+                    if server == DOCKER_RESOLVER && self.is_ours(upstream) {
+                        return self.blame(upstream, &response, site);
+                    }
+                    failed.push((upstream, response));
+                }
+                _ => break,
+            }
+        }
+        let (summary, fix): (String, String) = match failed.is_empty() {
+            true => (
+                format!("DNS server {server} cannot resolve {} through its upstream servers", self.name),
+                "Check the upstream servers in its configuration, and whether the network is internal".into(),
+            ),
+            false => (
+                format!("Upstream DNS server {} is not responding", list(failed.iter().map(|(upstream, _)| upstream))),
+                format!("Repair that server, or change the servers in /etc/resolv.conf on {}", self.case.name(&host)),
+            ),
+        };
+        let step = self
+            .fail(Cause::DnsUpstreamFailed, summary)
+            .note(format!("{server} is running, but its result for {} is: {response}", self.name))
+            .notes(failed.iter().map(|(upstream, response)| format!("A direct query to {upstream}: {response}")));
+        Resolution::Failed(step.with_fix(fix))
+    }
+}

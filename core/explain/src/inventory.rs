@@ -1,0 +1,229 @@
+//! Finds the containers and hosts that a request names.
+
+use crate::observation::Space;
+use crate::step::list;
+use crate::{Error, Family, Place, Protocol};
+use model::view::{EndpointView, NetworkView};
+use model::{DriverKind, HostId, MacAddr, NetworkId, PortProtocol};
+use std::net::{IpAddr, SocketAddr};
+
+/// The shortest prefix of an ID that identifies a container. Shorter ones would shadow names such as `db`.
+const MIN_ID_PREFIX: usize = 4;
+
+/// The cluster's records.
+#[derive(Debug, Clone)]
+pub struct Inventory {
+    /// The host that serves the request.
+    pub this: HostId,
+    /// The ID, name and underlay address of every host, including this one.
+    pub hosts: Vec<(HostId, String, Option<IpAddr>)>,
+    /// The networks, with their endpoints on all hosts.
+    pub networks: Vec<NetworkView>,
+}
+
+/// A namespace in the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Site {
+    pub(crate) host: HostId,
+    pub(crate) space: Space,
+}
+
+impl Site {
+    pub(crate) fn host(host: &HostId) -> Self {
+        Self { host: host.clone(), space: Space::Host }
+    }
+}
+
+/// One end of a path: a container, a host, or something outside the cluster.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Side<'a> {
+    pub(crate) name: String,
+    /// `None` outside the cluster.
+    pub(crate) site: Option<Site>,
+    /// A container's endpoints, starting with the one that the path is expected to use.
+    pub(crate) endpoints: Vec<&'a EndpointView>,
+    /// Whether the request selected that endpoint.
+    pub(crate) pinned: bool,
+}
+
+impl<'a> Side<'a> {
+    pub(crate) fn outside(name: impl ToString) -> Self {
+        Self { name: name.to_string(), ..Self::default() }
+    }
+
+    pub(crate) fn endpoint(&self) -> Option<&'a EndpointView> {
+        self.endpoints.first().copied()
+    }
+
+    pub(crate) fn is_on(&self, network: &NetworkId) -> bool {
+        self.endpoints.iter().any(|endpoint| endpoint.network_id == *network)
+    }
+}
+
+/// Returns an endpoint's addresses on its network.
+pub(crate) fn addresses(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> + '_ {
+    endpoint.addresses.iter().chain(&endpoint.advertised).map(|address| address.addr())
+}
+
+fn egress_addresses(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> + '_ {
+    endpoint.egress.iter().flat_map(|egress| &egress.addresses).map(|address| address.addr())
+}
+
+fn same_container(a: &EndpointView, b: &EndpointView) -> bool {
+    // The records of other hosts' endpoints may lack the namespace.
+    let by_name = || a.name == b.name && a.container.id == b.container.id;
+    a.host == b.host && if a.namespace.inode == 0 { by_name() } else { a.namespace == b.namespace }
+}
+
+impl Inventory {
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = &EndpointView> {
+        self.networks.iter().flat_map(|network| &network.endpoints)
+    }
+
+    pub(crate) fn network(&self, id: &NetworkId) -> Option<&NetworkView> {
+        self.networks.iter().find(|network| network.id == *id)
+    }
+
+    pub(crate) fn is_overlay(&self, id: &NetworkId) -> bool {
+        self.network(id).is_some_and(|network| network.driver == DriverKind::Overlay)
+    }
+
+    pub(crate) fn host_name(&self, id: &HostId) -> String {
+        self.hosts.iter().find(|host| host.0 == *id).map_or_else(|| id.short().to_owned(), |host| host.1.clone())
+    }
+
+    pub(crate) fn vtep(&self, id: &HostId) -> Option<IpAddr> {
+        self.hosts.iter().find(|host| host.0 == *id)?.2
+    }
+
+    pub(crate) fn host(&self, id: &HostId) -> Side<'_> {
+        Side { name: self.host_name(id), site: Some(Site::host(id)), ..Side::default() }
+    }
+
+    /// Returns the container of `endpoint`. All of a container's endpoints give the same site.
+    pub(crate) fn container<'a>(&'a self, endpoint: &'a EndpointView, pinned: bool) -> Side<'a> {
+        let others = self.endpoints().filter(|other| other.id != endpoint.id && same_container(endpoint, other));
+        let endpoints: Vec<_> = [endpoint].into_iter().chain(others).collect();
+        let id = endpoints.iter().map(|endpoint| &endpoint.id).min().unwrap_or(&endpoint.id);
+        let site = Site { host: endpoint.host.clone(), space: Space::Container(id.clone()) };
+        Side { name: endpoint.name.clone(), site: Some(site), endpoints, pinned }
+    }
+
+    /// Finds a container or host by name, or a container by a prefix of its ID.
+    pub(crate) fn named(&self, name: &str) -> Result<Option<Side<'_>>, Error> {
+        let qualified =
+            |e: &&EndpointView| name.strip_prefix(&e.name).and_then(|n| n.strip_prefix('.')) == Some(&e.network);
+        let plain = |e: &&EndpointView| e.name == name || e.sandbox.as_deref() == Some(name);
+        if let Some(side) = self.unique(name, self.endpoints().filter(plain).collect(), false)? {
+            return Ok(Some(side));
+        }
+        if let Some(side) = self.unique(name, self.endpoints().filter(qualified).collect(), true)? {
+            return Ok(Some(side));
+        }
+        if let Some(host) = self.hosts.iter().find(|host| host.1 == name) {
+            return Ok(Some(self.host(&host.0)));
+        }
+        if name == "host" {
+            return Ok(Some(self.host(&self.this)));
+        }
+        let has_prefix = |id: &str| name.len() >= MIN_ID_PREFIX && id.starts_with(name);
+        let by_container = |e: &&EndpointView| e.container.id.as_ref().is_some_and(|id| has_prefix(id.as_str()));
+        match self.unique(name, self.endpoints().filter(by_container).collect(), false)? {
+            None => self.unique(name, self.endpoints().filter(|e| has_prefix(e.id.as_str())).collect(), true),
+            found => Ok(found),
+        }
+    }
+
+    fn unique<'a>(&'a self, name: &str, found: Vec<&'a EndpointView>, pinned: bool) -> Result<Option<Side<'a>>, Error> {
+        let Some(first) = found.first() else { return Ok(None) };
+        if found.iter().all(|other| same_container(first, other)) {
+            return Ok(Some(self.container(first, pinned)));
+        }
+        let describe = |e: &&EndpointView| format!("{} ({} on {})", e.id.short(), e.network, self.host_name(&e.host));
+        Err(Error::Invalid(format!(
+            "{name} matches several containers; hint: use NAME.NETWORK or an endpoint ID: {}",
+            list(found.iter().take(5).map(describe))
+        )))
+    }
+
+    /// Finds the container or host that has `address`. If networks overlap, those of `peer` take precedence.
+    pub(crate) fn owner(&self, address: IpAddr, peer: &Side<'_>) -> Option<Side<'_>> {
+        let is_near = |e: &&EndpointView| peer.site.as_ref().is_some_and(|site| site.host == e.host);
+        let owners = self.endpoints().filter(|e| addresses(e).any(|own| own == address));
+        let by_egress = || self.endpoints().filter(is_near).find(|e| egress_addresses(e).any(|own| own == address));
+        match owners.max_by_key(|e| peer.is_on(&e.network_id)).or_else(by_egress) {
+            Some(endpoint) => Some(self.container(endpoint, true)),
+            None => self.hosts.iter().find(|host| host.2 == Some(address)).map(|host| self.host(&host.0)),
+        }
+    }
+
+    pub(crate) fn with_mac(&self, mac: MacAddr) -> impl Iterator<Item = &EndpointView> {
+        self.endpoints().filter(move |endpoint| endpoint.mac == Some(mac))
+    }
+
+    /// Returns the endpoint that publishes `at` on `host`, and the address to which the port is forwarded.
+    pub(crate) fn published(
+        &self,
+        host: &HostId,
+        protocol: Protocol,
+        at: SocketAddr,
+    ) -> Option<(&EndpointView, SocketAddr)> {
+        let protocol = match protocol {
+            Protocol::Tcp => PortProtocol::Tcp,
+            Protocol::Udp => PortProtocol::Udp,
+            Protocol::Icmp => return None,
+        };
+        self.endpoints().filter(|endpoint| endpoint.host == *host).find_map(|endpoint| {
+            let ports = endpoint.published.iter().find(|ports| {
+                let on_address = ports.address.is_none_or(|only| only.is_unspecified() || only == at.ip());
+                ports.protocol == protocol && on_address && ports.host_ports().contains(&at.port())
+            })?;
+            let address = egress_addresses(endpoint).find(|own| Family::of(*own) == Family::of(at.ip()))?;
+            Some((endpoint, SocketAddr::new(address, ports.endpoint.saturating_add(at.port() - ports.host))))
+        })
+    }
+
+    /// Returns the namespaces on its own host that the traffic of `side` can pass.
+    pub(crate) fn sites(&self, side: &Side<'_>) -> Vec<Site> {
+        let Some(site) = &side.site else { return Vec::new() };
+        let mut spaces = vec![Space::Host, site.space.clone()];
+        for network in side.endpoints.iter().filter_map(|endpoint| self.network(&endpoint.network_id)) {
+            spaces.extend((network.driver == DriverKind::Overlay).then(|| Space::Overlay(network.id.clone())));
+            spaces.extend(network.settings.encrypted.then_some(Space::Transit));
+        }
+        spaces.into_iter().map(|space| Site { host: site.host.clone(), space }).collect()
+    }
+
+    /// Returns the position of a namespace. For a container, it has the endpoint for which `prefer` is true.
+    pub(crate) fn place(&self, site: &Site, prefer: impl Fn(&EndpointView) -> bool) -> Place {
+        let mut place =
+            Place { host: Some(self.host_name(&site.host)), host_id: Some(site.host.clone()), ..Place::default() };
+        match &site.space {
+            Space::Container(id) => {
+                let all = self.endpoints().find(|e| e.id == *id).map(|e| self.container(e, false).endpoints);
+                let all = all.unwrap_or_default();
+                if let Some(endpoint) = all.iter().find(|endpoint| prefer(endpoint)).or(all.first()) {
+                    (place.container, place.endpoint_id) = (Some(endpoint.name.clone()), Some(endpoint.id.clone()));
+                    (place.network, place.network_id) =
+                        (Some(endpoint.network.clone()), Some(endpoint.network_id.clone()));
+                }
+            }
+            Space::Overlay(id) => {
+                (place.network, place.network_id) = (self.network(id).map(|n| n.name.clone()), Some(id.clone()));
+            }
+            Space::Host | Space::Transit => {}
+        }
+        place
+    }
+
+    /// Returns a namespace's name for use in a sentence.
+    pub(crate) fn describe(&self, site: &Site) -> String {
+        let (place, host) = (self.place(site, |_| true), self.host_name(&site.host));
+        match site.space {
+            Space::Host => host,
+            Space::Container(_) => place.container.unwrap_or(host),
+            Space::Overlay(_) => format!("overlay {} on {host}", place.network.unwrap_or_default()),
+            Space::Transit => format!("the WireGuard namespace on {host}"),
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Turns a request into a path to test, and the result into a report.
+
+use crate::case::Case;
+use crate::dns::{self, Resolution};
+use crate::inventory::{Inventory, Side, Site, addresses};
+use crate::observation::{Route, Space};
+use crate::path::{Path, Tested};
+use crate::query::{Answer, Observer, Query};
+use crate::{
+    Cause, Direction, Error, Family, Party, Place, Protocol, Report, Request, Status, Step, StepKind, Target, Verdict,
+};
+use model::view::EndpointView;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+/// Tests whether the request's source can reach its destination, and explains the result.
+///
+/// # Errors
+/// Fails if the request is malformed or ambiguous, or if its source does not exist. A host that does not answer is not
+/// an error: the report is then marked as partial.
+pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer) -> Result<Report, Error> {
+    let target = Target::parse(&request.destination)?;
+    let case = &Case::new(inventory, observer);
+    let (source, from) = find_source(case, &request.source)?;
+    let family = request.family.or(from.map(Family::of));
+    let unresolved = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), target.port);
+    let mut path =
+        Path { source, destination: Side::outside(&target.name), protocol: target.protocol, from, to: unresolved };
+    let mut tested = Tested::default();
+    if let Some(address) = find_destination(case, request, &target, family, &mut path, &mut tested.steps)? {
+        path.to.set_ip(validate(address, family)?);
+        select_endpoints(case, &mut path);
+        let result = match path.source.site {
+            Some(_) => path.test(case),
+            None => from_outside(case, &mut path)?,
+        };
+        tested.steps.extend(result.steps);
+        tested.verified = result.verified;
+    }
+    Ok(report(case, &path, tested))
+}
+
+fn validate(address: IpAddr, family: Option<Family>) -> Result<IpAddr, Error> {
+    let problem = match address {
+        _ if address.is_multicast() || address.is_unspecified() || address == Ipv4Addr::BROADCAST => {
+            "it is not a unicast address".into()
+        }
+        IpAddr::V6(address) if address.is_unicast_link_local() => "link-local IPv6 addresses are not supported".into(),
+        _ => match family {
+            Some(family) if family != Family::of(address) => format!("it is not an {family} address"),
+            _ => return Ok(address),
+        },
+    };
+    Err(Error::Invalid(format!("cannot test {address}: {problem}")))
+}
+
+fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAddr>), Error> {
+    if let Ok(address) = name.parse::<IpAddr>() {
+        let address = validate(address.to_canonical(), None)?;
+        return Ok((find_owner(case, address, &case.inventory.host(&case.inventory.this)), Some(address)));
+    }
+    let hint = "use a container from `trunkline endpoint ls`, a host name, `host` or an IP address";
+    let side = case
+        .inventory
+        .named(name)?
+        .ok_or_else(|| Error::NotFound(format!("source {name:?} not found; hint: {hint}")))?;
+    Ok((side, None))
+}
+
+/// Returns whatever has `address` from the point of view of `peer`.
+fn find_owner<'a>(case: &Case<'a>, address: IpAddr, peer: &Side<'a>) -> Side<'a> {
+    let inventory = case.inventory;
+    if address.is_loopback() {
+        return peer.clone();
+    }
+    let host = peer.site.as_ref().map_or(&inventory.this, |site| &site.host);
+    let on_host = || (case.route_to(&Site::host(host), address) == Some(Route::Local)).then(|| inventory.host(host));
+    // Only a container's own host knows the addresses that Docker or SLAAC gave it.
+    let in_container = || match case.ask(host, &Query::Locate(address))? {
+        Answer::Owner(Some(Space::Container(id))) => {
+            Some(inventory.container(inventory.endpoints().find(|e| e.id == id)?, false))
+        }
+        _ => None,
+    };
+    let is_on_link = || matches!(case.route_to(&Site::host(host), address), Some(Route::Via { gateway: None, .. }));
+    let found = inventory.owner(address, peer).or_else(on_host).or_else(|| is_on_link().then(in_container).flatten());
+    found.unwrap_or_else(|| Side::outside(address))
+}
+
+/// Sets the path's destination and returns its address, or appends the step that explains why there is none.
+fn find_destination<'a>(
+    case: &'a Case<'a>,
+    request: &Request,
+    target: &Target,
+    family: Option<Family>,
+    path: &mut Path<'a>,
+    steps: &mut Vec<Step>,
+) -> Result<Option<IpAddr>, Error> {
+    if let Ok(address) = target.name.parse::<IpAddr>() {
+        if request.dns {
+            return Err(Error::Invalid(format!("cannot resolve {address}: it is an address, not a name")));
+        }
+        path.destination = find_owner(case, validate(address.to_canonical(), family)?, &path.source);
+        return Ok(Some(address.to_canonical()));
+    }
+    let has_ipv4 = path.source.endpoints.iter().flat_map(|endpoint| addresses(endpoint)).any(|own| own.is_ipv4());
+    let families = match family {
+        Some(family) => vec![family],
+        None if has_ipv4 || path.source.endpoints.is_empty() => vec![Family::Ipv4, Family::Ipv6],
+        None => vec![Family::Ipv6, Family::Ipv4],
+    };
+    let named = case.inventory.named(&target.name);
+    if !request.dns
+        && let Some(side) = named.clone()?
+    {
+        let address = families.iter().find_map(|family| address_of(case, &side, &path.source, *family));
+        let missing = || Error::Invalid(format!("{} has no {} address", side.name, families[0]));
+        let address = address.ok_or_else(missing)?;
+        path.destination = side;
+        return Ok(Some(address));
+    }
+    if path.source.site.is_none() {
+        return Err(Error::Invalid(format!(
+            "cannot resolve {} for a source outside the cluster; hint: use an address",
+            target.name
+        )));
+    }
+    match dns::resolve(case, &path.source, &target.name, &families) {
+        Some(Resolution::Found(address, step)) => {
+            let owner = find_owner(case, address, &path.source);
+            let intended = named.ok().flatten().filter(|side| side.endpoint().is_some() && side.site != owner.site);
+            let is_wrong = intended.is_some() || address.is_unspecified();
+            path.destination = if owner.site.is_some() { owner } else { Side::outside(&target.name) };
+            steps.push(if is_wrong { wrong_address(step, intended.as_ref()) } else { step });
+            return Ok((!is_wrong).then_some(address));
+        }
+        Some(Resolution::Failed(step)) => steps.push(step),
+        Some(Resolution::Silent(server, step)) => steps.extend(unreachable_server(case, &path.source, server, step)),
+        None => {}
+    }
+    Ok(None)
+}
+
+fn wrong_address(step: Step, intended: Option<&Side<'_>>) -> Step {
+    let actual = intended
+        .and_then(Side::endpoint)
+        .and_then(|e| Some(format!("Container {} has the address {}", e.name, addresses(e).next()?)));
+    Step { status: Status::Failed, cause: Some(Cause::DnsWrongAddress), ..step }
+        .notes(actual)
+        .with_fix("Correct or remove that entry")
+}
+
+/// Looks for a fault on the path to a DNS server that does not respond.
+fn unreachable_server<'a>(case: &'a Case<'a>, source: &Side<'a>, server: IpAddr, step: Step) -> Vec<Step> {
+    let destination = find_owner(case, server, source);
+    let to = SocketAddr::new(server, plan::dns::PORT);
+    let mut steps =
+        Path { source: source.clone(), destination, protocol: Protocol::Udp, from: None, to }.test(case).steps;
+    let is_server_down =
+        |cause| matches!(cause, Some(Cause::NotListening | Cause::PacketLost | Cause::NeighborUnreachable));
+    match steps.last_mut() {
+        Some(last) if last.status == Status::Failed && !is_server_down(last.cause) => {
+            last.evidence.push(step.summary);
+            let summary = format!("Sends its query to DNS server {server}");
+            [Step::ok(StepKind::Dns, step.place, summary)].into_iter().chain(steps).collect()
+        }
+        last => vec![step.notes(last.filter(|last| last.status != Status::Ok).map(|last| last.summary.clone()))],
+    }
+}
+
+/// Returns the address under which `peer` would contact a container or host.
+fn address_of(case: &Case<'_>, side: &Side<'_>, peer: &Side<'_>, family: Family) -> Option<IpAddr> {
+    let of = |endpoint: &EndpointView| addresses(endpoint).find(|own| Family::of(*own) == family);
+    if !side.endpoints.is_empty() {
+        let usable = side.endpoints.iter().take(if side.pinned { 1 } else { usize::MAX }).filter(|e| of(e).is_some());
+        let rank = |e: &&&EndpointView| {
+            let is_selected = peer.pinned && peer.endpoint().is_some_and(|own| own.network_id == e.network_id);
+            (!is_selected, !peer.is_on(&e.network_id), case.inventory.is_overlay(&e.network_id))
+        };
+        return of(usable.min_by_key(rank)?);
+    }
+    let site = side.site.as_ref()?;
+    let networks = peer.endpoints.iter().filter_map(|endpoint| case.inventory.network(&endpoint.network_id));
+    let shim = networks
+        .filter(|_| site.host == case.inventory.this)
+        .flat_map(|network| network.host_addresses.iter().copied());
+    let primary = || match case.default_route(site, family == Family::Ipv6)? {
+        Route::Via { source, .. } => source,
+        _ => None,
+    };
+    let loopback: IpAddr = if family == Family::Ipv4 { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+    let mut known = shim.chain(case.inventory.vtep(&site.host));
+    known.find(|own| Family::of(*own) == family).or_else(primary).or((peer.site == side.site).then_some(loopback))
+}
+
+/// Puts the endpoints that the path uses first, and replaces a host with the container that publishes the port.
+fn select_endpoints<'a>(case: &Case<'a>, path: &mut Path<'a>) {
+    let to = path.to.ip();
+    let host = path.destination.site.as_ref().filter(|site| site.space == Space::Host);
+    if let Some((endpoint, _)) = host.and_then(|site| case.inventory.published(&site.host, path.protocol, path.to)) {
+        path.destination = case.inventory.container(endpoint, true);
+    }
+    path.destination.endpoints.sort_by_key(|endpoint| !addresses(endpoint).any(|own| own == to));
+    if !path.source.pinned {
+        let rank = |e: &&EndpointView| {
+            (!e.addresses.iter().any(|own| own.contains(&to)), case.inventory.is_overlay(&e.network_id))
+        };
+        path.source.endpoints.sort_by_key(rank);
+    } else if path.from.is_none() && path.source.endpoints.len() > 1 {
+        path.from = path.source.endpoint().and_then(|e| addresses(e).find(|own| Family::of(*own) == Family::of(to)));
+    }
+}
+
+/// Tests as much as possible of a path whose source Trunkline cannot send from.
+fn from_outside<'a>(case: &'a Case<'a>, path: &mut Path<'a>) -> Result<Tested, Error> {
+    let (source, inventory) = (path.source.name.clone(), case.inventory);
+    let Some(site) = path.destination.site.clone() else {
+        return Err(Error::Invalid(format!(
+            "neither {source} nor {} is a container or host of this cluster",
+            path.destination.name
+        )));
+    };
+    let mut steps = path.test(case).steps;
+    let mut method = format!("The request was simulated on the interface of {}", path.destination.name);
+    if steps.is_empty() {
+        let others = inventory.hosts.iter().map(|host| &host.0).filter(|host| **host != site.host);
+        let stand_in = inventory.host(others.min_by_key(|host| **host != inventory.this).unwrap_or(&site.host));
+        method = format!("The probe was sent from {} instead", stand_in.name);
+        let mut substitute = Path { source: stand_in, from: None, ..path.clone() };
+        steps = substitute.test(case).steps;
+        path.destination = substitute.destination;
+        // A failure before the destination's host says nothing about the real source.
+        let is_irrelevant =
+            |step: &Step| step.status == Status::Failed && step.place.host_id.as_ref() != Some(&site.host);
+        if let Some(index) = steps.iter().position(|step| is_irrelevant(step) && step.cause != Some(Cause::Isolated)) {
+            steps[index].status = Status::Warning;
+        }
+    }
+    let summary = format!("{source} is outside the cluster, so its side of the path was not inspected");
+    let first =
+        Step::failed(StepKind::Switch, Cause::NotInspected, Place::default(), summary).with_status(Status::Unknown);
+    steps.insert(
+        0,
+        first.note(method).with_fix(format!("Test from {source} itself, and check its routes and firewall")),
+    );
+    Ok(Tested { steps, verified: false })
+}
+
+fn report(case: &Case<'_>, path: &Path<'_>, Tested { mut steps, verified }: Tested) -> Report {
+    let party = |side: &Side<'_>, address| {
+        let is_selected = |endpoint: &EndpointView| side.endpoint().is_some_and(|own| own.id == endpoint.id);
+        let place = side.site.as_ref().map(|site| case.inventory.place(site, is_selected)).unwrap_or_default();
+        Party { name: side.name.clone(), address, place }
+    };
+    let source = party(&path.source, path.from);
+    let destination = party(&path.destination, Some(path.to.ip()).filter(|address| !address.is_unspecified()));
+    let uninspected = case.uninspected();
+    let is_open = |step: &Step| step.status == Status::Unknown && step.cause.is_some();
+    if let Some(index) = steps.iter().position(|step| step.status == Status::Failed) {
+        steps.truncate(index + 1);
+    } else if !verified && !steps.iter().any(is_open) {
+        let summary = format!("No probe could be sent from {}", source.name);
+        let step = Step::failed(StepKind::Interface, Cause::NotInspected, source.place.clone(), summary);
+        let fix = "Check that the source is running, and that the daemon on its host is running and reachable";
+        steps.push(step.with_status(Status::Unknown).notes(uninspected.clone()).with_fix(fix));
+    }
+    let deciding =
+        steps.iter().find(|step| step.status == Status::Failed).or(steps.iter().rfind(|step| is_open(step))).cloned();
+    let (verdict, summary) = match &deciding {
+        Some(step) if step.status == Status::Failed => (Verdict::Unreachable, step.summary.clone()),
+        Some(step) => (Verdict::Inconclusive, step.summary.clone()),
+        None => (Verdict::Reachable, format!("{} can reach {}", source.name, destination.name)),
+    };
+    let is_past = |step: &Step| step.kind == StepKind::Socket || step.direction == Direction::Reply;
+    if verdict == Verdict::Unreachable && !steps.iter().any(is_past) {
+        let step =
+            Step::ok(StepKind::Socket, destination.place.clone(), format!("{} is not reached", destination.name));
+        steps.push(step.with_status(Status::NotReached));
+    }
+    let (cause, fix) = deciding.map_or((None, None), |step| (step.cause, step.fix));
+    let port = (path.protocol != Protocol::Icmp).then_some(path.to.port());
+    Report {
+        verdict,
+        summary,
+        cause,
+        fix,
+        partial: !uninspected.is_empty(),
+        uninspected,
+        source,
+        destination,
+        protocol: path.protocol,
+        port,
+        steps,
+    }
+}

@@ -1,0 +1,39 @@
+//! Explains why a source can or cannot reach a destination (`trunkline explain`).
+//!
+//! The crate performs no I/O. [`explain`] asks an [`Observer`] to watch the namespaces on the path and to send a probe,
+//! and then reasons from what was observed:
+//!
+//! 1. `round` records every interface on which the probe appears, on each host.
+//! 2. `trail` orders these sightings by following veth peers, bridges, parent interfaces and tunnels.
+//! 3. `narrate` turns the trail into steps.
+//! 4. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
+//!
+//! `path` combines them for one flow, and `dns`, `address` and `mtu` add what one small packet cannot show.
+//! See docs/decisions/explain.md.
+
+#![forbid(unsafe_code)]
+
+mod address;
+mod case;
+mod cause;
+mod diagnose;
+mod dns;
+mod inventory;
+mod investigate;
+mod mtu;
+mod narrate;
+pub mod observation;
+mod path;
+pub mod query;
+mod report;
+mod request;
+mod round;
+mod step;
+mod trail;
+
+pub use cause::Cause;
+pub use inventory::Inventory;
+pub use investigate::explain;
+pub use query::Observer;
+pub use report::{Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
+pub use request::{Error, Family, Protocol, Request, Target};

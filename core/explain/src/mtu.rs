@@ -1,0 +1,136 @@
+//! Tests whether full-size packets pass a path that small ones do.
+
+use crate::case::Case;
+use crate::inventory::Site;
+use crate::narrate::position;
+use crate::observation::{Class, Flow, Space};
+use crate::query::{Action, Answer};
+use crate::round::{Hop, Round};
+use crate::{Cause, Place, Protocol, Status, Step, StepKind, trail};
+use std::collections::BTreeSet;
+
+/// A size that every link carries, in bytes.
+const SMALL: u32 = 68;
+/// A size above every MTU, which stands for the largest packet that the sender would send.
+const FULL: u32 = 65_535;
+/// The number of sizes that one step of the search tries.
+const SIZES_PER_STEP: u32 = 12;
+/// The MTU that IPv4 guarantees in practice (RFC 791). A lower limit is a filter for large pings.
+const MIN_PLAUSIBLE: u32 = 576;
+const WAIT_MS: u32 = 1000;
+const SEARCH_WAIT_MS: u32 = 400;
+
+struct Test<'a> {
+    case: &'a Case<'a>,
+    sites: BTreeSet<Site>,
+    source: &'a Site,
+    destination: Option<&'a Site>,
+    flow: Flow,
+}
+
+/// Returns the MTU step for the working path of `round`, whose request took `trail`.
+pub(crate) fn test(case: &Case<'_>, round: &Round, trail: &[Hop<'_>], destination: Option<&Site>) -> Option<Step> {
+    let first = trail.first().filter(|hop| hop.seen.outgoing && hop.at.link.kind != "loopback")?;
+    let flow = case.flow(Protocol::Icmp, round.flow.source, (round.flow.destination.ip(), 0).into());
+    let test = Test { case, sites: round.states.keys().cloned().collect(), source: first.at.site, destination, flow };
+    let place = case.place_of(first.at);
+    let passes = |mtu| Step::ok(StepKind::Mtu, place.clone(), format!("Full-size packets of {mtu} bytes pass"));
+    let untested = || {
+        let summary = "The path MTU was not tested, because ICMP echo requests get no reply";
+        Step::ok(StepKind::Mtu, place.clone(), summary).with_status(Status::Unknown)
+    };
+    let (mtu, answered) = test.echo(flow, vec![FULL], WAIT_MS)?;
+    if answered.contains(&mtu) {
+        return Some(passes(mtu));
+    }
+    let (watched, mtu, passed) = test.watch(vec![FULL, SMALL], WAIT_MS)?;
+    if passed.contains(&mtu) {
+        return Some(passes(mtu));
+    }
+    if passed.is_empty() {
+        return Some(untested());
+    }
+    let largest = test.search(mtu);
+    if largest < MIN_PLAUSIBLE && destination.is_none() {
+        return Some(untested());
+    }
+    let step = too_large(case, trail, mtu, largest).notes(last_seen(case, &watched, first.at.site, mtu));
+    let headers = if flow.destination.is_ipv4() { 40 } else { 60 };
+    // Each direction is limited by the segment size that the other side announces.
+    let announced = |class| round.hops_of(class).filter_map(|hop| hop.seen.mss).min();
+    let segment = announced(Class::Request).zip(announced(Class::Reply)).map(|(a, b)| u32::from(a.min(b)));
+    Some(match segment {
+        Some(mss) if mss + headers <= largest => {
+            step.with_status(Status::Warning).note(format!("TCP is not affected, because its segment size is {mss}"))
+        }
+        _ => step,
+    })
+}
+
+impl Test<'_> {
+    /// Returns the sender's path MTU, and the sizes that got a reply.
+    fn echo(&self, flow: Flow, sizes: Vec<u32>, wait_ms: u32) -> Option<(u32, Vec<u32>)> {
+        match self.case.act(self.source, Action::Echo { flow, sizes, wait_ms })? {
+            Answer::Echoes { mtu, answered } => Some((mtu, answered)),
+            _ => None,
+        }
+    }
+
+    /// Like `echo`, but if the destination's firewall ignores all echo requests, returns the sizes that arrived there.
+    fn watch(&self, sizes: Vec<u32>, wait_ms: u32) -> Option<(Round, u32, Vec<u32>)> {
+        let flow = self.case.flow(Protocol::Icmp, self.flow.source, self.flow.destination);
+        let (round, result) = Round::run(self.case, &self.sites, flow, &[], || self.echo(flow, sizes, wait_ms));
+        let (mtu, mut passed) = result?;
+        if passed.is_empty() {
+            let arrivals = round.hops_of(Class::Request).filter(|hop| Some(hop.at.site) == self.destination);
+            passed = arrivals.filter(|hop| !hop.seen.outgoing).map(|hop| hop.seen.size).collect();
+        }
+        Some((round, mtu, passed))
+    }
+
+    /// Finds the largest size below `failed` that passes.
+    fn search(&self, mut failed: u32) -> u32 {
+        let mut largest = SMALL;
+        while failed > largest + 1 {
+            let stride = (failed - largest).div_ceil(SIZES_PER_STEP);
+            let sizes = (largest..failed).step_by(stride as usize).collect();
+            let Some((.., passed)) = self.watch(sizes, SEARCH_WAIT_MS) else { break };
+            largest = passed.into_iter().filter(|size| *size < failed).fold(largest, u32::max);
+            failed = failed.min(largest + stride);
+        }
+        largest
+    }
+}
+
+fn last_seen(case: &Case<'_>, round: &Round, source: &Site, size: u32) -> Option<String> {
+    let of = |class, origin| trail::follow(round, origin, |seen| seen.class == class && seen.size == size);
+    let (packet, hop) = match of(Class::Reply, None).last() {
+        Some(hop) => ("reply", *hop),
+        None => ("request", *of(Class::Request, Some(source)).last()?),
+    };
+    Some(format!("The full-size {packet} was last seen {}", position(case, hop)))
+}
+
+fn too_large(case: &Case<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32) -> Step {
+    let summary = format!("Packets of {mtu} bytes are lost, and the largest that pass have {largest} bytes");
+    let fail = |place| Step::failed(StepKind::Mtu, Cause::MtuExceeded, place, summary.clone());
+    let overhead = |hop: &Hop<'_>| hop.seen.tunnel.map_or(0, |tunnel| plan::overlay::overhead(tunnel.source.is_ipv6()));
+    // A host fragments the tunnel packets that it sends, so only the receiver's MTU can drop those.
+    let is_narrow = |hop: &&Hop<'_>| hop.at.link.mtu < mtu + overhead(hop) && !(hop.seen.outgoing && overhead(hop) > 0);
+    if let Some(hop) = trail.iter().find(is_narrow) {
+        let (at, needed) = (hop.at, mtu + overhead(hop));
+        return fail(case.place_of(at))
+            .note(format!("The MTU of {} is {}, but the packet needs {needed}", case.name_of(at), at.link.mtu))
+            .with_fix(case.run_at(at, &format!("ip link set {} mtu {needed}", at.link.name)));
+    }
+    let is_overlay = trail.iter().any(|hop| matches!(hop.at.site.space, Space::Overlay(_)));
+    let network =
+        trail.first().filter(|hop| is_overlay || hop.at.shares_parent()).and_then(|hop| case.place_of(hop.at).network);
+    let lower = match network {
+        Some(network) => format!("run `trunkline network update {network} -o mtu={largest}`"),
+        None => format!("lower the MTU of the sending host to {largest}"),
+    };
+    fail(Place::default())
+        .note("No ICMP error reports the limit, so connections hang when they send large packets")
+        .with_fix(format!("Raise the MTU of the network in between by {} bytes, or {lower}", mtu - largest))
+}

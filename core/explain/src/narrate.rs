@@ -1,0 +1,89 @@
+//! Describes the part of a path that a packet was seen to take.
+
+use crate::case::Case;
+use crate::round::{Hop, Round};
+use crate::trail::Handoff;
+use crate::{Place, Step, StepKind};
+use std::net::SocketAddr;
+
+/// Returns one step for each thing that happened along `trail`.
+pub(crate) fn narrate(case: &Case<'_>, round: &Round, trail: &[Hop<'_>]) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for (index, hop) in trail.iter().enumerate() {
+        let previous = index.checked_sub(1).map(|index| trail[index]);
+        steps.extend(previous.into_iter().flat_map(|previous| between(case, round, previous, *hop)));
+        if let Some(handoff) = Handoff::observed(case, round, trail, index).filter(|handoff| !handoff.at.encrypts()) {
+            steps.push(route(case, &handoff));
+            let mac = handoff.mac.filter(|_| !handoff.at.link.no_arp);
+            let summary = mac.map(|mac| format!("{} is at {mac}", handoff.next_hop()));
+            steps.extend(summary.map(|summary| Step::ok(StepKind::Neighbor, case.place_of(hop.at), summary)));
+        }
+        steps.extend(on_interface(case, round, *hop));
+    }
+    steps
+}
+
+pub(crate) fn route(case: &Case<'_>, handoff: &Handoff<'_>) -> Step {
+    Step::ok(StepKind::Route, case.place_of(handoff.at), route_text(handoff))
+}
+
+/// Formats a routing decision like `ip route get`.
+pub(crate) fn route_text(handoff: &Handoff<'_>) -> String {
+    let via = handoff.gateway.map(|gateway| format!(" via {gateway}")).unwrap_or_default();
+    let table = handoff.table.map(|table| format!(" table {table}")).unwrap_or_default();
+    format!("{}{via} dev {}{table}", handoff.destination, handoff.at.link.name)
+}
+
+/// Formats an address, without the port if there is none.
+pub(crate) fn socket(address: SocketAddr) -> String {
+    if address.port() == 0 { address.ip().to_string() } else { address.to_string() }
+}
+
+/// Says where a packet was seen, such as `leaving eth0 of web`.
+pub(crate) fn position(case: &Case<'_>, hop: Hop<'_>) -> String {
+    format!("{} {}", if hop.seen.outgoing { "leaving" } else { "arriving on" }, case.name_of(hop.at))
+}
+
+fn between(case: &Case<'_>, round: &Round, from: Hop<'_>, to: Hop<'_>) -> Vec<Step> {
+    let mut steps = Vec::new();
+    if let (None, Some(tunnel)) = (from.seen.tunnel, to.seen.tunnel) {
+        let behind = from.seen.macs.map(|(_, mac)| format!("{mac} is behind {}", tunnel.destination.ip()));
+        steps.extend(behind.map(|summary| Step::ok(StepKind::Fdb, case.place_of(from.at), summary)));
+        let summary = format!("Encapsulated in VXLAN (VNI {}, UDP port {})", tunnel.vni, tunnel.destination.port());
+        steps.push(Step::ok(StepKind::Tunnel, case.place_of(from.at), summary));
+    }
+    if from.seen.outgoing && !to.seen.outgoing && round.is_uplink(from.at) {
+        let [a, b] = [from, to].map(|hop| case.inventory.host_name(&hop.at.site.host));
+        steps.push(Step::ok(StepKind::Switch, Place::default(), format!("Crosses the network from {a} to {b}")));
+    }
+    if let Some(bridge) = from.at.master().filter(|_| !from.seen.outgoing && to.seen.outgoing) {
+        let summary = format!("{} forwards from {} to {}", bridge.link.name, from.at.link.name, to.at.link.name);
+        steps.push(Step::ok(StepKind::Bridge, case.place_of(bridge), summary));
+    }
+    let sides =
+        [("Source", from.seen.source, to.seen.source), ("Destination", from.seen.destination, to.seen.destination)];
+    for (side, before, after) in sides.into_iter().filter(|(_, before, after)| before != after) {
+        let place = if from.at.site == to.at.site { case.place(to.at.site) } else { Place::default() };
+        steps.push(Step::ok(StepKind::Nat, place, format!("{side} {} becomes {}", socket(before), socket(after))));
+    }
+    steps
+}
+
+fn on_interface(case: &Case<'_>, round: &Round, hop: Hop<'_>) -> Option<Step> {
+    let (link, outgoing) = (hop.at.link, hop.seen.outgoing);
+    let (kind, summary) = if let Some(id) = link.vlan {
+        (StepKind::Vlan, format!("{} VLAN {id} on {}", if outgoing { "Tagged with" } else { "Arrives in" }, link.name))
+    } else if hop.at.encrypts() {
+        (StepKind::Tunnel, format!("{} by WireGuard", if outgoing { "Encrypted" } else { "Decrypted" }))
+    } else if link.vxlan.is_some() && !outgoing {
+        (StepKind::Tunnel, format!("Decapsulated by {}", link.name))
+    } else if link.port.is_some() && !round.is_uplink(hop.at) {
+        // The step of the bridge covers its ports.
+        return None;
+    } else {
+        let kind = if link.kind.is_empty() { String::new() } else { format!("{}, ", link.kind) };
+        let verb = if outgoing { "Leaves through" } else { "Arrives on" };
+        (StepKind::Interface, format!("{verb} {} ({kind}MTU {})", link.name, link.mtu))
+    };
+    Some(Step::ok(kind, case.place_of(hop.at), summary))
+}

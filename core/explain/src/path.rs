@@ -1,0 +1,286 @@
+//! Tests one flow from a source to a destination, and returns its steps.
+
+use crate::case::Case;
+use crate::diagnose::{Leg, Loss, firewall_block};
+use crate::inventory::{Side, Site};
+use crate::narrate::{self, narrate};
+use crate::observation::{Class, Flow, Route, Space, Traced};
+use crate::query::{Action, Answer, Outcome, Query};
+use crate::round::{Hop, Round};
+use crate::trail::{self, Handoff};
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address, mtu};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+/// How long the first probe waits, in milliseconds. It allows for one retransmitted SYN.
+const FIRST_WAIT_MS: u32 = 1300;
+/// How long later probes wait. A router gives up on ARP and reports that after 3 seconds.
+const WAIT_MS: u32 = 3300;
+/// The most probes for one path. Each further one watches more namespaces, or traces the firewall.
+const MAX_ROUNDS: usize = 4;
+/// The most kinds of packets to trace through the firewall.
+const MAX_TRACED: usize = 12;
+
+#[derive(Clone)]
+pub(crate) struct Path<'a> {
+    pub(crate) source: Side<'a>,
+    pub(crate) destination: Side<'a>,
+    pub(crate) protocol: Protocol,
+    /// The source address, or `None` to let the kernel choose it.
+    pub(crate) from: Option<IpAddr>,
+    pub(crate) to: SocketAddr,
+}
+
+#[derive(Default)]
+pub(crate) struct Tested {
+    pub(crate) steps: Vec<Step>,
+    /// Whether the probe completed with the intended destination.
+    pub(crate) verified: bool,
+}
+
+impl<'a> Path<'a> {
+    /// Tests the path. Learns the source address, and the container behind a published port.
+    pub(crate) fn test(&mut self, case: &'a Case<'a>) -> Tested {
+        let Some((round, outcome, retried)) = self.observe(case) else { return Tested::default() };
+        let request = trail::of_class(&round, self.source.site.as_ref(), Class::Request);
+        self.from = self.from.or(request.first().map(|hop| hop.seen.source.ip()));
+        let leases = [&self.source, &self.destination].map(|side| address::lease_at_risk(case, &round, side));
+        let mut tested = Tested { steps: leases.into_iter().flatten().collect(), verified: false };
+        tested.steps.dedup();
+        let is_answered = outcome == Outcome::Completed || round.hops_of(Class::Reply).next().is_some();
+        let leg = Leg {
+            case,
+            round: &round,
+            direction: Direction::Request,
+            from: &self.source,
+            to: &self.destination,
+            origin: self.source.site.as_ref(),
+            flow: round.flow,
+            trail: &request,
+        };
+        if !is_answered || self.is_impostor(&round) {
+            let mut steps = lost(&leg);
+            if let Some(step) = steps.last_mut().filter(|step| is_answered && step.cause == Some(Cause::PacketLost)) {
+                step.evidence.push(format!("Something other than {} answered it", self.destination.name));
+            }
+            tested.steps.extend(steps);
+            return tested;
+        }
+        tested.steps.extend(narrate(case, &round, &request));
+        tested.steps.extend(self.delivery(case, &round, &request));
+        tested.verified = self.follow_reply(&leg, &outcome, &mut tested.steps);
+        if tested.verified {
+            tested.steps.extend(retried.then(|| lossy(case, &round)));
+            self.check_working(&leg, &mut tested);
+        }
+        tested
+    }
+
+    /// Probes until more observation would not help. Also returns whether an earlier probe failed.
+    fn observe(&mut self, case: &'a Case<'a>) -> Option<(Round, Outcome, bool)> {
+        let inventory = case.inventory;
+        let mut sites: BTreeSet<Site> =
+            [&self.source, &self.destination].iter().flat_map(|side| inventory.sites(side)).collect();
+        let (mut traced, mut rounds) = (Vec::new(), 1..=MAX_ROUNDS);
+        loop {
+            let flow = case.flow(self.protocol, self.from, self.to);
+            let wait_ms = if traced.is_empty() { FIRST_WAIT_MS } else { WAIT_MS };
+            let (site, action) = match &self.source.site {
+                Some(site) => (site, Action::Probe { flow, wait_ms }),
+                None => (self.destination.site.as_ref()?, Action::Simulate { flow, wait_ms }),
+            };
+            let (round, answer) = Round::run(case, &sites, flow, &traced, || case.act(site, action));
+            let Answer::Outcome(outcome) = answer.filter(|_| round.states.contains_key(site))? else { return None };
+            let known = sites.len();
+            sites.extend(self.discover(case, &round).iter().flat_map(|side| inventory.sites(side)));
+            let is_final = sites.len() == known && (outcome == Outcome::Completed || !traced.is_empty());
+            if is_final || rounds.next() == Some(MAX_ROUNDS) {
+                return Some((round, outcome, !traced.is_empty()));
+            }
+            if outcome != Outcome::Completed {
+                traced = to_trace(case, &round);
+            }
+        }
+    }
+
+    /// Returns the container to which the request was last sent: a router, or the target of a NAT rule.
+    fn discover(&mut self, case: &'a Case<'a>, round: &Round) -> Option<Side<'a>> {
+        let inventory = case.inventory;
+        let last = *trail::of_class(round, self.source.site.as_ref(), Class::Request).last()?;
+        let (host, destination) = (&last.at.site.host, last.seen.destination);
+        let is_local = last.seen.outgoing
+            && last.at.link.kind == "veth"
+            && last.at.link.port.is_some()
+            && round.is_uplink(last.at);
+        if is_local
+            && let Some(Answer::Owner(Some(Space::Container(id)))) = case.ask(host, &Query::Locate(destination.ip()))
+        {
+            self.destination = inventory.container(inventory.endpoints().find(|endpoint| endpoint.id == id)?, false);
+            return Some(self.destination.clone());
+        }
+        let router = inventory.with_mac(last.seen.macs?.1).find(|endpoint| self.source.is_on(&endpoint.network_id))?;
+        Some(inventory.container(router, false))
+    }
+
+    /// Returns whether the destination was watched, and did not send the reply.
+    fn is_impostor(&self, round: &Round) -> bool {
+        let watched = self.destination.site.as_ref().filter(|site| round.states.contains_key(site));
+        watched.is_some_and(|site| !round.hops_of(Class::Reply).any(|hop| hop.at.site == site && hop.seen.outgoing))
+    }
+
+    /// Describes how the destination accepted the request.
+    fn delivery(&self, case: &Case<'_>, round: &Round, request: &[Hop<'_>]) -> Vec<Step> {
+        let arrival = request.last().filter(|hop| !hop.seen.outgoing);
+        let place = arrival.map(|hop| case.place(hop.at.site)).unwrap_or_default();
+        let port = arrival.map_or(self.to, |hop| hop.seen.destination).port();
+        let name = arrival.map_or_else(|| self.destination.name.clone(), |hop| case.name(hop.at.site));
+        let before = match arrival {
+            Some(_) => Step::ok(StepKind::Firewall, place.clone(), "No rule on the way stops the request"),
+            None => Step::ok(StepKind::Switch, Place::default(), format!("Crosses the network to {name}")),
+        };
+        let summary = match round.flow.protocol {
+            Protocol::Icmp => format!("{name} answers the echo request"),
+            protocol => format!("{name} answers on {protocol} port {port}"),
+        };
+        vec![before, Step::ok(StepKind::Socket, place, summary)]
+    }
+
+    /// Appends the steps of the reply. Returns whether the probe completed.
+    fn follow_reply(&self, request: &Leg<'_>, outcome: &Outcome, steps: &mut Vec<Step>) -> bool {
+        let (case, round) = (request.case, request.round);
+        let origin = request.trail.last().filter(|hop| !hop.seen.outgoing).map(|hop| hop.at.site);
+        let trail = trail::of_class(round, origin, Class::Reply);
+        let is_sent =
+            self.source.site.is_none() && trail.last().is_some_and(|hop| hop.seen.outgoing && round.is_uplink(hop.at));
+        let found = if matches!(outcome, Outcome::Completed | Outcome::Stalled) || is_sent {
+            narrate(case, round, &trail)
+        } else {
+            let flow = trail.first().map_or(round.flow, |hop| trail::flow_of(round, hop.seen, hop.seen));
+            let (from, to) = (&self.destination, &self.source);
+            lost(&Leg { direction: Direction::Reply, from, to, origin, flow, trail: &trail, ..*request })
+        };
+        steps.extend(found.into_iter().map(|step| step.with_direction(Direction::Reply)));
+        if *outcome == Outcome::Stalled {
+            let step = Step::failed(
+                StepKind::Firewall,
+                Cause::PacketLost,
+                Place::default(),
+                "The TCP handshake completes, but later segments are lost",
+            );
+            let fix =
+                "Look for a stateful firewall that sees only one direction, or a service that accepts no connections";
+            steps.push(firewall_block(case, round).unwrap_or(step.with_fix(fix)).with_direction(Direction::Reply));
+        }
+        if is_sent {
+            steps.extend(
+                address::duplicate(case, round, &self.destination).map(|step| step.with_direction(Direction::Reply)),
+            );
+        }
+        *outcome == Outcome::Completed && self.source.site.is_some()
+    }
+
+    /// Looks for the faults that let a small probe through.
+    fn check_working(&self, leg: &Leg<'_>, tested: &mut Tested) {
+        let (case, round) = (leg.case, leg.round);
+        let on_link = Handoff::observed(case, round, leg.trail, 0).filter(|handoff| handoff.gateway.is_none());
+        let unwatched =
+            on_link.filter(|handoff| !handoff.at.link.no_arp && leg.trail.last().is_some_and(|hop| hop.seen.outgoing));
+        let found = [&self.destination, &self.source]
+            .into_iter()
+            .find_map(|side| address::duplicate(case, round, side))
+            .or_else(|| address::contested(case, &unwatched?))
+            .or_else(|| mtu::test(case, round, leg.trail, self.destination.site.as_ref()));
+        // These concern the whole path, so they follow the reply.
+        tested.steps.extend(found.map(|step| step.with_direction(Direction::Reply)));
+        let Some(arrival) = leg.trail.last().filter(|hop| !hop.seen.outgoing && hop.at.site.space == Space::Host)
+        else {
+            return;
+        };
+        let proxied = arrival.at.state.proxies.iter().find(|(port, _)| *port == arrival.seen.destination.port());
+        if let Some(&(_, to)) = proxied.filter(|(_, to)| case.route_to(arrival.at.site, to.ip()) != Some(Route::Local))
+        {
+            // docker-proxy accepts connections even if the container does not.
+            let summary = format!("docker-proxy opens a second connection to {to}");
+            tested.steps.push(Step::ok(StepKind::Nat, case.place(arrival.at.site), summary));
+            let source = case.inventory.host(&arrival.at.site.host);
+            let onward = Path { source, destination: Side::outside(to.ip()), protocol: self.protocol, from: None, to }
+                .test(case);
+            tested.steps.extend(onward.steps);
+            tested.verified = onward.verified;
+        }
+    }
+}
+
+/// Returns the steps of a leg that ends in a loss.
+fn lost(leg: &Leg<'_>) -> Vec<Step> {
+    let (mut steps, step) = match leg.diagnose() {
+        Loss::AtOrigin(step) => (Vec::new(), step),
+        Loss::AfterTrail(step) => (narrate(leg.case, leg.round, leg.trail), step),
+    };
+    if steps.is_empty() && step.kind != StepKind::Route {
+        let route = leg.origin.and_then(|site| Handoff::predict(leg.case, leg.round, site, leg.flow, None));
+        steps.extend(route.map(|handoff| narrate::route(leg.case, &handoff)));
+    }
+    steps.push(step);
+    steps
+}
+
+fn lossy(case: &Case<'_>, round: &Round) -> Step {
+    let step = Step::failed(
+        StepKind::Switch,
+        Cause::PacketLost,
+        Place::default(),
+        "The first probe got no reply, but a later one did",
+    );
+    let step =
+        firewall_block(case, round).unwrap_or(step.with_fix("If this happens again, look for packet loss or overload"));
+    step.with_status(Status::Warning).with_direction(Direction::Reply)
+}
+
+/// Returns the packets that a failed round depended on: the probe, its tunnels and its neighbors.
+fn to_trace(case: &Case<'_>, round: &Round) -> Vec<Traced> {
+    let Flow { destination, .. } = round.flow;
+    let mut all = vec![Traced::Probe(destination)];
+    all.extend(round.hops_of(Class::Request).map(|hop| Traced::Probe(hop.seen.destination)));
+    let vteps: BTreeSet<IpAddr> = round.states.keys().filter_map(|site| case.inventory.vtep(&site.host)).collect();
+    let pairs = || vteps.iter().flat_map(|a| vteps.iter().filter(move |b| a != *b).map(move |b| (*a, *b)));
+    for hop in round.hops().filter(|hop| hop.seen.outgoing && hop.seen.class != Class::Encrypted) {
+        if hop.at.encrypts() {
+            let port = round.hops_of(Class::Encrypted).find(|hop| vteps.contains(&hop.seen.destination.ip()));
+            let port = port.map_or(plan::wireguard::DEFAULT_PORT, |hop| hop.seen.destination.port());
+            all.extend(pairs().map(|(source, to)| Traced::Tunnel {
+                source,
+                destination: (to, port).into(),
+                vni: None,
+            }));
+        } else if let Some((vni, port)) = hop.at.link.vxlan {
+            all.extend(pairs().map(|(source, to)| Traced::Tunnel {
+                source,
+                destination: (to, port).into(),
+                vni: Some(vni),
+            }));
+        }
+        all.extend(hop.seen.tunnel.map(|outer| Traced::Tunnel {
+            source: outer.source,
+            destination: outer.destination,
+            vni: Some(outer.vni),
+        }));
+    }
+    // A request that the sender's own firewall drops is never seen, so trace each container's next hop in any case.
+    for site in round.states.keys().filter(|site| matches!(site.space, Space::Container(_))) {
+        if let Some(Route::Via { gateway, .. }) = case.route_to(site, destination.ip()) {
+            all.push(Traced::Neighbor(gateway.unwrap_or(destination.ip())));
+        }
+    }
+    all.extend(round.hops().filter_map(|hop| match hop.seen.class {
+        Class::Solicit(target) if hop.seen.outgoing && hop.at.has(hop.seen.source.ip()) => {
+            Some(Traced::Neighbor(target))
+        }
+        _ => None,
+    }));
+    let mut distinct = Vec::new();
+    for traced in all {
+        distinct.extend((distinct.len() < MAX_TRACED && !distinct.contains(&traced)).then_some(traced));
+    }
+    distinct
+}

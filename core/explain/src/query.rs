@@ -1,0 +1,194 @@
+//! The questions that the reasoning asks a host, and their answers.
+
+use crate::observation::{Entry, Flow, Route, Space, State, Traced};
+use crate::{Family, Protocol};
+use model::{HostId, MacAddr, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::IpAddr;
+
+/// Access to the cluster's hosts, the clock and randomness.
+pub trait Observer {
+    /// Runs a query on a host, which may be this one.
+    ///
+    /// # Errors
+    /// Returns the reason if the host does not answer in time.
+    fn ask(&self, host: &HostId, query: &Query) -> Result<Answer, String>;
+
+    /// Returns a random number.
+    fn random(&self) -> u64;
+
+    /// Returns the current time.
+    fn now(&self) -> Timestamp;
+}
+
+/// A question for one host. No query changes anything beyond the end of its watch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Query {
+    /// Starts recording a probe's packets. The watch ends by itself if it is not collected. Answer: `Done`.
+    Watch {
+        /// A random ID.
+        id: u64,
+        /// The namespaces to watch.
+        spaces: Vec<Space>,
+        /// The probe's protocol.
+        protocol: Protocol,
+        /// The probe's [`Flow::mark`].
+        mark: u16,
+        /// The packets to trace through the firewall.
+        traced: Vec<Traced>,
+    },
+    /// Ends the watch with this ID. Answer: `States`.
+    Collect(u64),
+    /// Finds the container that has this address on any of its interfaces. Answer: `Owner`.
+    Locate(IpAddr),
+    /// Does something in one namespace.
+    In(Space, Action),
+}
+
+/// A lookup or a probe in one namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Sends a probe and waits for its response. Answer: `Outcome`.
+    Probe {
+        /// The probe's addresses.
+        flow: Flow,
+        /// How long to wait, in milliseconds.
+        wait_ms: u32,
+    },
+    /// Makes the macvlan or ipvlan interface with the destination address receive a probe from the flow's source, and
+    /// then waits. Answer: `Outcome`.
+    Simulate {
+        /// The probe's addresses.
+        flow: Flow,
+        /// How long to wait, in milliseconds.
+        wait_ms: u32,
+    },
+    /// Sends echo requests that must not be fragmented. Answer: `Echoes`.
+    Echo {
+        /// The probe's addresses.
+        flow: Flow,
+        /// The sizes of the IP packets, in bytes. They are capped at the path MTU that the kernel knows.
+        sizes: Vec<u32>,
+        /// How long to wait, in milliseconds.
+        wait_ms: u32,
+    },
+    /// Looks up a route, as `ip route get` does. Answer: `Route`.
+    Route {
+        /// The packet's addresses.
+        flow: Flow,
+        /// The index of the interface on which a forwarded packet arrives.
+        input: Option<u32>,
+    },
+    /// Lists the neighbor entries for an address. Answer: `Entries`.
+    Neighbors(IpAddr),
+    /// Lists the forwarding database entries for a MAC address, and the default ones. Answer: `Entries`.
+    Fdb(MacAddr),
+    /// Asks who has each address, with ARP or neighbor discovery. Answer: `Owners`.
+    Solicit {
+        /// Interface index.
+        link: u32,
+        /// The addresses to ask for.
+        targets: Vec<IpAddr>,
+    },
+    /// Reads the resolver's configuration, and looks for this name in the hosts file. Answer: `Resolver`.
+    Resolver(String),
+    /// Sends one DNS query. Answer: `Dns`.
+    Dns {
+        /// The server.
+        server: IpAddr,
+        /// The fully qualified name.
+        name: String,
+        /// Selects A or AAAA records.
+        family: Family,
+    },
+}
+
+/// The answer to a [`Query`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    /// The watch has started.
+    Done,
+    /// The state of each watched namespace that exists.
+    States(Vec<(Space, State)>),
+    /// The namespace that has the address.
+    Owner(Option<Space>),
+    /// What became of a probe.
+    Outcome(Outcome),
+    /// The result of the echo requests.
+    Echoes {
+        /// The path MTU that the kernel knew at the end, in bytes.
+        mtu: u32,
+        /// The sizes that got a reply.
+        answered: Vec<u32>,
+    },
+    /// The route.
+    Route(Route),
+    /// The table entries.
+    Entries(Vec<Entry>),
+    /// The addresses that were answered, each with the MAC address that answered.
+    Owners(Vec<(IpAddr, MacAddr)>),
+    /// The resolver's configuration.
+    Resolver(ResolverConfig),
+    /// The DNS server's response.
+    Dns(DnsResponse),
+    /// The query could not be run, for this reason.
+    Failed(String),
+}
+
+/// What became of a probe, as the sending socket saw it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The response arrived. For TCP, the peer also acknowledged a segment after the handshake.
+    Completed,
+    /// The TCP handshake completed, but the next segment was not acknowledged.
+    Stalled,
+    /// A reset or a "port unreachable" error arrived.
+    Refused,
+    /// Nothing arrived.
+    Silent,
+    /// The socket reported this error.
+    Error(String),
+}
+
+/// How a namespace's processes resolve names.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ResolverConfig {
+    /// The name's addresses in the hosts file.
+    pub hosts: Vec<IpAddr>,
+    /// The DNS servers.
+    pub servers: Vec<IpAddr>,
+    /// The search domains.
+    pub search: Vec<String>,
+    /// The number of dots from which a name is first tried as it is.
+    pub ndots: usize,
+    /// The servers behind Docker's embedded resolver, each with whether Docker queries it from the host's namespace.
+    pub forwarders: Vec<(IpAddr, bool)>,
+}
+
+/// The result of a DNS query.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DnsResponse {
+    /// The name exists and has these addresses, possibly none.
+    Addresses(Vec<IpAddr>),
+    /// The name does not exist.
+    NoSuchName,
+    /// The server responded with this error code.
+    Rejected(String),
+    /// The server did not respond, for this reason.
+    Silent(String),
+}
+
+impl fmt::Display for DnsResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Addresses(addresses) => match addresses.first() {
+                Some(address) => address.fmt(f),
+                None => f.write_str("no address"),
+            },
+            Self::NoSuchName => f.write_str("NXDOMAIN"),
+            Self::Rejected(reason) | Self::Silent(reason) => f.write_str(reason),
+        }
+    }
+}

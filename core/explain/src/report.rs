@@ -1,0 +1,166 @@
+//! The result of `trunkline explain`. Field names, step kinds and cause codes are stable, and wording is not.
+
+use crate::{Cause, Protocol};
+use model::{EndpointId, HostId, NetworkId};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// Whether a source can reach a destination, and the path between them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Report {
+    /// The overall result.
+    pub verdict: Verdict,
+    /// The result in one sentence. Unless the destination is reachable, it is the summary of the deciding step.
+    pub summary: String,
+    /// Why the destination is unreachable, or why the result is inconclusive. Null if it is reachable.
+    pub cause: Option<Cause>,
+    /// What to do about the cause.
+    pub fix: Option<String>,
+    /// Whether a host on the path could not be inspected.
+    pub partial: bool,
+    /// The hosts that could not be inspected, each as `NAME: REASON`.
+    pub uninspected: Vec<String>,
+    /// The sender.
+    pub source: Party,
+    /// The intended receiver.
+    pub destination: Party,
+    /// The protocol that was tested.
+    pub protocol: Protocol,
+    /// The destination port. Null for ICMP.
+    pub port: Option<u16>,
+    /// The path in the order of travel: the request, then the reply. At most one step has the status `failed`.
+    pub steps: Vec<Step>,
+}
+
+/// The overall result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// A probe reached the intended destination, and its reply came back.
+    Reachable,
+    /// The path does not work.
+    Unreachable,
+    /// No fault was found, but the path could not be verified.
+    Inconclusive,
+}
+
+/// The source or the destination.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Party {
+    /// The name of the container or host, or else the name or address in the request.
+    pub name: String,
+    /// The IP address that was used. Null if the name did not resolve.
+    pub address: Option<IpAddr>,
+    /// Where it is. All fields are null outside the cluster.
+    #[serde(flatten)]
+    pub place: Place,
+}
+
+/// A position in the cluster. Fields that do not apply are null.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Place {
+    /// Host name.
+    pub host: Option<String>,
+    /// Host ID.
+    pub host_id: Option<HostId>,
+    /// Name of the container, if the position is in its namespace.
+    pub container: Option<String>,
+    /// ID of that container's endpoint.
+    pub endpoint_id: Option<EndpointId>,
+    /// Name of that endpoint's network, or of the overlay whose namespace contains the position.
+    pub network: Option<String>,
+    /// ID of that network.
+    pub network_id: Option<NetworkId>,
+    /// Interface name.
+    pub interface: Option<String>,
+}
+
+/// One step of the path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Step {
+    /// What the step checks.
+    pub kind: StepKind,
+    /// Whether the step belongs to the request or to the reply.
+    pub direction: Direction,
+    /// The step's result.
+    pub status: Status,
+    /// What happens at this step, in one line.
+    pub summary: String,
+    /// The observations behind the status, one line each.
+    pub evidence: Vec<String>,
+    /// The code of the problem, if the step has one.
+    pub cause: Option<Cause>,
+    /// What to do about the problem.
+    pub fix: Option<String>,
+    /// Where the step happens. All fields are null between hosts and outside the cluster.
+    #[serde(flatten)]
+    pub place: Place,
+}
+
+/// What a step checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum StepKind {
+    /// Name resolution.
+    Dns,
+    /// The endpoint's address or DHCP lease.
+    Address,
+    /// A route lookup, or forwarding between interfaces.
+    Route,
+    /// ARP or IPv6 neighbor discovery.
+    Neighbor,
+    /// An interface that sends or receives the packet.
+    Interface,
+    /// A VLAN interface.
+    Vlan,
+    /// A Linux bridge.
+    Bridge,
+    /// The physical network between machines.
+    Switch,
+    /// A VXLAN device's forwarding database.
+    Fdb,
+    /// VXLAN or WireGuard encapsulation.
+    Tunnel,
+    /// Address translation, for egress or a published port.
+    Nat,
+    /// The path MTU.
+    Mtu,
+    /// Netfilter rules and traffic control filters.
+    Firewall,
+    /// The destination's socket, or its ICMP echo responder.
+    Socket,
+}
+
+/// The direction of travel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Direction {
+    /// From the source to the destination.
+    Request,
+    /// From the destination back to the source.
+    Reply,
+}
+
+/// The result of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// The step works.
+    Ok,
+    /// The step works, but something about it needs attention.
+    Warning,
+    /// This is the first step that does not work.
+    Failed,
+    /// The step could not be verified.
+    Unknown,
+    /// The packet would take this step, but an earlier one failed.
+    NotReached,
+}

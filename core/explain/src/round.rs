@@ -1,0 +1,126 @@
+//! One experiment: watch some namespaces, send packets, and collect what each namespace saw.
+
+use crate::case::Case;
+use crate::inventory::Site;
+use crate::observation::{Class, Flow, Link, Sighting, State, Traced};
+use crate::query::{Answer, Query};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+pub(crate) struct Round {
+    pub(crate) flow: Flow,
+    pub(crate) states: BTreeMap<Site, State>,
+}
+
+/// An interface in a watched namespace.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Interface<'a> {
+    pub(crate) site: &'a Site,
+    pub(crate) state: &'a State,
+    pub(crate) link: &'a Link,
+}
+
+/// A packet on an interface.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Hop<'a> {
+    pub(crate) at: Interface<'a>,
+    pub(crate) seen: &'a Sighting,
+    /// The position among the namespace's sightings.
+    pub(crate) order: usize,
+}
+
+impl Round {
+    /// Watches `sites` while `send` runs.
+    pub(crate) fn run<T>(
+        case: &Case<'_>,
+        sites: &BTreeSet<Site>,
+        flow: Flow,
+        traced: &[Traced],
+        send: impl FnOnce() -> T,
+    ) -> (Self, T) {
+        let id = case.observer.random();
+        let hosts: BTreeSet<_> = sites.iter().map(|site| &site.host).collect();
+        let ask = |host, query: &Query| match case.ask(host, query) {
+            Some(Answer::Failed(reason)) => {
+                case.give_up(host, reason);
+                None
+            }
+            answer => answer,
+        };
+        for host in &hosts {
+            let spaces = sites.iter().filter(|site| site.host == **host).map(|site| site.space.clone()).collect();
+            ask(*host, &Query::Watch { id, spaces, protocol: flow.protocol, mark: flow.mark, traced: traced.to_vec() });
+        }
+        let result = send();
+        let mut states = BTreeMap::new();
+        for host in hosts {
+            if let Some(Answer::States(found)) = ask(host, &Query::Collect(id)) {
+                states.extend(found.into_iter().map(|(space, state)| (Site { host: host.clone(), space }, state)));
+            }
+        }
+        (Self { flow, states }, result)
+    }
+
+    pub(crate) fn interfaces(&self) -> impl Iterator<Item = Interface<'_>> {
+        self.states.iter().flat_map(|(site, state)| state.links.iter().map(move |link| Interface { site, state, link }))
+    }
+
+    pub(crate) fn interfaces_in<'a>(&'a self, site: &Site) -> impl Iterator<Item = Interface<'a>> + use<'a> {
+        let found = self.states.get_key_value(site).into_iter();
+        found.flat_map(|(site, state)| state.links.iter().map(move |link| Interface { site, state, link }))
+    }
+
+    pub(crate) fn interface(&self, site: &Site, index: u32) -> Option<Interface<'_>> {
+        self.interfaces_in(site).find(|at| at.link.index == index)
+    }
+
+    /// Returns the parent interface or veth peer, if it is in a watched namespace.
+    pub(crate) fn lower(&self, at: Interface<'_>) -> Option<Interface<'_>> {
+        let (space, index) = at.link.lower.clone().filter(|_| at.link.vxlan.is_none())?;
+        self.interface(&Site { host: at.site.host.clone(), space }, index)
+    }
+
+    /// Returns whether what the interface sends leaves the watched namespaces of its host.
+    pub(crate) fn is_uplink(&self, at: Interface<'_>) -> bool {
+        !matches!(at.link.kind.as_str(), "bridge" | "bond" | "vxlan" | "loopback") && self.lower(at).is_none()
+    }
+
+    pub(crate) fn hops(&self) -> impl Iterator<Item = Hop<'_>> {
+        self.states.iter().flat_map(move |(site, state)| {
+            let hop = move |(order, seen): (usize, _)| {
+                let seen: &Sighting = seen;
+                Some(Hop { at: self.interface(site, seen.link)?, seen, order })
+            };
+            state.sightings.iter().enumerate().filter_map(hop)
+        })
+    }
+
+    pub(crate) fn hops_of(&self, class: Class) -> impl Iterator<Item = Hop<'_>> {
+        self.hops().filter(move |hop| hop.seen.class == class)
+    }
+}
+
+impl Interface<'_> {
+    pub(crate) fn is(self, other: Interface<'_>) -> bool {
+        self.site == other.site && self.link.index == other.link.index
+    }
+
+    pub(crate) fn has(self, address: IpAddr) -> bool {
+        self.link.addresses.iter().any(|own| own.addr() == address)
+    }
+
+    pub(crate) fn master(self) -> Option<Self> {
+        let index = self.link.master?;
+        self.state.links.iter().find(|link| link.index == index).map(|link| Self { link, ..self })
+    }
+
+    /// Returns whether this is a macvlan or ipvlan interface.
+    pub(crate) fn shares_parent(self) -> bool {
+        matches!(self.link.kind.as_str(), "macvlan" | "ipvlan")
+    }
+
+    /// Returns whether this is a WireGuard interface. wireguard-go uses a TUN device.
+    pub(crate) fn encrypts(self) -> bool {
+        self.site.space == crate::observation::Space::Transit && self.link.kind != "loopback"
+    }
+}

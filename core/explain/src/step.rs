@@ -1,0 +1,40 @@
+//! Builds the steps of a report.
+
+use crate::{Cause, Direction, Place, Status, Step, StepKind};
+
+impl Step {
+    pub(crate) fn ok(kind: StepKind, place: Place, summary: impl Into<String>) -> Self {
+        let (direction, status, summary) = (Direction::Request, Status::Ok, summary.into());
+        Self { kind, direction, status, summary, evidence: Vec::new(), cause: None, fix: None, place }
+    }
+
+    pub(crate) fn failed(kind: StepKind, cause: Cause, place: Place, summary: impl Into<String>) -> Self {
+        Self { status: Status::Failed, cause: Some(cause), ..Self::ok(kind, place, summary) }
+    }
+
+    pub(crate) fn with_status(self, status: Status) -> Self {
+        Self { status, ..self }
+    }
+
+    pub(crate) fn with_direction(self, direction: Direction) -> Self {
+        Self { direction, ..self }
+    }
+
+    pub(crate) fn note(self, evidence: impl Into<String>) -> Self {
+        self.notes([evidence.into()])
+    }
+
+    pub(crate) fn notes(mut self, evidence: impl IntoIterator<Item = String>) -> Self {
+        self.evidence.extend(evidence);
+        self
+    }
+
+    pub(crate) fn with_fix(self, fix: impl Into<String>) -> Self {
+        Self { fix: Some(fix.into()), ..self }
+    }
+}
+
+/// Joins values with commas.
+pub(crate) fn list<T: ToString>(values: impl IntoIterator<Item = T>) -> String {
+    values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,132 @@
+//! Orders the sightings of a packet into the path that it took.
+//!
+//! The hosts' clocks differ, and a bridge can flood a frame to several ports. The order therefore comes from the
+//! topology: the trail is the longest chain of sightings in which each can follow the one before.
+
+use crate::case::Case;
+use crate::inventory::Site;
+use crate::observation::{Class, Flow, Route, Sighting, Space};
+use crate::round::{Hop, Interface, Round};
+use model::MacAddr;
+use std::net::IpAddr;
+
+/// Limits the search, whose worst case is exponential. Real trails need fewer than a hundred visits.
+const MAX_VISITS: usize = 2000;
+
+/// Returns the trail of the sightings that `select` accepts. It starts in `origin`, or else where the packet enters
+/// the watched namespaces.
+pub(crate) fn follow<'a>(round: &'a Round, origin: Option<&Site>, select: impl Fn(&Sighting) -> bool) -> Vec<Hop<'a>> {
+    // An overlay's bridge floods to containers that have nothing to do with the path.
+    let is_flooded = |hop: &Hop<'_>| matches!(hop.at.site.space, Space::Overlay(_)) && round.is_uplink(hop.at);
+    let hops: Vec<Hop<'a>> = round.hops().filter(|hop| select(hop.seen) && !is_flooded(hop)).collect();
+    let is_start = |hop: &Hop<'_>| match origin {
+        Some(site) => hop.at.site == site && hop.seen.outgoing,
+        None => !hop.seen.outgoing,
+    };
+    let (mut best, mut visits) = (Vec::new(), 0);
+    for start in (0..hops.len()).filter(|index| is_start(&hops[*index])) {
+        extend(round, &hops, &mut vec![start], &mut best, &mut visits);
+    }
+    best.into_iter().map(|index| hops[index]).collect()
+}
+
+pub(crate) fn of_class<'a>(round: &'a Round, origin: Option<&Site>, class: Class) -> Vec<Hop<'a>> {
+    follow(round, origin, |seen| seen.class == class)
+}
+
+fn extend(round: &Round, hops: &[Hop<'_>], trail: &mut Vec<usize>, best: &mut Vec<usize>, visits: &mut usize) {
+    if trail.len() > best.len() {
+        best.clone_from(trail);
+    }
+    let Some(&last) = trail.last() else { return };
+    for next in 0..hops.len() {
+        if *visits < MAX_VISITS && !trail.contains(&next) && can_follow(round, hops[last], hops[next]) {
+            *visits += 1;
+            trail.push(next);
+            extend(round, hops, trail, best, visits);
+            trail.pop();
+        }
+    }
+}
+
+fn can_follow(round: &Round, from: Hop<'_>, to: Hop<'_>) -> bool {
+    let (a, b) = (from.at, to.at);
+    let is_lower = |upper, lower| round.lower(upper).is_some_and(|found| found.is(lower));
+    let is_master = |port: Interface<'_>, master| port.master().is_some_and(|found| found.is(master));
+    let same_host = a.site.host == b.site.host;
+    match (from.seen.tunnel.is_some(), to.seen.tunnel.is_some()) {
+        (false, true) => return same_host && a.link.vxlan.is_some() && from.seen.outgoing && to.seen.outgoing,
+        (true, false) => return same_host && b.link.vxlan.is_some() && !from.seen.outgoing && !to.seen.outgoing,
+        _ => {}
+    }
+    match (from.seen.outgoing, to.seen.outgoing) {
+        (false, false) => is_master(a, b) || (b.link.kind != "veth" && is_lower(b, a)),
+        (false, true) => {
+            let stays_on_bridge = a.link.port.is_none() || a.link.master == b.link.master;
+            a.site == b.site && from.order < to.order && stays_on_bridge
+        }
+        (true, true) => is_master(b, a) || (a.link.kind != "veth" && is_lower(a, b)),
+        (true, false) => {
+            let are_siblings = a.shares_parent() && b.shares_parent() && same_host && a.link.lower == b.link.lower;
+            let loops_back = a.link.kind == "loopback" && a.is(b);
+            is_lower(a, b) || are_siblings || loops_back || (round.is_uplink(a) && round.is_uplink(b))
+        }
+    }
+}
+
+/// A routing decision: the interface and the neighbor to which a namespace passed the packet.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Handoff<'a> {
+    pub(crate) at: Interface<'a>,
+    pub(crate) destination: IpAddr,
+    pub(crate) gateway: Option<IpAddr>,
+    pub(crate) table: Option<u32>,
+    /// The destination MAC address of the frame, if one was sent.
+    pub(crate) mac: Option<MacAddr>,
+}
+
+impl<'a> Handoff<'a> {
+    /// Returns the decision that a route lookup predicts.
+    pub(crate) fn predict(
+        case: &Case<'_>,
+        round: &'a Round,
+        site: &Site,
+        flow: Flow,
+        input: Option<u32>,
+    ) -> Option<Self> {
+        let Route::Via { link, gateway, table, .. } = case.route(site, flow, input)? else { return None };
+        Some(Self { at: round.interface(site, link)?, destination: flow.destination.ip(), gateway, table, mac: None })
+    }
+
+    /// Returns the decision that led to the hop at `index`, or `None` if the packet was not routed there.
+    pub(crate) fn observed(case: &Case<'_>, round: &'a Round, trail: &[Hop<'a>], index: usize) -> Option<Self> {
+        let hop = trail.get(index).filter(|hop| hop.seen.outgoing)?;
+        let previous = index.checked_sub(1).map(|index| trail[index]);
+        let inner = |source| flow_of(round, source, hop.seen);
+        let (flow, input, mac) = match (previous, hop.seen.tunnel) {
+            (Some(previous), Some(tunnel)) if previous.seen.tunnel.is_none() => {
+                let flow =
+                    Flow { protocol: crate::Protocol::Udp, source: None, mark: 0, destination: tunnel.destination };
+                (flow, None, tunnel.mac)
+            }
+            (None, _) => (inner(hop.seen), None, hop.seen.macs.map(|macs| macs.1)),
+            (Some(previous), None) if !previous.seen.outgoing && previous.at.link.port.is_none() => {
+                (inner(previous.seen), Some(previous.at.link.index), hop.seen.macs.map(|macs| macs.1))
+            }
+            _ => return None,
+        };
+        // Firewall marks and NAT can make the real decision differ from the lookup.
+        let predicted = Self::predict(case, round, hop.at.site, flow, input).filter(|found| found.at.is(hop.at))?;
+        Some(Self { mac, ..predicted })
+    }
+
+    pub(crate) fn next_hop(&self) -> IpAddr {
+        self.gateway.unwrap_or(self.destination)
+    }
+}
+
+/// Returns the flow for a route lookup. Routing happens after destination NAT and before source NAT.
+pub(crate) fn flow_of(round: &Round, before: &Sighting, after: &Sighting) -> Flow {
+    let (source, mark) = (Some(before.source.ip()), before.source.port());
+    Flow { protocol: round.flow.protocol, source, mark, destination: after.destination }
+}

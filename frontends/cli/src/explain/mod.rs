@@ -1,0 +1,77 @@
+//! `trunkline explain`: tests whether a source can reach a destination, and shows the path.
+
+mod text;
+
+use crate::error::Error;
+use crate::session::Session;
+use crate::style::{DEFAULT_WIDTH, Terminal};
+use crate::{cluster, listing, output};
+use api::call;
+use explain::{Family, Request, Verdict};
+
+const UNREACHABLE: u8 = 1;
+const USAGE: u8 = 2;
+const INCONCLUSIVE: u8 = 3;
+const FAILURE: u8 = 4;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// A container (NAME, NAME.NETWORK or an ID prefix), a host's name, `host` for this host, or an IP address
+    source: String,
+    /// The same, or a DNS name. Add :PORT for TCP or :PORT/udp for UDP. Without a port, the test uses ping
+    #[arg(value_name = "DESTINATION[:PORT]")]
+    destination: String,
+    /// Use IPv4
+    #[arg(short = '4', long, conflicts_with = "ipv6")]
+    ipv4: bool,
+    /// Use IPv6
+    #[arg(short = '6', long)]
+    ipv6: bool,
+    /// Resolve the destination as the source would, even if it is the name of a container or host
+    #[arg(long)]
+    dns: bool,
+    /// Output format
+    #[arg(long, default_value = "text")]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
+
+pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
+    let request = Request {
+        source: args.source.clone(),
+        destination: args.destination.clone(),
+        family: args.ipv4.then_some(Family::Ipv4).or(args.ipv6.then_some(Family::Ipv6)),
+        dns: args.dns,
+    };
+    let mut daemon = session.daemon()?;
+    let report = cluster::with_progress("Probing the path", || daemon.send(&call::explain(&request)))?;
+    let terminal = Terminal::stdout();
+    let printed = match args.format {
+        Format::Json => output::line(&listing::json(&report)?),
+        Format::Text => terminal.print(&text::render(&report, terminal.width.unwrap_or(DEFAULT_WIDTH))),
+    };
+    // A closed pipe must not turn the verdict into a success.
+    printed.or_else(|error| if error.code() == 0 { Ok(()) } else { Err(error) })?;
+    Ok(match report.verdict {
+        Verdict::Reachable => 0,
+        Verdict::Unreachable => UNREACHABLE,
+        Verdict::Inconclusive => INCONCLUSIVE,
+    })
+}
+
+/// Returns the exit code for an error, which scripts must not mistake for a verdict.
+pub(crate) fn exit_code(error: &Error) -> u8 {
+    match error {
+        Error::Client(error)
+            if matches!(error.code(), model::ErrorCode::InvalidRequest | model::ErrorCode::EndpointNotFound) =>
+        {
+            USAGE
+        }
+        _ => FAILURE,
+    }
+}

@@ -1,0 +1,76 @@
+//! Answers the queries of `explain` about this host. They can come from any host of the cluster.
+
+use super::namespaces::Namespaces;
+use crate::app::App;
+use crate::remote;
+use crate::response::ApiError;
+use axum::http::StatusCode;
+use explain::observation::Space;
+use explain::query::{Answer, Query};
+use parking_lot::Mutex;
+use path_probe::Watch;
+use std::collections::BTreeMap;
+use std::io;
+use tokio::sync::Semaphore;
+
+/// The most watches that run at once.
+const MAX_WATCHES: usize = 16;
+/// The most namespaces or traced packets in one watch.
+const MAX_WATCHED: usize = 32;
+
+/// The watches that have not been collected, by ID.
+static WATCHES: Mutex<BTreeMap<u64, Watch>> = Mutex::new(BTreeMap::new());
+/// Limits the queries that run at once.
+static QUERIES: Semaphore = Semaphore::const_new(32);
+
+impl remote::Query for Query {
+    const NAME: &'static str = "explain";
+    type Response = Answer;
+
+    fn handle(self, app: &App, _: &mut remote::Incoming<'_>) -> Result<Answer, ApiError> {
+        let _permit =
+            QUERIES.try_acquire().map_err(|_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, busy().to_string()))?;
+        Ok(answer(app, &self).unwrap_or_else(|error| Answer::Failed(error.to_string())))
+    }
+}
+
+fn busy() -> io::Error {
+    io::Error::other("too many paths are being explained on the host")
+}
+
+fn answer(app: &App, query: &Query) -> io::Result<Answer> {
+    let namespaces = |wanted: &[Space]| Namespaces::of(&app.engine, wanted);
+    match query {
+        Query::Watch { id, spaces, protocol, mark, traced } => {
+            if spaces.len().max(traced.len()) > MAX_WATCHED {
+                return Err(io::Error::other("the containers are connected to too many networks"));
+            }
+            WATCHES.lock().retain(|_, watch| !watch.is_expired());
+            if WATCHES.lock().len() >= MAX_WATCHES {
+                return Err(busy());
+            }
+            // A namespace that no longer exists is a finding, not an error.
+            let known = namespaces(spaces);
+            let opened = spaces.iter().filter_map(|space| Some((space.clone(), known.open(space).ok()?))).collect();
+            let watch = Watch::start(opened, *protocol, *mark, traced)?;
+            WATCHES.lock().insert(*id, watch);
+            Ok(Answer::Done)
+        }
+        Query::Collect(id) => {
+            let watch = WATCHES.lock().remove(id);
+            let mut states =
+                watch.and_then(Watch::finish).ok_or_else(|| io::Error::other("the observation was interrupted"))?;
+            let known = Namespaces::remembered();
+            states.iter_mut().for_each(|(space, state)| state.leases = known.leases(space));
+            Ok(Answer::States(states))
+        }
+        Query::Locate(address) => {
+            let known = namespaces(&[]);
+            let has_address =
+                |space: &Space| known.open(space).and_then(|found| path_probe::has_address(&found, *address));
+            let owner = known.containers().find(|space| has_address(space).unwrap_or(false));
+            Ok(Answer::Owner(owner))
+        }
+        Query::In(space, action) => path_probe::act(&namespaces(std::slice::from_ref(space)).open(space)?, action),
+    }
+}

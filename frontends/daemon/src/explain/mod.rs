@@ -1,0 +1,82 @@
+//! `POST /v1/explain`. The host that gets the request does the reasoning, and queries the hosts on the path.
+
+mod host;
+mod namespaces;
+
+use crate::app::{self, App, Payload};
+use crate::response::{ApiError, json};
+use crate::{body, remote};
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use explain::query::{Action, Answer, Query};
+use explain::{Error, Inventory, Observer, Request};
+use model::view::HostView;
+use model::{ErrorCode, HostId, Timestamp};
+use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::Semaphore;
+
+/// Limits the requests that run at once.
+static REQUESTS: Semaphore = Semaphore::const_new(8);
+
+/// The time that another host gets for a query, besides the time that the query waits for packets.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
+/// The time after which a request sends no more queries.
+const TIME_LIMIT: Duration = Duration::from_secs(45);
+
+pub(crate) async fn handle(State(app): State<App>, payload: Payload) -> Result<Response, ApiError> {
+    let request: Request = body::parse(&app::bytes(payload)?)?;
+    let busy = "too many paths are being explained; hint: try again in a few seconds";
+    let _permit = REQUESTS.try_acquire().map_err(|_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, busy))?;
+    let hosts = app.engine.cached_hosts();
+    let starting = "this host has not registered yet; hint: check `trunkline status`";
+    let this =
+        hosts.iter().find(|host| host.this).ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, starting))?;
+    let inventory = Inventory {
+        this: this.id.clone(),
+        hosts: hosts.iter().map(|host| (host.id.clone(), host.name.clone(), host.vtep)).collect(),
+        networks: app.engine.networks(),
+    };
+    namespaces::remember(&inventory.networks, Some(&inventory.this));
+    let cluster = Cluster { app: &app, hosts, deadline: Instant::now() + TIME_LIMIT };
+    match explain::explain(&request, &inventory, &cluster) {
+        Ok(report) => Ok(json(StatusCode::OK, &report)),
+        Err(Error::Invalid(message)) => Err(ApiError::invalid(message)),
+        Err(Error::NotFound(message)) => {
+            Err(ApiError::new(StatusCode::NOT_FOUND, message).with_code(ErrorCode::EndpointNotFound))
+        }
+    }
+}
+
+struct Cluster<'a> {
+    app: &'a App,
+    hosts: Vec<HostView>,
+    deadline: Instant,
+}
+
+impl Observer for Cluster<'_> {
+    fn ask(&self, host: &HostId, query: &Query) -> Result<Answer, String> {
+        // Collecting ends a watch, so it is always worthwhile.
+        if Instant::now() > self.deadline && !matches!(query, Query::Collect(_)) {
+            return Err(format!("the time limit of {} seconds was reached", TIME_LIMIT.as_secs()));
+        }
+        let waits = match query {
+            Query::In(_, Action::Probe { .. } | Action::Simulate { .. } | Action::Echo { .. } | Action::Dns { .. }) => {
+                path_probe::MAX_WAIT
+            }
+            _ => Duration::ZERO,
+        };
+        let hosts = self.hosts.iter().filter(|known| known.id == *host).cloned().collect();
+        let (_, result) =
+            remote::call_each(self.app, hosts, query, QUERY_TIMEOUT + waits).pop().ok_or("the host is unknown")?;
+        result.map_err(|error| model::split_hint(&error.message).0.to_owned())
+    }
+
+    fn random(&self) -> u64 {
+        getrandom::u64().unwrap_or_else(|_| self.now().0)
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
+    }
+}

@@ -1,0 +1,114 @@
+//! Reads the interfaces of the calling thread's namespace.
+
+use crate::Namespace;
+use crate::netlink::{Attributes, Message, Request, number_at};
+use explain::observation::{Link, Port, Space};
+use ipnet::IpNet;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+
+// Nested attributes and their values, from linux/if_link.h and linux/net_namespace.h.
+const VLAN_ID: u16 = 1;
+const VXLAN_ID: u16 = 1;
+const VXLAN_PORT: u16 = 15;
+const MACVLAN_MODE: u16 = 1;
+const IPVLAN_FLAGS: u16 = 2;
+const BRPORT_STATE: u16 = 1;
+const BRPORT_ISOLATED: u16 = 33;
+const BR_STATE_FORWARDING: u8 = 3;
+const XDP_ATTACHED: u16 = 2;
+const NETNSA_NSID: u16 = 1;
+const NETNSA_FD: u16 = 3;
+
+/// The parent interface or peer as the kernel names it: the ID of its namespace unless that is this one, and its index.
+type Lower = Option<(Option<u32>, u32)>;
+
+/// Lists the interfaces, without `lower` and the sysctls. `dropped` is the counters' total.
+pub(crate) fn list() -> io::Result<Vec<Link>> {
+    Ok(dump()?.into_iter().map(|(link, _)| link).collect())
+}
+
+/// Like [`list`], but also resolves `lower` among the `watched` namespaces, of which this one is `own`.
+pub(crate) fn list_connected(own: &Space, watched: &[(Space, Namespace)]) -> io::Result<Vec<Link>> {
+    // The dump assigns the IDs, so it must come first.
+    let links = dump()?;
+    let mut ids = Vec::new();
+    for (space, namespace) in watched {
+        let request =
+            Request::new(libc::RTM_GETNSID, &[0; 4]).with(NETNSA_FD, &namespace.as_fd().as_raw_fd().to_ne_bytes());
+        ids.extend(request.get(|(_, attributes)| attributes.number(NETNSA_NSID))?.map(|id| (id, space)));
+    }
+    let space =
+        |id: Option<u32>| id.map_or(Some(own), |id| ids.iter().find(|known| known.0 == id).map(|known| known.1));
+    let connect = |(link, lower): (Link, Lower)| Link {
+        lower: lower.and_then(|(id, index)| Some((space(id)?.clone(), index))),
+        ..link
+    };
+    Ok(links.into_iter().map(connect).collect())
+}
+
+fn dump() -> io::Result<Vec<(Link, Lower)>> {
+    let mut links = Request::new(libc::RTM_GETLINK, &[0; 16]).dump(parse)?;
+    for (index, address) in addresses()? {
+        links.iter_mut().filter(|(link, _)| link.index == index).for_each(|(link, _)| link.addresses.push(address));
+    }
+    Ok(links)
+}
+
+/// Lists the usable addresses, each with the index of its interface.
+pub(crate) fn addresses() -> io::Result<Vec<(u32, IpNet)>> {
+    Request::new(libc::RTM_GETADDR, &[0; 8]).dump(|(header, attributes)| {
+        let address = attributes.address(libc::IFA_LOCAL).or(attributes.address(libc::IFA_ADDRESS))?;
+        let is_usable = u32::from(header[2]) & libc::IFA_F_DADFAILED == 0;
+        Some((number_at(header, 4)?, IpNet::new(address, header[1]).ok()?)).filter(|_| is_usable)
+    })
+}
+
+fn parse((header, attributes): Message<'_>) -> Option<(Link, Lower)> {
+    let flags = number_at(header, 8)?;
+    let has = |flag: libc::c_int| flags & flag as u32 != 0;
+    let info = attributes.nested(libc::IFLA_LINKINFO);
+    let kind = if has(libc::IFF_LOOPBACK) { "loopback".into() } else { info.text(libc::IFLA_INFO_KIND) };
+    let (data, port) = (info.nested(libc::IFLA_INFO_DATA), info.nested(libc::IFLA_INFO_SLAVE_DATA));
+    let has_lower = matches!(kind.as_str(), "veth" | "vlan" | "macvlan" | "ipvlan" | "vxlan");
+    let lower = has_lower
+        .then(|| (attributes.number(libc::IFLA_LINK_NETNSID), attributes.number(libc::IFLA_LINK).unwrap_or(0)));
+    // The errors and drops in both directions follow four other counters (`struct rtnl_link_stats64`).
+    let counters = attributes.get(libc::IFLA_STATS64).unwrap_or_default().as_chunks().0.iter().skip(4).take(4);
+    let link = Link {
+        index: number_at(header, 4)?,
+        name: attributes.text(libc::IFLA_IFNAME),
+        up: has(libc::IFF_UP),
+        carrier: has(libc::IFF_LOWER_UP),
+        no_arp: has(libc::IFF_NOARP | libc::IFF_LOOPBACK),
+        xdp: attributes.nested(libc::IFLA_XDP).array(XDP_ATTACHED).is_some_and(|[mode]| mode != 0),
+        mtu: attributes.number(libc::IFLA_MTU)?,
+        mac: attributes.mac(libc::IFLA_ADDRESS),
+        master: attributes.number(libc::IFLA_MASTER),
+        port: (info.text(libc::IFLA_INFO_SLAVE_KIND) == "bridge").then(|| Port {
+            forwarding: port.array(BRPORT_STATE) == Some([BR_STATE_FORWARDING]),
+            isolated: port.array(BRPORT_ISOLATED) == Some([1]),
+        }),
+        vlan: data.array(VLAN_ID).filter(|_| kind == "vlan").map(u16::from_ne_bytes),
+        vxlan: data.number(VXLAN_ID).zip(data.array(VXLAN_PORT).map(u16::from_be_bytes)).filter(|_| kind == "vxlan"),
+        isolation: isolation(&kind, data).map(String::from),
+        dropped: counters.map(|bytes| u64::from_ne_bytes(*bytes)).fold(0, u64::wrapping_add),
+        kind,
+        ..Link::default()
+    };
+    Some((link, lower))
+}
+
+fn isolation(kind: &str, data: Attributes<'_>) -> Option<&'static str> {
+    let mode = match kind {
+        "macvlan" => data.number(MACVLAN_MODE)?,
+        "ipvlan" => u16::from_ne_bytes(data.array(IPVLAN_FLAGS)?).into(),
+        _ => return None,
+    };
+    match mode {
+        1 => Some("private"),
+        2 => Some("vepa"),
+        16 => Some("source"),
+        _ => None,
+    }
+}

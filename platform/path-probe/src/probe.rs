@@ -1,0 +1,172 @@
+//! Sends probes from the calling thread's namespace, through ordinary sockets as an application would.
+//!
+//! No probe carries data that a service could act on.
+
+use crate::tap::{is_acknowledged, wait};
+use explain::Protocol;
+use explain::observation::Flow;
+use explain::query::Outcome;
+use rustix::event::PollFlags;
+use rustix::io::Errno;
+use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
+use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType, ipproto};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+/// The time between repetitions of a datagram.
+const REPEAT: Duration = Duration::from_millis(300);
+/// The time that a TCP peer gets to acknowledge the FIN, which allows for a delayed ACK and a retransmission.
+const ACK_WAIT: Duration = Duration::from_millis(1000);
+/// The size of an echo request's IP packet, in bytes.
+const ECHO_BYTES: u32 = 68;
+/// A query for the root zone's name servers. A DNS server would ignore an empty datagram.
+const DNS_QUERY: [u8; 17] = [0x74, 0x6c, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
+
+/// Sends one probe and waits for its response.
+pub(crate) fn send(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
+    let (socket, deadline) = (open(flow)?, Instant::now() + limit);
+    let result = connect(&socket, flow).and_then(|()| match flow.protocol {
+        Protocol::Tcp => handshake(&socket, deadline),
+        Protocol::Udp => datagram(&socket, if flow.destination.port() == 53 { &DNS_QUERY } else { &[] }, deadline),
+        Protocol::Icmp => {
+            let (_, answered) = exchange_echoes(&socket, flow, &[ECHO_BYTES], deadline)?;
+            Ok(if answered.is_empty() { Outcome::Silent } else { Outcome::Completed })
+        }
+    });
+    Ok(match result {
+        Ok(outcome) => outcome,
+        Err(Errno::CONNREFUSED) => Outcome::Refused,
+        Err(errno) => Outcome::Error(errno.to_string()),
+    })
+}
+
+/// Sends echo requests of several sizes. Returns the path MTU, and the sizes that got a reply.
+pub(crate) fn echo(flow: &Flow, sizes: &[u32], limit: Duration) -> io::Result<(u32, Vec<u32>)> {
+    let flow = &Flow { protocol: Protocol::Icmp, ..*flow };
+    let socket = open(flow)?;
+    let result = connect(&socket, flow).and_then(|()| exchange_echoes(&socket, flow, sizes, Instant::now() + limit));
+    Ok(result.unwrap_or_else(|_| (path_mtu(&socket, flow).unwrap_or(0), Vec::new())))
+}
+
+fn open(flow: &Flow) -> io::Result<OwnedFd> {
+    if flow.destination.ip().is_multicast() {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the destination is a multicast address"));
+    }
+    let ipv6 = flow.destination.is_ipv6();
+    let (kind, protocol) = match flow.protocol {
+        Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
+        Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
+        Protocol::Icmp => (SocketType::RAW, if ipv6 { ipproto::ICMPV6 } else { ipproto::ICMP }),
+    };
+    let family = if ipv6 { AddressFamily::INET6 } else { AddressFamily::INET };
+    Ok(net::socket_with(family, kind, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, Some(protocol))?)
+}
+
+fn connect(socket: &OwnedFd, flow: &Flow) -> Result<(), Errno> {
+    let any: IpAddr =
+        if flow.destination.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    let port = if flow.protocol == Protocol::Icmp { 0 } else { flow.mark };
+    net::bind(socket, &SocketAddr::new(flow.source.unwrap_or(any), port))?;
+    // Closing then resets the connection, so that no socket stays behind in the namespace.
+    sockopt::set_socket_linger(socket, Some(Duration::ZERO))?;
+    match net::connect(socket, &flow.destination) {
+        Err(Errno::INPROGRESS) => Ok(()),
+        result => result,
+    }
+}
+
+fn handshake(socket: &OwnedFd, deadline: Instant) -> Result<Outcome, Errno> {
+    if !wait(socket, PollFlags::OUT, deadline) {
+        return Ok(Outcome::Silent);
+    }
+    // A service may reset a connection right after accepting it.
+    let is_reset = || match sockopt::socket_error(socket)? {
+        Err(Errno::CONNRESET | Errno::PIPE) => Ok(true),
+        result => result.map(|()| false),
+    };
+    // A firewall can pass the handshake and drop the rest. An acknowledged FIN rules that out without sending data.
+    let _ = net::shutdown(socket, Shutdown::Write);
+    let deadline = Instant::now() + ACK_WAIT;
+    loop {
+        let is_done = is_acknowledged(socket);
+        if is_reset()? || is_done {
+            return Ok(Outcome::Completed);
+        }
+        if Instant::now() >= deadline {
+            return Ok(Outcome::Stalled);
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+}
+
+fn datagram(socket: &OwnedFd, payload: &[u8], deadline: Instant) -> Result<Outcome, Errno> {
+    while Instant::now() < deadline {
+        net::send(socket, payload, SendFlags::empty())?;
+        if wait(socket, PollFlags::IN, deadline.min(Instant::now() + 3 * REPEAT)) {
+            return net::recv(socket, &mut [0u8; 1][..], RecvFlags::empty()).map(|_| Outcome::Completed);
+        }
+    }
+    Ok(Outcome::Silent)
+}
+
+fn path_mtu(socket: &OwnedFd, flow: &Flow) -> Result<u32, Errno> {
+    let mtu = if flow.destination.is_ipv6() { sockopt::ipv6_mtu(socket) } else { sockopt::ip_mtu(socket) };
+    Ok(mtu?.min(u16::MAX.into()))
+}
+
+/// Repeats the unanswered requests until `deadline`. Each request's sequence number is its size.
+fn exchange_echoes(socket: &OwnedFd, flow: &Flow, sizes: &[u32], deadline: Instant) -> Result<(u32, Vec<u32>), Errno> {
+    match flow.destination.is_ipv6() {
+        true => sockopt::set_ipv6_mtu_discover(socket, Ipv6PathMtuDiscovery::DO)?,
+        false => sockopt::set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::DO)?,
+    }
+    let (mut answered, mut next_send) = (Vec::new(), Instant::now());
+    loop {
+        // A "packet too big" error lowers the MTU, and the next repetition uses the new value.
+        let mtu = path_mtu(socket, flow)?;
+        let pending: Vec<u32> =
+            sizes.iter().map(|size| mtu.min(*size)).filter(|size| !answered.contains(size)).collect();
+        if pending.is_empty() || Instant::now() >= deadline {
+            return Ok((mtu, answered));
+        }
+        if Instant::now() >= next_send {
+            next_send = Instant::now() + REPEAT;
+            for size in pending {
+                // A firewall may stop only some sizes.
+                let result = net::send(socket, &echo_request(flow, size), SendFlags::empty());
+                result.map(drop).or_else(|errno| if sizes.len() > 1 { Ok(()) } else { tolerate(errno) })?;
+            }
+        }
+        if wait(socket, PollFlags::IN, deadline.min(next_send)) {
+            let mut buffer = [0u8; 128];
+            match net::recv(socket, &mut buffer[..], RecvFlags::empty()) {
+                Ok((length, _)) => answered.extend(echo_reply(flow, &buffer[..length])),
+                Err(errno) => tolerate(errno)?,
+            }
+        }
+    }
+}
+
+fn tolerate(errno: Errno) -> Result<(), Errno> {
+    if matches!(errno, Errno::MSGSIZE | Errno::AGAIN | Errno::NOBUFS) { Ok(()) } else { Err(errno) }
+}
+
+/// Builds an echo request for an IP packet of `size` bytes. The kernel adds the checksum of ICMPv6.
+fn echo_request(flow: &Flow, size: u32) -> Vec<u8> {
+    let (kind, header) = if flow.destination.is_ipv6() { (128, 40) } else { (8, 20) };
+    let mut message = [[kind, 0], [0, 0], flow.mark.to_be_bytes(), (size as u16).to_be_bytes()].concat();
+    message.resize((size as usize).saturating_sub(header).max(8), 0);
+    let checksum = packet::internet_checksum(&message);
+    message[2..4].copy_from_slice(&checksum.to_be_bytes());
+    message
+}
+
+/// Returns the sequence number of an echo reply. Only IPv4 raw sockets receive the IP header.
+fn echo_reply(flow: &Flow, bytes: &[u8]) -> Option<u32> {
+    let (reply, header) =
+        if flow.destination.is_ipv6() { (129, 0) } else { (0, usize::from(bytes.first()? & 0xf) * 4) };
+    let &[kind, _, _, _, a, b, c, d] = bytes.get(header..)?.first_chunk()?;
+    (kind == reply && [a, b] == flow.mark.to_be_bytes()).then_some(u16::from_be_bytes([c, d]).into())
+}

@@ -1,0 +1,156 @@
+//! Reads sysctls, counters and sockets of the calling thread's namespace from `/proc`.
+
+use explain::Protocol;
+use explain::observation::Link;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
+
+/// The counters that mean that the kernel discarded a packet, besides those of IPsec.
+const DROP_COUNTERS: [&str; 14] = [
+    "IpInHdrErrors",
+    "Ip6InHdrErrors",
+    "IpInDiscards",
+    "Ip6InDiscards",
+    "IpExtInCsumErrors",
+    "IcmpInCsumErrors",
+    "TcpInCsumErrors",
+    "UdpInCsumErrors",
+    "Udp6InCsumErrors",
+    "UdpRcvbufErrors",
+    "Udp6RcvbufErrors",
+    "TcpExtListenOverflows",
+    "TcpExtTCPMD5NotFound",
+    "TcpExtTCPMinTTLDrop",
+];
+
+/// The most sockets to report.
+const MAX_LISTENERS: usize = 2048;
+
+fn net(file: &str) -> String {
+    format!("/proc/thread-self/net/{file}")
+}
+
+/// Reads a numeric sysctl under `net`. One that does not exist counts as 0.
+pub(crate) fn sysctl(key: &str) -> u64 {
+    fs::read_to_string(format!("/proc/sys/net/{key}")).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+}
+
+pub(crate) fn read_sysctls(link: &mut Link) {
+    let own = |key| sysctl(&format!("ipv4/conf/{}/{key}", link.name));
+    // The kernel uses the higher of the two values (Documentation/networking/ip-sysctl.rst).
+    let effective = |key| own(key).max(sysctl(&format!("ipv4/conf/all/{key}"))) as u8;
+    let forwards_ipv6 =
+        sysctl("ipv6/conf/all/forwarding") + sysctl(&format!("ipv6/conf/{}/force_forwarding", link.name));
+    let values = ([own("forwarding") != 0, forwards_ipv6 != 0], effective("rp_filter"), effective("arp_ignore"));
+    (link.forwarding, link.rp_filter, link.arp_ignore) = values;
+}
+
+pub(crate) fn is_conntrack_full() -> bool {
+    (1..=sysctl("netfilter/nf_conntrack_count")).contains(&sysctl("netfilter/nf_conntrack_max"))
+}
+
+pub(crate) fn drop_counters() -> BTreeMap<String, u64> {
+    let read = |file| fs::read_to_string(net(file)).unwrap_or_default();
+    let mut all = parse_tables(&(read("snmp") + &read("netstat")));
+    for line in (read("snmp6") + &read("xfrm_stat")).lines() {
+        let pair = line.split_once(char::is_whitespace);
+        all.extend(pair.and_then(|(name, value)| Some((name.to_owned(), value.trim().parse().ok()?))));
+    }
+    all.retain(|name, _| name.starts_with("Xfrm") || DROP_COUNTERS.contains(&name.as_str()));
+    all
+}
+
+/// Parses pairs of lines, such as `Udp: NoPorts InErrors` and `Udp: 1 0`.
+fn parse_tables(text: &str) -> BTreeMap<String, u64> {
+    let (lines, mut all) = (text.lines().collect::<Vec<_>>(), BTreeMap::new());
+    for [names, values] in lines.as_chunks().0 {
+        let Some((group, names)) = names.split_once(':') else { continue };
+        let pairs = names.split_whitespace().zip(values.split_whitespace().skip(1));
+        all.extend(pairs.filter_map(|(name, value)| Some((format!("{group}{name}"), value.parse().ok()?))));
+    }
+    all
+}
+
+/// Lists the addresses of the listening TCP sockets, or of the unconnected UDP sockets.
+pub(crate) fn listeners(protocol: Protocol) -> Vec<SocketAddr> {
+    let files = match protocol {
+        Protocol::Tcp => ["tcp", "tcp6"],
+        Protocol::Udp => ["udp", "udp6"],
+        Protocol::Icmp => return Vec::new(),
+    };
+    let mut all = Vec::new();
+    for file in files.into_iter().filter_map(|file| File::open(net(file)).ok()) {
+        let sockets = BufReader::new(file).lines().skip(1).map_while(Result::ok).map(|line| parse_listener(&line));
+        // Listening TCP sockets come first, so a server's many connections need not be read.
+        all.extend(
+            sockets.take_while(|found| found.is_some() || protocol == Protocol::Udp).flatten().take(MAX_LISTENERS),
+        );
+    }
+    all.sort();
+    all.dedup();
+    all
+}
+
+/// Returns a socket's local address if it has no remote one. Addresses are native-endian 32-bit words in hexadecimal.
+fn parse_listener(line: &str) -> Option<SocketAddr> {
+    let mut fields = line.split_whitespace().skip(1);
+    let (address, port) = fields.next()?.split_once(':')?;
+    fields.next().filter(|remote| remote.ends_with(":0000"))?;
+    let word = |start| Some(u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes = (0..address.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let ipv4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    let address = ipv4.or(<[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
+}
+
+/// Lists the IDs of all processes, in ascending order.
+pub(crate) fn processes() -> impl Iterator<Item = u32> {
+    fs::read_dir("/proc").into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+}
+
+/// Returns whether a process is in the network namespace with this inode.
+pub(crate) fn is_in(pid: u32, inode: u64) -> bool {
+    rustix::fs::stat(format!("/proc/{pid}/ns/net")).is_ok_and(|stat| stat.st_ino == inode)
+}
+
+/// Lists the ports that `docker-proxy` serves in the namespace with this inode, each with the container's address.
+pub(crate) fn docker_proxies(protocol: Protocol, inode: u64) -> Vec<(u16, SocketAddr)> {
+    let is_proxy = |pid: &u32| {
+        // Any user can give a process this name.
+        let is_root = || rustix::fs::stat(format!("/proc/{pid}")).is_ok_and(|stat| stat.st_uid == 0);
+        fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"docker-proxy\n")
+            && is_root()
+            && is_in(*pid, inode)
+    };
+    let parse = |pid| {
+        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+        let value = |flag| line.split('\0').skip_while(|word| *word != flag).nth(1);
+        let container = SocketAddr::new(value("-container-ip")?.parse().ok()?, value("-container-port")?.parse().ok()?);
+        value("-proto")?
+            .eq_ignore_ascii_case(&protocol.to_string())
+            .then_some((value("-host-port")?.parse().ok()?, container))
+    };
+    processes().filter(is_proxy).filter_map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{TcpListener, TcpStream};
+
+    #[test]
+    fn listeners_exclude_connections() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let found = listeners(Protocol::Tcp);
+        assert!(found.contains(&listener.local_addr().unwrap()) && !found.contains(&client.local_addr().unwrap()));
+    }
+
+    #[test]
+    fn counters_are_named_as_in_nstat() {
+        let counters = parse_tables("Tcp: MaxConn InCsumErrors\nTcp: -1 7\n");
+        assert_eq!(counters, BTreeMap::from([("TcpInCsumErrors".into(), 7)]));
+    }
+}

@@ -1,0 +1,135 @@
+//! Reads how a namespace's processes resolve names, and sends DNS queries from it.
+
+use crate::{Namespace, procfs};
+use explain::Family;
+use explain::query::{DnsResponse, ResolverConfig};
+use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
+use model::ResolvConf;
+use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags};
+use std::io::{self, Read};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+use std::time::Duration;
+
+/// The time to wait for each of two attempts.
+const ATTEMPT: Duration = Duration::from_millis(1500);
+/// The most bytes to read from a container's file.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// The most servers, domains or addresses to report.
+const MAX_ENTRIES: usize = 16;
+
+/// Reads resolv.conf, and looks for `name` in the hosts file.
+pub(crate) fn config(namespace: &Namespace, name: &str) -> ResolverConfig {
+    let is_host = namespace.path.as_os_str().is_empty();
+    // A container's files are visible through any of its processes.
+    let process = procfs::processes().filter(|_| !is_host).find(|pid| procfs::is_in(*pid, namespace.inode));
+    let read = |file: &str| match (process, namespace.path.file_name()) {
+        (Some(pid), _) => read_in(&format!("/proc/{pid}/root"), &Path::new("/etc").join(file)),
+        // The convention of ip-netns(8).
+        (None, name) => name
+            .and_then(|name| read_in("/", &Path::new("/etc/netns").join(name).join(file)))
+            .or_else(|| read_in("/", &Path::new("/etc").join(file))),
+    };
+    parse(&read("resolv.conf").unwrap_or_default(), &read("hosts").unwrap_or_default(), name)
+}
+
+/// Reads a regular file. The container controls the path, so its symbolic links must not lead out of `root`.
+fn read_in(root: &str, path: &Path) -> Option<String> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let root = fs::open(root, flags, Mode::empty()).ok()?;
+    let held =
+        match fs::openat2(&root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS) {
+            // Old kernels lack the call, and systemd's `RestrictSUIDSGID` blocks it. Follow no links then.
+            Err(rustix::io::Errno::NOSYS) => path.iter().skip(1).try_fold(root, |directory, name| {
+                fs::openat(&directory, name, flags | OFlags::NOFOLLOW, Mode::empty())
+            }),
+            result => result,
+        };
+    let held =
+        held.ok().filter(|held| fs::fstat(held).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file()))?;
+    let file =
+        fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), OFlags::CLOEXEC | OFlags::NONBLOCK, Mode::empty());
+    let mut bytes = Vec::new();
+    std::fs::File::from(file.ok()?).take(MAX_FILE_BYTES).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn parse(resolv_conf: &str, hosts: &str, name: &str) -> ResolverConfig {
+    let config = ResolvConf::parse(resolv_conf);
+    let in_hosts = |line: &str| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let address = words.next()?.parse().ok()?;
+        words.any(|word| word.eq_ignore_ascii_case(name)).then_some(address)
+    };
+    // Since version 26, Docker writes a comment such as `# ExtServers: [host(127.0.0.53) 192.0.2.1]`.
+    let comment = resolv_conf.lines().find_map(|line| line.strip_prefix("# ExtServers: [")?.strip_suffix(']'));
+    let forwarder = |word: &str| match word.strip_prefix("host(") {
+        Some(rest) => Some((rest.strip_suffix(')')?.parse().ok()?, true)),
+        None => Some((word.parse().ok()?, false)),
+    };
+    let search = if config.search.is_empty() { Vec::from_iter(config.domain.clone()) } else { config.search.clone() };
+    ResolverConfig {
+        hosts: hosts.lines().filter_map(in_hosts).take(MAX_ENTRIES).collect(),
+        servers: config.addresses().map(|(address, _)| address).take(MAX_ENTRIES).collect(),
+        search: search.into_iter().filter(|domain| domain.len() <= 253).take(MAX_ENTRIES).collect(),
+        ndots: config.number("ndots").unwrap_or(1) as usize,
+        forwarders: comment.unwrap_or_default().split_whitespace().filter_map(forwarder).take(MAX_ENTRIES).collect(),
+    }
+}
+
+/// Asks `server` for the addresses of `name`, from the calling thread's namespace.
+pub(crate) fn query(server: IpAddr, name: &str, family: Family) -> DnsResponse {
+    let Ok(mut name) = Name::from_ascii(name) else { return DnsResponse::NoSuchName };
+    name.set_fqdn(true);
+    let mut message = Message::new(getrandom::u32().unwrap_or_default() as u16, MessageType::Query, OpCode::Query);
+    message.metadata.recursion_desired = true;
+    message.add_query(Query::query(name, if family == Family::Ipv4 { RecordType::A } else { RecordType::AAAA }));
+    match exchange(server, &message) {
+        Ok(response) => match response.metadata.response_code {
+            ResponseCode::NoError => {
+                let addresses = response.answers.iter().filter_map(|record| record.data.ip_addr());
+                DnsResponse::Addresses(
+                    addresses.filter(|address| Family::of(*address) == family).take(MAX_ENTRIES).collect(),
+                )
+            }
+            ResponseCode::NXDomain => DnsResponse::NoSuchName,
+            ResponseCode::ServFail => DnsResponse::Rejected("SERVFAIL".into()),
+            ResponseCode::Refused => DnsResponse::Rejected("REFUSED".into()),
+            code => DnsResponse::Rejected(code.to_string()),
+        },
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => DnsResponse::Silent("timed out".into()),
+        Err(error) => DnsResponse::Silent(error.kind().to_string()),
+    }
+}
+
+fn exchange(server: IpAddr, query: &Message) -> io::Result<Message> {
+    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let (socket, bytes) =
+        (UdpSocket::bind((any, 0))?, query.to_vec().map_err(|error| io::Error::other(error.to_string()))?);
+    socket.connect((server, 53))?;
+    socket.set_read_timeout(Some(ATTEMPT))?;
+    let attempt = || {
+        let mut buffer = [0; 4096];
+        let length = socket.send(&bytes).and_then(|_| socket.recv(&mut buffer))?;
+        let response =
+            Message::from_vec(&buffer[..length]).ok().filter(|response| response.metadata.id == query.metadata.id);
+        response.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
+    };
+    attempt().or_else(|_| attempt())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_file_and_dockers_forwarders_are_read() {
+        let resolv_conf = "nameserver 127.0.0.11\noptions ndots:0\n# ExtServers: [host(10.0.0.1) 10.0.0.2]\n";
+        let config = parse(resolv_conf, "10.0.0.3 db DB.example # web\n10.0.0.4 web", "db.example");
+        let address = |last| IpAddr::from([10, 0, 0, last]);
+        assert_eq!(config.forwarders, [(address(1), true), (address(2), false)]);
+        assert_eq!((config.hosts, config.ndots), (vec![address(3)], 0));
+    }
+}

@@ -1,0 +1,61 @@
+//! Asks who has an address, without relying on the kernel's neighbor table.
+
+use crate::decode::Decoder;
+use crate::filter::Select;
+use crate::links;
+use crate::tap::Tap;
+use explain::Protocol;
+use explain::observation::{Class, Link};
+use model::MacAddr;
+use std::io;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// The time to wait after each request, which is also the time that a second owner has to answer.
+const INTERVAL: Duration = Duration::from_millis(200);
+const ATTEMPTS: usize = 3;
+/// The offset of the sender's IPv4 address in an ARP frame.
+const ARP_SENDER: usize = 28;
+
+/// Returns who answers for `targets` on an interface of the calling thread's namespace.
+pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, MacAddr)>> {
+    let link = links::list()?.into_iter().find(|link| link.index == index).ok_or(io::ErrorKind::NotFound)?;
+    let mac = link.mac.ok_or(io::ErrorKind::Unsupported)?;
+    let tap = Tap::open(index, Decoder { select: Select::Neighbors, protocol: Protocol::Icmp })?;
+    // No answer is the normal result for the interface's own addresses, so do not insist.
+    let is_own = targets.iter().all(|target| link.addresses.iter().any(|own| own.addr() == *target));
+    let mut found = Vec::new();
+    for _ in 0..if is_own { 1 } else { ATTEMPTS } {
+        for frame in targets.iter().flat_map(|target| requests(&link, mac, *target)) {
+            tap.send(index, &frame)?;
+        }
+        let deadline = Instant::now() + INTERVAL;
+        while Instant::now() < deadline && found.len() < 4 * targets.len() {
+            for seen in tap.read_until(deadline).into_iter().filter(|seen| !seen.outgoing) {
+                let (Class::Advert(address), Some((owner, to))) = (seen.class, seen.macs) else { continue };
+                // A parent interface also sees the answers to its macvlan interfaces.
+                let is_new = targets.contains(&address)
+                    && (to == mac || to.is_multicast())
+                    && !found.contains(&(address, owner));
+                found.extend(is_new.then_some((address, owner)));
+            }
+        }
+        if !found.is_empty() {
+            break;
+        }
+    }
+    found.truncate(4 * targets.len());
+    Ok(found)
+}
+
+/// Builds a probe without a sender address (RFC 5227), and an ordinary ARP request for devices that ignore probes.
+fn requests(link: &Link, mac: MacAddr, target: IpAddr) -> Vec<Vec<u8>> {
+    let mut frames = vec![packet::probe(mac, target)];
+    let sender = link.addresses.iter().find(|own| own.contains(&target) && own.addr() != target);
+    if let Some(IpAddr::V4(sender)) = sender.map(|own| own.addr()) {
+        let mut request = packet::probe(mac, target);
+        request[ARP_SENDER..ARP_SENDER + 4].copy_from_slice(&sender.octets());
+        frames.push(request);
+    }
+    frames
+}

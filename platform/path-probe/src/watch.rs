@@ -1,0 +1,193 @@
+//! Records what happens to a probe in several namespaces of this host.
+
+use crate::decode::Decoder;
+use crate::filter::Select;
+use crate::tap::Tap;
+use crate::{Namespace, links, procfs};
+use explain::observation::{Block, Class, Link, Sighting, Space, State, Traced};
+use explain::{Direction, Protocol};
+use firewall_trace::{Flow, Trace};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// The time after which a watch ends by itself, for example because the host that started it has died.
+const LIFETIME: Duration = Duration::from_secs(20);
+/// The most distinct packets to report from one tap.
+const MAX_SIGHTINGS: usize = 256;
+/// The number of interfaces above which unrelated bridge ports are omitted.
+const MAX_LINKS: usize = 64;
+
+/// A running observation. Dropping it ends the observation too.
+#[derive(Debug)]
+pub struct Watch {
+    threads: Vec<(Space, Sender<()>, JoinHandle<Option<State>>)>,
+}
+
+/// What all threads of a watch share.
+struct Subject {
+    spaces: Vec<(Space, Namespace)>,
+    protocol: Protocol,
+    mark: u16,
+    traced: Vec<Traced>,
+}
+
+impl Watch {
+    /// Starts recording the packets with the port or echo identifier `mark`, and tracing `traced` through the firewall.
+    ///
+    /// # Errors
+    /// Fails if a namespace cannot be entered or tapped.
+    pub fn start(
+        spaces: Vec<(Space, Namespace)>,
+        protocol: Protocol,
+        mark: u16,
+        traced: &[Traced],
+    ) -> io::Result<Self> {
+        let subject = Arc::new(Subject { spaces, protocol, mark, traced: traced.to_vec() });
+        let (ready, started) = mpsc::channel();
+        let mut threads = Vec::new();
+        for (index, (space, _)) in subject.spaces.iter().enumerate() {
+            let (subject, ready, (finish, finished)) = (subject.clone(), ready.clone(), mpsc::channel());
+            let thread = thread::Builder::new().name("explain-watch".into());
+            threads.push((space.clone(), finish, thread.spawn(move || subject.watch(index, ready, &finished))?));
+        }
+        drop(ready);
+        started.into_iter().collect::<io::Result<()>>()?;
+        Ok(Self { threads })
+    }
+
+    /// Returns whether the watch has ended by itself.
+    pub fn is_expired(&self) -> bool {
+        self.threads.iter().all(|(.., thread)| thread.is_finished())
+    }
+
+    /// Ends the watch. Returns `None` if it has expired or a namespace could not be read.
+    pub fn finish(self) -> Option<Vec<(Space, State)>> {
+        self.threads.iter().for_each(|(_, finish, _)| _ = finish.send(()));
+        self.threads.into_iter().map(|(space, _, thread)| Some((space, thread.join().ok()??))).collect()
+    }
+}
+
+/// The observation of one namespace.
+struct Recording {
+    taps: Vec<Tap>,
+    trace: Option<Trace>,
+    counters: BTreeMap<String, u64>,
+    links: Vec<Link>,
+}
+
+impl Subject {
+    fn watch(&self, index: usize, ready: Sender<io::Result<()>>, finished: &Receiver<()>) -> Option<State> {
+        let (space, namespace) = &self.spaces[index];
+        let recording =
+            namespace.enter().and_then(|()| self.record(space)).map_err(|error| ready.send(Err(error))).ok()?;
+        drop(ready);
+        finished.recv_timeout(LIFETIME).ok()?;
+        self.collect(space, namespace, recording).ok()
+    }
+
+    fn record(&self, space: &Space) -> io::Result<Recording> {
+        let trace = (!self.traced.is_empty())
+            .then(|| Trace::start(&self.traced.iter().map(|traced| self.flow(*traced)).collect::<Vec<_>>()));
+        // Separate sockets keep a flood of one kind from crowding out the probe.
+        let mut selects = vec![Select::Probe(self.mark), Select::Neighbors];
+        selects.extend(
+            (*space == Space::Host && self.spaces.iter().any(|(space, _)| *space == Space::Transit))
+                .then_some(Select::Encrypted),
+        );
+        let taps = selects.into_iter().map(|select| Tap::open(0, Decoder { select, protocol: self.protocol }));
+        Ok(Recording {
+            taps: taps.collect::<io::Result<_>>()?,
+            trace,
+            counters: procfs::drop_counters(),
+            links: links::list()?,
+        })
+    }
+
+    fn flow(&self, traced: Traced) -> Flow {
+        use firewall_trace::Protocol::{Icmp, Neighbor, Tcp, Udp};
+        match traced {
+            Traced::Probe(destination) => {
+                let protocol = match self.protocol {
+                    Protocol::Tcp => Tcp,
+                    Protocol::Udp => Udp,
+                    Protocol::Icmp => Icmp,
+                };
+                let destination_port = Some(destination.port()).filter(|port| *port != 0);
+                Flow { source_port: Some(self.mark), destination_port, ..Flow::new(protocol, destination.ip()) }
+            }
+            Traced::Tunnel { source, destination, vni } => Flow {
+                source: Some(source),
+                destination_port: Some(destination.port()),
+                vni,
+                ..Flow::new(Udp, destination.ip())
+            },
+            Traced::Neighbor(address) => Flow::new(Neighbor, address),
+        }
+    }
+
+    fn collect(&self, space: &Space, namespace: &Namespace, recording: Recording) -> io::Result<State> {
+        let sightings: Vec<Sighting> = recording.taps.iter().flat_map(|tap| distinct(tap.read())).collect();
+        let mut drops = procfs::drop_counters();
+        drops.retain(|name, value| {
+            *value = value.saturating_sub(recording.counters.get(name).copied().unwrap_or(0));
+            *value > 0
+        });
+        let mut links = links::list_connected(space, &self.spaces)?;
+        if links.len() > MAX_LINKS {
+            let is_seen =
+                |link: &Link| sightings.iter().any(|seen| seen.link == link.index && seen.class == Class::Request);
+            links.retain(|link| link.kind != "veth" || link.port.is_none() || link.lower.is_some() || is_seen(link));
+        }
+        for link in &mut links {
+            procfs::read_sysctls(link);
+            let before = recording.links.iter().find(|before| before.index == link.index);
+            link.dropped = before.map_or(0, |before| link.dropped.saturating_sub(before.dropped));
+        }
+        let report = recording.trace.map(Trace::finish).unwrap_or_default();
+        let is_published = *space == Space::Host && self.protocol != Protocol::Icmp;
+        Ok(State {
+            path: namespace.path.display().to_string(),
+            links,
+            sightings,
+            blocks: report.blocks.into_iter().map(|block| self.block(block)).collect(),
+            gaps: report.gaps,
+            listeners: procfs::listeners(self.protocol),
+            proxies: if is_published { procfs::docker_proxies(self.protocol, namespace.inode) } else { Vec::new() },
+            drops,
+            conntrack_full: procfs::is_conntrack_full(),
+            ignores_echo: ["ipv4/icmp_echo_ignore_all", "ipv6/icmp/echo_ignore_all"]
+                .map(|key| procfs::sysctl(key) != 0),
+            leases: Vec::new(),
+        })
+    }
+
+    fn block(&self, block: firewall_trace::Block) -> Block {
+        let direction = |direction| {
+            if direction == firewall_trace::Direction::Request { Direction::Request } else { Direction::Reply }
+        };
+        Block {
+            packet: block.packet.and_then(|(index, way)| Some((*self.traced.get(index)?, direction(way)))),
+            rejects: block.action == firewall_trace::Action::Reject,
+            traffic_control: block.rule.starts_with("qdisc "),
+            is_ours: block.owner == firewall_trace::Owner::Trunkline,
+            location: block.location,
+            rule: block.rule,
+            fix: block.fix,
+        }
+    }
+}
+
+/// Removes retransmissions.
+fn distinct(sightings: Vec<Sighting>) -> Vec<Sighting> {
+    let mut kept = Vec::new();
+    for seen in sightings {
+        if kept.len() < MAX_SIGHTINGS && !kept.contains(&seen) {
+            kept.push(seen);
+        }
+    }
+    kept
+}
