@@ -7,7 +7,7 @@ import { GeneratedServer, TOKEN } from "./support/server";
 import { step } from "./support/steps";
 
 /** Rendering cost follows the number of elements, which unlike time does not depend on the machine's load. */
-const MAX_ELEMENTS = 6000;
+const MAX_ELEMENTS = 5000;
 const HOSTILE = `<img src=x onerror=alert(1)>"'&amp;`;
 
 const browser = await launch();
@@ -42,6 +42,9 @@ async function largeCluster() {
     await stop("Container backup-200").click({ trial: true });
     await page.getByRole("button", { name: "Containers on host50" }).click();
     await shown(stop("Container backup-5 "));
+    await page.getByRole("button", { name: "Unfold all hosts" }).click();
+    await search("redis-77");
+    await stop("Container redis-77 ").click({ trial: true });
     await assertSmall();
   });
 
@@ -65,12 +68,12 @@ async function largeCluster() {
 
   await step(session, "the address map zooms in on a /16 and on an IPv6 subnet", async () => {
     await page.getByRole("link", { name: "Addresses" }).click();
-    await page.getByLabel("10.10.1.0/24: 256 in use").click();
+    await page.getByLabel("10.10.1.0/24: 256 containers").click();
     await page.getByLabel("10.10.1.0: ").focus();
     for (const key of ["ArrowDown", "ArrowRight", "Enter"]) await page.keyboard.press(key);
     await shown(panel.getByText("10.10.1.33", { exact: true }));
     await page.getByText("fd00:10::/64").click();
-    await page.getByLabel("fd00:10::100/120: 256 in use").click();
+    await page.getByLabel("fd00:10::100/120: 256 containers").click();
     await shown(page.getByLabel(/^fd00:10::1ff: \w+-\d+$/));
   });
 

@@ -96,6 +96,16 @@ test("a detach moves no host", () => {
   assert.deepEqual(positions(layoutOf(joinTopology(topology), before.rowHeights).hosts), positions(before.hosts));
 });
 
+test("a new network leaves the others their positions", () => {
+  const topology = generateTopology(1, 0);
+  const before = joinTopology(topology);
+  topology.networks.push({ ...topology.networks[0]!, id: "new", name: "aaa" });
+  assert.deepEqual(
+    joinTopology(topology, before).networks.map(({ name }) => name),
+    ["app", "iot", "lan", "aaa"],
+  );
+});
+
 test("wires reach every segment, and cross no card", () => {
   const crosses = (a: Point, b: Point, { x, y, width, height }: Box) =>
     Math.max(a.x, b.x) > x &&

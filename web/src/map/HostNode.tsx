@@ -1,6 +1,6 @@
 /** A host's card: its networks, their containers, and its NICs. */
 
-import { type Node, type NodeProps, useStore } from "@xyflow/react";
+import type { Node, NodeProps } from "@xyflow/react";
 import { ChevronDown, ChevronRight, EthernetPort, Lock, Server, TriangleAlert, Unplug } from "lucide-react";
 import type { Interface } from "../api/topology";
 import { type EndpointItem, type HostItem, carrierLabel, healthLabel, isSilent } from "../model/cluster";
@@ -13,16 +13,15 @@ import { classes, networkColor } from "../ui/classes";
 import { Stop } from "./Stop";
 import { toggleFolded } from "./folding";
 import { type HostCard, SIZE, type Section } from "./layout";
-import { ZOOM } from "./viewport";
+import { useIsDistant, useIsNearScreen } from "./viewport";
 
 /** `marked` has the IDs of the selected object and of the ends of the `explain` path. */
 export type Marked = (string | null | undefined)[];
 
-export const useIsDistant = () => useStore((flow) => flow.transform[2] < ZOOM.detail);
-
 export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: HostCard; marked: Marked }>>) {
   const { host, folded, sections, links } = card;
   const isDistant = useIsDistant();
+  const isDetailed = useIsNearScreen(card) && !isDistant;
   const isSelected = marked.includes(host.id);
   // From a distance, one square is easy to miss, so the whole card shows a container's problem.
   const hasHiddenProblem = isDistant && host.endpoints.some((endpoint) => endpoint.findings.length > 0);
@@ -39,8 +38,8 @@ export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: Host
             {host.health === "ok" ? (host.data.address ?? "Healthy") : healthLabel(host)}
           </span>
         </Stop>
-        {!isDistant && <Sparkline series={host.id} />}
-        {!isDistant && host.endpoints.length > 0 && (
+        {isDetailed && <Sparkline series={host.id} />}
+        {isDetailed && host.endpoints.length > 0 && (
           <button
             className="icon-button card-fold"
             data-stop
@@ -54,9 +53,8 @@ export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: Host
           </button>
         )}
       </div>
-      {isDistant ? (
-        <EndpointGrid card={card} marked={marked} />
-      ) : (
+      {isDistant && <EndpointGrid card={card} marked={marked} />}
+      {isDetailed && (
         <>
           {sections.map((section) => (
             <SegmentRows key={section.segment.network.id} section={section} folded={folded} marked={marked} />

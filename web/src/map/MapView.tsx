@@ -16,7 +16,7 @@ import { isFolded, useFolding } from "./folding";
 import { nextStop } from "./keyboard";
 import { type Box, type Layout, SIZE, computeLayout, endpointY } from "./layout";
 import { type Trace, traceReport } from "./trace";
-import { ZOOM, useCamera } from "./viewport";
+import { ZOOM, useCamera, useIsDistant } from "./viewport";
 
 const NODE_TYPES = { host: HostNode, network: NetworkNode, outside: OutsideNode };
 const MINIMAP_MIN_HOSTS = 10;
@@ -150,8 +150,7 @@ function Canvas(props: Props) {
 
 /** Shows where the viewport is, once the map no longer fits into it. */
 function Overview() {
-  const isZoomedIn = useStore((flow) => flow.transform[2] >= ZOOM.detail);
-  return isZoomedIn && <MiniMap pannable ariaLabel="Overview of the map" nodeBorderRadius={24} />;
+  return !useIsDistant() && <MiniMap pannable ariaLabel="Overview of the map" nodeBorderRadius={24} />;
 }
 
 export function MapView(props: Props) {

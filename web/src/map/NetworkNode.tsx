@@ -9,10 +9,11 @@ import { ItemIcon } from "../ui/Item";
 import { PoolUsage } from "../ui/PoolUsage";
 import { Sparkline } from "../ui/Traffic";
 import { classes, networkColor } from "../ui/classes";
-import { type Marked, useIsDistant } from "./HostNode";
+import type { Marked } from "./HostNode";
 import { Stop } from "./Stop";
 import type { NetworkCard } from "./layout";
 import type { Trace } from "./trace";
+import { useIsDistant } from "./viewport";
 
 export function NetworkNode({ data: { card, marked } }: NodeProps<Node<{ card: NetworkCard; marked: Marked }>>) {
   const { network } = card;

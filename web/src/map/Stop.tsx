@@ -1,4 +1,4 @@
-import type { ReactNode } from "react";
+import type { CSSProperties, ReactNode } from "react";
 import { type Item, healthLabel } from "../model/cluster";
 import { select } from "../state/route";
 
@@ -18,6 +18,7 @@ export function Stop({ item, marked, className, children }: Props) {
   return (
     <button
       className={className}
+      style={{ "--name-length": item.name.length } as CSSProperties}
       data-stop
       tabIndex={-1}
       title={item.name}

@@ -1,5 +1,5 @@
 /**
- * Places the cards of the map on a grid: networks first, then hosts, each in the order of their names.
+ * Places the cards of the map on a grid: networks first, then hosts.
  *
  * A force-directed layout would move everything whenever a container starts, and would draw hundreds of crossing edges
  * in a large cluster. The grid instead leaves room for wires. Each network has one vertical *lane* to the left of every

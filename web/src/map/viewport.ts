@@ -1,12 +1,27 @@
 /** Moves the map's viewport. It moves only after a user's action, never because the data changed. */
 
-import { useReactFlow, useStoreApi } from "@xyflow/react";
+import { useReactFlow, useStore, useStoreApi } from "@xyflow/react";
 import { useMemo } from "react";
 import type { Box } from "./layout";
 
 export const ZOOM = { min: 0.08, max: 1.75, detail: 0.5, readable: 0.85 };
 
+/** More than the widest gap between two cards. */
+const NEARBY = 200;
+
 const duration = () => (matchMedia("(prefers-reduced-motion: reduce)").matches ? 0 : 250);
+
+/** Returns whether the map is zoomed out too far for small text. */
+export const useIsDistant = () => useStore((flow) => flow.transform[2] < ZOOM.detail);
+
+/** Returns whether `box` is on the screen, or close enough to it for an arrow key to move there. */
+export function useIsNearScreen(box: Box): boolean {
+  return useStore(({ transform: [x, y, zoom], width, height }) => {
+    const overlaps = (start: number, size: number, limit: number) =>
+      start < limit + NEARBY * zoom && start + size > -NEARBY * zoom;
+    return overlaps(box.x * zoom + x, box.width * zoom, width) && overlaps(box.y * zoom + y, box.height * zoom, height);
+  });
+}
 
 export type Camera = ReturnType<typeof useCamera>;
 

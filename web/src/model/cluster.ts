@@ -25,7 +25,7 @@ export interface HostItem extends Base {
 export interface NetworkItem extends Base {
   kind: "network";
   data: Network;
-  /** Position in the order of names, which selects the network's color and its lane on the map. */
+  /** Position among the networks, which selects the network's color and its lane on the map. */
   index: number;
   segments: Segment[];
   endpoints: EndpointItem[];
@@ -112,9 +112,17 @@ function segmentOf(host: HostItem, network: NetworkItem): Segment {
 const byName = <T extends { name: string; id: string }>(list: T[]) =>
   [...list].sort((a, b) => compareNames(a.name, b.name) || compareNames(a.id, b.id));
 
-export function joinTopology(topology: Topology): Cluster {
-  const hosts = byName(topology.hosts).map(hostItem);
-  const networks = byName(topology.networks).map(networkItem);
+/** Sorts by name, except that objects that are not in `previous` come last. */
+function keepingOrder<T extends { name: string; id: string }>(list: T[], previous: Item[] = []): T[] {
+  const positions = new Map(previous.map(({ id }, index) => [id, index]));
+  const position = ({ id }: T) => positions.get(id) ?? previous.length;
+  return byName(list).sort((a, b) => position(a) - position(b));
+}
+
+/** Joins a topology. New hosts and networks follow those in `previous`, which thus keep their places and colors. */
+export function joinTopology(topology: Topology, previous?: Cluster | null): Cluster {
+  const hosts = keepingOrder(topology.hosts, previous?.hosts).map(hostItem);
+  const networks = keepingOrder(topology.networks, previous?.networks).map(networkItem);
   const byId = new Map<string, Item>([...hosts, ...networks].map((item) => [item.id, item]));
   for (const network of networks) {
     for (const attachment of network.data.hosts) {

@@ -12,6 +12,9 @@ const STATS_INTERVAL_MS = 3000;
 /** Sampling costs the daemons time per endpoint, so large clusters are polled less often. */
 const LARGE_CLUSTER = { endpoints: 500, intervalMs: 5000 };
 
+/** A chart needs three samples, so the first ones come sooner. */
+const WARM_UP = { runs: 3, intervalMs: 1600 };
+
 interface Live {
   /** The latest topology. It stays on screen while the server is unreachable. */
   cluster: Cluster | null;
@@ -44,7 +47,7 @@ async function updateTopology() {
   try {
     const topology = await fetchTopology();
     const previous = useLive.getState().cluster;
-    const cluster = previous?.topology === topology ? previous : joinTopology(topology);
+    const cluster = previous?.topology === topology ? previous : joinTopology(topology, previous);
     useLive.setState({ cluster, updated: Date.now(), error: null });
   } catch (cause) {
     const error = ApiError.from(cause);
@@ -72,6 +75,7 @@ async function updateTraffic() {
 function repeating(task: () => Promise<void>, intervalMs: number): () => Promise<void> {
   let timer: number | undefined;
   let running = false;
+  let runs = 0;
   return async function run() {
     clearTimeout(timer);
     if (running || document.hidden) return;
@@ -79,7 +83,8 @@ function repeating(task: () => Promise<void>, intervalMs: number): () => Promise
     await task();
     running = false;
     const isLarge = (useLive.getState().cluster?.endpoints.length ?? 0) > LARGE_CLUSTER.endpoints;
-    timer = window.setTimeout(run, isLarge ? LARGE_CLUSTER.intervalMs : intervalMs);
+    const steady = isLarge ? LARGE_CLUSTER.intervalMs : intervalMs;
+    timer = window.setTimeout(run, ++runs < WARM_UP.runs ? WARM_UP.intervalMs : steady);
   };
 }
 

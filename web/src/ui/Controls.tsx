@@ -42,7 +42,7 @@ export function Dialog({ label, className, children }: { label: string; classNam
       ref={dialog}
       className={className}
       aria-label={label}
-      onClose={() => showDialog(null)}
+      onCancel={closeDialog}
       onClick={(event) => event.target === dialog.current && closeDialog()}
     >
       {children}
@@ -50,7 +50,10 @@ export function Dialog({ label, className, children }: { label: string; classNam
   );
 }
 
-export const closeDialog = () => document.querySelector("dialog")?.close();
+export function closeDialog() {
+  document.querySelector("dialog")?.close();
+  showDialog(null);
+}
 
 /** Explains why there is nothing to show. */
 export function Empty({ icon: Icon, title, children }: { icon: LucideIcon; title: string; children?: ReactNode }) {

@@ -3,7 +3,7 @@
 import { type CSSProperties, type KeyboardEvent, useState } from "react";
 import { type Block, type Cell, formatAddress, formatBlock } from "../model/addresses";
 import type { Item } from "../model/cluster";
-import { count } from "../model/format";
+import { plural } from "../model/format";
 import { useDisplay } from "../state/display";
 import { select } from "../state/route";
 import { classes } from "../ui/classes";
@@ -29,6 +29,8 @@ const LEGEND = {
 
 const isSingle = ({ block }: Cell) => block.length === block.bits;
 
+const containersIn = (cell: Cell) => cell.assignments.filter((entry) => entry.purpose === "endpoint").length;
+
 /** Returns the byte that tells a cell from its neighbors. */
 function cellLabel({ block }: Cell): string {
   const byte = (block.value >> BigInt(block.bits - block.length)) & 0xffn;
@@ -37,7 +39,7 @@ function cellLabel({ block }: Cell): string {
 
 function describeCell(cell: Cell, isLeased: boolean): [string, string] {
   const { block, assignments, inPool } = cell;
-  if (!isSingle(cell)) return [formatBlock(block), `${count(assignments.length)} in use`];
+  if (!isSingle(cell)) return [formatBlock(block), plural(containersIn(cell), "container")];
   const free = isLeased ? "Not used by Trunkline" : inPool ? "Free" : "Outside the pool";
   return [formatAddress(block), assignments.map((entry) => entry.label).join(", ") || free];
 }
@@ -54,7 +56,7 @@ export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
   const columns = useDisplay((display) => (isRoomy ? 4 : 32) / (display.isPhone ? 2 : 1));
   const [focused, setFocused] = useState(0);
   const [pointed, setPointed] = useState<number>();
-  const busiest = Math.max(1, ...cells.map((cell) => cell.assignments.length));
+  const busiest = Math.max(1, ...cells.map(containersIn));
   const described = cells[pointed ?? -1];
   const [subject, usage] = described ? describeCell(described, isLeased) : [];
 
@@ -85,7 +87,7 @@ export function AddressGrid({ cells, isLeased, selected, onZoom }: Props) {
           <button
             key={index}
             className={classes("cell", cellClass(cell))}
-            style={{ "--density": cell.assignments.length / busiest } as CSSProperties}
+            style={{ "--density": containersIn(cell) / busiest } as CSSProperties}
             tabIndex={index === Math.min(focused, cells.length - 1) ? 0 : -1}
             aria-label={describeCell(cell, isLeased).join(": ")}
             aria-current={!!selected && cell.assignments.some((entry) => entry.item === selected)}

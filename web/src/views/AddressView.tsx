@@ -55,6 +55,10 @@ const COLUMNS: Column<Assignment>[] = [
   { title: "MAC address", cell: (entry) => <code>{macOf(entry)}</code>, order: macOf, className: "wide optional" },
 ];
 
+function scrollToTab(tab: HTMLElement | null) {
+  tab?.scrollIntoView({ block: "nearest", inline: "center" });
+}
+
 function SubnetMap({ cluster, selected, entry: { key, network, subnet, whole } }: Props & { entry: Entry }) {
   const href = useHref();
   const requested = parseBlock(useRoute((route) => route.block) ?? "");
@@ -120,7 +124,12 @@ export function AddressView(props: Props) {
     <div className="page">
       <nav className="subnet-tabs" aria-label="Subnets">
         {entries.map(({ key, network, subnet }) => (
-          <a key={key} href={href({ subnet: key, block: null })} aria-current={key === current.key}>
+          <a
+            key={key}
+            href={href({ subnet: key, block: null })}
+            aria-current={key === current.key}
+            ref={key === current.key ? scrollToTab : null}
+          >
             <span className="subnet-network">
               <ItemIcon item={network} /> <span className="row-name">{network.name}</span>
             </span>
