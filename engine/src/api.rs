@@ -544,6 +544,11 @@ impl Engine {
         host_views(&self.cx, &[])
     }
 
+    /// Returns the first cached host record for which `matches` is true. `matches` must not call the engine.
+    pub fn find_host(&self, matches: &dyn Fn(&model::Host) -> bool) -> Option<model::Host> {
+        self.cx.registry.lock().hosts().values().map(|state| &state.host).find(|host| matches(host)).cloned()
+    }
+
     /// Lists all networks, sorted by name.
     pub fn networks(&self) -> Vec<NetworkView> {
         list_networks(&self.cx, &self.managers)

@@ -27,6 +27,8 @@ pub struct EngineConfig {
     pub shared: Option<Arc<dyn Store>>,
     /// The name and addresses that this host advertises to the cluster.
     pub host: HostConfig,
+    /// The [credential](model::Host::credential) that this host publishes in its record.
+    pub credential: Option<String>,
     /// The settings for encrypted overlays.
     pub wireguard: WireguardConfig,
     /// Addresses and descriptions of services that this host depends on. They are excluded from dynamic allocation.
@@ -62,6 +64,7 @@ impl EngineConfig {
             host_access: Vec::new(),
             shared: None,
             host: HostConfig { name: "localhost".into(), vtep: None, gossip: None },
+            credential: None,
             services: Vec::new(),
             serves_docker: true,
             lease_ttl: Duration::from_secs(15),

@@ -28,6 +28,7 @@ pub(crate) struct ThisHost {
     /// The network namespace that the daemon is in.
     pub(crate) namespace: NamespaceId,
     address: Mutex<HostAddress>,
+    pub(crate) credential: Option<String>,
     /// Human-readable name of the store.
     pub(crate) store_name: String,
     pub(crate) store_servers: Vec<SocketAddr>,
@@ -50,6 +51,7 @@ impl ThisHost {
             name,
             namespace,
             address: Mutex::new(HostAddress { vtep, gossip }),
+            credential: config.credential.clone(),
             store_name: config.store_name.clone(),
             store_servers: config.store_servers.clone(),
             closed_ports: config.closed_ports.clone(),

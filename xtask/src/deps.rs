@@ -126,9 +126,10 @@ const SHIM_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "
 const TEST_EXTERNAL: [&str; 4] = ["proptest", "pulldown-cmark", "shlex", "tempfile"];
 
 /// The targets that may contain `unsafe`, for system calls or for entry points without libc or under libFuzzer.
-const UNSAFE: [(&str, &[&str]); 6] = [
+const UNSAFE: &[(&str, &[&str])] = &[
     ("platform/path-probe", &["lib"]),
     ("platform/kernel", &["lib"]),
+    ("platform/packet-socket", &["lib"]),
     ("testkit", &["lib", "bin"]),
     ("frontends/cli", &["lib", "bin"]),
     ("frontends/cni-shim", &["bin"]),

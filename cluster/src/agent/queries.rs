@@ -28,6 +28,11 @@ impl Trust for Node {
             Some(host) if host.revoked => {
                 Err(Error::new(ErrorCode::HostRemoved, format!("host {} was removed from the cluster", host.name)))
             }
+            // After a recovery from a backup, a valid certificate can lack an enrollment.
+            None if state.authority.is_some() => {
+                let message = "a certificate is not enrolled in the cluster; hint: check `trunkline cluster status`";
+                Err(Error::new(ErrorCode::PermissionDenied, message))
+            }
             _ => Ok(()),
         }
     }

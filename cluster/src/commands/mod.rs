@@ -121,17 +121,22 @@ impl Cluster {
         }))
     }
 
+    /// Returns the [credential](model::Host::credential) that the next engine must publish, or `None` on a standalone
+    /// host. Call this after [`Cluster::resume`].
+    pub fn credential(&self) -> Result<Option<String>> {
+        queries::credential(self)
+    }
+
     /// Starts serving queries with `service` if the store is shared, and the background threads of a managed cluster.
     /// `on_removed` receives the name of each host that this host removes.
     pub fn start(
         &self,
         engine: &Arc<Engine>,
-        shared: Option<Arc<dyn Store>>,
         service: impl Service,
         on_removed: impl Fn(&str) + Send + Sync + 'static,
     ) -> Result<()> {
+        *self.queries.lock() = queries::start(self, engine, Box::new(service))?;
         let node = self.node.lock().clone();
-        *self.queries.lock() = queries::start(self, node.as_ref(), engine, shared, Box::new(service))?;
         let (Some(node), Some(address), Some(queries)) = (node, engine.vtep(), self.queries()) else { return Ok(()) };
         node.attach((Arc::clone(engine), Arc::new(on_removed)));
         *self.agent.lock() = Some(Agent::start(node, address, queries)?);

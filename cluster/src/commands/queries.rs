@@ -2,13 +2,11 @@
 
 use crate::commands::Cluster;
 use crate::control::query::external::Port;
-use crate::control::query::{FindHost, Host, Queries, Service};
+use crate::control::query::{FindHost, Queries, Service};
 use crate::error::Result;
-use crate::node::Node;
 use crate::trust::self_signed::SelfSigned;
 use engine::Engine;
 use std::sync::Arc;
-use store::Store;
 
 /// The file in the state directory that holds the certificate and key of a host with an external store.
 const IDENTITY_FILE: &str = "host.pem";
@@ -26,51 +24,28 @@ impl Drop for Running {
     }
 }
 
-/// Returns `None` on a standalone host.
-pub(super) fn start(
-    cluster: &Cluster,
-    node: Option<&Arc<Node>>,
-    engine: &Arc<Engine>,
-    shared: Option<Arc<dyn Store>>,
-    service: Box<dyn Service>,
-) -> Result<Option<Running>> {
-    let Some(shared) = shared else { return Ok(None) };
-    if let Some(node) = node {
-        let find_host = publish(engine, shared, node.state().host.serial.to_string());
-        return Ok(Some(Running { queries: Queries::new(node.clone(), find_host, service), _port: None }));
-    }
-    let identity = Arc::new(SelfSigned::load_or_create(&cluster.settings.state_dir.join(IDENTITY_FILE))?);
-    let queries = Queries::new(identity.clone(), publish(engine, shared, identity.credential()), service);
-    let engine = Arc::clone(engine);
-    let port = Port::open(identity, Arc::clone(&queries), move || engine.vtep())?;
-    Ok(Some(Running { queries, _port: Some(port) }))
+/// Returns the certificate of a host with an external store, which is created on first use.
+fn self_signed(cluster: &Cluster) -> Result<Option<SelfSigned>> {
+    let path = cluster.settings.state_dir.join(IDENTITY_FILE);
+    cluster.settings.has_external_store.then(|| SelfSigned::load_or_create(&path)).transpose()
 }
 
-/// Writes this host's credential to the store, and returns a function that reads those of the other hosts.
-fn publish(engine: &Arc<Engine>, shared: Arc<dyn Store>, credential: String) -> FindHost {
-    const PREFIX: &str = "credential/";
-    let (weak, writer) = (Arc::downgrade(engine), Arc::clone(&shared));
-    std::thread::spawn(move || {
-        while let Some(hosts) = weak.upgrade().map(|engine| engine.cached_hosts()) {
-            let put = |id| writer.commit(store::Txn::new().put(format!("{PREFIX}{id}/"), credential.as_str())).is_ok();
-            if hosts.into_iter().any(|host| host.this && put(host.id)) {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(100));
-        }
-    });
-    let (engine, known) = (Arc::clone(engine), parking_lot::Mutex::new(std::collections::BTreeMap::new()));
-    Box::new(move |matches| {
-        let record = |view: model::view::HostView| {
-            let mut known = known.lock();
-            if !known.contains_key(&view.id)
-                && shared.health().reachable
-                && let Ok(Some(entry)) = shared.get(&format!("{PREFIX}{}/", view.id))
-            {
-                known.insert(view.id.clone(), String::from_utf8_lossy(&entry.value).into_owned());
-            }
-            Some(Host { credential: known.get(&view.id).cloned(), id: view.id, name: view.name, vtep: view.vtep? })
-        };
-        engine.cached_hosts().into_iter().filter_map(record).find(|host| matches(host))
-    })
+pub(super) fn credential(cluster: &Cluster) -> Result<Option<String>> {
+    match cluster.node.lock().as_ref() {
+        Some(node) => Ok(Some(node.state().host.serial.to_string())),
+        None => Ok(self_signed(cluster)?.map(|identity| identity.credential())),
+    }
+}
+
+/// Returns `None` on a standalone host.
+pub(super) fn start(cluster: &Cluster, engine: &Arc<Engine>, service: Box<dyn Service>) -> Result<Option<Running>> {
+    let (records, engine) = (Arc::clone(engine), Arc::clone(engine));
+    let find_host: FindHost = Box::new(move |matches| records.find_host(matches));
+    if let Some(node) = cluster.node.lock().clone() {
+        return Ok(Some(Running { queries: Queries::new(node, find_host, service), _port: None }));
+    }
+    let Some(identity) = self_signed(cluster)?.map(Arc::new) else { return Ok(None) };
+    let queries = Queries::new(identity.clone(), find_host, service);
+    let port = Port::open(identity, Arc::clone(&queries), move || engine.vtep())?;
+    Ok(Some(Running { queries, _port: Some(port) }))
 }

@@ -26,6 +26,9 @@ pub struct Host {
     /// The daemon's network namespace, used to detect cloned hosts that share an ID. `None` in older records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs_in: Option<NamespaceId>,
+    /// Identifies the certificate that the host uses for queries between hosts. `None` in older records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credential: Option<String>,
 }
 
 impl Host {

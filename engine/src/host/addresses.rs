@@ -28,6 +28,7 @@ pub(crate) fn local_host_record(cx: &Context) -> Host {
         version: env!("CARGO_PKG_VERSION").into(),
         registered: now(),
         runs_in: Some(cx.this_host.namespace.clone()),
+        credential: cx.this_host.credential.clone(),
     }
 }
 

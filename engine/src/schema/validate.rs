@@ -56,6 +56,7 @@ pub(crate) fn host(key: &str, value: &[u8]) -> Result<Host, Error> {
     check(key, key == host_key(&host.id) || key == known_key(&host.id), "the host ID does not match the key")?;
     let printable = is_printable(&host.name) && is_printable(&host.version);
     check(key, printable, "the host name or version is too long or contains control characters")?;
+    check(key, host.credential.as_deref().is_none_or(is_printable), "the credential is invalid")?;
     Ok(host)
 }
 
@@ -117,6 +118,7 @@ mod tests {
             version: "1.0".into(),
             registered: Timestamp(0),
             runs_in: None,
+            credential: None,
         };
         for key in [host_key(&id), known_key(&id)] {
             assert_eq!(host(&key, &json(&good)).unwrap(), good);

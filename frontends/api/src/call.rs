@@ -60,6 +60,11 @@ pub fn viewer_token(rotate: bool) -> Call<crate::ViewerToken> {
     call(Method::POST, format!("{}?rotate={rotate}", path::VIEWER_TOKEN))
 }
 
+/// Captures packets. Send it with [`crate::Client::lines`].
+pub fn capture(request: &capture::CaptureRequest) -> Call<capture::CaptureMessage> {
+    post(path::CAPTURE, request)
+}
+
 /// Lists all networks.
 pub fn networks() -> Call<Vec<NetworkView>> {
     call(Method::GET, path::NETWORKS)

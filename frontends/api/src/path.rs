@@ -82,6 +82,8 @@ pub const CHECK: &str = "/v1/check";
 pub const EXPLAIN: &str = "/v1/explain";
 /// POST tests underlay connectivity to every other host and returns [`model::view::PeerCheck`]s.
 pub const CHECK_PEERS: &str = "/v1/check/peers";
+/// POST takes a [`capture::CaptureRequest`] and streams one JSON [`capture::CaptureMessage`] per line, for root only.
+pub const CAPTURE: &str = "/v1/capture";
 /// GET returns the shared records as one JSON object per line, the format that `trunkline store import` reads.
 pub const EXPORT: &str = "/v1/store/export";
 /// GET returns this host's [`traffic::Stats`], those of every host with `?all=true`, or those of some hosts with

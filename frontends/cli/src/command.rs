@@ -117,6 +117,12 @@ enum Command {
     ///
     /// The probe is a TCP connection without data, an empty UDP datagram or a ping. Nothing is changed.
     Explain(explain::Args),
+    /// Capture the packets of a container or a network
+    ///
+    /// Prints one line per packet, or writes pcapng for Wireshark with `--write`. For a network, each of its containers
+    /// is captured, on all hosts. This command requires root, and other hosts must be configured with `remote_capture =
+    /// true`. Filters and the one-line summaries require tcpdump on this host.
+    Capture(crate::capture::Args),
     /// Remove orphaned endpoints and other leftover resources
     ///
     /// This cleans up after containers that no longer exist and after interrupted operations.
@@ -173,6 +179,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Version => version::run(&session),
         Command::Check(args) => check::run(&args, &session),
         Command::Explain(args) => explain::run(&args, &session),
+        Command::Capture(args) => crate::capture::run(&args, &session),
         Command::Gc(args) => gc::run(&args, &session),
         Command::Install(args) => install::run(&args),
         Command::Completions(args) => document::completions(&args),

@@ -24,6 +24,15 @@ pub(crate) fn networks() -> ArgValueCompleter {
     completer(|client| Ok(client.send(&call::networks())?.into_iter().map(|network| network.name).collect()))
 }
 
+/// Completes the names of networks and of the containers of all runtimes.
+pub(crate) fn capture_targets() -> ArgValueCompleter {
+    completer(|client| {
+        let endpoints = client.send(&call::endpoints())?.into_iter();
+        let names: std::collections::BTreeSet<_> = endpoints.flat_map(|e| [e.name, e.network]).collect();
+        Ok(names.into_iter().collect())
+    })
+}
+
 /// Completes sandbox names.
 pub(crate) fn sandboxes() -> ArgValueCompleter {
     completer(|client| Ok(client.send(&call::sandboxes())?.into_iter().map(|sandbox| sandbox.name).collect()))

@@ -3,6 +3,7 @@
 //! [`command`] defines the subcommands, each of which has its own module. Most are thin API clients. [`run`] also
 //! spawns the sandbox process itself, so that sandboxes survive a daemon restart.
 
+mod capture;
 mod check;
 mod clock;
 mod cluster;

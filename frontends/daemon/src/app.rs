@@ -65,6 +65,7 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::CONNECT, post(connect)),
         (path::DISCONNECT, post(disconnect)),
         (path::CHECK_NETWORK, post(check_network)),
+        (path::CAPTURE, post(crate::capture::start)),
         (path::PEERS, get(peers)),
         (path::HOSTS, get(hosts)),
         (path::HOST, delete(remove_host)),

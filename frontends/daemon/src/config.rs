@@ -61,6 +61,8 @@ pub struct Config {
     pub host_access: Vec<IpNet>,
     /// Settings for encrypted overlays.
     pub wireguard: engine::WireguardConfig,
+    /// Whether root on other hosts may capture the packets of this host's containers.
+    pub remote_capture: bool,
     /// Address pool for the overlay egress bridge.
     pub egress_pool: Option<IpNet>,
     /// TCP listen address for metrics.
@@ -166,6 +168,8 @@ impl Config {
         let metrics = layers.get(|l| &l.metrics).map(|s| s.parse("metrics", address::listener)).transpose()?;
         let dns_listen = layers.get(|l| &l.dns_listen).map(parse_dns_listen).transpose()?;
         let wireguard = wireguard::load(layers, &state_dir)?;
+        let remote_capture =
+            layers.get(|l| &l.remote_capture).map(|s| s.parse("remote_capture", boolean)).transpose()?;
         let gossip = [
             ("bind", bind.as_ref().map(|s| &s.place)),
             ("join", join.as_ref().map(|s| &s.place)),
@@ -196,6 +200,7 @@ impl Config {
             keyring: keyring.map(|s| s.value),
             host_access: host_access.unwrap_or_default(),
             wireguard,
+            remote_capture: remote_capture.is_some_and(|s| s.value),
             egress_pool: pool.map(|s| s.value),
             metrics,
             dns_listen: dns_listen.unwrap_or_default(),
@@ -240,6 +245,14 @@ fn egress_pool(text: &str) -> Result<IpNet, String> {
     let invalid = || format!("{text:?} is not an IPv4 subnet of size /28 or larger, such as 100.64.0.0/16");
     let pool: IpNet = text.parse().map_err(|_| invalid())?;
     if pool.addr().is_ipv4() && pool.prefix_len() <= 28 { Ok(pool.trunc()) } else { Err(invalid()) }
+}
+
+fn boolean(text: &str) -> Result<bool, String> {
+    match text {
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(format!("{text:?} is not a boolean; hint: use true or false")),
+    }
 }
 
 fn log_format(text: &str) -> Result<LogFormat, String> {

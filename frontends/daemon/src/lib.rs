@@ -6,13 +6,14 @@
 //! - `topology` builds the map of the cluster, and `viewer` serves it to the holders of the viewer token.
 //! - `docker` and `cni` handle requests from container runtimes.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
-//! - `remote` sends typed queries to other hosts, and dispatches theirs.
+//! - `remote` sends typed queries to other hosts, and dispatches theirs. `capture` streams packets through it.
 //! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
 
 #![forbid(unsafe_code)]
 
 mod app;
 mod body;
+mod capture;
 mod cluster;
 mod cni;
 pub mod config;

@@ -189,6 +189,7 @@ fn serve(
         settings.closed_ports = vec![cluster::CLUSTER_PORT];
     }
     settings.host = HostConfig { name: config.host_name.clone(), vtep: resources.vtep, gossip: resources.gossip };
+    settings.credential = managed.cluster.credential()?;
     settings.services = host_dns_servers();
     settings.serves_docker = !listeners.docker.is_empty();
     let metrics = Arc::new(Metrics::default());
@@ -202,7 +203,6 @@ fn serve(
         None => instrument(resources.local),
     };
     let kernel: Arc<dyn kernel::Kernel> = resources.kernel;
-    let shared = settings.shared.clone();
     let engine = Engine::open(settings, Arc::clone(&kernel), local)?;
     let (stop, stopping) = watch::channel(false);
     let source = dns_feed::Source {
@@ -231,7 +231,7 @@ fn serve(
         public: None,
         stopping,
     };
-    managed.cluster.start(&engine, shared, remote::Service(app.clone()), forget).inspect_err(|_| engine.stop())?;
+    managed.cluster.start(&engine, remote::Service(app.clone()), forget).inspect_err(|_| engine.stop())?;
     let exit = next_exit(signals, switch);
     let outcome = runtime.block_on(serve_until(exit, app, docker_names, stop, listeners, config));
     managed.cluster.stop();

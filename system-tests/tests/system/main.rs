@@ -7,6 +7,7 @@ extern crate engine as trunkline_engine;
 
 mod announce;
 mod bad_input;
+mod capture;
 mod chaos;
 mod cluster;
 mod cni;

@@ -109,7 +109,7 @@ impl Tree {
         let control = format!(
             "Package: trunkline\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: {MAINTAINER}\n\
              Installed-Size: {kibibytes}\nPre-Depends: init-system-helpers (>= 1.54~)\n\
-             Depends: nftables\nRecommends: etcd-server (>= 3.4)\n\
+             Depends: nftables\nRecommends: etcd-server (>= 3.4), tcpdump\n\
              Suggests: docker.io, podman, containerd, iptables\nSection: net\nPriority: optional\n\
              {DESCRIPTION}"
         );

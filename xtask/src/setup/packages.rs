@@ -47,6 +47,7 @@ pub(crate) const TESTS: List = &[
     ("openssl", "openssl"),
     ("radvd", "radvd"),
     ("sysctl", "procps"),
+    ("tshark", "tshark"),
     ("wg", "wireguard-tools"),
     ("wireguard-go", "wireguard-go"),
     // Dependencies of firewalld, which is unpacked instead of installed.

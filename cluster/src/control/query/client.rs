@@ -3,11 +3,11 @@
 use crate::CLUSTER_PORT;
 use crate::control::query::frame::{self, Kind, MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES};
 use crate::control::query::pool::Connection;
-use crate::control::query::{Host, PROTOCOL, Peer, Queries, Sink};
+use crate::control::query::{PROTOCOL, Peer, Queries, Sink};
 use crate::control::stream::Timed;
 use crate::error::{Error, Result};
 use crate::trust::authority::host_name;
-use model::{ErrorCode, HostId};
+use model::{ErrorCode, Host, HostId};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 use std::io::{self, ErrorKind};

@@ -16,14 +16,13 @@ mod server;
 mod tests;
 
 use crate::error::Result;
-use model::HostId;
+use model::{Host, HostId};
 use parking_lot::Mutex;
 use pool::Pool;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, CommonState};
 use server::Sessions;
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The ALPN protocol ID.
@@ -36,15 +35,6 @@ pub type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 pub trait Service: Send + Sync + 'static {
     /// Handles the query `name` from the authenticated host `caller`. `body` and the result are JSON.
     fn handle(&self, caller: &str, name: &str, body: &[u8], sink: Sink<'_>) -> Result<Vec<u8>>;
-}
-
-/// The parts of a host's record that queries use.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Host {
-    pub(crate) id: HostId,
-    pub(crate) name: String,
-    pub(crate) vtep: IpAddr,
-    pub(crate) credential: Option<String>,
 }
 
 /// Returns the record of the first host that matches a condition.

@@ -1,10 +1,10 @@
 //! Serves the queries that arrive on one connection.
 
 use crate::control::query::frame::{self, Kind, MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES};
-use crate::control::query::{Host, Peer, Queries, pool};
+use crate::control::query::{Peer, Queries, pool};
 use crate::control::stream::Timed;
 use crate::error::{Error, Result};
-use model::{ErrorCode, HostId};
+use model::{ErrorCode, Host, HostId};
 use parking_lot::Mutex;
 use rustls::{ServerConnection, StreamOwned};
 use std::io::{self, ErrorKind};

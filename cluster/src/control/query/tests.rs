@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::system::{in_parallel, random};
 use crate::trust::self_signed::SelfSigned;
 use model::ErrorCode;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::sync::Barrier;
 use std::time::Duration;
 
@@ -47,7 +47,18 @@ impl TestHost {
         let (directory, [a, b, c]) = (tempfile::tempdir().unwrap(), random().unwrap());
         let identity = Arc::new(SelfSigned::load_or_create(&directory.path().join("host.pem")).unwrap());
         let (id, vtep) = (HostId::from_entropy(random().unwrap()), IpAddr::from([127, a | 1, b, c & 0x7f | 1]));
-        let record = Host { id, name: name.into(), vtep, credential: Some(identity.credential()) };
+        let record = Host {
+            schema: Host::SCHEMA,
+            id,
+            name: name.into(),
+            vtep,
+            gossip: None,
+            underlay_mtu: 1500,
+            version: String::new(),
+            registered: model::Timestamp(0),
+            runs_in: None,
+            credential: Some(identity.credential()),
+        };
         let records = Records::default();
         let (queries, port) = Self::listen(&identity, &records, vtep);
         Self { record, records, identity, queries, port: Some(port) }

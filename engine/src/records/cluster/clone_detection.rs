@@ -118,6 +118,7 @@ mod tests {
             version: "1".into(),
             registered: Timestamp(1),
             runs_in,
+            credential: None,
         };
         let register = |host: &Host| {
             shared.commit(Txn::new().put(schema::host_key(&host.id), schema::json(host))).unwrap();

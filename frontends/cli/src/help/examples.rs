@@ -24,6 +24,21 @@ trunkline daemon --config /etc/trunkline/trunkline.toml
 trunkline daemon --store etcd://192.168.1.5:2379 --advertise eth0",
     ),
     (
+        "capture",
+        r"
+# Show a container's DNS traffic
+trunkline capture web port 53
+
+# Save the traffic between two containers for 30 seconds
+trunkline capture --duration 30s -w web.pcapng web host db
+
+# Capture all containers of a network on one host
+trunkline capture --host host2 lan arp or icmp
+
+# Write to standard output; add `| wireshark -k -i -` for a live view
+trunkline capture -w - web",
+    ),
+    (
         "dns",
         r"
 # Use a custom domain for container names

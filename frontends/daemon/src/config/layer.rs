@@ -46,6 +46,11 @@ pub struct Flags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(help_heading = "Cluster options")]
     pub wireguard_go: Option<String>,
+    /// Allow root on the other hosts of the cluster to capture the packets of this host's containers with `trunkline
+    /// capture` [env: TRUNKLINE_REMOTE_CAPTURE] [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = "Cluster options")]
+    pub remote_capture: Option<String>,
     /// IPv4 address pool for the overlay egress (NAT) bridge, /28 or larger [env: TRUNKLINE_EGRESS_POOL] [default: the
     /// last free subnet in Docker's default address pools]
     #[arg(long, value_name = "CIDR")]
@@ -157,6 +162,8 @@ pub(super) struct Layer {
     pub(super) wireguard_endpoint: Option<String>,
     #[serde(deserialize_with = "scalar")]
     pub(super) wireguard_go: Option<String>,
+    #[serde(deserialize_with = "scalar")]
+    pub(super) remote_capture: Option<String>,
     pub(super) egress_pool: Option<String>,
     pub(super) metrics: Option<String>,
     #[serde(deserialize_with = "list")]
@@ -218,6 +225,7 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
         wireguard_port: flags.wireguard_port.clone(),
         wireguard_endpoint: flags.wireguard_endpoint.clone(),
         wireguard_go: flags.wireguard_go.clone(),
+        remote_capture: flags.remote_capture.clone(),
         egress_pool: flags.egress_pool.clone(),
         metrics: flags.metrics.clone(),
         dns_listen: flags.dns_listen.clone(),
@@ -255,6 +263,7 @@ pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Layer {
         wireguard_port: get("WIREGUARD_PORT"),
         wireguard_endpoint: get("WIREGUARD_ENDPOINT"),
         wireguard_go: get("WIREGUARD_GO"),
+        remote_capture: get("REMOTE_CAPTURE"),
         egress_pool: get("EGRESS_POOL"),
         metrics: get("METRICS"),
         dns_listen: get("DNS_LISTEN").map(|text| split(&text)),

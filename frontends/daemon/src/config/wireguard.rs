@@ -1,6 +1,6 @@
 //! The settings for encrypted overlays.
 
-use super::{Layers, address};
+use super::{Layers, address, boolean};
 use crate::Error;
 use engine::WireguardConfig;
 use std::net::SocketAddr;
@@ -29,12 +29,4 @@ fn endpoint(text: &str, default_port: u16) -> Result<SocketAddr, String> {
     let is_unicast = |at: &SocketAddr| !(at.ip().is_unspecified() || at.ip().is_loopback() || at.ip().is_multicast());
     let invalid = || format!("{text:?} is not an address that other hosts can reach; hint: use IP or IP:PORT");
     parsed.filter(|at| is_unicast(at) && at.port() != 0).ok_or_else(invalid)
-}
-
-fn boolean(text: &str) -> Result<bool, String> {
-    match text {
-        "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
-        _ => Err(format!("{text:?} is not a boolean; hint: use true or false")),
-    }
 }

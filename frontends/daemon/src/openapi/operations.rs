@@ -120,6 +120,12 @@ fn endpoints(api: &mut Builder) {
     api.operation("get", path::ENDPOINTS, "listEndpoints", "List endpoints")
         .public()
         .response::<Vec<EndpointView>>(200, "The endpoints of all networks.");
+    api.operation("post", path::CAPTURE, "capturePackets", "Capture the packets of a container or network")
+        .description("The stream ends with an `end` message, or with an `ErrorBody` line if the capture fails.")
+        .body::<capture::CaptureRequest>()
+        .response_as::<capture::CaptureMessage>(200, NDJSON, "One message per line.")
+        .error(403, "The caller is not root.")
+        .error(404, "No network, container or host matches.");
     api.operation("get", path::NAMES, "listNames", "List DNS names")
         .public()
         .response::<Vec<NameView>>(200, "The names and IP addresses of all endpoints.");

@@ -13,6 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const HANDLERS: &[Handler] = &[
     Handler::of::<crate::topology::ReportQuery>(),
     Handler::of::<explain::query::Query>(),
+    Handler::of::<crate::capture::CaptureQuery>(),
 ];
 
 struct Handler {
@@ -21,7 +22,6 @@ struct Handler {
 }
 
 impl Handler {
-    #[allow(dead_code, reason = "not every kind of call has a user yet")]
     const fn of<Q: Query>() -> Self {
         Self { name: Q::NAME, run: |app, body, incoming| encode(&run::<Q>(app, body, incoming)?) }
     }

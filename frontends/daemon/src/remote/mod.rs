@@ -29,13 +29,11 @@ pub(crate) trait Query: Serialize + DeserializeOwned + Sync {
 }
 
 /// The caller of a query.
-#[allow(dead_code, reason = "not every kind of call has a user yet")]
 pub(crate) struct Incoming<'a> {
     host: Option<&'a str>,
     sink: Sink<'a>,
 }
 
-#[allow(dead_code, reason = "not every kind of call has a user yet")]
 impl Incoming<'_> {
     /// Returns the name of the authenticated host that sent the query, or `None` if it is this host.
     pub(crate) fn host(&self) -> Option<&str> {
@@ -52,14 +50,12 @@ impl Incoming<'_> {
 pub(crate) type HostResult<Q> = (HostView, Result<<Q as Query>::Response, ApiError>);
 
 /// Sends a query to one host. `timeout` does not apply to this host, whose handler runs to completion.
-#[allow(dead_code, reason = "not every kind of call has a user yet")]
 pub(crate) fn call<Q: Query>(app: &App, host: &HostId, query: &Q, timeout: Duration) -> Result<Q::Response, ApiError> {
     send(app, &find(app, host)?, query, timeout, None)
 }
 
 /// Sends a query to one host, and passes the chunks that it streams to `sink`. Fails if the host is silent for
 /// `idle_timeout`, so a handler with nothing to send must send empty chunks.
-#[allow(dead_code, reason = "not every kind of call has a user yet")]
 pub(crate) fn stream<Q: Query>(
     app: &App,
     host: &HostId,
@@ -71,7 +67,6 @@ pub(crate) fn stream<Q: Query>(
 }
 
 /// Sends a query to all hosts concurrently, including this one. Returns their results, sorted by host name.
-#[allow(dead_code, reason = "not every kind of call has a user yet")]
 pub(crate) fn call_all<Q: Query>(app: &App, query: &Q, timeout: Duration) -> Vec<HostResult<Q>> {
     call_each(app, app.engine.cached_hosts(), query, timeout)
 }

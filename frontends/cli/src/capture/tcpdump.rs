@@ -1,0 +1,132 @@
+//! Runs tcpdump, which compiles filters and decodes packets. It never captures, so it needs no privileges.
+
+use super::names::Names;
+use crate::error::Error;
+use capture::Instruction;
+use std::io::{self, ErrorKind};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+/// The ID of the user `nobody` and of its group.
+const NOBODY: u32 = 65_534;
+
+/// Words that keep their meaning in a filter even if a container has that name.
+const KEYWORDS: &str = "arp broadcast dst ether gateway greater host icmp icmp6 igmp inbound ip ip6 len less multicast \
+                        net outbound port portrange proto sctp src tcp udp vlan";
+
+/// Returns a tcpdump command that runs as `nobody`, and that Ctrl-C does not interrupt before it has all its input.
+pub(super) fn command() -> Command {
+    let mut command = Command::new("tcpdump");
+    if rustix::process::geteuid().is_root() {
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    command.process_group(0).current_dir("/").stderr(Stdio::piped());
+    command
+}
+
+pub(super) fn failed(error: io::Error) -> Error {
+    // A directory in PATH that `nobody` cannot search turns "not found" into "permission denied".
+    let source = match error.kind() {
+        ErrorKind::NotFound | ErrorKind::PermissionDenied => {
+            io::Error::other("command not found; hint: install tcpdump, or use -w without a filter")
+        }
+        _ => error,
+    };
+    Error::Process { operation: "run tcpdump".into(), source }
+}
+
+/// Compiles a filter expression for Ethernet frames.
+pub(super) fn compile(expression: &str, names: &Names) -> Result<Vec<Instruction>, Error> {
+    if expression.trim().is_empty() {
+        return Ok(Vec::new());
+    }
+    let expanded = expand(expression, |name, is_mac| names.lookup(name, is_mac));
+    let output = command().args(["-ddd", "-y", "EN10MB", "--", &expanded]).output().map_err(failed)?;
+    let program = parse(&String::from_utf8_lossy(&output.stdout)).filter(|_| output.status.success());
+    program.ok_or_else(|| {
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let reason = printed.lines().last().unwrap_or("tcpdump failed").trim_start_matches("tcpdump: ");
+        let expected = format!("{reason}; hint: see pcap-filter(7)");
+        Error::Value { what: "filter", text: expression.into(), expected }
+    })
+}
+
+/// Parses the output of `tcpdump -ddd`: the number of instructions, and then one per line.
+fn parse(output: &str) -> Option<Vec<Instruction>> {
+    let instruction = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let mut next = || fields.next().unwrap_or_default();
+        Some(Instruction(next().parse().ok()?, next().parse().ok()?, next().parse().ok()?, next().parse().ok()?))
+    };
+    let mut lines = output.lines();
+    let length: usize = lines.next()?.trim().parse().ok()?;
+    lines.map(instruction).collect::<Option<Vec<_>>>().filter(|program| program.len() == length)
+}
+
+/// Replaces each container name that stands for a host with its addresses. As in pcap-filter(7), a name without
+/// qualifiers inherits the previous ones, so `host web or db` refers to two hosts.
+fn expand(expression: &str, lookup: impl Fn(&str, bool) -> Vec<String>) -> String {
+    let is_separator = |c: char| c.is_whitespace() || "()!&|".contains(c);
+    let (mut expanded, mut qualifiers, mut is_complete) = (String::new(), Vec::new(), false);
+    for part in expression.split_inclusive(is_separator) {
+        let word = part.trim_end_matches(is_separator);
+        let mut addresses = Vec::new();
+        if KEYWORDS.split_whitespace().any(|keyword| keyword == word)
+            && (is_complete || qualifiers.last() != Some(&"host"))
+        {
+            if std::mem::take(&mut is_complete) {
+                qualifiers.clear();
+            }
+            qualifiers.push(word);
+        } else if !matches!(word, "" | "and" | "or" | "not") {
+            is_complete = true;
+            if matches!(qualifiers.last(), Some(&("host" | "src" | "dst"))) {
+                let protocol = qualifiers.iter().rev().find(|word| matches!(**word, "ether" | "ip" | "arp" | "ip6"));
+                addresses = lookup(word, protocol == Some(&"ether"));
+                addresses.retain(|address| match protocol {
+                    Some(&("ip" | "arp")) => !address.contains(':'),
+                    Some(&"ip6") => address.contains(':'),
+                    _ => true,
+                });
+            }
+        } else if !word.is_empty() && !matches!(qualifiers.last(), Some(&("src" | "dst"))) {
+            // A protocol can be a whole primitive, but `src or dst` is a single qualifier.
+            is_complete = true;
+        }
+        match addresses.is_empty() {
+            true => expanded.push_str(part),
+            false => expanded.push_str(&format!("({}){}", addresses.join(" or "), &part[word.len()..])),
+        }
+    }
+    expanded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_replaced_only_where_a_host_is_expected() {
+        let lookup = |name: &str, is_mac| {
+            let addresses: &[&str] = match name {
+                _ if is_mac => &["02:00:00:00:00:01"],
+                "web" => &["10.0.0.1", "fd00::1"],
+                "http" | "tcp" => &["10.0.0.2"],
+                _ => &[],
+            };
+            addresses.iter().map(|address| address.to_string()).collect()
+        };
+        for (expression, expected) in [
+            ("host web", "host (10.0.0.1 or fd00::1)"),
+            ("src http and port http", "src (10.0.0.2) and port http"),
+            ("!(dst host tcp)&&tcp", "!(dst host (10.0.0.2))&&tcp"),
+            ("host example.com or http or tcp", "host example.com or (10.0.0.2) or tcp"),
+            ("ip6 src or dst web", "ip6 src or dst (fd00::1)"),
+            ("ip host web or arp and host web", "ip host (10.0.0.1) or arp and host (10.0.0.1 or fd00::1)"),
+            ("ether dst web", "ether dst (02:00:00:00:00:01)"),
+            ("tcp dst port http", "tcp dst port http"),
+        ] {
+            assert_eq!(expand(expression, lookup), expected);
+        }
+    }
+}

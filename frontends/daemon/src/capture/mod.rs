@@ -1,0 +1,138 @@
+//! Implements `POST /v1/capture`.
+//!
+//! ```text
+//! packet sockets ─ source ─ Queue ─ cluster port ─ relay ─┐
+//! packet sockets ─ source ────────────────────────────────┴─ Queue ─ HTTP response
+//! ```
+//!
+//! A full [`Queue`] drops and counts packets, so a slow client delays nothing else. See `docs/decisions/capture.md`.
+
+mod query;
+mod queue;
+mod source;
+mod taps;
+mod target;
+
+pub(crate) use query::CaptureQuery;
+
+use crate::app::{App, Payload, bytes};
+use crate::body;
+use crate::response::ApiError;
+use crate::serve::shutdown_requested;
+use api::ErrorBody;
+use axum::Extension;
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use capture::{CaptureMessage, CaptureRequest, Ending, MAX_SNAP_LENGTH};
+use engine::Caller;
+use hyper::body::Frame;
+use model::view::HostView;
+use queue::Queue;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::mpsc;
+use std::task::{Context, Poll};
+use std::thread;
+use tokio::sync::mpsc::{Receiver, channel};
+
+pub(crate) async fn start(
+    State(app): State<App>,
+    caller: Extension<Caller>,
+    payload: Payload,
+) -> Result<Response, ApiError> {
+    if !caller.is_root() {
+        let message = "permission denied: capturing packets requires root; hint: run the command with sudo";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+    }
+    let request: CaptureRequest = body::parse(&bytes(payload)?)?;
+    let (target, hosts) = target::resolve(&app.engine, &request.target, request.host.as_deref())?;
+    let query = CaptureQuery {
+        target,
+        filter: request.filter,
+        snap_length: request.snap_length.unwrap_or(MAX_SNAP_LENGTH),
+        duration_seconds: request.duration_seconds,
+        user: request.user.unwrap_or_else(|| "root".into()),
+        senders: hosts.iter().filter(|host| !host.this).filter_map(|host| host.vtep).collect(),
+    };
+    query.validate()?;
+    let (queue, (sender, chunks)) = (Queue::new()?, channel(1));
+    let stopped = Box::pin(shutdown_requested(app.stopping.clone()));
+    let respond = move || {
+        let send = |chunk: Vec<u8>| sender.blocking_send(chunk.into()).is_ok();
+        send(match queue.forward(|| run(&app, &query, &hosts, &queue), send) {
+            Ok(ending) => queue::encode(&[CaptureMessage::End(ending)]),
+            Err(error) => queue::encode(&[ErrorBody::new(error.code, &error.message)]),
+        })
+    };
+    thread::Builder::new().name("capture".into()).spawn(respond).map_err(failed("start a thread"))?;
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(Chunks { chunks, stopped })).into_response())
+}
+
+/// Captures on all `hosts`. The failure of one is only a warning, unless there is nothing else to capture.
+fn run(app: &App, query: &CaptureQuery, hosts: &[HostView], queue: &Queue) -> Result<Ending, ApiError> {
+    // Each host reports `None` once it is capturing, and then its result.
+    let (report, reports) = mpsc::channel();
+    thread::scope(|scope| {
+        let _stop = queue.stop_on_drop();
+        for (index, host) in hosts.iter().enumerate() {
+            let report = report.clone();
+            let capture = move || {
+                let ready = || drop(report.send((index, None)));
+                let _ = report.send((index, Some(query.run_on(app, host, queue, &ready))));
+            };
+            thread::Builder::new()
+                .name("capture-host".into())
+                .spawn_scoped(scope, capture)
+                .map_err(failed("start a thread"))?;
+        }
+        drop(report);
+        let mut starting: BTreeSet<usize> = (0..hosts.len()).collect();
+        let (mut errors, mut ending) = (Vec::new(), Ending::Complete);
+        for (index, result) in reports {
+            match result {
+                Some(Err(error)) if hosts.len() == 1 => return Err(error),
+                Some(Err(error)) => errors.push(error),
+                Some(Ok(reason)) => ending = reason,
+                None => {}
+            }
+            if starting.remove(&index) && starting.is_empty() {
+                if queue.interfaces() == 0 && !errors.is_empty() {
+                    return Err(errors.remove(0));
+                }
+                queue.push(CaptureMessage::Started);
+            }
+            if starting.is_empty() {
+                errors.drain(..).for_each(|error| queue.push(CaptureMessage::Warning(error.message)));
+            }
+        }
+        Ok(ending)
+    })
+}
+
+fn failed(operation: &'static str) -> impl Fn(std::io::Error) -> ApiError {
+    move |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("capture failed to {operation}: {error}"))
+}
+
+/// A response body that ends with its sender, or when the daemon stops.
+struct Chunks {
+    chunks: Receiver<Bytes>,
+    stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl HttpBody for Chunks {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if self.stopped.as_mut().poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        self.chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
+    }
+}

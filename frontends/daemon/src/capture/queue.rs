@@ -1,0 +1,169 @@
+//! The bounded buffer between the threads that capture packets and the one that sends them.
+
+use crate::response::ApiError;
+use axum::http::StatusCode;
+use capture::{CaptureMessage, CapturedInterface, CapturedPacket};
+use parking_lot::{Condvar, Mutex};
+use serde::Serialize;
+use std::collections::{BTreeMap, VecDeque};
+use std::thread;
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+const MAX_BYTES: usize = 8 << 20;
+const MAX_BATCH_BYTES: usize = 128 << 10;
+/// The limit for one capture, including interfaces that no longer exist.
+const MAX_INTERFACES: u32 = 16_384;
+/// Interval of `Idle` messages, which let each side notice that the other is gone.
+const IDLE_INTERVAL: Duration = Duration::from_millis(200);
+
+const MAX_CAPTURES: usize = 16;
+static CAPTURES: Semaphore = Semaphore::const_new(MAX_CAPTURES);
+
+pub(super) struct Queue {
+    state: Mutex<State>,
+    changed: Condvar,
+    _permit: SemaphorePermit<'static>,
+}
+
+#[derive(Default)]
+struct State {
+    messages: VecDeque<CaptureMessage>,
+    bytes: usize,
+    /// The number of interfaces that were added, and that were taken from the queue.
+    added: u32,
+    taken: u32,
+    /// Unreported drops by interface. They overtake the packets, so that a client that quits early has seen them.
+    dropped: BTreeMap<u32, u64>,
+    is_stopped: bool,
+}
+
+/// Stops the capture when it is dropped.
+pub(super) struct StopGuard<'q>(&'q Queue);
+
+impl Drop for StopGuard<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().is_stopped = true;
+        self.0.changed.notify_all();
+    }
+}
+
+impl Queue {
+    /// Fails if this host has too many captures.
+    pub(super) fn new() -> Result<Self, ApiError> {
+        let message = || format!("{MAX_CAPTURES} captures are already running; hint: stop one of them");
+        let permit = CAPTURES.try_acquire().map_err(|_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message()))?;
+        Ok(Self { state: Mutex::default(), changed: Condvar::new(), _permit: permit })
+    }
+
+    /// Announces an interface and returns its number.
+    pub(super) fn add_interface(&self, interface: CapturedInterface) -> Result<u32, ApiError> {
+        let mut state = self.state.lock();
+        if state.added == MAX_INTERFACES {
+            let message = format!("the capture has reached its limit of {MAX_INTERFACES} interfaces");
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+        }
+        state.messages.push_back(CaptureMessage::Interface(interface));
+        state.added += 1;
+        Ok(state.added - 1)
+    }
+
+    pub(super) fn interfaces(&self) -> u32 {
+        self.state.lock().added
+    }
+
+    /// Adds a packet, or counts it as dropped if the queue is full.
+    pub(super) fn add_packet(&self, packet: CapturedPacket) {
+        let mut state = self.state.lock();
+        if state.bytes >= MAX_BYTES {
+            return state.count_dropped(packet.interface, 1);
+        }
+        state.bytes += size(&packet);
+        state.messages.push_back(CaptureMessage::Packet(packet));
+        self.changed.notify_one();
+    }
+
+    pub(super) fn add_dropped(&self, interface: u32, packets: u64) {
+        if packets > 0 {
+            self.state.lock().count_dropped(interface, packets);
+        }
+    }
+
+    /// Adds a message that is sent at most once per host, and therefore needs no limit.
+    pub(super) fn push(&self, message: CaptureMessage) {
+        self.state.lock().messages.push_back(message);
+        self.changed.notify_one();
+    }
+
+    /// Returns whether the threads that add packets must exit.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.state.lock().is_stopped
+    }
+
+    pub(super) fn stop_on_drop(&self) -> StopGuard<'_> {
+        StopGuard(self)
+    }
+
+    /// Runs `capture` on a new thread, and passes its messages to `send` as lines of JSON until that returns false.
+    pub(super) fn forward<T: Send>(
+        &self,
+        capture: impl FnOnce() -> Result<T, ApiError> + Send,
+        mut send: impl FnMut(Vec<u8>) -> bool,
+    ) -> Result<T, ApiError> {
+        let failed = || ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to run the capture's thread");
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name("capture-read".into()).spawn_scoped(scope, || {
+                let _stop = self.stop_on_drop();
+                capture()
+            });
+            let (thread, stop) = (thread.map_err(|_| failed())?, self.stop_on_drop());
+            while self.take().is_some_and(|batch| send(encode(&batch))) {}
+            drop(stop);
+            thread.join().map_err(|_| failed())?
+        })
+    }
+
+    /// Waits for the next messages. Returns `None` if the capture has stopped and the queue is empty.
+    fn take(&self) -> Option<Vec<CaptureMessage>> {
+        let mut state = self.state.lock();
+        self.changed.wait_while_for(&mut state, |state| state.messages.is_empty() && !state.is_stopped, IDLE_INTERVAL);
+        let (mut batch, limit) = (Vec::new(), state.bytes.saturating_sub(MAX_BATCH_BYTES));
+        while state.bytes >= limit
+            && let Some(message) = state.messages.pop_front()
+        {
+            match &message {
+                CaptureMessage::Packet(packet) => state.bytes -= size(packet),
+                CaptureMessage::Interface(_) => state.taken += 1,
+                _ => {}
+            }
+            batch.push(message);
+        }
+        let taken = state.taken;
+        let unannounced = state.dropped.split_off(&taken);
+        let dropped = std::mem::replace(&mut state.dropped, unannounced);
+        batch.extend(dropped.into_iter().map(|(interface, packets)| CaptureMessage::Dropped { interface, packets }));
+        if batch.is_empty() { (!state.is_stopped).then(|| vec![CaptureMessage::Idle]) } else { Some(batch) }
+    }
+}
+
+impl State {
+    fn count_dropped(&mut self, interface: u32, packets: u64) {
+        let count = self.dropped.entry(interface).or_default();
+        *count = count.saturating_add(packets);
+    }
+}
+
+fn size(packet: &CapturedPacket) -> usize {
+    size_of::<CaptureMessage>() + packet.data.capacity()
+}
+
+/// Encodes each message as a line of JSON.
+pub(super) fn encode(messages: &[impl Serialize]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for message in messages {
+        // Writing to a vector cannot fail.
+        let _ = serde_json::to_writer(&mut lines, message);
+        lines.push(b'\n');
+    }
+    lines
+}

@@ -1,0 +1,164 @@
+//! Captures packets on this host, and follows the containers that start and stop in the meantime.
+
+use crate::app::App;
+use crate::capture::query::CaptureQuery;
+use crate::capture::queue::Queue;
+use crate::capture::taps::Taps;
+use crate::capture::target::{Target, ambiguous};
+use crate::response::ApiError;
+use axum::http::StatusCode;
+use capture::Ending;
+use engine::{Engine, EventSubscriber, RecvResult};
+use model::view::EndpointView;
+use model::{ErrorCode, NamespaceId, NetworkId};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Interval for closing the sockets of stopped containers, which keep their namespaces alive until then.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Minimum interval for listing the endpoints.
+const LIST_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to keep listing after an event. Docker moves an interface into its container without a further event.
+const RELIST_TIME: Duration = Duration::from_secs(5);
+
+/// The endpoints to capture.
+enum Selection {
+    Namespace(NamespaceId),
+    Network(NetworkId),
+}
+
+impl Selection {
+    /// Returns the selection and a description for the log.
+    fn new(engine: &Engine, target: &Target, endpoints: &[EndpointView]) -> Result<(Self, String), ApiError> {
+        let ids = match target {
+            Target::Container(ids) => ids,
+            Target::Network(id) => {
+                return Ok((Self::Network(id.clone()), format!("network {}", engine.network(id.as_str())?.name)));
+            }
+        };
+        let mut matches = endpoints.iter().filter(|endpoint| ids.contains(&endpoint.id));
+        let first = matches.next().ok_or_else(not_running)?;
+        if let Some(other) = matches.find(|other| other.namespace != first.namespace) {
+            let [first, other] = [first, other].map(|e| format!("{} ({})", e.name, e.id.short()));
+            let hint = "use an IP address or an ID from `trunkline endpoint ls`";
+            return Err(ambiguous(format!("several containers match, such as {first} and {other}; hint: {hint}")));
+        }
+        Ok((Self::Namespace(first.namespace.clone()), format!("container {}", first.name)))
+    }
+
+    fn filter(&self, mut endpoints: Vec<EndpointView>) -> Vec<EndpointView> {
+        endpoints.retain(|endpoint| match self {
+            Self::Namespace(namespace) => endpoint.namespace == *namespace,
+            Self::Network(network) => endpoint.network_id == *network,
+        });
+        endpoints
+    }
+}
+
+/// Adds this host's packets to `queue` until the capture ends. `caller` is the name of the host that requested it.
+pub(super) fn run(
+    app: &App,
+    query: &CaptureQuery,
+    caller: &str,
+    queue: &Queue,
+    ready: &dyn Fn(),
+) -> Result<Ending, ApiError> {
+    let unsupported = || ApiError::invalid("this server cannot capture packets").with_code(ErrorCode::Unsupported);
+    let (engine, kernel) = (&*app.engine, &*app.managed.as_ref().ok_or_else(unsupported)?.kernel);
+    let (_, events) = engine.subscribe_events(None);
+    let endpoints = local_endpoints(engine);
+    let (selection, description) = Selection::new(engine, &query.target, &endpoints)?;
+    let mut taps = Taps::new(query, kernel, queue);
+    taps.add(&selection.filter(endpoints), true)?;
+    if taps.is_empty() && matches!(selection, Selection::Namespace(_)) {
+        return Err(not_running());
+    }
+    let (user, filtered) = (&query.user, !query.filter.is_empty());
+    tracing::info!(user, from = caller, of = description, filtered, "capture started");
+    ready();
+    let (selection, (updates, received), (_running, finished)) = (&selection, channel(), channel());
+    let (ending, packets) = thread::scope(|scope| {
+        let (_running, watch) = (_running, move || watch(engine, selection, events, &updates, &finished));
+        let ending = match thread::Builder::new().name("capture-watch".into()).spawn_scoped(scope, watch) {
+            Ok(_) => read(&mut taps, query, queue, &received),
+            Err(error) => Err(super::failed("start a thread")(error)),
+        };
+        (ending, taps.finish())
+    });
+    tracing::info!(user, from = caller, of = description, packets, "capture ended");
+    ending
+}
+
+/// The selected endpoints, or `None` if their network was removed.
+type Update = Option<Vec<EndpointView>>;
+
+fn read(
+    taps: &mut Taps<'_>,
+    query: &CaptureQuery,
+    queue: &Queue,
+    updates: &Receiver<Update>,
+) -> Result<Ending, ApiError> {
+    let (started, duration) = (Instant::now(), query.duration_seconds.map_or(Duration::MAX, Duration::from_secs));
+    while !queue.is_stopped() && started.elapsed() < duration {
+        taps.read_for(CHECK_INTERVAL.min(duration.saturating_sub(started.elapsed())))?;
+        taps.remove_detached()?;
+        match updates.try_iter().last() {
+            Some(Some(endpoints)) => taps.add(&endpoints, false)?,
+            Some(None) => return Ok(Ending::NetworkRemoved),
+            None => {}
+        }
+        if taps.is_empty() && matches!(query.target, Target::Container(_)) {
+            return Ok(Ending::ContainerStopped);
+        }
+    }
+    Ok(Ending::Complete)
+}
+
+/// Sends updates after events, until the sender of `finished` is dropped. It has its own thread, because listing the
+/// endpoints can wait for the store.
+fn watch(
+    engine: &Engine,
+    selection: &Selection,
+    mut events: EventSubscriber,
+    updates: &Sender<Update>,
+    finished: &Receiver<()>,
+) {
+    let (mut changed, mut listed) = (None::<Instant>, Instant::now());
+    while finished.recv_timeout(CHECK_INTERVAL) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+        let mut has_network_event = false;
+        loop {
+            match events.next(Duration::ZERO) {
+                RecvResult::Event(event) if event.object == "network" => has_network_event = true,
+                RecvResult::Event(event) if event.object != "endpoint" => {}
+                RecvResult::Event(_) => changed = Some(Instant::now()),
+                RecvResult::Lagged => (events, changed) = (engine.subscribe_events(None).1, Some(Instant::now())),
+                RecvResult::Timeout | RecvResult::Closed => break,
+            }
+        }
+        if has_network_event && matches!(selection, Selection::Network(id) if engine.network(id.as_str()).is_err()) {
+            let _ = updates.send(None);
+            return;
+        }
+        if changed.is_some() && listed.elapsed() >= LIST_INTERVAL {
+            changed = changed.filter(|time| time.elapsed() < RELIST_TIME);
+            let _ = updates.send(Some(selection.filter(local_endpoints(engine))));
+            listed = Instant::now();
+        }
+    }
+}
+
+fn local_endpoints(engine: &Engine) -> Vec<EndpointView> {
+    let this = engine.cached_hosts().into_iter().find(|host| host.this);
+    let mut endpoints = engine.endpoints();
+    endpoints.retain(|endpoint| this.as_ref().is_some_and(|this| this.id == endpoint.host));
+    for endpoint in &mut endpoints {
+        endpoint.host_name = this.as_ref().map(|this| this.name.clone());
+    }
+    endpoints
+}
+
+fn not_running() -> ApiError {
+    let message = "the container is not running, or its interface is missing; hint: run `trunkline check` on its host";
+    ApiError::new(StatusCode::NOT_FOUND, message).with_code(ErrorCode::EndpointNotFound)
+}

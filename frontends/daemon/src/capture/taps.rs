@@ -1,0 +1,195 @@
+//! The packet sockets of one capture, one in each interface's network namespace.
+
+use crate::capture::failed;
+use crate::capture::query::CaptureQuery;
+use crate::capture::queue::Queue;
+use crate::capture::target::{Target, addresses};
+use crate::response::ApiError;
+use capture::{CapturedInterface, CapturedPacket};
+use cluster::CLUSTER_PORT;
+use kernel::{Kernel, Netns, SandboxPath};
+use model::EndpointId;
+use model::view::EndpointView;
+use packet_socket::{Interface, PacketSocket};
+use plan::{LinkInfo, LinkTag};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The kernel's buffer for each interface of a container, and for each of a network's many interfaces.
+const CONTAINER_BUFFER_BYTES: u32 = 4 << 20;
+const NETWORK_BUFFER_BYTES: u32 = 1 << 20;
+/// The number of packets to read from one socket before the next one has its turn.
+const BATCH_PACKETS: usize = 64;
+/// Enough for the headers that identify the capture's own connection, whatever the snap length.
+const MIN_READ_BYTES: usize = 128;
+const MAX_CLOSING_THREADS: usize = 64;
+
+struct Tap {
+    socket: PacketSocket,
+    /// The interface's number in the queue.
+    number: u32,
+}
+
+pub(super) struct Taps<'a> {
+    query: &'a CaptureQuery,
+    kernel: &'a dyn Kernel,
+    queue: &'a Queue,
+    /// The key is the endpoint, and whether the interface is its egress interface.
+    open: BTreeMap<(EndpointId, bool), Tap>,
+    buffer: Vec<u8>,
+    packets: u64,
+}
+
+impl<'a> Taps<'a> {
+    pub(super) fn new(query: &'a CaptureQuery, kernel: &'a dyn Kernel, queue: &'a Queue) -> Self {
+        let buffer = vec![0; MIN_READ_BYTES.max(query.snap_length as usize)];
+        Self { query, kernel, queue, open: BTreeMap::new(), buffer, packets: 0 }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Starts capturing on the interfaces of `endpoints` that have no socket yet. Unless `include_down` is set, skips
+    /// those that are down, which their runtime may still rename.
+    pub(super) fn add(&mut self, endpoints: &[EndpointView], include_down: bool) -> Result<(), ApiError> {
+        let is_container = matches!(self.query.target, Target::Container(_));
+        for endpoint in endpoints {
+            let egress = endpoint.egress.as_ref().filter(|_| is_container);
+            for is_egress in [Some(false), egress.map(|_| true)].into_iter().flatten() {
+                if !self.open.contains_key(&(endpoint.id.clone(), is_egress))
+                    && let Some(link) = self.find_link(endpoint, is_egress).filter(|link| link.up || include_down)
+                {
+                    self.open(endpoint, is_egress, link)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn find_link(&self, endpoint: &EndpointView, is_egress: bool) -> Option<LinkInfo> {
+        // This is the path of an endpoint that Docker has not moved into its container yet.
+        if endpoint.path == Path::new("/proc/self/ns/net") {
+            return None;
+        }
+        let netns = Netns::Sandbox(SandboxPath { path: endpoint.path.clone(), id: endpoint.namespace.clone() });
+        let egress = endpoint.egress.as_ref().and_then(|egress| egress.link.as_ref());
+        let is_wanted = |link: &LinkInfo| match is_egress {
+            true => Some(&link.name) == egress,
+            false => link.has_tag(LinkTag::of(endpoint.id.as_str())),
+        };
+        self.kernel.observe(&netns, None).ok()?.into_iter().map(|link| link.info).find(is_wanted)
+    }
+
+    fn open(&mut self, endpoint: &EndpointView, is_egress: bool, link: LinkInfo) -> Result<(), ApiError> {
+        let interface =
+            Interface { path: endpoint.path.clone(), namespace: endpoint.namespace.clone(), index: link.index };
+        let buffer_bytes = match self.query.target {
+            Target::Container(_) => CONTAINER_BUFFER_BYTES,
+            Target::Network(_) => NETWORK_BUFFER_BYTES,
+        };
+        let socket = match PacketSocket::open(interface, &self.query.filter, buffer_bytes) {
+            Ok(socket) => socket,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                return Err(ApiError::invalid("the kernel rejected the capture filter"));
+            }
+            Err(error) => return Err(failed("open a packet socket")(error)),
+        };
+        let number = self.queue.add_interface(CapturedInterface {
+            name: link.name,
+            container: endpoint.name.clone(),
+            host: endpoint.host_name.clone().unwrap_or_default(),
+            network: endpoint.network.clone(),
+            network_id: endpoint.network_id.clone(),
+            egress: is_egress,
+            addresses: match endpoint.egress.as_ref().filter(|_| is_egress) {
+                Some(egress) => egress.addresses.iter().map(|address| address.addr()).collect(),
+                None => addresses(endpoint).collect(),
+            },
+        })?;
+        self.open.insert((endpoint.id.clone(), is_egress), Tap { socket, number });
+        Ok(())
+    }
+
+    /// Moves packets to the queue for `time`.
+    pub(super) fn read_for(&mut self, time: Duration) -> Result<(), ApiError> {
+        let (deadline, open) = (Instant::now() + time, std::mem::take(&mut self.open));
+        let mut sockets: Vec<_> = open.values().map(|tap| PollFd::new(&tap.socket, PollFlags::IN)).collect();
+        let mut outcome = Ok(0);
+        while let (Some(remaining), Ok(_)) = (deadline.checked_duration_since(Instant::now()), &outcome) {
+            // After an interruption by a signal, reading the sockets that were last readable is harmless.
+            let _ = poll(&mut sockets, Some(&Timespec::try_from(remaining).unwrap_or_default()));
+            let readable = open.values().zip(&sockets).filter(|(_, socket)| !socket.revents().is_empty());
+            outcome = self.read_batch(readable.map(|(tap, _)| tap));
+        }
+        drop(sockets);
+        self.open = open;
+        outcome.map(drop)
+    }
+
+    /// Moves one batch of each socket to the queue, in chronological order. Returns the number of packets read.
+    fn read_batch<'t>(&mut self, taps: impl Iterator<Item = &'t Tap>) -> Result<usize, ApiError> {
+        let mut packets = Vec::new();
+        for tap in taps {
+            for _ in 0..BATCH_PACKETS {
+                let Some(packet) = tap.socket.receive(&mut self.buffer).map_err(failed("read a packet"))? else {
+                    break;
+                };
+                packets.push(CapturedPacket { interface: tap.number, ..packet });
+            }
+            self.queue.add_dropped(tap.number, tap.socket.take_dropped().into());
+        }
+        packets.sort_by_key(|packet| packet.time);
+        let is_sender = |end: &SocketAddr| end.port() == CLUSTER_PORT && self.query.senders.contains(&end.ip());
+        let count = packets.len();
+        for mut packet in packets {
+            if !capture::tcp_endpoints(&packet.data).is_some_and(|ends| ends.iter().any(is_sender)) {
+                packet.data.truncate(self.query.snap_length as usize);
+                self.queue.add_packet(packet);
+                self.packets += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    /// Closes the sockets whose interface or container is gone, after reading their last packets.
+    pub(super) fn remove_detached(&mut self) -> Result<(), ApiError> {
+        let detached = self.open.iter().filter(|(_, tap)| !tap.socket.is_attached());
+        let keys: Vec<_> = detached.map(|(key, _)| key.clone()).collect();
+        let detached = keys.iter().filter_map(|key| self.open.remove(key)).collect();
+        self.drain(detached)
+    }
+
+    /// Closes all sockets after reading their last packets. Returns the number of packets that were captured.
+    pub(super) fn finish(mut self) -> u64 {
+        let open = std::mem::take(&mut self.open);
+        // The capture already has its result.
+        let _ = self.drain(open.into_values().collect());
+        self.packets
+    }
+
+    fn drain(&mut self, taps: Vec<Tap>) -> Result<(), ApiError> {
+        taps.iter().try_for_each(|tap| tap.socket.stop()).map_err(failed("stop a packet socket"))?;
+        while !self.queue.is_stopped() && self.read_batch(taps.iter())? > 0 {}
+        close(taps);
+        Ok(())
+    }
+}
+
+/// Closes sockets concurrently, because each waits for an RCU grace period (`packet_release` in af_packet.c).
+fn close(mut taps: Vec<Tap>) {
+    let share = taps.len().div_ceil(MAX_CLOSING_THREADS);
+    thread::scope(|scope| {
+        while !taps.is_empty() {
+            let part = taps.split_off(taps.len().saturating_sub(share));
+            // If the thread cannot start, its sockets are closed here.
+            let _ = thread::Builder::new().name("capture-close".into()).spawn_scoped(scope, move || drop(part));
+        }
+    });
+}
