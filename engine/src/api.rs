@@ -30,6 +30,7 @@ use crate::ops::docker::pool::{
 use crate::ops::docker::release::unbind_network;
 use crate::ops::endpoint::detach::disconnect_for;
 use crate::ops::export::export;
+use crate::ops::local_view::LocalView;
 use crate::ops::metrics::{Gauges, gauges};
 use crate::ops::network::create::{create_network, plan_network};
 use crate::ops::network::define::ensure_network;
@@ -547,6 +548,11 @@ impl Engine {
     /// Returns the first cached host record for which `matches` is true. `matches` must not call the engine.
     pub fn find_host(&self, matches: &dyn Fn(&model::Host) -> bool) -> Option<model::Host> {
         self.cx.registry.lock().hosts().values().map(|state| &state.host).find(|host| matches(host)).cloned()
+    }
+
+    /// Returns a handle for reading this host's networks, endpoints and problems without the shared store.
+    pub fn local_view(&self) -> LocalView<'_> {
+        LocalView::new(&self.cx, &self.managers)
     }
 
     /// Lists all networks, sorted by name.

@@ -53,6 +53,7 @@ pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 pub use ops::docker::network::RuntimeNetwork;
 pub use ops::docker::pool::{Pool, PoolRequest};
 pub use ops::integrity::guard::validate_write;
+pub use ops::local_view::LocalView;
 pub use ops::metrics::Gauges;
 pub use ops::runtime_names::BoundNetwork;
 pub use outage::Outage;

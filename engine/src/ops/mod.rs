@@ -7,6 +7,7 @@ pub(crate) mod endpoint;
 pub(crate) mod export;
 pub(crate) mod integrity;
 pub(crate) mod load;
+pub(crate) mod local_view;
 pub(crate) mod metrics;
 pub(crate) mod network;
 mod orphans;

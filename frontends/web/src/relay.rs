@@ -61,7 +61,7 @@ async fn topology(State(daemon): State<Arc<Daemon>>, headers: HeaderMap) -> Resp
 
 /// Returns the statistics of the cluster with a token, and otherwise those of this host.
 async fn stats(State(daemon): State<Arc<Daemon>>, headers: HeaderMap) -> Response {
-    daemon.relay(Method::GET, "/v1/stats", &headers, Bytes::new()).await
+    daemon.relay(Method::GET, path::STATS, &headers, Bytes::new()).await
 }
 
 async fn explain(State(daemon): State<Arc<Daemon>>, request: Request) -> Response {
@@ -71,7 +71,7 @@ async fn explain(State(daemon): State<Arc<Daemon>>, request: Request) -> Respons
     }
     // The body is read first, so that a slow client does not occupy a connection to the daemon.
     match timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY)).await {
-        Ok(Ok(body)) => daemon.relay(Method::POST, "/v1/explain", &parts.headers, body).await,
+        Ok(Ok(body)) => daemon.relay(Method::POST, path::EXPLAIN, &parts.headers, body).await,
         Ok(Err(_)) => {
             let message = format!("request body is incomplete or exceeds the limit of {MAX_BODY} bytes");
             rejection(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::RequestTooLarge, &message)

@@ -29,19 +29,21 @@ pub(crate) fn check_names(manager: &DnsManager, cx: &Context) -> Result<Vec<Find
             finding.name = endpoint.display_name();
         }
     }
-    if manager.is_stopped() {
-        let registry = cx.registry.lock();
-        let needs_dns = |n: &&Network| manager.is_expected_on(n) && registry.endpoints.count_on(&n.id) > 0;
-        let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
-                       trunkline-dns`, or `trunkline dns` without systemd";
-        found.extend(
-            registry
-                .ready_networks()
-                .filter(needs_dns)
-                .map(|n| Finding::new(FindingCode::DnsNotRunning, "network", &n.name, problem)),
-        );
-    }
+    found.extend(check_server(manager, cx));
     Ok(found)
+}
+
+/// Reports networks that need the DNS server while it is not running.
+pub(crate) fn check_server(manager: &DnsManager, cx: &Context) -> Vec<Finding> {
+    if !manager.is_stopped() {
+        return Vec::new();
+    }
+    let registry = cx.registry.lock();
+    let needs_dns = |n: &&Network| manager.is_expected_on(n) && registry.endpoints.count_on(&n.id) > 0;
+    let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
+                   trunkline-dns`, or `trunkline dns` without systemd";
+    let networks = registry.ready_networks().filter(needs_dns);
+    networks.map(|n| Finding::new(FindingCode::DnsNotRunning, "network", &n.name, problem)).collect()
 }
 
 fn alias_conflicts(all: Vec<NameView>) -> Vec<Finding> {

@@ -44,6 +44,13 @@ pub(crate) fn list_networks(cx: &Context, managers: &Managers) -> Vec<NetworkVie
     registry.networks.ready_by_name().map(|n| full_network_view(cx, managers, &registry, n, &unwatched)).collect()
 }
 
+/// Lists all networks, sorted by name, without the endpoints of other hosts.
+pub(crate) fn list_networks_with_local_endpoints(cx: &Context, managers: &Managers) -> Vec<NetworkView> {
+    refresh_link_names(cx);
+    let registry = cx.registry.lock();
+    registry.networks.ready_by_name().map(|network| local_network_view(cx, managers, &registry, network)).collect()
+}
+
 /// Looks up a network by name or ID.
 pub(crate) fn get_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
     refresh_slaac_addresses(&managers.dhcp, cx);
@@ -69,14 +76,19 @@ fn full_network_view(
 
 /// Builds a network's view. Remote endpoints are included only if this host watches the network.
 pub(crate) fn network_view(cx: &Context, managers: &Managers, registry: &Registry, network: &Network) -> NetworkView {
+    let mut view = local_network_view(cx, managers, registry, network);
+    view.endpoints
+        .extend(registry.remote.on(&network.id).into_iter().filter_map(|e| build_endpoint_view(managers, registry, e)));
+    view
+}
+
+fn local_network_view(cx: &Context, managers: &Managers, registry: &Registry, network: &Network) -> NetworkView {
     let overlay = network.settings.driver.is_overlay();
     let mut view = base_network_view(managers, registry, network);
     view.scope = cx.records.scope().into();
     view.vtep = cx.this_host.vtep().filter(|_| overlay);
     view.warnings = mtu_warnings(registry, &cx.this_host.id, network);
     managers.iter().for_each(|manager| manager.describe_network(network, &mut view));
-    view.endpoints
-        .extend(registry.remote.on(&network.id).into_iter().filter_map(|e| build_endpoint_view(managers, registry, e)));
     view
 }
 

@@ -10,6 +10,7 @@
 //!
 //! All work happens in requests, so an unwatched daemon does none.
 
+mod findings;
 mod interfaces;
 mod memo;
 mod replies;
@@ -83,7 +84,7 @@ fn redacted(app: &App) -> Topology {
     Topology::assemble(&Sources {
         clustered: app.membership.is_some(),
         redacted: true,
-        store_name: public::store_type(&replies::store_name(app)),
+        store_name: public::store_type(app.engine.local_view().store_name()),
         store_state: app.engine.store_state().redact(),
         hosts: hosts.iter().map(|host| (host, reply(host.this))).collect(),
         stored: &stored,

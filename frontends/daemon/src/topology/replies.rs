@@ -89,7 +89,7 @@ impl Replies {
         Topology::assemble(&Sources {
             clustered: app.membership.is_some(),
             redacted: false,
-            store_name: store_name(app),
+            store_name: app.engine.local_view().store_name().to_owned(),
             store_state: self.store_state.clone(),
             hosts: hosts.collect(),
             stored: &self.stored,
@@ -103,9 +103,4 @@ fn read_store(app: &App, this: &HostId) -> Inventory {
     // If the thread cannot start, the sender is dropped and the wait ends immediately.
     let _ = thread::Builder::new().name("topology".into()).spawn(move || sender.send(engine.networks()));
     Inventory::new(this, &receiver.recv_timeout(STORE_TIMEOUT).unwrap_or_default())
-}
-
-/// Returns the store's type and location.
-pub(super) fn store_name(app: &App) -> String {
-    app.managed.as_ref().map(|managed| managed.config.store.address.to_string()).unwrap_or_default()
 }

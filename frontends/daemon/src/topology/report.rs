@@ -3,6 +3,7 @@
 //! An event invalidates the cached report. Changes that cause no event appear when it expires. Lifetimes grow with the
 //! number of endpoints, as the cost does, so that viewers use a small and constant share of a CPU.
 
+use super::findings::Checks;
 use super::interfaces;
 use super::memo::Memo;
 use crate::app::App;
@@ -21,7 +22,7 @@ use topology::{Inventory, MAX_EVENTS, Report};
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     report: Memo<Arc<Versioned>>,
-    findings: Memo<Vec<Finding>>,
+    checks: Arc<Checks>,
 }
 
 /// A report with a hash of its contents.
@@ -51,21 +52,25 @@ impl Query for ReportQuery {
             ApiError::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, "the host has not registered with the store yet")
                 .with_code(model::ErrorCode::HostNotFound)
         })?;
+        let Cache { report, checks } = &app.topology.report;
         if !self.cached {
             // The full check reads the whole store, so only the host that serves the request runs it.
-            let findings = if incoming.host().is_none() { app.engine.status().degraded } else { findings(&app.engine) };
+            let findings = match incoming.host() {
+                None => app.engine.status().degraded,
+                Some(_) => checks.findings(&app.engine, Duration::ZERO),
+            };
             return Ok(Some(build(app, &this, findings)));
         }
-        let cached = app.topology.report.report.get(event_count(&app.engine), || {
-            (Arc::new(build(app, &this, cached_findings(app, this.endpoints))), inventory_lifetime(this.endpoints))
-        });
+        let findings = cached_findings(app, this.endpoints);
+        let version = digest(&serde_json::to_vec(&(event_count(&app.engine), &findings)).unwrap_or_default());
+        let cached =
+            report.get(version, || (Arc::new(build(app, &this, findings)), inventory_lifetime(this.endpoints)));
         Ok((!self.known.contains(&cached.digest)).then(|| Versioned::clone(&cached)))
     }
 }
 
 fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
-    let mut inventory = Inventory::new(&this.id, &app.engine.networks());
-    inventory.endpoints.retain(|endpoint| endpoint.host == this.id);
+    let inventory = Inventory::new(&this.id, &app.engine.local_view().networks());
     let events = app.engine.events_since(Timestamp(0));
     let recent = events.iter().skip(events.len().saturating_sub(MAX_EVENTS));
     let events = recent.map(|event| Event::clone(event)).collect();
@@ -74,17 +79,9 @@ fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
     Versioned { digest: digest(&serde_json::to_vec(&(&this.id, &report)).unwrap_or_default()), report }
 }
 
-fn findings(engine: &Engine) -> Vec<Finding> {
-    engine.status().degraded
-}
-
 /// Returns this host's cached findings. Computing them inspects the namespace of each of the host's `endpoints`.
 pub(super) fn cached_findings(app: &App, endpoints: usize) -> Vec<Finding> {
-    // Containers start and stop all the time, and doing so rarely affects the findings.
-    let is_routine = |object, action| object == "sandbox" || matches!(action, "reserve" | "connect" | "disconnect");
-    let counts = app.engine.event_counts().into_iter();
-    let version = counts.filter(|((object, action), _)| !is_routine(*object, *action)).map(|(_, count)| count).sum();
-    app.topology.report.findings.get(version, || (findings(&app.engine), lifetime(endpoints, 50)))
+    app.topology.report.checks.findings(&app.engine, lifetime(10, 50, endpoints))
 }
 
 /// Returns the number of events since startup, which serves as the version of the cached values.
@@ -94,10 +91,10 @@ pub(super) fn event_count(engine: &Engine) -> u64 {
 
 /// Returns the lifetime of a cached list of `endpoints` endpoints.
 pub(super) fn inventory_lifetime(endpoints: usize) -> Duration {
-    lifetime(endpoints, 10)
+    lifetime(1, 10, endpoints)
 }
 
-/// Returns one second plus `millis_per_endpoint` for each endpoint, up to one minute.
-fn lifetime(endpoints: usize, millis_per_endpoint: u64) -> Duration {
-    Duration::from_millis(1000 + (endpoints as u64).saturating_mul(millis_per_endpoint).min(59_000))
+/// Returns `seconds` plus `millis_per_endpoint` for each endpoint, up to one minute.
+fn lifetime(seconds: u64, millis_per_endpoint: u64, endpoints: usize) -> Duration {
+    Duration::from_millis((seconds * 1000 + endpoints as u64 * millis_per_endpoint).min(60_000))
 }

@@ -54,8 +54,8 @@ fn routes(app: App) -> Router {
     let viewers = Viewers { api: app::routes(app.clone()), stats: Mutex::default(), explaining: Mutex::default() };
     Router::new()
         .route(path::TOPOLOGY, get(crate::topology::for_viewer).with_state(app))
-        .route("/v1/stats", get(stats))
-        .route("/v1/explain", post(explain))
+        .route(path::STATS, get(stats))
+        .route(path::EXPLAIN, post(explain))
         .fallback(async || read_only())
         .method_not_allowed_fallback(async || read_only())
         .with_state(Arc::new(viewers))

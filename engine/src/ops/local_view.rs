@@ -1,0 +1,41 @@
+//! Describes this host without reading the shared store, so that all hosts of a cluster can be polled.
+
+use crate::context::Context;
+use crate::managers::dns::check::check_server;
+use crate::managers::set::Managers;
+use crate::ops::reconcile::check::check_host_cached;
+use crate::ops::view::objects::list_networks_with_local_endpoints;
+use model::FindingCode;
+use model::view::{Finding, NetworkView};
+
+/// A handle for reading this host's own state. Its cost does not depend on the size of the cluster.
+#[derive(Clone, Copy)]
+pub struct LocalView<'a> {
+    cx: &'a Context,
+    managers: &'a Managers,
+}
+
+impl<'a> LocalView<'a> {
+    pub(crate) fn new(cx: &'a Context, managers: &'a Managers) -> Self {
+        Self { cx, managers }
+    }
+
+    /// Lists all networks by name, with only this host's endpoints. Address counts are complete only for the networks
+    /// that this host uses.
+    pub fn networks(self) -> Vec<NetworkView> {
+        list_networks_with_local_endpoints(self.cx, self.managers)
+    }
+
+    /// Returns this host's problems, without those that only a scan of the store finds.
+    pub fn findings(self) -> Vec<Finding> {
+        let failed = |error| vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)];
+        let mut found = check_host_cached(self.cx, self.managers).unwrap_or_else(failed);
+        found.extend(check_server(&self.managers.dns, self.cx));
+        found
+    }
+
+    /// Returns the store's type and location.
+    pub fn store_name(self) -> &'a str {
+        &self.cx.this_host.store_name
+    }
+}
