@@ -29,6 +29,8 @@ const PORT_TEST_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Port {
     requests: Arc<Requests>,
     server: Option<Server>,
+    /// A second listener for queries, which go to the host's current address even if it has changed since startup.
+    moved: Option<(IpAddr, Server)>,
 }
 
 impl Port {
@@ -41,7 +43,7 @@ impl Port {
             port_test: Mutex::default(),
             admitting: Mutex::new(()),
         };
-        let mut port = Self { requests: Arc::new(requests), server: None };
+        let mut port = Self { requests: Arc::new(requests), server: None, moved: None };
         let _ = port.maintain();
         port
     }
@@ -50,6 +52,12 @@ impl Port {
         self.requests.port_test.lock().take_if(|(since, _)| since.elapsed() > PORT_TEST_TIME);
         if self.server.is_none() {
             self.server = Some(Server::start(self.requests.address, self.requests.clone())?);
+        }
+        let current = self.requests.node.engine().ok().and_then(|(engine, _)| engine.vtep());
+        let current = current.filter(|address| *address != self.requests.address);
+        self.moved.take_if(|(address, _)| Some(*address) != current);
+        if let (Some(address), true) = (current, self.moved.is_none()) {
+            self.moved = Some((address, Server::start(address, self.requests.clone())?));
         }
         Ok(())
     }

@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 
 /// The longest time that a packet stays in the output buffer while further packets arrive.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
+/// The time after which a slow start is reported.
+const PROGRESS_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -126,12 +128,14 @@ struct Capture<'a> {
     /// The number of hosts whose packets are missing.
     missing: usize,
     flushed: Instant,
+    /// The time of the request, until the capture has started or the delay has been reported.
+    waiting: Option<Instant>,
 }
 
 impl<'a> Capture<'a> {
     fn new(args: &'a Args, names: Names) -> Self {
         let (interfaces, dropped, flushed) = (Vec::new(), Vec::new(), Instant::now());
-        Self { args, names, output: None, interfaces, dropped, packets: 0, missing: 0, flushed }
+        Self { args, names, output: None, interfaces, dropped, packets: 0, missing: 0, flushed, waiting: Some(flushed) }
     }
 
     /// Returns whether the capture continues.
@@ -144,6 +148,7 @@ impl<'a> Capture<'a> {
                 self.dropped.push(0);
             }
             CaptureMessage::Started => {
+                self.waiting = None;
                 self.output()?.flush()?;
                 report(&format!("Capturing on {}", self.describe()));
             }
@@ -163,7 +168,14 @@ impl<'a> Capture<'a> {
                 self.missing += 1;
                 output::warn(&warning);
             }
-            CaptureMessage::Idle => self.flush()?,
+            CaptureMessage::Idle => {
+                if self.waiting.take_if(|since| since.elapsed() > PROGRESS_DELAY).is_some()
+                    && io::stderr().is_terminal()
+                {
+                    report("Waiting for all hosts to start capturing...");
+                }
+                self.flush()?;
+            }
             CaptureMessage::End(ending) => {
                 match ending {
                     Ending::Complete => {}

@@ -61,7 +61,7 @@ impl CaptureQuery {
         }
         tracing::info!(user = self.user, host = host.name, "requesting a capture from another host");
         let mut relay = Relay { query: self, host: &host.name, queue, ready: Some(ready), interfaces: Vec::new() };
-        remote::stream(app, &host.id, self, SILENCE_TIMEOUT, &mut |chunk| relay.add(chunk))
+        remote::stream(app, host, self, SILENCE_TIMEOUT, &mut |chunk| relay.add(chunk))
     }
 }
 

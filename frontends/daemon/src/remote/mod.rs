@@ -49,29 +49,20 @@ impl Incoming<'_> {
 /// A host and its response.
 pub(crate) type HostResult<Q> = (HostView, Result<<Q as Query>::Response, ApiError>);
 
-/// Sends a query to one host. `timeout` does not apply to this host, whose handler runs to completion.
-pub(crate) fn call<Q: Query>(app: &App, host: &HostId, query: &Q, timeout: Duration) -> Result<Q::Response, ApiError> {
-    send(app, &find(app, host)?, query, timeout, None)
-}
-
 /// Sends a query to one host, and passes the chunks that it streams to `sink`. Fails if the host is silent for
 /// `idle_timeout`, so a handler with nothing to send must send empty chunks.
 pub(crate) fn stream<Q: Query>(
     app: &App,
-    host: &HostId,
+    host: &HostView,
     query: &Q,
     idle_timeout: Duration,
     sink: Sink<'_>,
 ) -> Result<Q::Response, ApiError> {
-    send(app, &find(app, host)?, query, idle_timeout, Some(sink))
+    send(app, host, query, idle_timeout, Some(sink))
 }
 
-/// Sends a query to all hosts concurrently, including this one. Returns their results, sorted by host name.
-pub(crate) fn call_all<Q: Query>(app: &App, query: &Q, timeout: Duration) -> Vec<HostResult<Q>> {
-    call_each(app, app.engine.cached_hosts(), query, timeout)
-}
-
-/// Sends a query to `hosts` concurrently, and returns their results in the same order.
+/// Sends a query to `hosts` concurrently, and returns their results in the same order. `timeout` does not apply
+/// to this host, whose handler runs to completion.
 pub(crate) fn call_each<Q: Query>(app: &App, hosts: Vec<HostView>, query: &Q, timeout: Duration) -> Vec<HostResult<Q>> {
     let call = |host: &HostView| match host.status {
         // Otherwise, every poll would wait for the timeout until the host is removed.
@@ -88,10 +79,6 @@ pub(crate) fn call_each<Q: Query>(app: &App, hosts: Vec<HostView>, query: &Q, ti
         threads.into_iter().map(|thread| thread.map_err(|_| failed())?.join().map_err(|_| failed())?).collect()
     });
     hosts.into_iter().zip(results).collect()
-}
-
-fn find(app: &App, id: &HostId) -> Result<HostView, ApiError> {
-    app.engine.cached_hosts().into_iter().find(|host| host.id == *id).ok_or_else(|| not_found(id))
 }
 
 fn not_found(id: &HostId) -> ApiError {

@@ -2,6 +2,7 @@
 
 use super::{Capture, capture_threads};
 use crate::fixtures::cluster::{Cluster, Underlay};
+use crate::fixtures::host::ip;
 use crate::fixtures::managed;
 use std::net::TcpListener;
 use std::path::Path;
@@ -110,6 +111,11 @@ fn managed_cluster_revokes_access_on_members_and_clients() {
     cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
     until!(cluster.cli(2, "capture c1 --duration 1s -w /dev/null").success());
     assert!(query(&underlay, 1, Some(stolen.path())).contains("permission_denied"));
+
+    // Queries follow a host whose address changes.
+    ip(&underlay.hosts[1], "address delete 192.168.56.12/24 dev eth0");
+    underlay.hosts[1].add_address("eth0", "192.168.56.22/24").unwrap();
+    until!(cluster.cli(0, "capture c1 --duration 1s -w /dev/null").success());
 }
 
 #[test]
