@@ -34,7 +34,7 @@ pub struct Sources<'a> {
     pub store_state: StoreState,
     /// Every host of the cluster, sorted by name.
     pub hosts: Vec<(&'a HostView, Reply<'a>)>,
-    /// The store's records, which stand in for the hosts without a report.
+    /// The store's records, which are used for the hosts without a report.
     pub stored: &'a Inventory,
 }
 

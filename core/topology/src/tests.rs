@@ -113,7 +113,7 @@ fn usage_and_parent_come_from_the_host_that_uses_the_network() {
 }
 
 #[test]
-fn store_stands_in_only_for_hosts_without_a_report() {
+fn store_is_used_only_for_hosts_without_a_report() {
     let stored = Inventory { networks: vec![], endpoints: vec![endpoint(1, "detached", 0), endpoint(2, "db", 1)] };
     let local = report(network("eth0", 2), vec![endpoint(3, "web", 0)]);
     let topology = assemble([Reply::Report(&local), Reply::Failed("timed out")], &stored);

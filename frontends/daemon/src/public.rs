@@ -219,7 +219,14 @@ impl Redact for HostView {
 
 impl Redact for Finding {
     fn redact(self) -> Self {
-        Self { code: self.code, object: self.object, name: self.name, problem: REDACTED.into(), hint: None }
+        let name = match self.object.as_str() {
+            "store" => store_type(&self.name),
+            "host" if self.name.parse::<std::net::IpAddr>().is_err() => self.name,
+            "network" | "overlay" | "pool" | "endpoint" | "parent" | "link" | "egress" | "tunnel" => self.name,
+            // Other names can be paths, store keys or underlay addresses.
+            _ => String::new(),
+        };
+        Self { code: self.code, object: self.object, name, problem: REDACTED.into(), hint: None }
     }
 }
 
@@ -276,6 +283,19 @@ mod tests {
         let redacted = model::Problem::new(problem.code, REDACTED);
         assert_eq!(Health::from(problem.clone()).redact(), redacted.clone().into());
         assert_eq!(problem.into_finding("network", "lan").redact(), redacted.into_finding("network", "lan"));
+    }
+
+    #[test]
+    fn redaction_drops_names_that_contain_private_values() {
+        for (object, name, expected) in [
+            ("store", "etcd://admin@192.0.2.5:2379", "etcd"),
+            ("host", "192.0.2.11", ""),
+            ("host", "h1", "h1"),
+            ("namespace", "/run/trunkline/netns/1", ""),
+            ("claim", "vni/256/", ""),
+        ] {
+            assert_eq!(Finding::new(model::FindingCode::RepairFailed, object, name, "").redact().name, expected);
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// Time that a request waits for the checks. It leaves a margin within the calling host's timeout.
 const WAIT: Duration = Duration::from_millis(1200);
 
-/// Age up to which the previous findings stand in for checks that are still running.
+/// Age up to which the previous findings are returned while the checks are still running.
 const MAX_AGE: Duration = Duration::from_secs(90);
 
 /// The latest findings, and whether newer ones are being computed.

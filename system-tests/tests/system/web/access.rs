@@ -1,4 +1,4 @@
-//! Who can see and do what through `trunkline web` and the viewer token.
+//! Tests of access control for `trunkline web` and the viewer token.
 
 use super::{bearer, curl, minimal_page, request, serve};
 use serde_json::{Value, json};
