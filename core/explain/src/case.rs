@@ -1,11 +1,11 @@
 //! The context of one request: typed queries, and the hosts that did not answer.
 
 use crate::inventory::{Inventory, Site, addresses};
-use crate::observation::{Entry, Flow, Route};
+use crate::observation::{Entry, Flow, Mac, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
 use crate::round::Interface;
 use crate::{Place, Protocol};
-use model::{HostId, MacAddr};
+use model::HostId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -100,7 +100,7 @@ impl<'a> Case<'a> {
     }
 
     /// Asks for `targets` on an interface's link. Returns `None` if the requests could not be sent.
-    pub(crate) fn solicit(&self, at: Interface<'_>, targets: &[IpAddr]) -> Option<Vec<(IpAddr, MacAddr)>> {
+    pub(crate) fn solicit(&self, at: Interface<'_>, targets: &[IpAddr]) -> Option<Vec<(IpAddr, Mac)>> {
         let action = Action::Solicit { link: at.link.index, targets: targets.to_vec() };
         let Answer::Owners(owners) = self.act_once(at.site, action)? else { return None };
         Some(owners)

@@ -181,7 +181,8 @@ impl Lookup<'_> {
             }
         };
         // Both forwarders know the source's own name without asking anyone.
-        let control = self.query(site, server, &self.source.name, Family::Ipv4);
+        let own_name = self.source.name.rsplit('/').next().unwrap_or_default();
+        let control = self.query(site, server, own_name, Family::Ipv4);
         if matches!((response, &control), (DnsResponse::Silent(_), Some(DnsResponse::Silent(_)))) {
             let fix = match server {
                 DOCKER_RESOLVER => "Check that Docker is running".into(),

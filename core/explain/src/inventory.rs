@@ -1,10 +1,10 @@
 //! Finds the containers and hosts that a request names.
 
-use crate::observation::Space;
+use crate::observation::{Mac, Space};
 use crate::step::list;
 use crate::{Error, Family, Place, Protocol};
 use model::view::{EndpointView, NetworkView};
-use model::{DriverKind, HostId, MacAddr, NetworkId, PortProtocol};
+use model::{DriverKind, HostId, NetworkId, PortProtocol};
 use std::net::{IpAddr, SocketAddr};
 
 /// The shortest prefix of an ID that identifies a container. Shorter ones would shadow names such as `db`.
@@ -157,8 +157,8 @@ impl Inventory {
         }
     }
 
-    pub(crate) fn with_mac(&self, mac: MacAddr) -> impl Iterator<Item = &EndpointView> {
-        self.endpoints().filter(move |endpoint| endpoint.mac == Some(mac))
+    pub(crate) fn with_mac(&self, mac: Mac) -> impl Iterator<Item = &EndpointView> {
+        self.endpoints().filter(move |endpoint| endpoint.mac.map(Mac::from) == Some(mac))
     }
 
     /// Returns the endpoint that publishes `at` on `host`, and the address to which the port is forwarded.

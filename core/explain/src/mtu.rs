@@ -119,9 +119,13 @@ fn too_large(case: &Case<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32) -> Step
     let is_narrow = |hop: &&Hop<'_>| hop.at.link.mtu < mtu + overhead(hop) && !(hop.seen.outgoing && overhead(hop) > 0);
     if let Some(hop) = trail.iter().find(is_narrow) {
         let (at, needed) = (hop.at, mtu + overhead(hop));
+        // An overlay's own MTU is right, so a container that exceeds it must come down.
+        let is_sender_wrong = matches!(at.site.space, Space::Overlay(_))
+            && at.state.links.iter().any(|link| link.vxlan.is_some() && link.mtu < mtu);
+        let (change, value) = if is_sender_wrong { (trail[0].at, at.link.mtu) } else { (at, needed) };
         return fail(case.place_of(at))
             .note(format!("The MTU of {} is {}, but the packet needs {needed}", case.name_of(at), at.link.mtu))
-            .with_fix(case.run_at(at, &format!("ip link set {} mtu {needed}", at.link.name)));
+            .with_fix(case.run_at(change, &format!("ip link set {} mtu {value}", change.link.name)));
     }
     let is_overlay = trail.iter().any(|hop| matches!(hop.at.site.space, Space::Overlay(_)));
     let network =

@@ -1,6 +1,7 @@
 //! Describes the part of a path that a packet was seen to take.
 
 use crate::case::Case;
+use crate::observation::Class;
 use crate::round::{Hop, Round};
 use crate::trail::Handoff;
 use crate::{Place, Step, StepKind};
@@ -11,6 +12,11 @@ pub(crate) fn narrate(case: &Case<'_>, round: &Round, trail: &[Hop<'_>]) -> Vec<
     let mut steps = Vec::new();
     for (index, hop) in trail.iter().enumerate() {
         let previous = index.checked_sub(1).map(|index| trail[index]);
+        let (wanted, actual) = (round.flow.destination, hop.seen.destination);
+        if previous.is_none() && hop.seen.class == Class::Request && wanted != actual {
+            let summary = format!("Destination {} becomes {}", socket(wanted), socket(actual));
+            steps.push(Step::ok(StepKind::Nat, case.place(hop.at.site), summary));
+        }
         steps.extend(previous.into_iter().flat_map(|previous| between(case, round, previous, *hop)));
         if let Some(handoff) = Handoff::observed(case, round, trail, index).filter(|handoff| !handoff.at.encrypts()) {
             steps.push(route(case, &handoff));

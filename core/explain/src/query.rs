@@ -1,8 +1,8 @@
 //! The questions that the reasoning asks a host, and their answers.
 
-use crate::observation::{Entry, Flow, Route, Space, State, Traced};
+use crate::observation::{Entry, Flow, Mac, Route, Space, State, Traced};
 use crate::{Family, Protocol};
-use model::{HostId, MacAddr, Timestamp};
+use model::{HostId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -83,7 +83,7 @@ pub enum Action {
     /// Lists the neighbor entries for an address. Answer: `Entries`.
     Neighbors(IpAddr),
     /// Lists the forwarding database entries for a MAC address, and the default ones. Answer: `Entries`.
-    Fdb(MacAddr),
+    Fdb(Mac),
     /// Asks who has each address, with ARP or neighbor discovery. Answer: `Owners`.
     Solicit {
         /// Interface index.
@@ -127,7 +127,7 @@ pub enum Answer {
     /// The table entries.
     Entries(Vec<Entry>),
     /// The addresses that were answered, each with the MAC address that answered.
-    Owners(Vec<(IpAddr, MacAddr)>),
+    Owners(Vec<(IpAddr, Mac)>),
     /// The resolver's configuration.
     Resolver(ResolverConfig),
     /// The DNS server's response.

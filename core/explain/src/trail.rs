@@ -5,9 +5,8 @@
 
 use crate::case::Case;
 use crate::inventory::Site;
-use crate::observation::{Class, Flow, Route, Sighting, Space};
+use crate::observation::{Class, Flow, Mac, Route, Sighting, Space};
 use crate::round::{Hop, Interface, Round};
-use model::MacAddr;
 use std::net::IpAddr;
 
 /// Limits the search, whose worst case is exponential. Real trails need fewer than a hundred visits.
@@ -82,7 +81,7 @@ pub(crate) struct Handoff<'a> {
     pub(crate) gateway: Option<IpAddr>,
     pub(crate) table: Option<u32>,
     /// The destination MAC address of the frame, if one was sent.
-    pub(crate) mac: Option<MacAddr>,
+    pub(crate) mac: Option<Mac>,
 }
 
 impl<'a> Handoff<'a> {

@@ -2,8 +2,7 @@
 
 use crate::filter::Select;
 use explain::Protocol;
-use explain::observation::{Class, IcmpError, Sighting, Tunnel};
-use model::MacAddr;
+use explain::observation::{Class, IcmpError, Mac, Sighting, Tunnel};
 use packet::ethertype;
 use std::net::{IpAddr, SocketAddr};
 
@@ -97,7 +96,7 @@ impl Decoder {
                     matches!(half(frame.bytes, *offset), Some(ethertype::VLAN | ethertype::SERVICE_VLAN))
                 };
                 let offset = [12, 16, 20].into_iter().find(|offset| !is_tag(offset))?;
-                let macs = (MacAddr(array(frame.bytes, 6)?), MacAddr(array(frame.bytes, 0)?));
+                let macs = (Mac(array(frame.bytes, 6)?), Mac(array(frame.bytes, 0)?));
                 (half(frame.bytes, offset)?, Some(macs), frame.bytes.get(offset + 2..)?)
             }
         };

@@ -3,8 +3,8 @@
 //! Attributes are picked by number instead of being parsed into typed messages, which fails as a whole if a new kernel
 //! or an unusual interface has one attribute that the parser does not expect.
 
+use explain::observation::Mac;
 use kernel::raw::{NetlinkError, Socket};
-use model::MacAddr;
 use netlink_packet_core::{NetlinkSerializable, NlasIterator};
 use std::io;
 use std::net::IpAddr;
@@ -91,8 +91,8 @@ impl<'a> Attributes<'a> {
         String::from_utf8_lossy(self.get(kind).unwrap_or_default()).trim_end_matches('\0').to_owned()
     }
 
-    pub(crate) fn mac(self, kind: u16) -> Option<MacAddr> {
-        self.array(kind).map(MacAddr)
+    pub(crate) fn mac(self, kind: u16) -> Option<Mac> {
+        self.array(kind).map(Mac)
     }
 
     pub(crate) fn address(self, kind: u16) -> Option<IpAddr> {

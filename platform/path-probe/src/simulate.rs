@@ -10,9 +10,8 @@ use crate::links;
 use crate::netlink::octets;
 use crate::tap::Tap;
 use explain::Protocol;
-use explain::observation::{Class, Flow, Link};
+use explain::observation::{Class, Flow, Link, Mac};
 use explain::query::Outcome;
-use model::MacAddr;
 use packet::{ethertype, internet_checksum};
 use std::io;
 use std::net::IpAddr;
@@ -48,7 +47,7 @@ pub(crate) fn receive(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
 }
 
 /// Builds the request. `flags` applies only to TCP.
-fn frame(flow: &Flow, source: IpAddr, mac: MacAddr, flags: u8) -> Vec<u8> {
+fn frame(flow: &Flow, source: IpAddr, mac: Mac, flags: u8) -> Vec<u8> {
     let (ipv6, mark, port) = (source.is_ipv6(), flow.mark.to_be_bytes(), flow.destination.port().to_be_bytes());
     let sequence = if flags == SYN { 1 } else { 2 };
     let (mut body, checksum_at) = match flow.protocol {

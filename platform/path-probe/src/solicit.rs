@@ -5,8 +5,7 @@ use crate::filter::Select;
 use crate::links;
 use crate::tap::Tap;
 use explain::Protocol;
-use explain::observation::{Class, Link};
-use model::MacAddr;
+use explain::observation::{Class, Link, Mac};
 use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -18,7 +17,7 @@ const ATTEMPTS: usize = 3;
 const ARP_SENDER: usize = 28;
 
 /// Returns who answers for `targets` on an interface of the calling thread's namespace.
-pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, MacAddr)>> {
+pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, Mac)>> {
     let link = links::list()?.into_iter().find(|link| link.index == index).ok_or(io::ErrorKind::NotFound)?;
     let mac = link.mac.ok_or(io::ErrorKind::Unsupported)?;
     let tap = Tap::open(index, Decoder { select: Select::Neighbors, protocol: Protocol::Icmp })?;
@@ -49,11 +48,11 @@ pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, 
 }
 
 /// Builds a probe without a sender address (RFC 5227), and an ordinary ARP request for devices that ignore probes.
-fn requests(link: &Link, mac: MacAddr, target: IpAddr) -> Vec<Vec<u8>> {
-    let mut frames = vec![packet::probe(mac, target)];
+fn requests(link: &Link, mac: Mac, target: IpAddr) -> Vec<Vec<u8>> {
+    let mut frames = vec![packet::probe(model::MacAddr(mac.0), target)];
     let sender = link.addresses.iter().find(|own| own.contains(&target) && own.addr() != target);
     if let Some(IpAddr::V4(sender)) = sender.map(|own| own.addr()) {
-        let mut request = packet::probe(mac, target);
+        let mut request = frames[0].clone();
         request[ARP_SENDER..ARP_SENDER + 4].copy_from_slice(&sender.octets());
         frames.push(request);
     }

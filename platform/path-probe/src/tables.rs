@@ -2,8 +2,7 @@
 
 use crate::netlink::{Message, Request, family, number_at, octets};
 use explain::Protocol;
-use explain::observation::{Entry, Flow, Route};
-use model::MacAddr;
+use explain::observation::{Entry, Flow, Mac, Route};
 use std::io;
 use std::net::IpAddr;
 
@@ -65,8 +64,8 @@ pub(crate) fn neighbors(address: IpAddr) -> io::Result<Vec<Entry>> {
 }
 
 /// Lists the entries for `mac`, and a VXLAN device's default entries, whose address is all zeros.
-pub(crate) fn fdb(mac: MacAddr) -> io::Result<Vec<Entry>> {
-    entries(libc::AF_BRIDGE as u8, |entry| entry.mac == Some(mac) || entry.mac == Some(MacAddr([0; 6])))
+pub(crate) fn fdb(mac: Mac) -> io::Result<Vec<Entry>> {
+    entries(libc::AF_BRIDGE as u8, |entry| entry.mac == Some(mac) || entry.mac == Some(Mac([0; 6])))
 }
 
 fn entries(family: u8, select: impl Fn(&Entry) -> bool) -> io::Result<Vec<Entry>> {

@@ -1,11 +1,10 @@
 //! Linux bridges: those of overlays, the egress bridge and Docker's.
 
 use super::{Leg, interface};
-use crate::observation::Space;
+use crate::observation::{Mac, Space};
 use crate::query::Action;
 use crate::round::{Hop, Interface};
 use crate::{Cause, Step, StepKind};
-use model::MacAddr;
 use plan::overlay::VXLAN;
 
 /// Examines why a bridge did not pass on a frame that it got from a port or from its own namespace.
@@ -14,7 +13,7 @@ pub(super) fn forward(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 }
 
 /// Examines why a bridge did not pass on a frame to the owner of `mac`.
-pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<Step> {
+pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: Mac) -> Option<Step> {
     let (case, site) = (leg.case, hop.at.site);
     let bridge = hop.at.master().unwrap_or(hop.at);
     if let Some(step) = interface::chain(leg, hop.at) {
@@ -47,14 +46,14 @@ pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<St
 }
 
 /// Returns the port that leads to `mac`: that of a local container, or else the VXLAN device.
-pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: MacAddr) -> Option<Interface<'a>> {
+pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: Mac) -> Option<Interface<'a>> {
     let ports = || leg.round.interfaces_in(hop.at.site);
     let local = ports().find(|port| leg.round.lower(*port).is_some_and(|peer| peer.link.mac == Some(mac)));
     local.or_else(|| ports().find(|port| port.link.vxlan.is_some() && !port.is(hop.at)))
 }
 
 /// Reports a bridge entry that sends `mac` to another port than `port`.
-pub(super) fn wrong_port(leg: &Leg<'_>, port: Interface<'_>, mac: MacAddr) -> Option<Step> {
+pub(super) fn wrong_port(leg: &Leg<'_>, port: Interface<'_>, mac: Mac) -> Option<Step> {
     let (case, bridge) = (leg.case, port.master()?);
     let entries = case.entries(port.site, Action::Fdb(mac))?;
     let entry =

@@ -42,11 +42,6 @@ pub(super) fn counted(leg: &Leg<'_>, site: &Site) -> Option<Step> {
             format!("Raise the net.netfilter.nf_conntrack_max sysctl on {}", case.inventory.host_name(&site.host));
         return Some(Step::failed(StepKind::Firewall, Cause::ConntrackFull, place, summary).with_fix(fix));
     }
-    if let Some(link) = state.links.iter().find(|link| link.xdp && link.dropped > 0) {
-        let summary = format!("The XDP program on {} of {name} drops the {packet}", link.name);
-        let fix = case.run_in(site, &state.path, &format!("ip link set {} xdp off", link.name));
-        return Some(Step::failed(StepKind::Firewall, Cause::TrafficControlDrop, place, summary).with_fix(fix));
-    }
     let first = state.drops.keys().next()?;
     let (reason, fix) = match first.as_str() {
         name if name.starts_with("Xfrm") => ("an IPsec policy", "Review `ip xfrm policy`"),

@@ -2,7 +2,7 @@
 
 use super::Leg;
 use crate::inventory::{Side, addresses};
-use crate::observation::Space;
+use crate::observation::{Mac, Space};
 use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Family, Step, StepKind, address};
@@ -54,7 +54,8 @@ pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
 fn link_of<'a>(leg: &Leg<'a>, side: &Side<'_>, endpoint: &EndpointView) -> Option<Interface<'a>> {
     let links = || side.site.iter().flat_map(|site| leg.round.interfaces_in(site));
     let by_address = links().find(|at| addresses(endpoint).any(|own| at.has(own)));
-    let by_mac = || links().find(|at| at.link.mac.is_some() && at.link.mac == endpoint.mac.or(endpoint.link_mac));
+    let by_mac =
+        || links().find(|at| at.link.mac.is_some() && at.link.mac == endpoint.mac.or(endpoint.link_mac).map(Mac::from));
     let by_name = || links().find(|at| Some(&at.link.name) == endpoint.link.as_ref());
     by_address.or_else(by_mac).or_else(by_name).or_else(|| links().find(|at| at.link.kind == "ipvlan"))
 }
@@ -80,7 +81,7 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
             .with_fix(case.run_at(at, &format!("ip address add {missing} dev {}", at.link.name)));
         return address::expired_lease(case, at).or(Some(step));
     }
-    let (mac, actual) = endpoint.mac.zip(at.link.mac).filter(|(mac, actual)| mac != actual)?;
+    let (mac, actual) = endpoint.mac.map(Mac::from).zip(at.link.mac).filter(|(mac, actual)| mac != actual)?;
     case.inventory.is_overlay(&endpoint.network_id).then(|| {
         let summary = format!("{} has the MAC address {actual}, but overlay {network} expects {mac}", case.name_of(at));
         Step::failed(StepKind::Neighbor, Cause::WrongNeighbor, case.place_of(at), summary)
@@ -119,6 +120,15 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
         fail(at, StepKind::Interface, Cause::NoCarrier, "has no carrier")
             .with_fix("Check its cable and the switch port"),
     )
+}
+
+/// Reports an XDP program on the interface that should have received the packet. It runs before any tap.
+pub(super) fn xdp(leg: &Leg<'_>, at: Interface<'_>) -> Option<Step> {
+    at.link.xdp.then(|| {
+        let summary = format!("The XDP program on {} does not pass the {}", leg.case.name_of(at), leg.packet());
+        let fix = leg.case.run_at(at, &format!("ip link set {} xdp off", at.link.name));
+        Step::failed(StepKind::Firewall, Cause::TrafficControlDrop, leg.case.place_of(at), summary).with_fix(fix)
+    })
 }
 
 /// Returns the bridge that an interface was created for, if it is not attached to any.

@@ -52,6 +52,7 @@ impl Leg<'_> {
             return Loss::AtOrigin(step.with_direction(self.direction));
         }
         let found = en_route(routing::separate_networks)
+            .or_else(|| en_route(routing::redirected))
             .or_else(|| {
                 firewall::traced(self, |traced, way| matches!(traced, Traced::Probe(_)) && way == self.direction)
             })
@@ -75,7 +76,7 @@ impl Leg<'_> {
             (true, Some(outer)) if self.round.is_uplink(hop.at) => tunnel::cross(self, hop, outer),
             (true, None) if self.round.is_uplink(hop.at) => switch::cross(self, hop),
             (true, _) if hop.at.link.kind == "bridge" => bridge::forward(self, hop),
-            (true, _) => interface::chain(self, hop.at),
+            (true, _) => interface::chain(self, hop.at).or_else(|| interface::xdp(self, self.round.lower(hop.at)?)),
             (false, Some(outer)) => tunnel::decapsulate(self, hop, outer),
             (false, None) if hop.at.link.port.is_some() => bridge::forward(self, hop),
             (false, None) => routing::receive(self, hop),

@@ -1,13 +1,12 @@
 //! ARP and IPv6 neighbor discovery.
 
 use super::{Leg, bridge, firewall, routing, switch};
-use crate::observation::{Class, Route, Space, Traced};
+use crate::observation::{Class, Mac, Route, Space, Traced};
 use crate::query::Action;
 use crate::round::Interface;
 use crate::step::list;
 use crate::trail::{self, Handoff};
 use crate::{Cause, Step, StepKind, narrate};
-use model::MacAddr;
 
 /// Returns the routing decisions on the trail that used a neighbor's MAC address, the latest first.
 fn handoffs<'a>(leg: &Leg<'a>) -> impl Iterator<Item = (usize, Handoff<'a>)> {
@@ -26,7 +25,7 @@ fn owner<'a>(leg: &Leg<'a>, handoff: &Handoff<'_>) -> Option<Interface<'a>> {
     owners().find(|at| at.site.host == handoff.at.site.host).or_else(|| owners().find(is_peer))
 }
 
-fn answers(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Vec<MacAddr>> {
+fn answers(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Vec<Mac>> {
     Some(leg.case.solicit(handoff.at, &[handoff.next_hop()])?.into_iter().map(|(_, mac)| mac).collect())
 }
 

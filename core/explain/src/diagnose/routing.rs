@@ -45,6 +45,19 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
     })
 }
 
+/// Reports a NAT rule that sends a request for a container's own address somewhere else.
+pub(super) fn redirected(leg: &Leg<'_>) -> Option<Step> {
+    let wanted = leg.flow.destination.ip();
+    let is_own = leg.to.endpoint()?.addresses.iter().any(|own| own.addr() == wanted);
+    let hop = leg.trail.iter().find(|hop| hop.seen.destination.ip() != wanted).filter(|hop| hop.seen.outgoing)?;
+    (is_own && leg.direction == Direction::Request).then(|| {
+        let (name, actual) = (leg.case.name(hop.at.site), hop.seen.destination.ip());
+        let summary = format!("A NAT rule in {name} redirects the request for {wanted} to {actual}");
+        let fix = format!("{}, and delete the rule", leg.case.run_at(hop.at, "nft list ruleset | grep -i dnat"));
+        Step::failed(StepKind::Nat, Cause::WrongRoute, leg.case.place(hop.at.site), summary).with_fix(fix)
+    })
+}
+
 /// Examines why `site` did not send a packet. `input` is the interface on which a forwarded packet arrived.
 pub(super) fn send(leg: &Leg<'_>, site: &Site, flow: Flow, input: Option<u32>) -> Option<Step> {
     let (case, destination) = (leg.case, flow.destination.ip());
@@ -90,7 +103,16 @@ fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &Route) -> S
 /// Examines why a namespace neither forwarded nor answered a packet that it received.
 pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let (case, at) = (leg.case, hop.at);
-    let destination = translated(leg, hop);
+    let (destination, mac) = (translated(leg, hop), hop.seen.macs.map(|macs| macs.1));
+    let is_child =
+        |child: &Interface<'_>| child.shares_parent() && leg.round.lower(*child).is_some_and(|lower| lower.is(at));
+    if let Some(child) = leg.round.interfaces().filter(is_child).find(|child| child.has(destination.ip())) {
+        return to_child(leg, child);
+    }
+    if mac.is_some_and(|mac| !mac.is_multicast() && Some(mac) != at.link.mac) {
+        // The frame was only passing by.
+        return None;
+    }
     if let Some(step) = reverse_path(leg, at, hop.seen.source.ip()) {
         return Some(step);
     }
@@ -113,6 +135,16 @@ pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         return Some(step.note(format!("{key} is 0")).with_fix(case.run_at(at, &format!("sysctl -w {key}=1"))));
     }
     send(leg, at.site, Flow { destination, ..flow_of(leg.round, hop.seen, hop.seen) }, Some(at.link.index))
+}
+
+/// Examines why a parent interface did not pass a frame to the macvlan or ipvlan interface `child`.
+fn to_child(leg: &Leg<'_>, child: Interface<'_>) -> Option<Step> {
+    let filtered = (child.link.isolation.as_deref() == Some("source")).then(|| {
+        let summary = format!("{} is in source mode, and does not list the sender", leg.case.name_of(child));
+        Step::failed(StepKind::Interface, Cause::Isolated, leg.case.place_of(child), summary)
+            .with_fix("Add the sender's MAC address to the interface's list, or use a network in bridge mode")
+    });
+    interface::chain(leg, child).or(filtered).or_else(|| interface::xdp(leg, child))
 }
 
 /// Returns the destination that a received packet has after NAT.

@@ -6,7 +6,7 @@ use crate::observation::{Class, IcmpError, Route, Space};
 use crate::query::Outcome;
 use crate::round::{Hop, Interface};
 use crate::trail::Handoff;
-use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind};
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address};
 use std::net::IpAddr;
 
 /// How long the host waits for a response when it repeats a container's probe, in milliseconds.
@@ -20,6 +20,7 @@ pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         .or_else(|| neighbor::silent(leg))
         .or_else(|| filters_macs(leg, next_hop))
         .or_else(|| untranslated(leg, hop))
+        .or_else(|| address::duplicate(leg.case, leg.round, leg.from))
 }
 
 /// Returns the macvlan or ipvlan interface of a side's endpoint, and its parent.
@@ -100,11 +101,12 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     let (child, parent) = if handoff.at.shares_parent() { (handoff.at, target) } else { (target, handoff.at) };
     let place = leg.case.place_of(child);
     let network = place.network.clone()?;
+    let (name, parent_name) = (leg.case.name(child.site), leg.case.name_of(parent));
     (child.shares_parent() && leg.round.lower(child)?.is(parent)).then(|| {
-        let summary = format!("The {} driver isolates {} from its own host", child.link.kind, leg.case.name(child.site));
+        let summary = format!("The {} driver isolates {name} from its own host", child.link.kind);
         Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
-            .note(format!("The kernel passes no frames between {} and the interfaces on top of it", leg.case.name_of(parent)))
-            .with_fix(format!("Run `trunkline network update {network} -o host_access=true`, and use the host's address on that network"))
+            .note(format!("The kernel passes no frames between {parent_name} and the interfaces on top of it"))
+            .with_fix(format!("Run `trunkline network update {network} -o host_access=true`"))
     })
 }
 
@@ -178,13 +180,20 @@ pub(super) fn rejection(leg: &Leg<'_>) -> Option<Step> {
     })
 }
 
+/// Mentions an XDP program on the receiving host's uplink, which would drop a packet before it can be seen.
+pub(super) fn xdp_program(leg: &Leg<'_>) -> Option<String> {
+    let mut uplinks = leg.round.interfaces_in(&Site::host(&leg.to.site.as_ref()?.host));
+    let at = uplinks.find(|at| at.link.xdp && leg.round.is_uplink(*at))?;
+    Some(format!("{} has an XDP program, which may drop it", leg.case.name_of(at)))
+}
+
 /// Returns the step for a packet that left the watched hosts, without any sign of a fault.
 pub(super) fn beyond(leg: &Leg<'_>, summary: String) -> Step {
     let (case, to) = (leg.case, &leg.to.name);
     let step = Step::failed(StepKind::Switch, Cause::PacketLost, Place::default(), summary);
     if leg.to.site.as_ref().is_some_and(|site| case.is_inspected(&site.host)) {
         let fix = "Check the access lists and routes of the switches and routers in between";
-        return step.note(format!("It did not arrive at {to}")).with_fix(fix);
+        return step.note(format!("It did not arrive at {to}")).notes(xdp_program(leg)).with_fix(fix);
     }
     if leg.direction == Direction::Request && leg.flow.protocol == Protocol::Udp {
         return Step { cause: Some(Cause::NoReply), status: Status::Unknown, ..step }

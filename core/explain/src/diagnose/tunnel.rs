@@ -1,12 +1,12 @@
 //! VXLAN and WireGuard.
 
-use super::{Leg, bridge, firewall, interface, neighbor, routing};
+use super::{Leg, bridge, firewall, interface, neighbor, routing, switch};
 use crate::inventory::Site;
-use crate::observation::{Class, Flow, Space, Traced, Tunnel};
+use crate::observation::{Class, Flow, Mac, Space, Traced, Tunnel};
 use crate::query::Action;
 use crate::round::Hop;
 use crate::{Cause, Place, Protocol, Step, StepKind};
-use model::{HostId, MacAddr};
+use model::HostId;
 use std::net::{IpAddr, SocketAddr};
 
 const REPAIR: &str =
@@ -38,7 +38,7 @@ fn blocked(leg: &Leg<'_>, vtep: IpAddr) -> Option<Step> {
 }
 
 /// Reports that the frames for an endpoint are sent to a host that it is not on.
-fn wrong_vtep(leg: &Leg<'_>, mac: MacAddr, remote: IpAddr) -> Option<Step> {
+fn wrong_vtep(leg: &Leg<'_>, mac: Mac, remote: IpAddr) -> Option<Step> {
     let case = leg.case;
     let device = leg.trail.iter().rfind(|hop| hop.at.link.vxlan.is_some())?.at;
     let endpoint = case.inventory.with_mac(mac).find(|e| device.site.space == Space::Overlay(e.network_id.clone()))?;
@@ -66,12 +66,11 @@ pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>, outer: Tunnel) -> Option<Step> 
         return Some(step);
     }
     let (from, to, port) = (case.name(hop.at.site), case.inventory.host_name(peer), outer.destination.port());
-    let mut programs = leg.round.interfaces_in(&Site::host(peer)).filter(|at| at.link.xdp);
     case.is_inspected(peer).then(|| {
         let summary = format!("VXLAN packets from {from} do not arrive at {to}");
         Step::failed(StepKind::Tunnel, Cause::TunnelBlocked, Place::default(), summary)
             .note(format!("The packet left {} for {}", case.name_of(hop.at), outer.destination))
-            .notes(programs.next().map(|at| format!("{} has an XDP program, which may drop it", case.name_of(at))))
+            .notes(switch::xdp_program(leg))
             .with_fix(format!(
                 "Allow UDP port {port} from {} to {remote} in the network between the hosts",
                 outer.source

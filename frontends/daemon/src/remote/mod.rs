@@ -103,7 +103,7 @@ fn send<Q: Query>(
     let response = queries.ok_or_else(|| not_found(&host.id))?.call(&host.id, Q::NAME, &body, timeout, sink)?;
     serde_json::from_slice(&response).map_err(|_| {
         let hint = "run the same version of Trunkline on both hosts";
-        let message = format!("host {} sent an invalid response to a {} query; hint: {hint}", host.name, Q::NAME);
+        let message = format!("host {} sent an invalid response to the {} query; hint: {hint}", host.name, Q::NAME);
         ApiError::new(StatusCode::BAD_GATEWAY, message).with_code(ErrorCode::InvalidResponse)
     })
 }
