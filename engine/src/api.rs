@@ -15,6 +15,7 @@ use crate::managers::overlay::gossip::{answer_peer_lookup, handle_gossip_event};
 use crate::managers::overlay::limits::vxlan_ports;
 use crate::managers::overlay::peer_view::list_peers;
 use crate::managers::set::Managers;
+use crate::managers::stats::Traffic;
 use crate::managers::wireguard::handle::Encryption;
 use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, release_host, remove_host};
@@ -189,6 +190,11 @@ impl Engine {
     /// Returns the current object counts for metrics.
     pub fn gauges(&self) -> Gauges {
         gauges(&self.cx, &self.managers)
+    }
+
+    /// Reads this host's traffic counters. Concurrent callers share one sample, which is less than a second old.
+    pub fn traffic(&self) -> Arc<Traffic> {
+        self.managers.stats.sample(&self.cx)
     }
 
     /// Creates a network and, if necessary, its parent interface.

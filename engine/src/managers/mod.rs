@@ -11,6 +11,7 @@ pub(crate) mod overlay;
 pub(crate) mod probe;
 pub(crate) mod routes;
 pub(crate) mod set;
+pub(crate) mod stats;
 pub(crate) mod wireguard;
 
 use crate::Error;

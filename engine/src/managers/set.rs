@@ -12,6 +12,7 @@ use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::overlay::OverlayManager;
 use crate::managers::probe::ProbeManager;
 use crate::managers::routes::RouteManager;
+use crate::managers::stats::StatsManager;
 use crate::managers::wireguard::WireguardManager;
 use crate::managers::wireguard::record::validate_encryption_record;
 use crate::managers::wireguard::underlay::WireguardUnderlay;
@@ -29,6 +30,7 @@ pub(crate) struct Managers {
     pub(crate) egress: Arc<EgressManager>,
     pub(crate) wireguard: Arc<WireguardManager>,
     pub(crate) overlay: Arc<OverlayManager>,
+    pub(crate) stats: Arc<StatsManager>,
     ordered: Vec<Arc<dyn Manager>>,
     /// Held while changes are delivered, to keep them in order. Taken before the managers' locks and the registry.
     delivery: Mutex<()>,
@@ -49,8 +51,10 @@ impl Managers {
             vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone(), egress.clone()];
         // An encrypted overlay needs the tunnel's namespace.
         ordered.extend::<[Arc<dyn Manager>; 3]>([wireguard.clone(), overlay.clone(), Arc::new(RouteManager)]);
+        let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
+        ordered.push(stats.clone());
         ordered.extend(extra);
-        Self { dhcp, probe, dns, host_access, egress, wireguard, overlay, ordered, delivery: Mutex::default() }
+        Self { dhcp, probe, dns, host_access, egress, wireguard, overlay, stats, ordered, delivery: Mutex::default() }
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<dyn Manager>> {

@@ -3,9 +3,14 @@
 use crate::context::Context;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::check::check_host_cached;
+use crate::registry::Registry;
+use crate::system::now;
+use ipnet::IpNet;
+use model::{AddressRange, FindingCode, Network, Timestamp};
+use std::net::IpAddr;
 
 /// A snapshot of the engine's object counts.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Gauges {
     /// Number of networks.
     pub networks: usize,
@@ -15,28 +20,102 @@ pub struct Gauges {
     pub remote_endpoints: usize,
     /// Number of running sandboxes.
     pub sandboxes_running: usize,
-    /// Number of problems that `trunkline check` reports for this host.
-    pub degraded: usize,
+    /// The code of each problem that `trunkline check` reports for this host.
+    pub findings: Vec<FindingCode>,
     /// Number of overlays that have a namespace on this host.
     pub overlays: usize,
     /// Number of remote endpoints on the overlays that are active on this host.
     pub peers: usize,
     /// Number of detached endpoints whose removal has not been written to the shared store yet.
     pub held: usize,
+    /// The address pools of the networks that this host uses, oldest network first.
+    pub pools: Vec<PoolUsage>,
+    /// The leases on those networks that use DHCP or DHCPv6, oldest network first.
+    pub leases: Vec<LeaseCounts>,
+}
+
+/// The usage of one subnet's dynamic ranges by all hosts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PoolUsage {
+    /// Network name.
+    pub network: String,
+    /// The subnet.
+    pub subnet: IpNet,
+    /// Number of addresses in the ranges, including reserved ones such as the gateway.
+    pub size: u128,
+    /// Number of addresses that can still be allocated.
+    pub available: u128,
+}
+
+/// The DHCP and DHCPv6 leases of this host's endpoints on one network.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LeaseCounts {
+    /// Network name.
+    pub network: String,
+    /// Number of leases that are not due for renewal.
+    pub bound: usize,
+    /// Number of valid leases whose renewal time (T1) has passed.
+    pub renewing: usize,
+    /// Number of expired leases.
+    pub expired: usize,
+    /// The earliest expiry, or `None` if no lease expires.
+    pub next_expiry: Option<Timestamp>,
 }
 
 pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
-    let degraded = check_host_cached(cx, managers).map_or(1, |found| found.len());
+    let findings = match check_host_cached(cx, managers) {
+        Ok(found) => found.iter().map(|finding| finding.code).collect(),
+        Err(_) => vec![FindingCode::InspectionFailed],
+    };
+    let is_standalone = cx.records.watched_revision().is_none();
     let peers = managers.overlay.peer_counts();
     let registry = cx.registry.lock();
+    // A cluster member knows the allocations only of the networks that it uses.
+    let is_used = |network: &&Network| is_standalone || registry.endpoints.count_on(&network.id) > 0;
+    let mut used: Vec<&Network> = registry.networks.ready_by_name().filter(is_used).collect();
+    used.sort_by_key(|network| network.created);
     Gauges {
         networks: registry.networks.len(),
         endpoints: registry.endpoints.len(),
         remote_endpoints: registry.remote.len(),
         sandboxes_running: registry.sandboxes.running().count(),
-        degraded,
+        findings,
         overlays: peers.len(),
         peers: peers.iter().sum(),
         held: registry.outbox.idle(),
+        pools: used.iter().flat_map(|network| pool_usage(&registry, network)).collect(),
+        leases: used.iter().filter_map(|network| lease_counts(managers, &registry, network)).collect(),
     }
+}
+
+/// Returns the usage of a network's subnets, except for those whose addresses a DHCP server allocates.
+fn pool_usage(registry: &Registry, network: &Network) -> Vec<PoolUsage> {
+    let number = |address| match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()),
+        IpAddr::V6(address) => address.to_bits(),
+    };
+    let size = |range: &AddressRange| (number(range.last()) - number(range.first())).saturating_add(1);
+    let usage = |subnet: &model::Subnet| {
+        let size = subnet.ranges.iter().map(size).reduce(u128::saturating_add).unwrap_or(size(&subnet.prefix.into()));
+        let available = registry.addresses.allocator().counts(&network.name, &subnet.prefix).ok()?.dynamic_available;
+        Some(PoolUsage { network: network.name.to_string(), subnet: subnet.prefix, size, available })
+    };
+    network.subnets.iter().filter(|subnet| subnet.is_ipv6() || !network.settings.dhcp).filter_map(usage).collect()
+}
+
+fn lease_counts(managers: &Managers, registry: &Registry, network: &Network) -> Option<LeaseCounts> {
+    let endpoints = registry.endpoints.on(&network.id);
+    let leases: Vec<_> = endpoints.iter().flat_map(|endpoint| managers.dhcp.lease_times(&endpoint.id)).collect();
+    let next_expiry = leases.iter().filter_map(|(_, expiry)| *expiry).min();
+    let mut counts = LeaseCounts { network: network.name.to_string(), next_expiry, ..LeaseCounts::default() };
+    let now = now();
+    let has_passed = |time: &Option<Timestamp>| time.is_some_and(|time| time <= now);
+    for (renewal, expiry) in &leases {
+        match (has_passed(renewal), has_passed(expiry)) {
+            (_, true) => counts.expired += 1,
+            (true, false) => counts.renewing += 1,
+            (false, false) => counts.bound += 1,
+        }
+    }
+    (network.settings.dhcp || !leases.is_empty()).then_some(counts)
 }

@@ -89,7 +89,7 @@ pub const EXPORT: &str = "/v1/store/export";
 /// GET returns this host's [`traffic::Stats`], those of every host with `?all=true`, or those of some hosts with
 /// `?hosts=REFERENCE,...`.
 pub const STATS: &str = "/v1/stats";
-/// GET returns Prometheus metrics in the OpenMetrics text format.
+/// GET returns Prometheus metrics in the text format, or in OpenMetrics if the `Accept` header asks for it.
 pub const METRICS: &str = "/metrics";
 /// POST removes orphaned resources and lists them. With `?dry_run=true`, it only lists them.
 pub const GC: &str = "/v1/gc";

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::{
     check, cluster, daemon, dns, document, endpoint, events, exec, explain, gc, host, install, logs, network, parent,
-    peers, ps, rm, run, status, stop, store, version,
+    peers, ps, rm, run, stats, status, stop, store, version,
 };
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
@@ -92,6 +92,13 @@ enum Command {
     /// shared between hosts (etcd or Consul).
     #[command(subcommand, arg_required_else_help = true)]
     Store(store::Command),
+    /// Show live traffic statistics for containers and networks
+    ///
+    /// RX is the traffic that a container receives, and TX is the traffic that it sends. Rates are in bits per second,
+    /// and totals in bytes. DROPS and ERRORS count packets in both directions, but not those that a firewall drops.
+    ///
+    /// Any user can see this host's statistics. Other hosts require access to the API socket.
+    Stats(stats::Args),
     /// Stream events from the daemon
     Events(events::Args),
     /// Show the status of the daemon and the store
@@ -173,6 +180,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Cluster(command) => cluster::dispatch(&command, &session),
         Command::Host(command) => host::dispatch(&command, &session),
         Command::Store(command) => store::dispatch(&command, &session),
+        Command::Stats(args) => stats::run(&args, &session),
         Command::Events(args) => events::run(&args, &session),
         Command::Status(args) => status::run(&args, &session),
         Command::Web(args) => crate::web::run(&args, &session),

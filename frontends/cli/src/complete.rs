@@ -25,7 +25,7 @@ pub(crate) fn networks() -> ArgValueCompleter {
 }
 
 /// Completes the names of networks and of the containers of all runtimes.
-pub(crate) fn capture_targets() -> ArgValueCompleter {
+pub(crate) fn containers_and_networks() -> ArgValueCompleter {
     completer(|client| {
         let endpoints = client.send(&call::endpoints())?.into_iter();
         let names: std::collections::BTreeSet<_> = endpoints.flat_map(|e| [e.name, e.network]).collect();

@@ -55,6 +55,9 @@ pub(crate) enum Error {
     /// The sandbox's process is not running.
     #[error("sandbox {name} is not running; hint: {hint}")]
     NotRunning { name: String, hint: &'static str },
+    /// An argument of `stats` matches nothing.
+    #[error("container or network {name} not found; hint: list them with `trunkline endpoint ls`")]
+    NoSuchTarget { name: String },
     /// The sandbox has no log file.
     #[error("sandbox {name} has no log because it was started without --detach")]
     NoLog { name: String },
@@ -123,6 +126,7 @@ impl Error {
             Self::Preparation(_) | Self::CommandNotFound { .. } | Self::CommandNotExecutable { .. } => {
                 ErrorCode::CommandFailed
             }
+            Self::NoSuchTarget { .. } => ErrorCode::EndpointNotFound,
             Self::NotRunning { .. } => ErrorCode::SandboxNotRunning,
             Self::KillTimeout { .. } => ErrorCode::SandboxRunning,
             Self::Import { .. } => ErrorCode::StoreError,

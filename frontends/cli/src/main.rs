@@ -36,6 +36,7 @@ mod reference;
 mod rm;
 mod run;
 mod session;
+mod stats;
 mod status;
 mod stop;
 mod store;

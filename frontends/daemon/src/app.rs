@@ -1,7 +1,7 @@
 //! The API's routes and their handlers.
 
 use crate::gossip::Membership;
-use crate::metrics::{Latency, Metrics};
+use crate::metrics::{Format, Latency, Metrics};
 use crate::public::{self, Redact, StatusCache};
 use crate::response::{ApiError, json};
 use crate::{body, cluster, cni, events, export, peer_checks};
@@ -9,7 +9,7 @@ use api::{MAX_BODY, path};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
-use axum::http::{Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, post};
 use axum::{Extension, Router};
@@ -84,6 +84,7 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::GC, post(gc)),
         (path::EXPORT, get(records)),
         (path::METRICS, get(metrics)),
+        (path::STATS, get(crate::stats::get)),
         (path::CNI, post(cni::call)),
     ];
     handlers.extend(cluster::handlers());
@@ -373,10 +374,11 @@ async fn records(State(app): State<App>) -> ApiResult {
     export::records(&app.engine)
 }
 
-pub(crate) async fn metrics(State(app): State<App>) -> ApiResult {
-    let text = app.metrics.encode(&app.engine, app.membership.as_deref());
+pub(crate) async fn metrics(State(app): State<App>, headers: HeaderMap) -> ApiResult {
+    let format = Format::negotiate(&headers);
+    let text = app.metrics.encode(&app.engine, app.membership.as_deref(), format);
     let text = text.map_err(|_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to encode the metrics"))?;
-    Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())
+    Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())
 }
 
 async fn gc(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {

@@ -67,6 +67,8 @@ pub struct Config {
     pub egress_pool: Option<IpNet>,
     /// TCP listen address for metrics.
     pub metrics: Option<Setting<SocketAddr>>,
+    /// Maximum number of endpoints that get their own series in the metrics.
+    pub metrics_endpoints: usize,
     /// Host addresses on which the DNS server also listens, for clients on this host or the LAN.
     pub dns_listen: Vec<SocketAddr>,
     /// Directory for the Docker plugin sockets. If `None`, the plugins are served only if systemd passes their sockets.
@@ -166,6 +168,7 @@ impl Config {
         let host_access = layers.get(|l| &l.host_access).map(parse_host_access).transpose()?;
         let pool = layers.get(|l| &l.egress_pool).map(|s| s.parse("egress_pool", egress_pool)).transpose()?;
         let metrics = layers.get(|l| &l.metrics).map(|s| s.parse("metrics", address::listener)).transpose()?;
+        let metrics_endpoints = layers.get(|l| &l.metrics_endpoints).map(|s| s.parse("metrics_endpoints", count));
         let dns_listen = layers.get(|l| &l.dns_listen).map(parse_dns_listen).transpose()?;
         let wireguard = wireguard::load(layers, &state_dir)?;
         let remote_capture =
@@ -203,6 +206,7 @@ impl Config {
             remote_capture: remote_capture.is_some_and(|s| s.value),
             egress_pool: pool.map(|s| s.value),
             metrics,
+            metrics_endpoints: metrics_endpoints.transpose()?.map_or(0, |s| s.value),
             dns_listen: dns_listen.unwrap_or_default(),
             docker_plugins: layers.value(|l| &l.docker_plugins),
             docker_socket: Some(docker_socket).filter(|path| path != Path::new("none")),
@@ -253,6 +257,10 @@ fn boolean(text: &str) -> Result<bool, String> {
         "false" | "0" => Ok(false),
         _ => Err(format!("{text:?} is not a boolean; hint: use true or false")),
     }
+}
+
+fn count(text: &str) -> Result<usize, String> {
+    text.parse().map_err(|_| format!("{text:?} is not a count; hint: use a number such as 200"))
 }
 
 fn log_format(text: &str) -> Result<LogFormat, String> {

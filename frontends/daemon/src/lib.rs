@@ -40,6 +40,7 @@ mod sandbox_logs;
 mod serve;
 mod service;
 mod startup_error;
+mod stats;
 mod topology;
 mod viewer;
 mod vtep;

@@ -1,18 +1,22 @@
-//! The Prometheus metrics served at `/metrics`.
+//! The Prometheus metrics served at `/metrics`. A system test compares them with `docs/reference/metrics.md`.
 
+mod dns;
 mod instrumented_store;
+mod networks;
 mod process;
 mod scrape;
 
 pub(crate) use instrumented_store::{InstrumentedStore, StoreMetrics};
+pub(crate) use scrape::Format;
 
 use crate::dns_feed::Reports;
 use crate::gossip::Membership;
-use engine::Engine;
+use engine::{Engine, Gauges};
+use model::FindingCode;
 use model::view::{HostState, StoreState};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
-use scrape::{Scrape, labeled_counter, labeled_gauge};
+use scrape::{Scrape, labels};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,26 +54,35 @@ pub(crate) struct Metrics {
     pub(crate) store: Arc<StoreMetrics>,
     /// The DNS server's counters.
     pub(crate) dns: Arc<Reports>,
+    /// Maximum number of endpoints that get series of their own.
+    pub(crate) max_endpoints: usize,
 }
 
 impl Metrics {
-    /// Collects all metrics and encodes them in the OpenMetrics text format.
-    pub(crate) fn encode(&self, engine: &Engine, membership: Option<&Membership>) -> Result<String, fmt::Error> {
+    /// Collects all metrics and encodes them.
+    pub(crate) fn encode(
+        &self,
+        engine: &Engine,
+        membership: Option<&Membership>,
+        format: Format,
+    ) -> Result<String, fmt::Error> {
         let mut scrape = Scrape::default();
-        let version = labeled_gauge([([("version", env!("CARGO_PKG_VERSION"))], 1)]);
-        scrape.add("trunkline_build_info", "Trunkline build information. The value is always 1.", version);
-        self.collect_state(engine, &mut scrape);
+        let version = [(labels([("version", env!("CARGO_PKG_VERSION"))]), 1)];
+        scrape.gauges("trunkline_build_info", "Trunkline build information. The value is always 1.", version);
+        let gauges = engine.gauges();
+        self.collect_state(engine, &gauges, &mut scrape);
+        networks::collect(&mut scrape, &engine.traffic(), &gauges, self.max_endpoints);
+        dns::collect(&mut scrape, self.dns.latest(), engine.dns_listeners().len());
         self.collect_requests(engine, &mut scrape);
         self.collect_store(engine, &mut scrape);
         if let Some(membership) = membership {
             collect_gossip(membership, &mut scrape);
         }
         process::collect(&mut scrape);
-        scrape.encode()
+        scrape.encode(format)
     }
 
-    fn collect_state(&self, engine: &Engine, scrape: &mut Scrape) {
-        let gauges = engine.gauges();
+    fn collect_state(&self, engine: &Engine, gauges: &Gauges, scrape: &mut Scrape) {
         scrape.gauge("trunkline_networks", "Number of networks.", gauges.networks);
         scrape.gauge("trunkline_endpoints", "Number of endpoints on this host.", gauges.endpoints);
         scrape.gauge("trunkline_remote_endpoints", "Number of endpoints on other hosts.", gauges.remote_endpoints);
@@ -78,14 +91,23 @@ impl Metrics {
             "Number of running `trunkline run` sandboxes.",
             gauges.sandboxes_running,
         );
-        scrape.gauge("trunkline_degraded", "Number of `trunkline check` findings for this host.", gauges.degraded);
+        scrape.gauge(
+            "trunkline_degraded",
+            "Number of `trunkline check` findings for this host.",
+            gauges.findings.len(),
+        );
+        let count = |code| gauges.findings.iter().filter(|found| *found == code).count();
+        let findings = FindingCode::ALL.iter().map(|code| (labels([("code", code.as_str())]), count(code)));
+        scrape.gauges("trunkline_findings", "Number of findings for this host, by code.", findings);
         scrape.gauge("trunkline_overlays", "Number of overlay networks active on this host.", gauges.overlays);
         scrape.gauge("trunkline_peers", "Number of remote endpoints in this host's active overlays.", gauges.peers);
         scrape.gauge("trunkline_unsettled", "Endpoint deletions not yet written to the store.", gauges.held);
         let hosts = engine.cached_hosts();
         let by_state = [(HostState::Alive, "alive"), (HostState::Unknown, "unknown"), (HostState::Failed, "failed")]
-            .map(|(state, label)| ([("state", label)], hosts.iter().filter(|host| host.status == state).count()));
-        scrape.add("trunkline_hosts", "Number of hosts that share the store, by status.", labeled_gauge(by_state));
+            .map(|(state, label)| {
+                (labels([("state", label)]), hosts.iter().filter(|host| host.status == state).count())
+            });
+        scrape.gauges("trunkline_hosts", "Number of hosts that share the store, by status.", by_state);
         let counters = engine.counters();
         let changes = "Overlay peer entries added to or deleted from the kernel.";
         scrape.counter("trunkline_peer_changes_total", changes, counters.peer_changes);
@@ -114,18 +136,14 @@ impl Metrics {
         let failed = self.failed.get();
         scrape.counter("trunkline_attach_failures_total", "Failed attach and detach requests.", failed);
         let events = engine.event_counts().into_iter();
-        let events = events.map(|((object, action), count)| ([("object", object), ("action", action)], count));
-        scrape.add(
-            "trunkline_events_total",
-            "Events emitted, as shown by `trunkline events`.",
-            labeled_counter(events),
-        );
+        let events = events.map(|((object, action), count)| (labels([("object", object), ("action", action)]), count));
+        scrape.counters("trunkline_events_total", "Events emitted, as shown by `trunkline events`.", events);
     }
 
     fn collect_store(&self, engine: &Engine, scrape: &mut Scrape) {
         let state = engine.store_state();
-        let states = StoreState::NAMES.map(|name| ([("state", name)], u32::from(name == state.name())));
-        scrape.add("trunkline_store_state", "The store's current state (1) and all others (0).", labeled_gauge(states));
+        let states = StoreState::NAMES.map(|name| (labels([("state", name)]), u32::from(name == state.name())));
+        scrape.gauges("trunkline_store_state", "The store's current state (1) and all others (0).", states);
         if let Some(epoch) = engine.store_epoch() {
             scrape.gauge("trunkline_store_epoch", "The shared store's epoch. Each restore increases it.", epoch.number);
             let help = "Number of hosts that have not rewritten their records since the store was restored.";
@@ -167,8 +185,8 @@ fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {
     let stats = membership.stats();
     let serf = stats.serf;
     let members = [("alive", serf.alive), ("failed", serf.failed), ("left", serf.left)];
-    let members = labeled_gauge(members.map(|(state, count)| ([("state", state)], count)));
-    scrape.add("trunkline_gossip_members", "Number of gossip members, by state.", members);
+    let members = members.map(|(state, count)| (labels([("state", state)]), count));
+    scrape.gauges("trunkline_gossip_members", "Number of gossip members, by state.", members);
     for (name, help, incoming, outgoing) in [
         (
             "trunkline_gossip_datagrams_total",
@@ -184,11 +202,8 @@ fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {
             serf.stream_bytes_out,
         ),
     ] {
-        scrape.add(
-            name,
-            help,
-            labeled_counter([([("direction", "in")], incoming), ([("direction", "out")], outgoing)]),
-        );
+        let samples = [("in", incoming), ("out", outgoing)];
+        scrape.counters(name, help, samples.map(|(direction, count)| (labels([("direction", direction)]), count)));
     }
     for (name, help, count) in [
         ("trunkline_gossip_exchanges_total", "Full state syncs with other gossip members.", serf.exchanges),

@@ -62,6 +62,7 @@ fn routes_with_lock(app: App, lock: RequestLock) -> Router {
         .route(path::STATUS, get(status))
         .route(path::TOPOLOGY, get(crate::topology::for_public))
         .route(path::METRICS, get(app::metrics))
+        .route(path::STATS, get(crate::stats::get))
         .fallback(async || permission_denied())
         .method_not_allowed_fallback(async || permission_denied())
         .layer(from_fn_with_state(lock, serialize_requests))
@@ -84,7 +85,7 @@ pub(crate) fn permission_denied() -> ApiError {
     ApiError::new(
         StatusCode::FORBIDDEN,
         "permission denied; hint: run with sudo (unprivileged users can only read the status, networks, endpoints, \
-         DNS names and metrics)",
+         DNS names, metrics and this host's traffic counters)",
     )
 }
 

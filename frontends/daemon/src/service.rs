@@ -192,7 +192,7 @@ fn serve(
     settings.credential = managed.cluster.credential()?;
     settings.services = host_dns_servers();
     settings.serves_docker = !listeners.docker.is_empty();
-    let metrics = Arc::new(Metrics::default());
+    let metrics = Arc::new(Metrics { max_endpoints: config.metrics_endpoints, ..Metrics::default() });
     let instrument = |store| -> Arc<dyn Store> { Arc::new(InstrumentedStore::new(store, Arc::clone(&metrics.store))) };
     // Record metrics for the store that determines attach latency, which is the shared store if there is one.
     let local = match resources.shared {

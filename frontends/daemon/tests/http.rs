@@ -400,12 +400,17 @@ fn export_returns_shared_records_as_json_lines() {
 }
 
 #[test]
-fn metrics_use_openmetrics_format() {
+fn metrics_format_follows_the_accept_header() {
     let fixture = TestServer::start();
-    let mut stream = UnixStream::connect(fixture.socket()).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    assert!(response.starts_with("HTTP/1.1 200 ") && response.contains("application/openmetrics-text"), "{response}");
-    assert!(response.contains("\ntrunkline_networks 0\n") && response.ends_with("# EOF\n"), "{response}");
+    for (accept, content_type, counter) in [
+        ("*/*", "text/plain; version=0.0.4", "# TYPE trunkline_misses_total counter"),
+        ("application/openmetrics-text;version=1.0.0,*/*;q=0.1", "application/openmetrics-text", "# EOF"),
+    ] {
+        let mut stream = UnixStream::connect(fixture.socket()).unwrap();
+        write!(stream, "GET /metrics HTTP/1.1\r\nHost: x\r\nAccept: {accept}\r\nConnection: close\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200 ") && response.contains(content_type), "{response}");
+        assert!(response.contains("\ntrunkline_networks 0\n") && response.contains(counter), "{response}");
+    }
 }

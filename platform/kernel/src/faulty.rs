@@ -231,6 +231,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         if ops.is_empty() { self.inner.apply(place, tag, ops) } else { Ok(link) }
     }
 
+    fn counters(&self, place: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+        self.alive()?;
+        self.inner.counters(place, links)
+    }
+
     fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
         self.alive()?;
         self.inner.observe_port(place, plan)

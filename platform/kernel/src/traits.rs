@@ -53,6 +53,15 @@ impl From<&LinkInfo> for LinkRef {
     }
 }
 
+/// A link whose traffic counters to read. At least one field must be set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CountedLink {
+    /// The link's tag, if it is a managed link.
+    pub tag: Option<LinkTag>,
+    /// The link's index. In a sandbox, it is only a hint if `tag` is set.
+    pub index: Option<u32>,
+}
+
 /// A request to announce a new link's addresses to its LAN.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announcement {
@@ -268,6 +277,10 @@ pub trait Kernel: Send + Sync {
     /// Returns the bridge port that `plan` describes, with only the state that such a plan covers. Takes constant time
     /// if the port exists.
     fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error>;
+
+    /// Reads the traffic counters of `links`, in order, with `None` for a link that does not exist. Enters a sandbox
+    /// only if it is not watched or the link's index has changed.
+    fn counters(&self, place: &Netns, links: &[CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error>;
 
     /// Applies `ops` in order to the link with `tag`, and returns the link, or `None` if it was deleted.
     ///

@@ -150,8 +150,7 @@ fn metrics_are_served_on_unix_socket_and_tcp() {
         assert!(text.lines().any(|found| found == line), "{line} in:\n{text}");
     }
     for name in ["trunkline_gossip_datagrams_total", "process_resident_memory_bytes", "process_cpu_seconds_total"] {
-        // OpenMetrics omits the `_total` suffix from a counter's metadata, but not from its samples.
-        assert!(text.contains(&format!("# TYPE {} ", name.trim_end_matches("_total"))), "{name} in:\n{text}");
+        assert!(text.contains(&format!("# TYPE {name} ")), "{name} in:\n{text}");
         assert!(text.lines().any(|line| line.starts_with(name)), "{name} in:\n{text}");
     }
     // Each metric family is declared only once.

@@ -47,6 +47,7 @@ mod runtimes;
 mod runtimes_crash;
 mod serf_agent;
 mod several_addresses;
+mod stats;
 mod store_disasters;
 mod store_login;
 mod underlay;

@@ -400,7 +400,7 @@ fn public_socket_is_read_only_and_redacted() {
     };
     let names = get("/v1/names");
     assert!(names.1.contains(r#""name":"web","network":"lan""#) && names.1.contains("10.1.0.9"), "{names:?}");
-    for path in ["version", "status", "networks", "networks/lan", "endpoints", "names"] {
+    for path in ["version", "status", "networks", "networks/lan", "endpoints", "names", "stats"] {
         let (status, response) = get(&format!("/v1/{path}"));
         assert_eq!(status, 200, "{path}: {response}");
         for secret in ["hunter2", "100000", "/run", "/proc", "sleep", "boot\":\"0", ".redb", "trunkline-lab"] {

@@ -107,6 +107,9 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
     }
     tree.copy_directory(&packaging.with_file_name("examples"), "usr/share/doc/trunkline/examples")?;
     tree.copy_directory(&packaging.with_file_name("docs"), "usr/share/doc/trunkline/docs")?;
+    for file in ["alerts.yml", "dashboard.json"] {
+        tree.copy(&packaging.join("monitoring").join(file), &format!("usr/share/trunkline/monitoring/{file}"), 0o644)?;
+    }
     tree.copy(&packaging.join("docker/move-network"), "usr/lib/trunkline/move-network", 0o755)?;
     tree.copy(&packaging.join("trunkline.toml"), "etc/trunkline/trunkline.toml", 0o644)?;
     tree.copy(&packaging.join("debian/copyright"), "usr/share/doc/trunkline/copyright", 0o644)?;

@@ -49,6 +49,7 @@ pub(crate) fn for_tests() -> Result<(), Error> {
     install_peers()?;
     unpacked::firewalld()?;
     unpacked::podman_with_cni()?;
+    unpacked::prometheus()?;
     vm::install_programs()?;
     vm::download_kernels()?;
     cargo_tools::NEXTEST.install().map(drop)

@@ -26,6 +26,11 @@ pub(super) fn podman_with_cni() -> Result<(), Error> {
     unpack("podman-4", &["podman", "libassuan0", "libdevmapper1.02.1", "libsubid4"], Some("bookworm"), "")
 }
 
+/// Unpacks Prometheus from Debian 12, whose package includes promtool. Installing it would start the service.
+pub(super) fn prometheus() -> Result<(), Error> {
+    unpack("prometheus-2", &["prometheus"], Some("bookworm"), "usr/bin")
+}
+
 /// Makes `subdirectory` of the packages available as `name` in the cache. `suite` defaults to this machine's release.
 fn unpack(name: &str, packages: &[&str], suite: Option<&str>, subdirectory: &str) -> Result<(), Error> {
     let cache = apt::cache()?;

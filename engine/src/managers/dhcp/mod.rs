@@ -55,6 +55,16 @@ impl DhcpManager {
         self.endpoints.lock().values().filter_map(|held| Some(held.lease.as_ref()?.lease.client.id)).collect()
     }
 
+    /// Returns the renewal time (T1) and the expiry of an endpoint's leases. Both are `None` for an infinite lease.
+    pub(crate) fn lease_times(&self, id: &EndpointId) -> Vec<(Option<Timestamp>, Option<Timestamp>)> {
+        let v4 = self.lease(id).map(|held| (held.lease.renew_at(), held.lease.expires_at()));
+        let v6 = self.lease6(id).map(|HeldLease6 { lease, .. }| {
+            let renew_at = Timestamp(lease.since.0.saturating_add(u64::from(lease.renew_after) * 1000));
+            (Some(renew_at), Some(lease.expires_at()))
+        });
+        v4.into_iter().chain(v6).collect()
+    }
+
     /// Returns whether no endpoint has a dynamic address.
     fn is_idle(&self) -> bool {
         self.endpoints.lock().is_empty()

@@ -94,6 +94,7 @@ pub(crate) fn remove_endpoint_links(
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<(), Error> {
+    managers.stats.record_departure(cx, network, endpoint);
     managers.egress.release_ports(&endpoint.id);
     let failed = Error::kernel("detach endpoint", endpoint.display_name());
     if let Some((_, endpoint, handoff)) = find_handoff(cx, &endpoint.id) {

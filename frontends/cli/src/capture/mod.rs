@@ -28,7 +28,7 @@ const PROGRESS_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Name, ID or IP address of a container, or name or ID of a network
-    #[arg(value_name = "CONTAINER|NETWORK", add = complete::capture_targets())]
+    #[arg(value_name = "CONTAINER|NETWORK", add = complete::containers_and_networks())]
     target: String,
     /// Filter in tcpdump's syntax, where container names can be used as hosts; see pcap-filter(7)
     #[arg(value_name = "FILTER")]

@@ -276,6 +276,21 @@ trunkline store import --merge --store etcd://192.168.1.5:2379 backup.jsonl",
 trunkline store promote --store etcd://192.168.1.5:2379",
     ),
     (
+        "stats",
+        r"
+# Watch the containers on this host, busiest first
+trunkline stats --sort rate
+
+# Watch a container and all containers on a network, on any host
+trunkline stats web lan
+
+# Compare the traffic of the cluster's networks
+trunkline stats --all-hosts --by network
+
+# Measure for five seconds and print JSON
+trunkline stats --no-stream --interval 5 --format json",
+    ),
+    (
         "events",
         r"
 # Watch one network

@@ -69,7 +69,7 @@ fn daemon_setting(arg: &Arg) -> Entry {
     let term = match arg.get_value_delimiter() {
         Some(_) => format!("{key} = [\"{value}\", ...]"),
         None if value == "BOOL" => format!("{key} = true|false"),
-        None if value == "PORT" => format!("{key} = {value}"),
+        None if matches!(value, "PORT" | "COUNT") => format!("{key} = {value}"),
         None => format!("{key} = \"{value}\""),
     };
     Entry::from_arg(term, arg).detail("Flag", arg.get_long().map(|long| format!("`--{long}`")))

@@ -59,6 +59,10 @@ pub struct Flags {
     /// TRUNKLINE_METRICS]
     #[arg(long, value_name = "IP:PORT")]
     pub metrics: Option<String>,
+    /// Maximum number of containers that get their own traffic series in the metrics, oldest first. The series reveal
+    /// container names to anyone who can read the metrics [env: TRUNKLINE_METRICS_ENDPOINTS] [default: 0]
+    #[arg(long, value_name = "COUNT")]
+    pub metrics_endpoints: Option<String>,
     /// Additional addresses on which the DNS server listens, so that this host or your LAN can resolve container names.
     /// The port defaults to 53 [env: TRUNKLINE_DNS_LISTEN]
     #[arg(long, value_name = "IP[:PORT]", num_args = 1.., value_delimiter = ',')]
@@ -166,6 +170,8 @@ pub(super) struct Layer {
     pub(super) remote_capture: Option<String>,
     pub(super) egress_pool: Option<String>,
     pub(super) metrics: Option<String>,
+    #[serde(deserialize_with = "scalar")]
+    pub(super) metrics_endpoints: Option<String>,
     #[serde(deserialize_with = "list")]
     pub(super) dns_listen: Option<Vec<String>>,
     pub(super) docker_plugins: Option<PathBuf>,
@@ -228,6 +234,7 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
         remote_capture: flags.remote_capture.clone(),
         egress_pool: flags.egress_pool.clone(),
         metrics: flags.metrics.clone(),
+        metrics_endpoints: flags.metrics_endpoints.clone(),
         dns_listen: flags.dns_listen.clone(),
         docker_plugins: flags.docker_plugins.clone(),
         docker_socket: flags.docker_socket.clone(),
@@ -266,6 +273,7 @@ pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Layer {
         remote_capture: get("REMOTE_CAPTURE"),
         egress_pool: get("EGRESS_POOL"),
         metrics: get("METRICS"),
+        metrics_endpoints: get("METRICS_ENDPOINTS"),
         dns_listen: get("DNS_LISTEN").map(|text| split(&text)),
         docker_plugins: path("DOCKER_PLUGINS"),
         docker_socket: path("DOCKER_SOCKET"),

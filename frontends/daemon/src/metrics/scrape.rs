@@ -1,14 +1,48 @@
 //! Collects the values for one scrape in a `prometheus_client` registry.
 
-use prometheus_client::encoding::{EncodeCounterValue, EncodeGaugeValue, text};
-use prometheus_client::metrics::counter::{ConstCounter, Counter};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use axum::http::{HeaderMap, header};
+use prometheus_client::encoding::{
+    EncodeCounterValue, EncodeGaugeValue, EncodeMetric, MetricEncoder, prometheus_text, text,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Metric, Registry};
 use std::fmt::{self, Debug};
 
 /// Label names and values.
-type Labels<const N: usize> = [(&'static str, &'static str); N];
+pub(super) type Labels = Vec<(&'static str, String)>;
+
+pub(super) fn labels<const N: usize>(pairs: [(&'static str, &str); N]) -> Labels {
+    pairs.into_iter().map(|(name, value)| (name, value.to_owned())).collect()
+}
+
+/// An exposition format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// The Prometheus text format, which every collector and `promtool check metrics` can read.
+    Text,
+    OpenMetrics,
+}
+
+impl Format {
+    /// Chooses OpenMetrics if the request accepts it by name.
+    pub(crate) fn negotiate(headers: &HeaderMap) -> Self {
+        let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+        if accepted.any(|types| types.contains("application/openmetrics-text")) {
+            Self::OpenMetrics
+        } else {
+            Self::Text
+        }
+    }
+
+    pub(crate) fn content_type(self) -> &'static str {
+        match self {
+            Self::Text => prometheus_text::CONTENT_TYPE,
+            Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+        }
+    }
+}
 
 /// The metrics of one response. The registry is rebuilt for each scrape because most values are read from the engine.
 #[derive(Default)]
@@ -39,34 +73,47 @@ impl Scrape {
         self.add(name, help, ConstCounter::new(value));
     }
 
-    /// Returns the metrics in the OpenMetrics text format.
-    pub(super) fn encode(&self) -> Result<String, fmt::Error> {
+    /// Adds a gauge with one sample for each label set.
+    pub(super) fn gauges<T>(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (Labels, T)>)
+    where
+        T: EncodeGaugeValue + Debug + Send + Sync + 'static,
+    {
+        let samples = samples.into_iter().map(|(labels, value)| (labels, ConstGauge::new(value)));
+        self.add(name, help, Family(MetricType::Gauge, samples.collect()));
+    }
+
+    /// Adds a counter with one sample for each label set.
+    pub(super) fn counters(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (Labels, u64)>) {
+        let samples = samples.into_iter().map(|(labels, value)| (labels, ConstCounter::new(value)));
+        self.add(name, help, Family(MetricType::Counter, samples.collect()));
+    }
+
+    pub(super) fn encode(&self, format: Format) -> Result<String, fmt::Error> {
         let mut output = String::new();
-        text::encode(&mut output, &self.0)?;
+        match format {
+            Format::Text => prometheus_text::encode(&mut output, &self.0)?,
+            Format::OpenMetrics => text::encode(&mut output, &self.0)?,
+        }
         Ok(output)
     }
 }
 
-/// Builds a gauge with one sample per label set.
-pub(super) fn labeled_gauge<const N: usize>(
-    samples: impl IntoIterator<Item = (Labels<N>, impl TryInto<i64>)>,
-) -> Family<Labels<N>, Gauge> {
-    let family = Family::<_, Gauge>::default();
-    for (labels, value) in samples {
-        family.get_or_create(&labels).set(value.try_into().unwrap_or(i64::MAX));
-    }
-    family
-}
+/// The samples of a metric with labels. Unlike the library's `Family`, it keeps them in order.
+#[derive(Debug)]
+struct Family<M>(MetricType, Vec<(Labels, M)>);
 
-/// Builds a counter with one sample per label set.
-pub(super) fn labeled_counter<const N: usize>(
-    samples: impl IntoIterator<Item = (Labels<N>, u64)>,
-) -> Family<Labels<N>, Counter> {
-    let family = Family::<_, Counter>::default();
-    for (labels, value) in samples {
-        family.get_or_create(&labels).inc_by(value);
+impl<M: EncodeMetric> EncodeMetric for Family<M> {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        self.1.iter().try_for_each(|(labels, sample)| sample.encode(encoder.encode_family(labels)?))
     }
-    family
+
+    fn metric_type(&self) -> MetricType {
+        self.0
+    }
+
+    fn is_empty(&self) -> bool {
+        self.1.is_empty()
+    }
 }
 
 #[cfg(test)]
@@ -78,10 +125,10 @@ mod tests {
     #[test]
     fn encoding_keeps_sample_names_and_escapes_labels() {
         let mut scrape = Scrape::default();
-        scrape.add("a_total", "Some.", labeled_counter([([("object", "a\"b\\c\nd"), ("x", "y")], 3)]));
+        scrape.counters("a_total", "Some.", [(labels([("object", "a\"b\\c\nd"), ("x", "y")]), 3)]);
         scrape.gauge("b", "Other.", 0.5);
         assert_eq!(
-            scrape.encode().unwrap(),
+            scrape.encode(Format::OpenMetrics).unwrap(),
             "# HELP a Some.\n# TYPE a counter\na_total{object=\"a\\\"b\\\\c\\nd\",x=\"y\"} 3\n\
              # HELP b Other.\n# TYPE b gauge\nb 0.5\n# EOF\n"
         );
@@ -95,7 +142,7 @@ mod tests {
         }
         let mut scrape = Scrape::default();
         scrape.add("h", "Duration.", latency.0);
-        let text = scrape.encode().unwrap();
+        let text = scrape.encode(Format::OpenMetrics).unwrap();
         for line in [
             "h_bucket{le=\"0.0005\"} 0\n",
             "h_bucket{le=\"0.001\"} 1\n",

@@ -45,9 +45,19 @@ fn daemon(api: &mut Builder) {
         .response::<Status>(200, "The current status. The public socket caches it for one second.");
     api.operation("get", path::METRICS, "getMetrics", "Get Prometheus metrics").public().response_as::<String>(
         200,
-        "application/openmetrics-text",
-        "Metrics in the OpenMetrics text format.",
+        "text/plain",
+        "Metrics in the Prometheus text format, or in OpenMetrics if the `Accept` header asks for it.",
     );
+    api.operation("get", path::STATS, "getStats", "Get traffic counters")
+        .description(
+            "Returns this host's counters by default. The public socket rejects both parameters. A host that does not \
+             respond within 2 seconds is listed without a sample.",
+        )
+        .public()
+        .query::<bool>("all", "Return the counters of every host.")
+        .query::<String>("hosts", "Return the counters of these hosts: names or IDs, separated by commas.")
+        .response::<traffic::Stats>(200, "The counters.")
+        .error(404, "A host does not exist.");
     api.operation("get", path::EVENTS, "streamEvents", "Stream events")
         .description(
             "Without parameters, returns all buffered events. With `follow` alone, returns only new events. If the \

@@ -298,6 +298,18 @@ impl Kernel for FakeKernel {
         Ok(network.links.values().filter(|link| desired(&link.info)).map(|link| network.observed(link)).collect())
     }
 
+    fn counters(&self, place: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+        let mut state = self.state();
+        let key = state.place(place)?;
+        state.counts.reads += 1;
+        let exists = |link: &crate::CountedLink| {
+            let mut all = state.networks.get(&key).into_iter().flat_map(|network| network.links.values());
+            all.any(|other| link.tag.map_or(link.index == Some(other.info.index), |tag| other.info.has_tag(tag)))
+        };
+        // The fake carries no traffic.
+        Ok(links.iter().map(|link| exists(link).then(traffic::Counters::default)).collect())
+    }
+
     fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
         let mut state = self.state();
         let key = state.place(place)?;

@@ -1,7 +1,7 @@
 //! Finds a link by its tag in constant time, in namespaces that have a link for every endpoint.
 //!
 //! The kernel can look up a link by index or name, but not by group. The index of each tagged link is therefore
-//! remembered. It is only a hint: every lookup checks the link's tag, and falls back to listing all links.
+//! remembered. It is only a hint: every search checks the link's tag, and falls back to listing all links.
 
 use super::{observe, socket::Socket};
 use crate::Error;
@@ -28,6 +28,11 @@ impl LinkIndexes {
         hints.insert(tag, index);
     }
 
+    /// Returns the last known index of the link with `tag`, without checking it.
+    pub(super) fn hint(&self, namespace: Option<&NamespaceId>, tag: LinkTag) -> Option<u32> {
+        self.0.lock().get(&namespace.cloned())?.get(&tag).copied()
+    }
+
     pub(super) fn remove_namespace(&self, namespace: &NamespaceId) {
         self.0.lock().remove(&Some(namespace.clone()));
     }
@@ -41,8 +46,7 @@ impl LinkIndexes {
         tag: LinkTag,
         rank: impl Fn(&LinkInfo) -> R,
     ) -> Result<Option<LinkInfo>, Error> {
-        let hint = self.0.lock().get(&namespace.cloned()).and_then(|hints| hints.get(&tag).copied());
-        let hinted = hint.map(|index| observe::by_index(socket, index)).transpose()?.flatten();
+        let hinted = self.hint(namespace, tag).map(|index| observe::by_index(socket, index)).transpose()?.flatten();
         if let Some(link) = hinted.filter(|link| link.has_tag(tag)) {
             return Ok(Some(link));
         }

@@ -10,6 +10,7 @@ mod anti_spoof;
 mod apply;
 mod bridge_fdb;
 mod conntrack;
+mod counters;
 mod delete;
 mod editor;
 mod filters;
@@ -83,6 +84,7 @@ pub struct Rtnl {
     /// Serializes link changes. Threads would otherwise spin while they wait for the kernel's RTNL lock.
     link_changes: Mutex<()>,
     overlays: OverlaySockets,
+    observer: counters::Observer,
     announcer: Announcer,
     temp_links: Arc<temp_link::TempLinks>,
     watcher: Mutex<Option<Arc<Watcher>>>,
@@ -124,8 +126,8 @@ impl Rtnl {
             link_indexes: link_indexes::LinkIndexes::default(),
             host,
         };
-        let (overlays, watcher) = (OverlaySockets::default(), Mutex::new(None));
-        Ok(Self { context: Arc::new(context), link_changes, overlays, announcer, temp_links: Arc::default(), watcher })
+        let (overlays, observer, temp_links, watcher) = Default::default();
+        Ok(Self { context: Arc::new(context), link_changes, overlays, observer, announcer, temp_links, watcher })
     }
 
     /// Returns the watcher, starting it on first use.
@@ -269,6 +271,10 @@ impl Kernel for Rtnl {
 
     fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
         self.in_place(place, |socket| observe::snapshot(socket, tags))
+    }
+
+    fn counters(&self, place: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+        counters::read(self, place, links)
     }
 
     fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {

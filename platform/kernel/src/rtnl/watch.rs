@@ -223,7 +223,11 @@ pub(super) fn read_nsid(kind: u16, payload: &[u8]) -> Option<i32> {
 
 /// Returns the nsid of `namespace`, assigning one if necessary. Tries `preferred` first, which may be taken because the
 /// kernel also assigns nsids for cross-namespace links.
-fn ensure_nsid(socket: &mut Socket, namespace: &Namespace, preferred: i32) -> Result<Option<i32>, NetlinkError> {
+pub(super) fn ensure_nsid(
+    socket: &mut Socket,
+    namespace: &Namespace,
+    preferred: i32,
+) -> Result<Option<i32>, NetlinkError> {
     let fd = NsidAttribute::Fd(namespace.as_fd().as_raw_fd() as u32);
     let about = |attributes| {
         let mut message = NsidMessage::default();

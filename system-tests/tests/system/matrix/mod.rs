@@ -11,6 +11,7 @@ mod options;
 mod overlay;
 mod routing;
 mod scene;
+mod traffic;
 
 use crate::fixtures::guide;
 use crate::fixtures::runtimes::RUNTIMES;
@@ -95,6 +96,7 @@ const FEATURES: &[Feature] = &[
     feature("Encrypted overlay", overlay::encrypted).options(&["encrypted"]),
     feature("Routers on an overlay", overlay::routers).options(&["routers"]),
     feature("Published ports on an overlay", overlay::published_ports),
+    feature("Traffic statistics", traffic::statistics),
     feature("Join an existing network", options::existing_network),
     feature("Update a network while containers run", options::update),
     feature("Errors for unknown and invalid options", options::rejects_bad_options),

@@ -1,0 +1,89 @@
+//! Finds the interfaces to read, and reads them with one kernel call per namespace.
+//!
+//! A veth pair is read at its bridge port, so that one call covers a whole overlay or all egress interfaces. Only
+//! macvlan and ipvlan interfaces have no end outside their sandbox.
+
+use crate::context::Context;
+use crate::host::links::staged_link;
+use crate::managers::overlay::OverlayManager;
+use crate::managers::overlay::links::segment_of;
+use crate::netns::netns_of;
+use kernel::{CountedLink, Netns};
+use model::{Endpoint, Network};
+use plan::LinkTag;
+use std::collections::BTreeMap;
+use traffic::{Counters, Role};
+
+/// An interface to read.
+pub(super) struct Source {
+    place: Netns,
+    link: CountedLink,
+    /// Whether the interface is the far end of the veth pair whose counters are wanted.
+    is_peer: bool,
+}
+
+impl Source {
+    pub(super) fn tagged(place: Netns, tag: LinkTag) -> Self {
+        Self { place, link: CountedLink { tag: Some(tag), index: None }, is_peer: false }
+    }
+
+    pub(super) fn on_host(index: u32) -> Self {
+        Self { place: Netns::Host, link: CountedLink { tag: None, index: Some(index) }, is_peer: false }
+    }
+
+    /// Returns the source for one of an endpoint's interfaces, or `None` if it has no such interface. `overlay` is the
+    /// namespace of its overlay, and `index` is its interface's last known index.
+    pub(super) fn of(endpoint: &Endpoint, role: Role, overlay: Option<&Netns>, index: Option<u32>) -> Option<Self> {
+        let (tag, sandbox) = (LinkTag::of(endpoint.id.as_str()), netns_of(&endpoint.attachment));
+        let port = |place, tag| Self { is_peer: true, ..Self::tagged(place, tag) };
+        match (role, overlay) {
+            // The container runtime has not moved the interface into a container yet.
+            _ if sandbox == Netns::Host => None,
+            (Role::Primary, Some(overlay)) => Some(port(overlay.clone(), tag)),
+            (Role::Primary, None) => {
+                Some(Self { place: sandbox, link: CountedLink { tag: Some(tag), index }, is_peer: false })
+            }
+            (Role::Egress, _) if endpoint.egress.is_empty() => None,
+            (Role::Egress, _) => Some(port(Netns::Host, plan::overlay::egress_tag(endpoint))),
+        }
+    }
+}
+
+/// Reads the counters of `sources`. Omits those that cannot be read, usually because a container has just exited.
+pub(super) fn read<K: Ord>(cx: &Context, sources: Vec<(K, Source)>) -> BTreeMap<K, Counters> {
+    let mut by_place: BTreeMap<Netns, (Vec<CountedLink>, Vec<_>)> = BTreeMap::new();
+    for (key, Source { place, link, is_peer }) in sources {
+        let (links, keys) = by_place.entry(place).or_default();
+        links.push(link);
+        keys.push((key, is_peer));
+    }
+    let mut found = BTreeMap::new();
+    for (place, (links, keys)) in by_place {
+        let log = |error: &kernel::Error| tracing::debug!(?place, %error, "failed to read traffic counters");
+        let all = cx.kernel.counters(&place, &links).inspect_err(log).unwrap_or_default();
+        for ((key, is_peer), counters) in keys.into_iter().zip(all) {
+            found.extend(counters.map(|counters| (key, if is_peer { counters.reversed() } else { counters })));
+        }
+    }
+    found
+}
+
+/// Reads the interfaces of an endpoint that is being detached.
+pub(super) fn read_departing(
+    overlays: &OverlayManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> BTreeMap<Role, Counters> {
+    let overlay = segment_of(overlays, network).map(|segment| segment.place());
+    let index = cx.registry.lock().endpoints.link(&endpoint.id).map(|link| link.index);
+    let source = |role| {
+        // Docker moves the interface back to the host first, which preserves its counters.
+        let returned = (role == Role::Primary && overlay.is_none()).then(|| staged_link(cx, &endpoint.id));
+        match returned {
+            Some(Ok(Some(link))) => Some((role, Source::on_host(link.index))),
+            _ => Some((role, Source::of(endpoint, role, overlay.as_ref(), index)?)),
+        }
+    };
+    read(cx, Role::ALL.into_iter().filter_map(source).collect())
+}

@@ -1,0 +1,153 @@
+//! Builds a sample of all traffic counters on this host.
+
+use crate::context::Context;
+use crate::host::namespaces::transit_path;
+use crate::managers::overlay::links::segment_of;
+use crate::managers::stats::read::{Source, read};
+use crate::managers::stats::{StatsManager, Traffic};
+use crate::registry::Registry;
+use crate::system::now;
+use kernel::{Netns, SandboxPath};
+use model::{Endpoint, EndpointId, LinkName, Network, NetworkId};
+use plan::{LinkInfo, ObservedKind};
+use std::collections::{BTreeMap, BTreeSet};
+use traffic::{
+    Counters, EndpointTraffic, InterfaceTraffic, Ledger, NetworkTraffic, Role, Sample, Totals, TunnelKind,
+    TunnelTraffic,
+};
+
+/// The maximum number of VLAN interfaces between a parent and its NIC, which allows for 802.1ad.
+const MAX_VLAN_DEPTH: usize = 2;
+
+/// The namespace of each overlay that exists on this host.
+type Overlays = BTreeMap<NetworkId, Netns>;
+
+pub(super) fn take_sample(manager: &StatsManager, cx: &Context) -> Traffic {
+    let networks = used_networks(manager, cx);
+    let place = |network: &Network| Some((network.id.clone(), segment_of(&manager.overlay, network)?.place()));
+    let overlays: Overlays = networks.iter().filter_map(place).collect();
+    let sources = endpoint_sources(&cx.registry.lock(), &overlays);
+    let (time, uptime) = (now(), manager.started.1.elapsed());
+    let endpoints = record_endpoints(manager, cx, &read(cx, sources));
+    let (parents, tunnels) = (read_parents(cx, &networks), read_tunnels(cx, &networks, &overlays));
+    let ledger = manager.ledger.lock();
+    let totals = |part| networks.iter().map(|network| network_traffic(&ledger, network, part)).collect();
+    let sample = Sample {
+        time,
+        started: manager.started.0,
+        uptime_ms: uptime.as_millis().try_into().unwrap_or(u64::MAX),
+        endpoints,
+        networks: totals(|totals| totals.all),
+        parents,
+        tunnels,
+    };
+    let host = (cx.this_host.id.clone(), cx.this_host.name.clone());
+    Traffic { host, sample, networks_since_start: totals(|totals| totals.since_start) }
+}
+
+/// Returns the networks that have or had local endpoints, or all networks of a standalone host, oldest first.
+fn used_networks(manager: &StatsManager, cx: &Context) -> Vec<Network> {
+    let is_standalone = cx.records.watched_revision().is_none();
+    let registry = cx.registry.lock();
+    let mut ledger = manager.ledger.lock();
+    ledger.retain_networks(|id| registry.networks.contains_key(id));
+    let is_used = |id| is_standalone || registry.endpoints.count_on(id) > 0 || ledger.has_network(id);
+    let mut networks: Vec<Network> = registry.networks.ready_by_name().filter(|n| is_used(&n.id)).cloned().collect();
+    networks.sort_by_key(|network| network.created);
+    networks
+}
+
+fn ready_endpoints(registry: &Registry) -> impl Iterator<Item = &Endpoint> {
+    registry.endpoints.values().filter(|endpoint| !registry.endpoints.is_changing(&endpoint.id))
+}
+
+fn endpoint_sources(registry: &Registry, overlays: &Overlays) -> Vec<((EndpointId, Role), Source)> {
+    let mut sources = Vec::new();
+    for endpoint in ready_endpoints(registry) {
+        let overlay = overlays.get(&endpoint.network);
+        let is_overlay = registry.networks.get(&endpoint.network).is_some_and(|n| n.settings.driver.is_overlay());
+        // The two ends of a veth pair count drops differently, so an overlay endpoint is read only at its port.
+        if is_overlay == overlay.is_some() {
+            let index = registry.endpoints.link(&endpoint.id).map(|link| link.index);
+            let source = |role| Some(((endpoint.id.clone(), role), Source::of(endpoint, role, overlay, index)?));
+            sources.extend(Role::ALL.into_iter().filter_map(source));
+        }
+    }
+    sources
+}
+
+/// Adds the readings to the ledger, and returns them with their endpoints' names, oldest first.
+fn record_endpoints(
+    manager: &StatsManager,
+    cx: &Context,
+    readings: &BTreeMap<(EndpointId, Role), Counters>,
+) -> Vec<EndpointTraffic> {
+    // The registry lock keeps a detach from recording a newer reading first, which would look like a counter reset.
+    let registry = cx.registry.lock();
+    let mut ledger = manager.ledger.lock();
+    let mut endpoints: Vec<&Endpoint> = ready_endpoints(&registry).collect();
+    endpoints.sort_by_key(|endpoint| endpoint.created);
+    let record = |endpoint: &Endpoint| {
+        let [counters, egress] = Role::ALL.map(|role| {
+            let counters = *readings.get(&(endpoint.id.clone(), role))?;
+            ledger.record(&endpoint.network, &endpoint.id, role, counters, endpoint.created < manager.started.0);
+            Some(counters)
+        });
+        let network = registry.networks.get(&endpoint.network)?.name.to_string();
+        Some(EndpointTraffic {
+            id: endpoint.id.clone(),
+            name: endpoint.display_name(),
+            network,
+            counters: counters?,
+            egress,
+        })
+    };
+    endpoints.into_iter().filter_map(record).collect()
+}
+
+fn network_traffic(ledger: &Ledger, network: &Network, part: fn(Totals) -> Counters) -> NetworkTraffic {
+    let [counters, egress] = Role::ALL.map(|role| part(ledger.totals(&network.id, role)));
+    let egress = network.settings.driver.is_overlay().then_some(egress);
+    NetworkTraffic { id: network.id.clone(), name: network.name.to_string(), counters, egress }
+}
+
+fn read_parents(cx: &Context, networks: &[Network]) -> Vec<InterfaceTraffic> {
+    let names: BTreeSet<&LinkName> = networks.iter().filter_map(|network| network.parent.as_ref()).collect();
+    let parents = names.into_iter().filter_map(|name| cx.kernel.host_link(name).ok()?);
+    let has_overlay = networks.iter().any(|network| network.settings.driver.is_overlay());
+    let underlay = has_overlay.then(|| underlay_link(cx)).flatten();
+    let lower = |link: &LinkInfo| {
+        let index = link.lower.filter(|_| matches!(link.kind, ObservedKind::Vlan(_)) && !link.lower_elsewhere)?;
+        cx.kernel.host_link_by_index(index).ok()?
+    };
+    let stacks =
+        parents.chain(underlay).flat_map(|top| std::iter::successors(Some(top), lower).take(MAX_VLAN_DEPTH + 1));
+    let sources = stacks.map(|link| (link.name, Source::on_host(link.index))).collect();
+    read(cx, sources).into_iter().map(|(name, counters)| InterfaceTraffic { name, counters }).collect()
+}
+
+/// Returns the interface that has this host's VTEP address.
+fn underlay_link(cx: &Context) -> Option<LinkInfo> {
+    let vtep = cx.this_host.vtep()?;
+    let local = cx.kernel.host_addresses(None).ok()?.into_iter().find(|local| local.address.addr() == vtep)?;
+    cx.kernel.host_link_by_index(local.link).ok()?
+}
+
+/// Reads the WireGuard interface, and then the VXLAN interfaces in the order of `networks`.
+fn read_tunnels(cx: &Context, networks: &[Network], overlays: &Overlays) -> Vec<TunnelTraffic> {
+    let path = transit_path(cx);
+    let transit = cx.kernel.namespace(&path).ok().map(|id| Netns::Overlay(SandboxPath { path, id }));
+    let wireguard = transit.map(|place| (None, Source::tagged(place, plan::wireguard::TAG)));
+    let vxlan = networks.iter().filter_map(|network| {
+        let source = Source::tagged(overlays.get(&network.id)?.clone(), plan::overlay::vxlan_tag(network));
+        Some((Some((network.created, &network.name)), source))
+    });
+    let found = read(cx, wireguard.into_iter().chain(vxlan).collect()).into_iter();
+    found
+        .map(|(key, counters)| TunnelTraffic {
+            kind: if key.is_some() { TunnelKind::Vxlan } else { TunnelKind::Wireguard },
+            network: key.map(|(_, name)| name.to_string()),
+            counters,
+        })
+        .collect()
+}

@@ -1,0 +1,254 @@
+//! Turns successive samples into rows with totals and rates.
+
+use model::{HostId, Timestamp};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use traffic::{Counters, HostStats, Rates, Sample, Stats};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Grouping {
+    Container,
+    Network,
+    Interface,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Order {
+    Name,
+    Rate,
+    Total,
+    Drops,
+}
+
+/// The names of the objects to show. A container that is re-created keeps its name, and so its row.
+#[derive(Debug, Default)]
+pub(super) struct Targets {
+    pub(super) containers: BTreeSet<String>,
+    pub(super) networks: BTreeSet<String>,
+}
+
+/// The traffic of an endpoint, network or interface. The counters include an overlay's egress traffic.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct Row {
+    /// The ID of an endpoint or network, or a key that identifies an interface on its host.
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) network: Option<String>,
+    /// `None` for a network, whose row combines all hosts.
+    pub(super) host: Option<String>,
+    pub(super) total: Counters,
+    /// The increase per second, or `None` until the object has appeared in two samples.
+    pub(super) rate: Option<Rates>,
+    /// The counters of each interface, which can be reset separately.
+    #[serde(skip)]
+    pub(super) parts: [Counters; 2],
+}
+
+/// A host that did not report its counters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct MissingHost {
+    pub(super) host: String,
+    pub(super) error: String,
+}
+
+impl MissingHost {
+    pub(super) fn message(&self) -> String {
+        format!("no data from {}: {}", self.host, self.error)
+    }
+}
+
+/// One update of the output.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(super) struct Frame {
+    pub(super) time: Timestamp,
+    pub(super) rows: Vec<Row>,
+    pub(super) missing: Vec<MissingHost>,
+    /// The number of hosts that were queried.
+    #[serde(skip)]
+    pub(super) hosts: usize,
+    #[serde(skip)]
+    pub(super) by: Grouping,
+}
+
+/// The latest sample of each host, and the rows that were computed from it.
+pub(super) struct History {
+    by: Grouping,
+    order: Order,
+    targets: Option<Targets>,
+    latest: BTreeMap<HostId, (HostStats, Vec<Row>)>,
+}
+
+impl History {
+    pub(super) fn new(by: Grouping, order: Order, targets: Option<Targets>) -> Self {
+        Self { by, order, targets, latest: BTreeMap::new() }
+    }
+
+    /// Returns a response in which each of the latest hosts has failed with `error`.
+    pub(super) fn all_failed(&self, error: &str) -> Stats {
+        let failed = |(host, _): &(HostStats, _)| HostStats { sample: None, error: Some(error.into()), ..host.clone() };
+        Stats { hosts: self.latest.values().map(failed).collect(), partial: true }
+    }
+
+    pub(super) fn update(&mut self, stats: Stats, time: Timestamp) -> Frame {
+        let mut previous = std::mem::take(&mut self.latest);
+        let mut frame = Frame { time, rows: Vec::new(), missing: Vec::new(), hosts: stats.hosts.len(), by: self.by };
+        for host in stats.hosts {
+            let earlier = previous.remove(&host.id).and_then(|(host, rows)| Some((host.sample?, rows)));
+            let rows = match (&host.sample, earlier) {
+                (None, _) => {
+                    let error = host.error.clone().unwrap_or_default();
+                    frame.missing.push(MissingHost { host: host.name.clone(), error });
+                    Vec::new()
+                }
+                (Some(sample), None) => self.rows(&host.name, sample),
+                (Some(sample), Some(earlier)) => with_rates(self.rows(&host.name, sample), sample, earlier),
+            };
+            frame.rows.extend(rows.iter().cloned());
+            self.latest.insert(host.id.clone(), (host, rows));
+        }
+        if self.by == Grouping::Network {
+            frame.rows = combine_hosts(frame.rows);
+        }
+        sort(&mut frame.rows, self.order);
+        frame
+    }
+
+    fn rows(&self, host: &str, sample: &Sample) -> Vec<Row> {
+        let row = |id: String, name: &str, network: Option<&String>, counters, egress: Option<Counters>| {
+            let (parts, host) = ([counters, egress.unwrap_or_default()], Some(host.to_owned()));
+            Row {
+                id,
+                name: name.into(),
+                network: network.cloned(),
+                host,
+                total: parts[0] + parts[1],
+                rate: None,
+                parts,
+            }
+        };
+        let shows_network = |name| self.targets.as_ref().is_none_or(|targets| targets.networks.contains(name));
+        let shows_container = |name| self.targets.as_ref().is_some_and(|targets| targets.containers.contains(name));
+        match self.by {
+            Grouping::Container => {
+                let shown = sample.endpoints.iter().filter(|e| shows_network(&e.network) || shows_container(&e.name));
+                shown.map(|e| row(e.id.to_string(), &e.name, Some(&e.network), e.counters, e.egress)).collect()
+            }
+            Grouping::Network => {
+                let shown = sample.networks.iter().filter(|network| shows_network(&network.name));
+                shown.map(|n| row(n.id.to_string(), &n.name, None, n.counters, n.egress)).collect()
+            }
+            Grouping::Interface => {
+                let parents = sample.parents.iter().map(|p| row(p.name.clone(), &p.name, None, p.counters, None));
+                let tunnels = sample.tunnels.iter().map(|tunnel| {
+                    let id = format!("{}/{}", tunnel.kind.as_str(), tunnel.network.as_deref().unwrap_or_default());
+                    row(id, tunnel.kind.as_str(), tunnel.network.as_ref(), tunnel.counters, None)
+                });
+                parents.chain(tunnels).collect()
+            }
+        }
+    }
+}
+
+fn with_rates(mut rows: Vec<Row>, sample: &Sample, (earlier, earlier_rows): (Sample, Vec<Row>)) -> Vec<Row> {
+    let Some(elapsed) = sample.elapsed_since(&earlier) else { return rows };
+    // The daemon shares a sample between clients, so it can return the same one twice.
+    if elapsed.is_zero() {
+        return earlier_rows;
+    }
+    let before: BTreeMap<String, [Counters; 2]> = earlier_rows.into_iter().map(|row| (row.id, row.parts)).collect();
+    for row in &mut rows {
+        let increase = |before: &[Counters; 2]| row.parts[0].since(before[0]) + row.parts[1].since(before[1]);
+        row.rate = before.get(&row.id).and_then(|before| increase(before).per_second(elapsed));
+    }
+    rows
+}
+
+fn combine_hosts(rows: Vec<Row>) -> Vec<Row> {
+    let mut by_id: BTreeMap<String, Row> = BTreeMap::new();
+    for row in rows {
+        let empty = || Row { host: None, total: Counters::default(), rate: None, ..row.clone() };
+        let sum = by_id.entry(row.id.clone()).or_insert_with(empty);
+        sum.total = sum.total + row.total;
+        sum.rate = sum.rate.into_iter().chain(row.rate).reduce(|a, b| a + b);
+    }
+    by_id.into_values().collect()
+}
+
+fn sort(rows: &mut [Row], order: Order) {
+    let value = |row: &Row| match (order, row.total) {
+        (Order::Name, _) => 0.0,
+        (Order::Rate, _) => row.rate.map_or(0.0, |rate| rate.rx.bytes + rate.tx.bytes),
+        (Order::Total, Counters { rx, tx }) => rx.bytes as f64 + tx.bytes as f64,
+        (Order::Drops, Counters { rx, tx }) => rx.drops as f64 + tx.drops as f64,
+    };
+    rows.sort_by(|a, b| {
+        value(b).total_cmp(&value(a)).then_with(|| (&a.name, &a.network, &a.host).cmp(&(&b.name, &b.network, &b.host)))
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{EndpointId, NetworkId};
+    use traffic::{EndpointTraffic, Flow, NetworkTraffic};
+
+    /// Returns a host whose daemon has run for `seconds`, with containers and the bytes that each has received.
+    fn host(number: u8, started: u64, seconds: u64, containers: &[(u8, u64)]) -> HostStats {
+        let received = |bytes| Counters { rx: Flow { bytes, ..Flow::default() }, ..Counters::default() };
+        let endpoint = |&(id, bytes): &(u8, u64)| EndpointTraffic {
+            id: EndpointId::from_entropy([id; 32]),
+            name: format!("c{id}"),
+            network: "lan".into(),
+            counters: received(bytes),
+            egress: Some(received(1000)),
+        };
+        let counters = received(containers.iter().map(|(_, bytes)| bytes).sum());
+        let network =
+            NetworkTraffic { id: NetworkId::from_entropy([0; 32]), name: "lan".into(), counters, egress: None };
+        let sample = Sample {
+            time: Timestamp(0),
+            started: Timestamp(started),
+            uptime_ms: seconds * 1000,
+            endpoints: containers.iter().map(endpoint).collect(),
+            networks: vec![network],
+            parents: Vec::new(),
+            tunnels: Vec::new(),
+        };
+        HostStats {
+            id: HostId::from_entropy([number; 32]),
+            name: format!("h{number}"),
+            sample: Some(sample),
+            error: None,
+        }
+    }
+
+    fn rates(history: &mut History, hosts: Vec<HostStats>) -> String {
+        let frame = history.update(Stats { hosts, partial: false }, Timestamp(0));
+        let rate = |row: &Row| row.rate.map_or("-".into(), |rate| rate.rx.bytes.to_string());
+        frame.rows.iter().map(|row| format!("{}={}", row.name, rate(row))).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn rates_follow_churn_resets_and_restarts() {
+        let mut history = History::new(Grouping::Container, Order::Rate, None);
+        for (case, sample, expected) in [
+            ("first sample", host(0, 0, 1, &[(1, 100), (2, 100)]), "c1=- c2=-"),
+            ("busiest first", host(0, 0, 3, &[(1, 120), (2, 300)]), "c2=100 c1=10"),
+            ("shared sample", host(0, 0, 3, &[(1, 120), (2, 300)]), "c2=100 c1=10"),
+            ("reset and churn", host(0, 0, 4, &[(1, 7), (3, 5000)]), "c1=7 c3=-"),
+            ("daemon restart", host(0, 9, 5, &[(1, 50)]), "c1=-"),
+        ] {
+            assert_eq!(rates(&mut history, vec![sample]), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn network_row_adds_up_the_hosts_that_respond() {
+        let mut history = History::new(Grouping::Network, Order::Name, None);
+        rates(&mut history, vec![host(0, 0, 1, &[(1, 0)]), host(1, 0, 1, &[(2, 0)])]);
+        assert_eq!(rates(&mut history, vec![host(0, 0, 2, &[(1, 10)]), host(1, 0, 3, &[(2, 10)])]), "lan=15");
+        let down = HostStats { sample: None, ..host(1, 0, 0, &[]) };
+        assert_eq!(rates(&mut history, vec![host(0, 0, 3, &[(1, 20)]), down]), "lan=10");
+        assert_eq!(rates(&mut history, vec![host(0, 0, 4, &[(1, 30)]), host(1, 0, 5, &[(2, 900)])]), "lan=10");
+    }
+}

@@ -1,0 +1,72 @@
+//! `GET /v1/stats`: the traffic counters of this host and of others.
+
+use crate::app::App;
+use crate::remote::{self, Incoming, Query};
+use crate::response::{ApiError, json};
+use crate::{body, public};
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use model::ErrorCode;
+use model::view::HostView;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use traffic::{HostStats, Sample, Stats};
+
+/// The time after which another host's counters are reported as missing.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Requests a host's counters.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StatsQuery {}
+
+impl Query for StatsQuery {
+    const NAME: &'static str = "stats";
+    type Response = Sample;
+
+    fn handle(self, app: &App, _: &mut Incoming<'_>) -> Result<Sample, ApiError> {
+        Ok(app.engine.traffic().sample.clone())
+    }
+}
+
+pub(crate) async fn get(State(app): State<App>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
+    let query = body::query(query.as_deref(), &["all", "hosts"])?;
+    let (others, includes_this) = match (body::flag(&query, "all")?, query.get("hosts")) {
+        (false, None) => (Vec::new(), true),
+        // Any user can read this host's counters in /proc, but must not be able to put load on other hosts.
+        _ if app.public.is_some() => return Err(public::permission_denied()),
+        (true, None) => (app.engine.cached_hosts(), true),
+        (false, Some(references)) => {
+            let hosts = select(app.engine.cached_hosts(), references)?;
+            let includes_this = hosts.iter().any(|host| host.this);
+            (hosts, includes_this)
+        }
+        (true, Some(_)) => return Err(ApiError::invalid("query parameters all and hosts cannot be combined")),
+    };
+    let others = others.into_iter().filter(|host| !host.this).collect();
+    let mut hosts: Vec<HostStats> = remote::call_each(&app, others, &StatsQuery {}, TIMEOUT)
+        .into_iter()
+        .map(|(HostView { id, name, .. }, result)| match result {
+            Ok(sample) => HostStats { id, name, sample: Some(sample), error: None },
+            Err(error) => HostStats { id, name, sample: None, error: Some(error.message) },
+        })
+        .collect();
+    if includes_this {
+        let engine::Traffic { host: (id, name), sample, .. } = &*app.engine.traffic();
+        hosts.push(HostStats { id: id.clone(), name: name.clone(), sample: Some(sample.clone()), error: None });
+    }
+    hosts.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(json(StatusCode::OK, &Stats { partial: hosts.iter().any(|host| host.sample.is_none()), hosts }))
+}
+
+/// Returns the hosts that a comma-separated list of names, IDs and short IDs refers to.
+fn select(mut hosts: Vec<HostView>, references: &str) -> Result<Vec<HostView>, ApiError> {
+    let matches =
+        |host: &HostView, reference: &str| [&host.name, host.id.as_str(), host.id.short()].contains(&reference);
+    if let Some(unknown) = references.split(',').find(|reference| !hosts.iter().any(|host| matches(host, reference))) {
+        let message = format!("host {unknown:?} not found; hint: list hosts with `trunkline host ls`");
+        return Err(ApiError::new(StatusCode::NOT_FOUND, message).with_code(ErrorCode::HostNotFound));
+    }
+    hosts.retain(|host| references.split(',').any(|reference| matches(host, reference)));
+    Ok(hosts)
+}

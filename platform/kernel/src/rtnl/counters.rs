@@ -1,0 +1,198 @@
+//! Reads the traffic counters of links.
+//!
+//! RTM_GETSTATS takes about 1 µs per link, but works only in the socket's own namespace. A sandbox's link is therefore
+//! read with RTM_GETLINK and an nsid (IFLA_TARGET_NETNSID), which takes 15 µs and needs no descriptor.
+
+use super::{
+    Rtnl, host,
+    links::RTM_NEWLINK,
+    socket::{NetlinkError, Socket},
+    watch::ensure_nsid,
+};
+use crate::{CountedLink, Error, Netns, SandboxPath};
+use netlink_packet_core::{NetlinkSerializable, NlasIterator};
+use netlink_packet_route::{
+    RouteNetlinkMessage,
+    link::{LinkAttribute, LinkMessage},
+};
+use parking_lot::Mutex;
+use rustix::thread::{UnshareFlags, unshare_unsafe};
+use std::{collections::BTreeMap, thread};
+use traffic::{Counters, Flow};
+
+// From linux/rtnetlink.h and linux/if_link.h.
+const RTM_NEWSTATS: u16 = 92;
+const RTM_GETSTATS: u16 = 94;
+const IFLA_STATS_LINK_64: u16 = 1;
+const IFLA_STATS64: u16 = 23;
+const IFLA_GROUP: u16 = 27;
+const IF_STATS_MSG_BYTES: usize = 12;
+const IFINFOMSG_BYTES: usize = 16;
+
+/// The number of links above which one dump is used instead of a request for each.
+const MAX_SINGLE_REQUESTS: usize = 8;
+
+/// A socket in an empty namespace of its own, which is created on first use and ends with the socket.
+///
+/// The kernel describes a link's parent with an nsid, and assigns one if necessary (rtnetlink.c,
+/// `rtnl_fill_link_netnsid`). A request from the host would thus give the host an nsid for itself, after which its own
+/// notifications look foreign to every program that uses NETLINK_LISTEN_ALL_NSID.
+#[derive(Default)]
+pub(super) struct Observer(Mutex<Option<Socket>>);
+
+impl Observer {
+    fn with<T>(&self, work: impl FnOnce(&mut Socket) -> Result<T, Error>) -> Result<T, Error> {
+        let open = || {
+            // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
+            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
+                .map_err(|errno| with_op(std::io::Error::from(errno).into()))?;
+            host::open_socket()
+        };
+        let mut slot = self.0.lock();
+        let socket = match slot.take().filter(|socket| !socket.is_broken()) {
+            Some(socket) => socket,
+            None => thread::scope(|scope| {
+                let thread = thread::Builder::new().spawn_scoped(scope, open).map_err(|error| with_op(error.into()))?;
+                thread.join().unwrap_or_else(|_| Err(with_op(NetlinkError::of(libc::EIO))))
+            })?,
+        };
+        work(slot.insert(socket))
+    }
+}
+
+pub(super) fn read(rtnl: &Rtnl, place: &Netns, links: &[CountedLink]) -> Result<Vec<Option<Counters>>, Error> {
+    if let Netns::Sandbox(sandbox) = place {
+        return links.iter().map(|link| read_in_sandbox(rtnl, sandbox, *link)).collect();
+    }
+    let (hints, namespace) = (&rtnl.context.link_indexes, place.namespace().map(|at| &at.id));
+    let index_of = |link: &CountedLink| link.index.or_else(|| hints.hint(namespace, link.tag?));
+    // A pooled socket could outlive an overlay that is being removed, because the caller does not hold its lock.
+    let unpooled = place.namespace().cloned().map_or(Netns::Host, Netns::Sandbox);
+    rtnl.in_place(&unpooled, |socket| {
+        if let Some(tag) = links.iter().find(|link| index_of(link).is_none()).and_then(|link| link.tag) {
+            // One search records the indexes of all links.
+            hints.find(socket, namespace, tag, |link| super::editor::rank(link, namespace.is_none()))?;
+        }
+        let indexes: Vec<Option<u32>> = links.iter().map(index_of).collect();
+        let found = by_index(socket, &indexes).map_err(with_op)?;
+        Ok(indexes.into_iter().map(|index| found.get(&index?).copied()).collect())
+    })
+}
+
+fn by_index(socket: &mut Socket, indexes: &[Option<u32>]) -> Result<BTreeMap<u32, Counters>, NetlinkError> {
+    if indexes.len() > MAX_SINGLE_REQUESTS {
+        return Ok(socket.dump(GetStats { index: 0 }, parse_stats)?.into_iter().collect());
+    }
+    let mut found = BTreeMap::new();
+    for &index in indexes.iter().flatten() {
+        match socket.get(GetStats { index }, parse_stats) {
+            Err(error) if error.errno == libc::ENODEV => {}
+            result => found.extend(result?),
+        }
+    }
+    Ok(found)
+}
+
+fn read_in_sandbox(rtnl: &Rtnl, sandbox: &SandboxPath, link: CountedLink) -> Result<Option<Counters>, Error> {
+    let parse = |kind, payload: &[u8]| {
+        let (index, group, counters) = parse_link(kind, payload)?;
+        link.tag.map_or(link.index == Some(index), |tag| tag.0 == group).then_some(counters)
+    };
+    // Deriving the observer's nsid from the host's saves a table. The kernel assigns 0 to the host.
+    let nsid = rtnl.watcher_if_any().and_then(|watcher| watcher.nsid(&sandbox.id)?.checked_add(1));
+    if let Some((nsid, index)) = nsid.zip(link.index) {
+        // IFLA_IF_NETNSID is the older name of IFLA_TARGET_NETNSID.
+        let get = |socket: &mut Socket, nsid| socket.get(get_link(index, vec![LinkAttribute::IfNetnsId(nsid)]), parse);
+        let found = rtnl.observer.with(|socket| match get(socket, nsid) {
+            // The observer has no nsid for the sandbox yet.
+            Err(error) if error.errno == libc::EINVAL => {
+                let assigned = ensure_nsid(socket, &rtnl.context.sandbox(sandbox)?, nsid).map_err(with_op)?;
+                Ok(assigned.and_then(|nsid| get(socket, nsid).ok()?))
+            }
+            result => Ok(result.ok().flatten()),
+        })?;
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    let search = |socket: &mut Socket| Ok(socket.dump(get_link(0, Vec::new()), parse).map_err(with_op)?.pop());
+    rtnl.in_place(&Netns::Sandbox(sandbox.clone()), search)
+}
+
+fn with_op(error: NetlinkError) -> Error {
+    error.with_op("read interface counters")
+}
+
+fn get_link(index: u32, attributes: Vec<LinkAttribute>) -> RouteNetlinkMessage {
+    let mut message = LinkMessage::default();
+    (message.header.index, message.attributes) = (index, attributes);
+    RouteNetlinkMessage::GetLink(message)
+}
+
+/// An RTM_GETSTATS request for the standard counters (`struct if_stats_msg`). A dump uses index 0.
+struct GetStats {
+    index: u32,
+}
+
+impl NetlinkSerializable for GetStats {
+    fn message_type(&self) -> u16 {
+        RTM_GETSTATS
+    }
+
+    fn buffer_len(&self) -> usize {
+        IF_STATS_MSG_BYTES
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        let filter_mask = 1_u32 << (IFLA_STATS_LINK_64 - 1);
+        buffer.copy_from_slice([0, self.index, filter_mask].map(u32::to_ne_bytes).as_flattened());
+    }
+}
+
+/// Returns the link index, which is at the same offset in `struct ifinfomsg` and `struct if_stats_msg`.
+fn parse_index(payload: &[u8]) -> Option<u32> {
+    Some(u32::from_ne_bytes(payload.get(4..8)?.try_into().ok()?))
+}
+
+fn parse_stats(kind: u16, payload: &[u8]) -> Option<(u32, Counters)> {
+    let mut attributes = NlasIterator::new(payload.get(IF_STATS_MSG_BYTES..)?).map_while(Result::ok);
+    let stats = attributes.find(|attribute| kind == RTM_NEWSTATS && attribute.kind() == IFLA_STATS_LINK_64)?;
+    Some((parse_index(payload)?, parse_counters(stats.value())?))
+}
+
+/// Returns a link's index, group and counters.
+fn parse_link(kind: u16, payload: &[u8]) -> Option<(u32, u32, Counters)> {
+    let (mut group, mut counters) = (None, None);
+    for attribute in NlasIterator::new(payload.get(IFINFOMSG_BYTES..)?).map_while(Result::ok) {
+        match attribute.kind() {
+            IFLA_GROUP => group = attribute.value().try_into().ok().map(u32::from_ne_bytes),
+            IFLA_STATS64 => counters = parse_counters(attribute.value()),
+            _ => {}
+        }
+    }
+    Some((parse_index(payload).filter(|_| kind == RTM_NEWLINK)?, group?, counters?))
+}
+
+/// Parses `struct rtnl_link_stats64`. As in /proc/net/dev, received drops include the packets that a NIC missed.
+fn parse_counters(stats: &[u8]) -> Option<Counters> {
+    let field = |number: usize| stats.as_chunks().0.get(number).copied().map(u64::from_ne_bytes);
+    let rx_drops = field(6)?.saturating_add(field(15)?);
+    Some(Counters {
+        rx: Flow { packets: field(0)?, bytes: field(2)?, errors: field(4)?, drops: rx_drops },
+        tx: Flow { packets: field(1)?, bytes: field(3)?, errors: field(5)?, drops: field(7)? },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_follow_the_kernel_layout() {
+        let stats: Vec<u8> = (100..125_u64).flat_map(u64::to_ne_bytes).collect();
+        let rx = Flow { packets: 100, bytes: 102, errors: 104, drops: 106 + 115 };
+        let tx = Flow { packets: 101, bytes: 103, errors: 105, drops: 107 };
+        assert_eq!(parse_counters(&stats), Some(Counters { rx, tx }));
+        assert_eq!(parse_counters(&stats[..127]), None);
+    }
+}
