@@ -16,6 +16,7 @@ use crate::managers::overlay::limits::vxlan_ports;
 use crate::managers::overlay::peer_view::list_peers;
 use crate::managers::set::Managers;
 use crate::managers::stats::Traffic;
+use crate::managers::stats::sample::current_sample;
 use crate::managers::wireguard::handle::Encryption;
 use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, release_host, remove_host};
@@ -194,7 +195,7 @@ impl Engine {
 
     /// Reads this host's traffic counters. Concurrent callers share one sample, which is less than a second old.
     pub fn traffic(&self) -> Arc<Traffic> {
-        self.managers.stats.sample(&self.cx)
+        current_sample(&self.managers.stats, &self.cx)
     }
 
     /// Creates a network and, if necessary, its parent interface.

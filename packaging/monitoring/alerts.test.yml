@@ -20,7 +20,7 @@ tests:
           - exp_labels: {severity: critical, job: trunkline, instance: bad}
             exp_annotations:
               summary: The Trunkline daemon on bad is down
-              description: Running containers keep their connectivity, but new ones cannot start and DHCP leases are not renewed.
+              description: Containers stay connected, but new ones cannot start and DHCP leases are not renewed.
 
   - name: TrunklineStoreUnavailable
     interval: 1m
@@ -206,7 +206,7 @@ tests:
           - exp_labels: {severity: warning, job: trunkline, instance: bad, parent: eth0}
             exp_annotations:
               summary: Interface eth0 on bad has errors
-              description: More than 0.1% of its packets are affected. Check the cable, the transceiver and the switch port.
+              description: More than 0.1% of its packets are affected. Check the cable and the switch port.
 
   - name: TrunklineTunnelErrors
     interval: 1m
@@ -223,7 +223,7 @@ tests:
           - exp_labels: {severity: warning, job: trunkline, instance: bad, kind: vxlan}
             exp_annotations:
               summary: A vxlan tunnel on bad has errors
-              description: The usual cause is a missing route to another host. Run `trunkline check --peers` on the host.
+              description: The usual cause is a missing route. Run `trunkline check --peers` on the host.
 
   - name: TrunklinePoolLow
     interval: 1m
@@ -244,7 +244,7 @@ tests:
           - exp_labels: {severity: warning, job: trunkline, instance: bad, network: lan, subnet: 10.0.0.0/24}
             exp_annotations:
               summary: Less than 10% of 10.0.0.0/24 on lan is free
-              description: Widen the IP range or add a subnet with `trunkline network update`.
+              description: Widen the IP range with `trunkline network update`.
 
   - name: TrunklinePoolExhausted
     interval: 1m
@@ -269,7 +269,7 @@ tests:
           - exp_labels: {severity: critical, job: trunkline, instance: bad, network: lan}
             exp_annotations:
               summary: Network lan has no free IPv4 addresses
-              description: New containers cannot start. Widen the IP range or add a subnet with `trunkline network update`.
+              description: New containers cannot start. Widen the IP range with `trunkline network update`.
 
   - name: TrunklineAddressConflict
     interval: 1m

@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The Trunkline daemon on {{ $labels.instance }} is down
-          description: Running containers keep their connectivity, but new ones cannot start and DHCP leases are not renewed.
+          description: Containers stay connected, but new ones cannot start and DHCP leases are not renewed.
 
       - alert: TrunklineStoreUnavailable
         expr: trunkline_store_state{state!="reachable"} == 1
@@ -92,7 +92,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Interface {{ $labels.parent }} on {{ $labels.instance }} has errors
-          description: More than 0.1% of its packets are affected. Check the cable, the transceiver and the switch port.
+          description: More than 0.1% of its packets are affected. Check the cable and the switch port.
 
       - alert: TrunklineTunnelErrors
         expr: rate(trunkline_tunnel_errors_total[5m]) > 1
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A {{ $labels.kind }} tunnel on {{ $labels.instance }} has errors
-          description: The usual cause is a missing route to another host. Run `trunkline check --peers` on the host.
+          description: The usual cause is a missing route. Run `trunkline check --peers` on the host.
 
   - name: trunkline-addresses
     rules:
@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Less than 10% of {{ $labels.subnet }} on {{ $labels.network }} is free
-          description: Widen the IP range or add a subnet with `trunkline network update`.
+          description: Widen the IP range with `trunkline network update`.
 
       - alert: TrunklinePoolExhausted
         expr: sum without (subnet) (trunkline_pool_available_addresses{subnet!~".*:.*"}) == 0
@@ -118,7 +118,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Network {{ $labels.network }} has no free IPv4 addresses
-          description: New containers cannot start. Widen the IP range or add a subnet with `trunkline network update`.
+          description: New containers cannot start. Widen the IP range with `trunkline network update`.
 
       - alert: TrunklineAddressConflict
         expr: trunkline_findings{code="address_conflict"} > 0

@@ -1,26 +1,19 @@
 //! Reads traffic counters on demand, and keeps the totals of each network. See `docs/decisions/statistics.md`.
 
 mod read;
-mod sample;
+pub(crate) mod sample;
 
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::stats::read::read_departing;
-use crate::managers::stats::sample::take_sample;
 use crate::system::now;
 use model::{Endpoint, HostId, Network, Timestamp};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use traffic::{Ledger, NetworkTraffic, Sample};
-
-/// A sample is reused for this multiple of the time that it took, which limits sampling to 2% of a CPU.
-const REUSE_FACTOR: u32 = 50;
-
-/// The maximum time for which a sample is reused. A client that polls once a second always gets a new one.
-const MAX_REUSE: Duration = Duration::from_millis(900);
 
 /// The time after the latest sample during which detaches read the endpoint's final counters. Prometheus treats a
 /// series as stale after five minutes, so scrapes are more frequent than this.
@@ -51,21 +44,6 @@ impl StatsManager {
     pub(crate) fn new(overlay: Arc<OverlayManager>) -> Self {
         let (latest, last_request, ledger) = Default::default();
         Self { overlay, started: (now(), Instant::now()), latest, last_request, ledger }
-    }
-
-    /// Returns a current sample. Concurrent callers share one.
-    pub(crate) fn sample(&self, cx: &Context) -> Arc<Traffic> {
-        let requested = Instant::now();
-        *self.last_request.lock() = Some(requested);
-        let mut latest = self.latest.lock();
-        if let Some((traffic, _)) = latest.as_ref().filter(|(_, reuse_until)| requested < *reuse_until) {
-            return Arc::clone(traffic);
-        }
-        let start = Instant::now();
-        let traffic = Arc::new(take_sample(self, cx));
-        let reuse_until = (start + MAX_REUSE.min(start.elapsed() * REUSE_FACTOR)).max(Instant::now());
-        *latest = Some((Arc::clone(&traffic), reuse_until));
-        traffic
     }
 
     /// Adds an endpoint's remaining traffic to its network's totals, before its interfaces are deleted. Otherwise, the

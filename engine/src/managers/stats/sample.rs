@@ -11,10 +11,18 @@ use kernel::{Netns, SandboxPath};
 use model::{Endpoint, EndpointId, LinkName, Network, NetworkId};
 use plan::{LinkInfo, ObservedKind};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use traffic::{
     Counters, EndpointTraffic, InterfaceTraffic, Ledger, NetworkTraffic, Role, Sample, Totals, TunnelKind,
     TunnelTraffic,
 };
+
+/// A sample is reused for this multiple of the time that it took, so that a busy client cannot keep a CPU busy.
+const REUSE_FACTOR: u32 = 50;
+
+/// The maximum time for which a sample is reused. A client that polls once a second always gets a new one.
+const MAX_REUSE: Duration = Duration::from_millis(900);
 
 /// The maximum number of VLAN interfaces between a parent and its NIC, which allows for 802.1ad.
 const MAX_VLAN_DEPTH: usize = 2;
@@ -22,7 +30,22 @@ const MAX_VLAN_DEPTH: usize = 2;
 /// The namespace of each overlay that exists on this host.
 type Overlays = BTreeMap<NetworkId, Netns>;
 
-pub(super) fn take_sample(manager: &StatsManager, cx: &Context) -> Traffic {
+/// Returns a current sample. Concurrent callers share one.
+pub(crate) fn current_sample(manager: &StatsManager, cx: &Context) -> Arc<Traffic> {
+    let requested = Instant::now();
+    *manager.last_request.lock() = Some(requested);
+    let mut latest = manager.latest.lock();
+    if let Some((traffic, _)) = latest.as_ref().filter(|(_, reuse_until)| requested < *reuse_until) {
+        return Arc::clone(traffic);
+    }
+    let start = Instant::now();
+    let traffic = Arc::new(take_sample(manager, cx));
+    let reuse_until = (start + MAX_REUSE.min(start.elapsed() * REUSE_FACTOR)).max(Instant::now());
+    *latest = Some((Arc::clone(&traffic), reuse_until));
+    traffic
+}
+
+fn take_sample(manager: &StatsManager, cx: &Context) -> Traffic {
     let networks = used_networks(manager, cx);
     let place = |network: &Network| Some((network.id.clone(), segment_of(&manager.overlay, network)?.place()));
     let overlays: Overlays = networks.iter().filter_map(place).collect();

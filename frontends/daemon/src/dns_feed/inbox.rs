@@ -37,7 +37,7 @@ impl<'a> Inbox<'a> {
         Self { stream, reports }
     }
 
-    /// Reads the pending messages without blocking. Fails with [`ErrorKind::BrokenPipe`] if the server has disconnected.
+    /// Reads the pending messages without blocking. Fails with [`ErrorKind::BrokenPipe`] if the server disconnected.
     pub(super) fn poll(&self) -> io::Result<()> {
         self.receive(RecvFlags::DONTWAIT, None).map(drop)
     }

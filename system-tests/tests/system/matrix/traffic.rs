@@ -41,10 +41,11 @@ pub(super) fn statistics(scene: &Scene<'_>) -> Outcome {
         drop(web);
         scene.runtime.remove("web")?;
         until!(scene.trunkline("endpoint ls -q").unwrap().is_empty());
-        let network = wait_for("the container is gone", || Some(sample()).filter(|s| s.endpoints.is_empty())).networks;
-        let sent = (network[0].counters + network[0].egress.unwrap_or_default()).tx.bytes;
-        let expected = 2 * (bursts.0 + bursts.1.unwrap_or_default());
-        ensure!(sent / BURST_BYTES == expected, "{driver} lost the container's last traffic: {network:?}");
+        until("the network's totals include the container's last traffic", || {
+            let network = sample().networks.remove(0);
+            let sent = (network.counters + network.egress.unwrap_or_default()).tx.bytes;
+            sent / BURST_BYTES == 2 * (bursts.0 + bursts.1.unwrap_or_default())
+        });
         scene.reset();
     }
     Ok(())
