@@ -1,14 +1,15 @@
 //! The allocator that manages all address pools of a host or cluster.
 
+mod claims;
+mod free_subnets;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
-use ipnet::{IpNet, Ipv6Net};
-use model::AddressRange;
+use ipnet::IpNet;
 
 use crate::address::{number, overlap};
-use crate::defaults::{SplitPool, first_free, global_default_pools, local_default_pools, ula_pool};
 use crate::dynamic::Order;
 use crate::pool::Pool;
 use crate::{Counts, Error, ExternalDevice, Family, Holder, PoolSpec, Result};
@@ -194,143 +195,6 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(())
     }
 
-    /// Claims a dynamic address from the network's first subnet of `family` that has one available.
-    ///
-    /// Picks the lowest never-used address, or else the least recently released one. An address counts as never used
-    /// again after 65,536 later releases in its pool.
-    ///
-    /// # Errors
-    /// Fails if the network is unknown, has no subnet of `family`, or has no free addresses.
-    pub fn claim_dynamic(&mut self, network: &N, family: Family) -> Result<Claim> {
-        let entry = self.entry(network)?;
-        let of_family: Vec<PoolKey> = entry.pools().filter(|(_, subnet)| Family::of_net(subnet) == family).collect();
-        if of_family.is_empty() {
-            return Err(Error::NoSubnet { network: network.to_string(), family });
-        }
-        self.claim_from(network, &of_family)
-    }
-
-    /// Claims a dynamic address from `subnet`, in the same order as [`claim_dynamic`](Self::claim_dynamic).
-    ///
-    /// # Errors
-    /// Fails if the network or subnet is unknown, or if the range is exhausted.
-    pub fn claim_dynamic_in(&mut self, network: &N, subnet: &IpNet) -> Result<Claim> {
-        let key = self.entry(network)?.pools().find(|(_, prefix)| prefix == subnet);
-        let key = key.ok_or_else(|| Error::UnknownSubnet { network: network.to_string(), subnet: *subnet })?;
-        self.claim_from(network, &[key])
-    }
-
-    /// Claims a dynamic address that is also in one of `ranges`, trying the network's subnets in order.
-    ///
-    /// # Errors
-    /// Fails if the network is unknown, or if none of these addresses is free.
-    pub fn claim_dynamic_within(&mut self, network: &N, ranges: &[AddressRange]) -> Result<Claim> {
-        let next = self.entry(network)?.pools().find_map(|(plan, subnet)| {
-            let inside: Vec<AddressRange> = ranges.iter().copied().filter(|range| range.is_in(&subnet)).collect();
-            containing(&self.pools, plan, subnet.addr())?.1.next_within(network, &subnet, &inside, self.order)
-        });
-        let family = if ranges.iter().any(|range| range.first().is_ipv6()) { Family::V6 } else { Family::V4 };
-        let exhausted = || Error::Exhausted { network: network.to_string(), family, ranges: ranges.to_vec() };
-        self.claim(network, next.ok_or_else(exhausted)?)
-    }
-
-    /// Returns up to `count` free addresses per subnet in allocation order, without claiming them.
-    ///
-    /// # Errors
-    /// Fails if the network is unknown.
-    pub fn upcoming(&self, network: &N, count: usize) -> Result<Vec<Claim>> {
-        let mut all = Vec::new();
-        for (plan, subnet) in self.entry(network)?.pools() {
-            let Some((_, pool)) = containing(&self.pools, plan, subnet.addr()) else { continue };
-            let next = pool.upcoming(network, &subnet, count, self.order);
-            all.extend(next.into_iter().map(|address| Claim { address, subnet }));
-        }
-        Ok(all)
-    }
-
-    /// Claims a static address, which may be outside the dynamic range.
-    ///
-    /// # Errors
-    /// Fails if the network is unknown, or if the address is in use or outside the network's subnets.
-    pub fn claim(&mut self, network: &N, address: IpAddr) -> Result<Claim> {
-        self.take(network, address, |pool, _| pool.holder(address))
-    }
-
-    /// Claims an address that is already assigned, such as a remote endpoint's, even if an external device uses it.
-    ///
-    /// # Errors
-    /// Otherwise fails like [`claim`](Self::claim).
-    pub fn claim_recorded(&mut self, network: &N, address: IpAddr) -> Result<Claim> {
-        self.take(network, address, |pool, subnet| pool.holder_for_replay(subnet, address))
-    }
-
-    fn take(
-        &mut self,
-        network: &N,
-        address: IpAddr,
-        holder: impl Fn(&Pool<N>, &IpNet) -> Option<Holder<N>>,
-    ) -> Result<Claim> {
-        let (plan, subnet) = self.subnet_of(network, address)?;
-        let Some((_, pool)) = containing_mut(&mut self.pools, plan, address) else {
-            return Err(Error::UnknownSubnet { network: network.to_string(), subnet });
-        };
-        if let Some(by) = holder(pool, &subnet) {
-            return Err(Error::InUse { address, by: by.named() });
-        }
-        pool.claim(network, &subnet, address);
-        Ok(Claim { address, subnet })
-    }
-
-    /// Restores a claim that was read from the store. This is idempotent.
-    ///
-    /// The release history must be restored separately with [`Self::mark_released`].
-    ///
-    /// # Errors
-    /// Fails like [`claim_recorded`](Self::claim_recorded), unless this network has already claimed the address.
-    pub fn replay(&mut self, network: &N, address: IpAddr) -> Result<Claim> {
-        let (plan, subnet) = self.subnet_of(network, address)?;
-        let holder = containing(&self.pools, plan, address).and_then(|(_, pool)| pool.holder(address));
-        match holder {
-            Some(Holder::Endpoint(by)) if by == *network => Ok(Claim { address, subnet }),
-            _ => self.claim_recorded(network, address),
-        }
-    }
-
-    /// Marks a free address as just released, which delays its reuse.
-    pub fn mark_released(&mut self, network: &N, address: IpAddr) {
-        let enclosing = self.subnet_of(network, address).ok();
-        let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
-        pool.into_iter().for_each(|(_, pool)| pool.mark_released(address));
-    }
-
-    /// Gives a free address the lowest allocation priority. Used for static addresses that may be requested again.
-    pub fn deprioritize(&mut self, network: &N, address: IpAddr) {
-        let enclosing = self.subnet_of(network, address).ok();
-        let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
-        pool.into_iter().for_each(|(_, pool)| pool.deprioritize(address));
-    }
-
-    /// Releases a claimed address.
-    ///
-    /// # Errors
-    /// Fails if the network is unknown or has not claimed the address.
-    pub fn release(&mut self, network: &N, address: IpAddr) -> Result<()> {
-        let entry = self.entry(network)?;
-        let subnet = entry.pools().find(|(_, subnet)| subnet.contains(&address));
-        let released = subnet.is_some_and(|(plan, subnet)| {
-            let pool = containing_mut(&mut self.pools, plan, address);
-            pool.is_some_and(|(_, pool)| pool.release(network, &subnet, address))
-        });
-        if released {
-            return Ok(());
-        }
-        let by = match subnet {
-            Some((plan, _)) => containing(&self.pools, plan, address).and_then(|(_, pool)| pool.holder(address)),
-            None => self.holder(address),
-        };
-        Err(Error::NotClaimed { address, network: network.to_string(), by: by.map(Holder::named) })
-    }
-
     /// Returns the address usage of a subnet.
     ///
     /// # Errors
@@ -414,43 +278,6 @@ impl<N: NetworkKey> AddressSpace<N> {
         Ok(claims)
     }
 
-    /// Returns the first free IPv4 subnet in Docker's default local pools. See [`Self::next_from`].
-    ///
-    /// # Errors
-    /// Fails if the pools are exhausted.
-    pub fn next_default_v4(&self, avoid: &[IpNet]) -> Result<IpNet> {
-        self.next_from(&local_default_pools(), avoid)
-    }
-
-    /// Returns the first free IPv4 subnet in Docker's default multi-host pools. See [`Self::next_from`].
-    ///
-    /// # Errors
-    /// Fails if the pools are exhausted.
-    pub fn next_default_global_v4(&self, avoid: &[IpNet]) -> Result<IpNet> {
-        self.next_from(&global_default_pools(), avoid)
-    }
-
-    /// Returns the first free /64 in `ula`, which is typically a /48. See [`Self::next_from`].
-    ///
-    /// # Errors
-    /// Fails if `ula` is exhausted or is not a unique local prefix (RFC 4193).
-    pub fn next_default_v6(&self, ula: Ipv6Net, avoid: &[IpNet]) -> Result<IpNet> {
-        self.next_from(&[ula_pool(ula)?], avoid)
-    }
-
-    /// Returns the first subnet in `pools` that overlaps neither an existing subnet nor a prefix in `avoid`.
-    ///
-    /// The subnet is not reserved. Default routes (/0) in `avoid` are ignored.
-    ///
-    /// # Errors
-    /// Fails if the pools are exhausted.
-    pub fn next_from(&self, pools: &[SplitPool], avoid: &[IpNet]) -> Result<IpNet> {
-        let avoid = avoid.iter().filter(|net| net.prefix_len() > 0);
-        let subnets = self.networks.values().flat_map(|entry| &entry.subnets);
-        let taken: Vec<IpNet> = subnets.chain(avoid).copied().collect();
-        pools.iter().find_map(|pool| first_free(pool, &taken)).ok_or(Error::DefaultsExhausted)
-    }
-
     fn add(&mut self, network: N, specs: &[PoolSpec]) -> Result<()> {
         let existing = self.networks.get(&network).map(|entry| entry.subnets.as_slice()).unwrap_or_default();
         for (i, spec) in specs.iter().enumerate() {
@@ -482,26 +309,6 @@ impl<N: NetworkKey> AddressSpace<N> {
             }
         }
         Ok(())
-    }
-
-    /// Claims a dynamic address from the first of the given pools that has one available.
-    fn claim_from(&mut self, network: &N, keys: &[PoolKey]) -> Result<Claim> {
-        for &(plan, subnet) in keys {
-            let Some((_, pool)) = containing_mut(&mut self.pools, plan, subnet.addr()) else { continue };
-            if let Some(address) = pool.next_dynamic(network, &subnet, self.order) {
-                pool.claim(network, &subnet, address);
-                return Ok(Claim { address, subnet });
-            }
-        }
-        let spec = |(plan, subnet): &PoolKey| {
-            let (_, pool) = containing(&self.pools, *plan, subnet.addr())?;
-            pool.spec(network, subnet)
-        };
-        Err(Error::Exhausted {
-            network: network.to_string(),
-            family: keys.first().map_or(Family::V4, |(_, subnet)| Family::of_net(subnet)),
-            ranges: keys.iter().filter_map(spec).flat_map(PoolSpec::dynamic).collect(),
-        })
     }
 
     /// Returns the address space and subnet of `network` that contain `address`.

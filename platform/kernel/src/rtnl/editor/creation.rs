@@ -1,0 +1,196 @@
+//! Creates links, and works around the ways in which kernels check a new link's name and index.
+
+use super::{FIRST_INDEX, LinkEditor, Target, new_link_error};
+use crate::rtnl::{host, links, observe, socket::NetlinkError, socket::Socket};
+use crate::{Error, LinkRef, SandboxPath, describe};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use plan::{Link, LinkInfo, LinkKind, LinkNameSpec, Op, VethPeer};
+use std::sync::atomic::Ordering;
+
+/// The temporary name of a link that is renamed after creation. The kernel replaces `%d` with a number.
+const TEMPORARY_NAME: &str = "trunkline%d";
+
+impl LinkEditor<'_> {
+    pub(super) fn add_link(&mut self, link: &Link, op: &Op) -> Result<(), Error> {
+        let name = match &link.title {
+            LinkNameSpec::Exact(name) => name.to_string(),
+            LinkNameSpec::Numbered(prefix) => format!("{prefix}%d"),
+        };
+        let operation = describe::op(op, &name);
+        if self.create_first(link, &name, &operation)? {
+            return Ok(());
+        }
+        match self.create(link, &name, None)? {
+            Ok(()) => self.link = Some(self.find_created(link, &operation)?.into()),
+            Err(error) if error.errno == libc::EEXIST && self.is_free(link)? => {
+                self.create_and_rename(link, &name, &operation)?;
+            }
+            Err(error) => return Err(new_link_error(error, link.kind.as_str(), operation)),
+        }
+        match (self.link.clone(), link.mtu) {
+            (Some(created), Some(mtu)) if link.kind == LinkKind::Bridge => self.fix_mtu(&created, mtu, &operation),
+            (Some(created), _)
+                if matches!(link.kind, LinkKind::Veth(_)) && created.lower == Some(created.created.index) =>
+            {
+                self.recreate_with_other_index(&created, link, &name, &operation)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces a new veth pair whose ends have the same index in their namespaces. The kernel would delay its carrier
+    /// event, and so its first packets, by up to a second (net/core/link_watch.c, `linkwatch_urgent_event`).
+    fn recreate_with_other_index(
+        &mut self,
+        old: &Target,
+        link: &Link,
+        name: &str,
+        operation: &str,
+    ) -> Result<(), Error> {
+        self.delete(old)?;
+        // Both namespaces would assign the same next index, so choose one. If it is taken, accept the delay.
+        if self.create(link, name, Some(old.created.index.saturating_add(100)))?.is_err() {
+            self.create(link, name, None)?
+                .map_err(|error| new_link_error(error, link.kind.as_str(), operation.into()))?;
+        }
+        self.link = Some(self.find_created(link, operation)?.into());
+        Ok(())
+    }
+
+    /// Records the indexes of a new link and its veth peer, so that later calls find them without listing all links.
+    pub(super) fn remember_created(&mut self, link: &Link) -> Result<(), Error> {
+        let Some(Target { created, lower, .. }) = self.link.clone() else { return Ok(()) };
+        if !self.in_sandbox {
+            self.context.link_indexes.remember(self.namespace_id, link.tag, created.index);
+        }
+        let LinkKind::Veth(Some(peer)) = &link.kind else { return Ok(()) };
+        let index = match lower {
+            Some(index) => Some(index),
+            None => observe::by_index(self.socket()?, created.index)?.and_then(|link| link.lower),
+        };
+        let namespace = peer.place.as_ref().map(|(_, id)| id);
+        index.into_iter().for_each(|index| self.context.link_indexes.remember(namespace, peer.tag, index));
+        Ok(())
+    }
+
+    /// Sets a new bridge's MTU explicitly so that it does not track its ports. Deletes the bridge on failure.
+    fn fix_mtu(&mut self, bridge: &Target, mtu: u32, operation: &str) -> Result<(), Error> {
+        if let Err(error) = self.socket()?.request(links::set_mtu(bridge.created.index, mtu), 0) {
+            self.delete(bridge)?;
+            return Err(error.with_op(operation));
+        }
+        Ok(())
+    }
+
+    /// Creates a sandbox's first link with the known index [`FIRST_INDEX`], which avoids a link dump. Returns `false`
+    /// if the caller must create the link without an index instead.
+    ///
+    /// This fast path does not check for an existing link with the same tag; callers are expected to have done so.
+    fn create_first(&mut self, link: &Link, name: &str, operation: &str) -> Result<bool, Error> {
+        let indexes = &self.context.indexes;
+        if !self.in_sandbox || indexes.checked_on_host.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        match self.create(link, name, Some(FIRST_INDEX))? {
+            Ok(()) => {
+                self.link = Some(self.first(link, operation)?);
+                Ok(true)
+            }
+            Err(NetlinkError { errno: libc::EBUSY, .. }) => Ok(false),
+            // Either the index or the exact name is taken.
+            Err(NetlinkError { errno: libc::EEXIST, .. }) => {
+                let by_name = matches!(link.title, LinkNameSpec::Exact(_));
+                if !by_name && observe::by_index(self.socket()?, FIRST_INDEX)?.is_none() {
+                    indexes.checked_on_host.store(true, Ordering::Relaxed);
+                }
+                Ok(false)
+            }
+            Err(error) => Err(new_link_error(error, link.kind.as_str(), operation.into())),
+        }
+    }
+
+    /// Reads the new link with index [`FIRST_INDEX`] using ioctls, which do not wait for the RTNL.
+    fn first(&mut self, link: &Link, operation: &str) -> Result<Target, Error> {
+        let socket = self.socket()?;
+        let with_op = |error: NetlinkError| error.with_op(operation);
+        let name = observe::name(socket, FIRST_INDEX).map_err(with_op)?;
+        let mac = match link.mac.filter(|_| !matches!(link.kind, LinkKind::Ipvlan(..))) {
+            Some(mac) => Some(mac),
+            None => observe::address(socket, &name).map_err(with_op)?,
+        };
+        let mtu = observe::mtu(socket, &name).map_err(with_op)?;
+        Ok(Target { created: LinkRef { index: FIRST_INDEX, name, mac, mtu }, foreign: None, lower: None })
+    }
+
+    /// Creates the link directly in its target namespace, using a socket in the host's namespace or [`Link::origin`].
+    /// Moving the link afterward would cost 20 ms of RCU grace periods.
+    fn create(&self, link: &Link, name: &str, index: Option<u32>) -> Result<Result<(), NetlinkError>, Error> {
+        let peer = match &link.kind {
+            LinkKind::Veth(Some(VethPeer { place: Some((path, id)), .. })) => {
+                Some(self.context.sandbox(&SandboxPath { path: path.clone(), id: id.clone() })?)
+            }
+            _ => None,
+        };
+        let request = |socket: &mut Socket| {
+            let mut attempt = || {
+                // The index is not cached, because it may be reassigned to another link.
+                let lower = link.lower.as_ref().map(|lower| observe::index(socket, lower.as_str())).transpose()?;
+                let target = self.namespace.map(std::os::fd::AsFd::as_fd);
+                let peer = peer.as_ref().map(std::os::fd::AsFd::as_fd);
+                let new = links::create_pair(link, name, lower, target, peer);
+                socket.request(links::with_index(new, index.unwrap_or(0)), NLM_F_CREATE | NLM_F_EXCL)
+            };
+            Ok(match attempt() {
+                // The lower link may have been re-created after the lookup.
+                Err(error) if error.errno == libc::ENODEV => attempt(),
+                result => result,
+            })
+        };
+        let Some((path, id)) = link.origin.clone() else { return self.context.sockets.with(request) };
+        let origin = self.context.sandbox(&SandboxPath { path, id })?;
+        let _guard = origin.enter()?;
+        request(&mut host::open_socket()?)
+    }
+
+    /// Returns whether an exact name rejected with EEXIST is free in the target namespace. Kernels before about 6.15
+    /// check it against the host namespace instead (rtnetlink.c, `__rtnl_newlink`).
+    fn is_free(&mut self, link: &Link) -> Result<bool, Error> {
+        match (&link.title, self.namespace) {
+            (LinkNameSpec::Exact(name), Some(_)) => Ok(observe::by_name(self.socket()?, name.as_str())?.is_none()),
+            _ => Ok(false),
+        }
+    }
+
+    fn create_and_rename(&mut self, link: &Link, name: &str, operation: &str) -> Result<(), Error> {
+        self.create(link, TEMPORARY_NAME, None)?
+            .map_err(|error| new_link_error(error, link.kind.as_str(), operation.into()))?;
+        let mut created = self.find_created(link, operation)?;
+        if let Err(error) = self.socket()?.request(links::rename(created.index, name), 0) {
+            self.delete(&created.into())?;
+            return Err(error.with_op(operation));
+        }
+        name.clone_into(&mut created.name);
+        self.link = Some(created.into());
+        Ok(())
+    }
+
+    /// Finds the link that was just created. If an older link has the same tag, deletes the new one and fails with
+    /// EEXIST.
+    fn find_created(&mut self, link: &Link, operation: &str) -> Result<LinkInfo, Error> {
+        if let (LinkNameSpec::Exact(name), None) = (&link.title, self.namespace) {
+            let found = observe::by_name(self.socket()?, name.as_str())?;
+            return found.ok_or_else(|| Error::refused(operation, libc::ENODEV));
+        }
+        let mut tagged = self.tagged()?;
+        // Indexes are allocated in ascending order (net/core/dev.c, `dev_index_reserve`).
+        let newest = tagged.pop().ok_or_else(|| Error::refused(operation, libc::ENODEV))?;
+        match tagged.first() {
+            None => Ok(newest),
+            Some(existing) => {
+                let extack = Some(format!("interface already exists as {}", existing.name));
+                self.delete(&newest.into())?;
+                Err(Error::Rejected { op: operation.into(), errno: libc::EEXIST, extack })
+            }
+        }
+    }
+}
