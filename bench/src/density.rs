@@ -1,7 +1,7 @@
 //! Measures the daemon's CPU time for attaches and restarts as one host fills up with endpoints or networks.
 //!
 //! The time includes the kernel's work in the daemon's system calls. It has a resolution of 10 ms, so each point is the
-//! mean of a tenth of the operations.
+//! mean of 10% of the operations.
 
 use crate::site::{Site, attach, create_network, start_daemon};
 use crate::{Error, daemon, stats, table};

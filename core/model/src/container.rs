@@ -3,7 +3,7 @@
 use crate::{Name, NameKind};
 use serde::{Deserialize, Serialize};
 
-/// What a container runtime reports about a container. Every frontend translates its protocol into this type.
+/// A container as its runtime describes it. Every frontend translates its protocol into this type.
 ///
 /// A field is absent if the runtime does not provide it, or if its value is not a valid name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

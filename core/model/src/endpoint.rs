@@ -93,7 +93,7 @@ impl RouteSettings {
 pub struct NamespaceRoute {
     /// Destination prefix.
     pub destination: IpNet,
-    /// What happens to packets for the destination.
+    /// The action for packets to the destination.
     pub target: RouteTarget,
     /// Route metric.
     pub metric: u32,

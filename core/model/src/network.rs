@@ -157,7 +157,7 @@ pub struct Network {
     /// Without this list, an older host would ignore unknown settings and attach endpoints incorrectly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
-    /// What is retained about earlier versions of the network.
+    /// The update history of the network.
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub history: History,
     /// Creation time. Stored as `created_ms` because libnetwork's records use `created` for a string.

@@ -81,7 +81,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     on_lan(network).into_iter().chain(second).filter_map(|server| route(network, endpoint, server)).collect()
 }
 
-/// Returns a Docker endpoint's route to the well-known address. Other runtimes are told to use the gateway.
+/// Returns a Docker endpoint's route to the well-known address. Other runtimes use the gateway instead.
 fn overlay_route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
     let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
     let server = well_known(network).filter(|_| is_docker)?;

@@ -174,10 +174,10 @@ fn hosts_wait_for_host_that_joined_after_backup() {
     cluster.overlay("n", NET, &[]);
     let local = cluster.hosts[0].attach("n", "c0").unwrap();
     let backup = cluster.server.snapshot();
-    cluster.hosts.push(TestHost::named("newcomer", 2, &cluster.server));
+    cluster.hosts.push(TestHost::named("new-host", 2, &cluster.server));
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     let remote = attach(b, "d0", &EndpointSpec::default());
-    until("host a knows the newcomer", || a.has_peer("n", &remote) && a.engine().hosts().len() == 2);
+    until("host a knows the new host", || a.has_peer("n", &remote) && a.engine().hosts().len() == 2);
     await_last_write(&cluster, a);
     b.disconnect_store();
     Disaster::BumpedSnapshot.strike(&cluster, &backup);
@@ -185,7 +185,7 @@ fn hosts_wait_for_host_that_joined_after_backup() {
         assert!(a.has_peer("n", &remote), "traffic must continue");
         a.engine().store_epoch().unwrap().late_hosts == 1 && state(a) == "reachable"
     });
-    assert_error(&a.attach_as("n", "thief", at(&remote)).unwrap_err(), ErrorCode::AddressInUse, &["newcomer"]);
+    assert_error(&a.attach_as("n", "thief", at(&remote)).unwrap_err(), ErrorCode::AddressInUse, &["new-host"]);
     b.reconnect_store();
     assert_healthy(&cluster, &[&local, &remote]);
 }

@@ -38,9 +38,9 @@ struct Failover<'a> {
     query: Arc<[u8]>,
     /// The open queries. Each returns the index of its target, and the response if there was one.
     queries: JoinSet<(usize, Option<Vec<u8>>)>,
-    /// For each target that was asked and has not responded, the time until which it outranks later targets.
+    /// For each target that was queried and has not responded, the time until which it outranks later targets.
     outranks_until: Vec<Option<Instant>>,
-    /// The time at which to ask the next target.
+    /// The time at which to query the next target.
     next_at: Instant,
     /// The most preferred negative response so far, with the index of its target.
     negative: Option<(usize, Vec<u8>)>,

@@ -139,7 +139,7 @@ fn docker_containers_cannot_use_vxlan_port() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let node = node(&underlay, &etcd, 0);
-    // These sockets stand in for another host's VXLAN device, which sends from a different port for each flow.
+    // These sockets simulate another host's VXLAN device, which sends from a different port for each flow.
     let [first, second, peer_vxlan] = [40000, 40001, 4789]
         .map(|port| underlay.hosts[1].enter(|| UdpSocket::bind(("192.168.56.12", port)).unwrap()).unwrap());
     let bind =

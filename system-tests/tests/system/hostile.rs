@@ -4,7 +4,7 @@
 //! genuine one instead of sleeping.
 
 mod sources;
-mod strangers;
+mod unknown_senders;
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use model::MacAddr;

@@ -1,4 +1,4 @@
-//! What a network's record retains about its earlier versions.
+//! The update history in a network's record.
 
 use crate::update::{FIXED_OPTIONS, NetworkUpdate};
 use crate::{AddressRange, HostId, Runtime, Subnet, Timestamp, option};

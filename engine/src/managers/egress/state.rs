@@ -1,4 +1,4 @@
-//! What the egress manager remembers about the firewall rules that it installed.
+//! Tracks the firewall rules that the egress manager installed.
 
 use crate::registry::mirror::EndpointMirror;
 use model::{Endpoint, NamespaceId};
@@ -32,7 +32,7 @@ pub(super) struct FirewallState {
     pub(super) is_incomplete: bool,
 }
 
-/// What an endpoint contributes to the bridge.
+/// An endpoint's part of the bridge's configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct User {
     pub(super) namespace: NamespaceId,

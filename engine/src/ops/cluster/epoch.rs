@@ -210,12 +210,12 @@ pub(super) fn accept_listing(cx: &Context, cluster: &ClusterRecords, listed: &Li
     if !known.as_ref().is_some_and(|known| is_same(known) && known.announced.is_none()) || reading.stored.is_promoted {
         return Ok(false);
     }
-    let has_receded = listed.revision < cx.registry.lock().sync.revision();
-    if reading.stored.is_wiped || has_receded && has_monotonic_revision(cx) {
+    let has_rolled_back = listed.revision < cx.registry.lock().sync.revision();
+    if reading.stored.is_wiped || has_rolled_back && has_monotonic_revision(cx) {
         start_epoch(cx, cluster, known.as_ref(), &reading, false)?;
         return Ok(false);
     }
-    if has_receded {
+    if has_rolled_back {
         cluster.epoch.update(cluster.epoch.id(), |known| known.synced = false);
         return Ok(false);
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const CHECKS_PER_LEASE: u32 = 30;
 /// Number of revisions that compaction keeps, which is about 30 MB of history. A host that falls further behind lists
 /// the store again.
-const KEPT_REVISIONS: u64 = 20_000;
+const RETAINED_REVISIONS: u64 = 20_000;
 
 /// Runs a task at most once per interval.
 pub(super) struct Periodic(pub(super) Instant);
@@ -93,8 +93,11 @@ fn leads_cluster(cx: &Context) -> Option<bool> {
 fn compact_history(cx: &Context) {
     let Some(servers) = cx.store.maintenance() else { return };
     // Let the history grow to twice the size first, so that compaction is rare.
-    match servers.retains(2 * KEPT_REVISIONS).and_then(|is_long| Ok(is_long && servers.compact(KEPT_REVISIONS)?)) {
-        Ok(true) => tracing::info!(kept_revisions = KEPT_REVISIONS, "compacted the store's history"),
+    match servers
+        .retains(2 * RETAINED_REVISIONS)
+        .and_then(|is_long| Ok(is_long && servers.compact(RETAINED_REVISIONS)?))
+    {
+        Ok(true) => tracing::info!(retained_revisions = RETAINED_REVISIONS, "compacted the store's history"),
         Ok(false) => {}
         // A user who is limited to a prefix lacks the permission. `trunkline check` reports a history that is too long.
         Err(error) => tracing::debug!(%error, "failed to compact the store's history"),

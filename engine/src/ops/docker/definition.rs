@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use model::{ErrorCode, Network, NetworkSpec, Subnet, option};
 use std::net::IpAddr;
 
-/// What a Docker network asks for.
+/// The settings that a Docker network requests.
 pub(super) struct Definition {
     pub(super) spec: NetworkSpec,
     /// The subnets in `spec` that Trunkline chose. Any subnet of the same family can take the place of one.

@@ -13,7 +13,7 @@ use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::docker::link::{has_dns_route, restore_dns_route, stage_link};
-use crate::ops::docker::naming::settled_network;
+use crate::ops::docker::naming::resolved_network;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::remove_endpoint_links;
 use crate::ops::network::parent::ensure_parent;
@@ -76,7 +76,7 @@ pub(crate) fn create_endpoint(
     if let Some(existing) = find_by_owner(cx, &owner) {
         return match_existing(&existing, request);
     }
-    let record = settled_network(cx, runtime, network)?;
+    let record = resolved_network(cx, runtime, network)?;
     let name = Name::new(NameKind::Endpoint, &format!("{runtime}-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
     let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, ..EndpointInterface::default() };
     let container = if let [container] = &request.candidates[..] { container.clone() } else { Container::default() };

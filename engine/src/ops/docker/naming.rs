@@ -19,7 +19,7 @@ use crate::{Error, reference};
 use model::view::Finding;
 use model::{Container, ErrorCode, FindingCode, Name, Network, NetworkSpec, Runtime};
 
-/// What follows from a Docker network's name.
+/// The result of resolving a Docker network's name.
 enum Outcome {
     /// The Docker network stays on its current network, which keeps its name.
     Keep,
@@ -167,7 +167,7 @@ fn rename(
 
 /// Returns the network on which to create endpoints for the runtime's network `id`. Fails if that could still change,
 /// because the containers would end up on the wrong network.
-pub(super) fn settled_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
+pub(super) fn resolved_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
     let network = bound_network(cx, runtime, id)?;
     let is_pending = match find_binding(cx, runtime, id) {
         Some(binding) => binding.state == BindingState::Tentative,

@@ -15,7 +15,7 @@ pub(crate) struct Stored {
     pub(crate) is_wiped: bool,
 }
 
-/// What a host must do before it uses a store.
+/// The action that a host must take before it uses a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// The store has everything that this host has seen.

@@ -8,8 +8,8 @@ use super::{iptables, program::run};
 use crate::Error;
 use std::collections::BTreeSet;
 
-/// Chains whose rules for new connections do not decide whether a packet reaches the host: ufw's only start tracking
-/// what its policy accepts anyway, and kube-proxy's concern service addresses.
+/// Chains whose rules for new connections do not decide whether a packet reaches the host: ufw's chains only track
+/// connections that its policy accepts anyway, and kube-proxy's apply only to service addresses.
 const HARMLESS_CHAINS: [&str; 3] = ["ufw-track-", "ufw6-track-", "KUBE-"];
 
 /// Returns those of `ports` that the firewall in the calling thread's namespace may accept only if they are tracked.

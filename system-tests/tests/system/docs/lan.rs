@@ -33,7 +33,7 @@ impl Lan {
     }
 }
 
-/// A Debian machine on the LAN, with the shell state of a simulated user who follows the documentation.
+/// A Debian machine on the LAN, with the shell state of a simulated user following the documentation.
 pub(super) struct Node<'h> {
     pub(super) name: &'h str,
     pub(super) machine: Machine<'h>,

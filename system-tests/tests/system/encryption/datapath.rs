@@ -1,4 +1,4 @@
-//! What an encrypted overlay sends and accepts, also while its tunnel is damaged.
+//! Tests the packets that an encrypted overlay sends and accepts, also while its tunnel is damaged.
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::encrypted::{Encrypted, FLAGS, address, assert_only_wireguard};

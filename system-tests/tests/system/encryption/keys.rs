@@ -12,7 +12,7 @@ fn key_file(cluster: &Cluster<'_>, n: usize) -> PathBuf {
 }
 
 #[test]
-fn private_key_stays_on_its_host_and_goes_with_the_last_network() {
+fn private_key_stays_on_its_host_and_is_deleted_with_the_last_network() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start_with(&underlay, &etcd, |_| FLAGS.into());

@@ -28,7 +28,7 @@ pub(super) fn encrypted(scene: &Scene<'_>) -> Outcome {
     Ok(())
 }
 
-/// The router stands in for the other host, and receives the container's ARP request in a VXLAN packet.
+/// The router simulates the other host, and receives the container's ARP request in a VXLAN packet.
 pub(super) fn static_peers(scene: &Scene<'_>) -> Outcome {
     for (peers, port) in [("--opt=remote=192.168.1.1", 4790), ("--opt=group=239.1.1.1 --opt=parent=eth0", 4791)] {
         let socket = scene.router.enter(|| UdpSocket::bind(("0.0.0.0", port))).unwrap().unwrap();

@@ -31,7 +31,7 @@ use std::time::Duration;
 const MAX_ATTEMPTS: u32 = 200;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// What must be done before a container can attach with a definition.
+/// The action that is required before a container can attach with a definition.
 pub(crate) enum Action {
     Use(Network),
     /// Use the network as it is, although it has been updated since the definition was written.

@@ -45,8 +45,8 @@ impl Victim {
 }
 
 /// Checks the allowlist on an underlay whose addresses start with `prefix`.
-fn strangers_are_dropped(underlay: &Underlay, prefix: &str) {
-    let [vtep, member, stranger, peer] = [11, 12, 6, 7].map(|last| format!("{prefix}{last}"));
+fn unknown_senders_are_dropped(underlay: &Underlay, prefix: &str) {
+    let [vtep, member, unknown, peer] = [11, 12, 6, 7].map(|last| format!("{prefix}{last}"));
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::with_net(underlay, &etcd);
     cluster.ok(1, "exec c1 ping -c 1 -W 20 10.9.0.10");
@@ -54,7 +54,7 @@ fn strangers_are_dropped(underlay: &Underlay, prefix: &str) {
     let options = format!("-o remote={peer} -o vxlanid_list=900");
     cluster.ok(0, &format!("network create -d overlay --internal --subnet 10.8.0.0/24 {options} static"));
     let with_peer = Victim::new(&cluster, &Container::run(&cluster, 0, "static", "s"), "static");
-    let senders = [(&underlay.store, stranger.as_str()), (&underlay.store, &peer), (&underlay.hosts[1], &member)];
+    let senders = [(&underlay.store, unknown.as_str()), (&underlay.store, &peer), (&underlay.hosts[1], &member)];
     let assert_filtered = || {
         assert_eq!(store_backed.accepted(&vtep, &senders), [2]);
         assert_eq!(with_peer.accepted(&vtep, &senders), [1, 2]);
@@ -63,7 +63,7 @@ fn strangers_are_dropped(underlay: &Underlay, prefix: &str) {
 
     // Another program's VNI on the same port is open to everyone.
     let host = &underlay.hosts[0];
-    for (side, local, remote, address) in [(host, &vtep, &stranger, 1), (&underlay.store, &stranger, &vtep, 2)] {
+    for (side, local, remote, address) in [(host, &vtep, &unknown, 1), (&underlay.store, &unknown, &vtep, 2)] {
         let add = format!("link add other up type vxlan id 77777 dstport 4789 local {local} remote {remote}");
         side.run("ip", add.split(' ')).unwrap();
         side.add_address("other", &format!("10.7.0.{address}/24")).unwrap();
@@ -87,12 +87,12 @@ fn strangers_are_dropped(underlay: &Underlay, prefix: &str) {
 }
 
 #[test]
-fn strangers_are_dropped_on_ipv4_underlay() {
-    strangers_are_dropped(&Underlay::new(2), "192.168.56.");
+fn unknown_senders_are_dropped_on_ipv4_underlay() {
+    unknown_senders_are_dropped(&Underlay::new(2), "192.168.56.");
 }
 
 #[test]
-fn strangers_are_dropped_on_ipv6_underlay() {
+fn unknown_senders_are_dropped_on_ipv6_underlay() {
     let underlay = Underlay::new(2);
     // Keep IPv4 for the store, but not on the advertised interface.
     for (host, last) in underlay.hosts.iter().zip(11..) {
@@ -104,5 +104,5 @@ fn strangers_are_dropped_on_ipv6_underlay() {
     for last in [6, 7] {
         underlay.store.add_address("eth0", &format!("fd56::{last}/64")).unwrap();
     }
-    strangers_are_dropped(&underlay, "fd56::");
+    unknown_senders_are_dropped(&underlay, "fd56::");
 }
