@@ -1,9 +1,7 @@
 //! The faults that the chaos test injects into one host.
 
+use crate::fixtures::managed::etcd_pid;
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 use testkit::{Host, TestDaemon};
@@ -53,23 +51,13 @@ impl Fault {
                 });
                 daemon.launch().unwrap();
             }
-            Self::KillEtcd => signal(etcd_pid(host), Signal::KILL),
-            Self::FreezeEtcd => while_frozen(etcd_pid(host), wait),
+            Self::KillEtcd => signal(etcd_pid(daemon), Signal::KILL),
+            Self::FreezeEtcd => while_frozen(etcd_pid(daemon), wait),
             Self::Isolate => while_dropping(host, &["input", "output"], "", wait),
             Self::BlockTcp => while_dropping(host, &["input", "output"], "meta l4proto tcp", wait),
             Self::DropIncomingTcp => while_dropping(host, &["input"], "meta l4proto tcp", wait),
         }
     }
-}
-
-/// Finds the etcd process in the host's network namespace.
-pub(super) fn etcd_pid(host: &Host) -> Option<Pid> {
-    let inode = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.ino());
-    let namespace = inode(&host.path());
-    let is_etcd = |process: &Path| fs::read_to_string(process.join("comm")).is_ok_and(|name| name == "etcd\n");
-    let mut processes = fs::read_dir("/proc").unwrap().map_while(Result::ok).map(|entry| entry.path());
-    let process = processes.find(|process| is_etcd(process) && inode(&process.join("ns/net")) == namespace)?;
-    Pid::from_raw(process.file_name()?.to_str()?.parse().ok()?)
 }
 
 fn signal(pid: Option<Pid>, signal: Signal) {

@@ -167,7 +167,7 @@ fn assert_pools_are_free(cluster: &Cluster<'_>) {
 fn cluster_never_duplicates_loses_or_leaks_an_address() {
     let underlay = Underlay::new(HOSTS);
     let mut cluster = managed::form(&underlay);
-    assert_eq!(underlay.hosts.iter().filter_map(faults::etcd_pid).count(), 3);
+    assert_eq!(cluster.daemons.iter().filter_map(managed::etcd_pid).count(), 3);
     let mut containers = Vec::new();
     for (network, prefix, flags) in NETWORKS {
         cluster.ok(0, &format!("network create {flags} --subnet {prefix}.0/28 {network}"));

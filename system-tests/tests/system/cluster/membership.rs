@@ -52,7 +52,7 @@ fn unreachable_host_stays_a_client_until_its_ports_open() {
     underlay.hosts[1].run("nft", ["delete table inet test"]).unwrap();
     filter_input(&cluster, 1, "tcp dport 7949 reject with tcp reset");
     until!(cluster.ok(0, "cluster status").contains("192.168.56.12:7949"));
-    assert!(etcd_pid(&cluster, 1).is_none());
+    assert!(etcd_pid(&cluster.daemons[1]).is_none());
     underlay.hosts[1].run("nft", ["delete table inet test"]).unwrap();
     until!(roles(&cluster, 0) == ["h0=voter", "h1=learner"]);
 }
