@@ -235,6 +235,8 @@ fn delete_stale_record(cx: &Context, network: &Network, key: &str) -> Result<(),
 }
 
 /// Removes the host-access addresses for `network` from memory and from the local store.
+///
+/// The caller must have deleted the interface, because only these addresses show that this host created one.
 pub(super) fn clear_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if manager.has_record(&network.id) {
         cache_host_addresses(cx, &network.id, None)?;
@@ -243,7 +245,7 @@ pub(super) fn clear_addresses(manager: &HostAccessManager, cx: &Context, network
     Ok(())
 }
 
-/// Rewrites this host's host-access record and any missing claims.
+/// Rewrites this host's host-access record and any missing claims. The caller holds the host-access lock.
 ///
 /// Returns `false` if the record is no longer needed or conflicts with the store's contents.
 pub(super) fn restore_record(
@@ -251,12 +253,21 @@ pub(super) fn restore_record(
     cx: &Context,
     network: &Network,
 ) -> Result<bool, store::Error> {
-    let _guard = lock_host_access(cx, &network.id);
     let (addresses, endpoint) = {
         let registry = cx.registry.lock();
         (manager.addresses(network), recorded_endpoint(cx, &registry, network))
     };
-    let Some(endpoint) = endpoint.filter(|_| !addresses.is_empty()) else { return Ok(false) };
+    if addresses.is_empty() {
+        return Ok(false);
+    }
+    // A listing that began before the record was written reports it as missing.
+    let stored =
+        cx.store.get(&key(&network.id, &cx.this_host.id)).inspect_err(|error| cx.records.report_failure(error))?;
+    if stored.is_some_and(|entry| entry.value == record(&addresses)) {
+        return Ok(true);
+    }
+    // During an outage, no endpoint counts as recorded. The resync after it detects the missing record again.
+    let Some(endpoint) = endpoint else { return Ok(cx.records.outage().is_some()) };
     let owner = owner(&network.id, &cx.this_host.id);
     let mut txn = put_record(network, &cx.this_host.id, &addresses, &endpoint);
     for address in &addresses {

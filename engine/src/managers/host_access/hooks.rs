@@ -3,11 +3,10 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::host_drift_problem;
-use crate::host::links::remove_host_link;
 use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{clear_addresses, lock_host_access};
 use crate::managers::host_access::link::{
-    host_access_drift, repair_host_access_links, restore_host_access, update_host_access_routes,
+    host_access_drift, remove_link, repair_host_access_links, restore_host_access, update_host_access_routes,
 };
 use crate::managers::host_access::update::update_host_access;
 use crate::managers::{Manager, Repair};
@@ -43,7 +42,7 @@ impl Manager for HostAccessManager {
         if self.addresses(network).is_empty() {
             return Ok(());
         }
-        remove_host_link(cx, plan::host_access_tag(&network.id), &plan::host_access_name(network))?;
+        remove_link(cx, network)?;
         clear_addresses(self, cx, network)
     }
 
@@ -117,8 +116,8 @@ mod tests {
     use std::sync::Arc;
     use store::Txn;
 
-    #[test]
-    fn deleted_record_is_restored_after_sync() {
+    /// Returns a host with one endpoint on a network with host access, and the key of its record.
+    fn with_host_access() -> (TestContext, HostAccessManager, Network, String) {
         let (fixture, manager) = (TestContext::new(), HostAccessManager::new(AddressLayout::PerHost, Arc::default()));
         let cx = &fixture.cx;
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("host_access", "true")]);
@@ -126,11 +125,42 @@ mod tests {
         fixture.register(&endpoint);
         manager.activate(cx, &network, &endpoint).unwrap();
         assert_eq!((manager.addresses(&network).len(), manager.check(cx).unwrap()), (1, vec![]));
-
         let key = manager.subscription().unwrap()(&cx.this_host.id, Some(&network)).unwrap();
-        let revision = cx.store.commit(Txn::new().delete(&key)).unwrap().revision;
-        manager.on_changes(cx, &[Change::Record(store::Event { key: key.clone(), kind: EventKind::Delete, revision })]);
+        (fixture, manager, network, key)
+    }
+
+    fn report_missing(manager: &HostAccessManager, cx: &Context, key: &str) {
+        manager
+            .on_changes(cx, &[Change::Record(store::Event { key: key.into(), kind: EventKind::Delete, revision: 1 })]);
         manager.after_sync(cx);
-        assert!(cx.store.get(&key).unwrap().is_some());
+    }
+
+    #[test]
+    fn deleted_record_is_restored_after_sync() {
+        let (fixture, manager, _, key) = with_host_access();
+        fixture.cx.store.commit(Txn::new().delete(&key)).unwrap();
+        report_missing(&manager, &fixture.cx, &key);
+        assert!(fixture.cx.store.get(&key).unwrap().is_some());
+    }
+
+    #[test]
+    fn outdated_report_of_a_missing_record_changes_nothing() {
+        let (fixture, manager, _, key) = with_host_access();
+        let before = fixture.cx.store.get(&key).unwrap();
+        report_missing(&manager, &fixture.cx, &key);
+        assert_eq!(fixture.cx.store.get(&key).unwrap(), before);
+    }
+
+    #[test]
+    fn interface_is_deleted_if_its_addresses_are_lost_while_host_access_is_disabled() {
+        let (fixture, manager, previous, key) = with_host_access();
+        let (cx, mut network) = (&fixture.cx, previous.clone());
+        network.settings.host_access = false;
+        *cx.registry.lock().networks.get_mut(&network.id).unwrap() = network.clone();
+        let claim = crate::schema::claim_key(&network, manager.addresses(&network)[0]);
+        cx.store.commit(Txn::new().delete(&key).put(claim, "another owner")).unwrap();
+        report_missing(&manager, cx, &key);
+        manager.update_network(cx, &previous, &network).unwrap();
+        assert!(!cx.kernel.host_links().unwrap().iter().any(|link| link.has_tag(plan::host_access_tag(&network.id))));
     }
 }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::drift::{Drift, drifts, host_drift, log_repair};
-use crate::host::links::{apply_skipping_existing_routes, entry_ops};
+use crate::host::links::{apply_skipping_existing_routes, entry_ops, remove_host_link};
 use crate::locks::Lock;
 use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{claim_addresses, clear_addresses, lock_host_access, restore_record};
@@ -103,12 +103,22 @@ pub(super) fn restore_host_access(manager: &HostAccessManager, cx: &Context, net
         // The resync after the outage detects the missing record again.
         return;
     }
-    let restored = restore_record(manager, cx, &network)
-        .map_err(Error::store("restore the host-access address of network", &network.name));
-    let result = restored.and_then(|restored| if restored { Ok(()) } else { clear_addresses(manager, cx, &network) });
-    if let Err(error) = result.and_then(|()| ensure_host_access_link(manager, cx, &network)) {
+    let restore = || {
+        let _guard = lock_host_access(cx, &network.id);
+        let failed = Error::store("restore the host-access address of network", &network.name);
+        if !restore_record(manager, cx, &network).map_err(failed)? && manager.has_record(&network.id) {
+            remove_link(cx, &network)?;
+            clear_addresses(manager, cx, &network)?;
+        }
+        Ok(())
+    };
+    if let Err(error) = restore().and_then(|()| ensure_host_access_link(manager, cx, &network)) {
         tracing::error!(network = %network.name, %error, "failed to restore host access");
     }
+}
+
+pub(super) fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> {
+    remove_host_link(cx, plan::host_access_tag(&network.id), &plan::host_access_name(network))
 }
 
 /// Returns the desired state of the network's host-access interface, or `None` if it should not exist.

@@ -2,10 +2,9 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links::remove_host_link;
 use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{allocate_in_network, lock_host_access, release_addresses};
-use crate::managers::host_access::link::ensure_host_access_link;
+use crate::managers::host_access::link::{ensure_host_access_link, remove_link};
 use crate::schema::access::commit_to;
 use crate::schema::origin::delete_origin_marker;
 use model::Network;
@@ -47,8 +46,4 @@ fn disable(manager: &HostAccessManager, cx: &Context, previous: &Network, networ
     }
     // Root's permission must not carry over to a later update from another host.
     commit_to(&*cx.local, "update network", &network.name, delete_origin_marker(Txn::new(), previous))
-}
-
-fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> {
-    remove_host_link(cx, plan::host_access_tag(&network.id), &plan::host_access_name(network))
 }
