@@ -44,8 +44,11 @@ pub struct EngineConfig {
     pub runtime_grace_period: Duration,
     /// How long after startup an attach waits for the first response from the shared store. After a reboot the store
     /// may come up last, and container runtimes do not retry a failed start. This also limits how long an attach waits
-    /// for a leader election or for the recovery from a restore.
+    /// for a leader election.
     pub store_startup_timeout: Duration,
+    /// How long an attach waits for the recovery from a restore. It must exceed two lease periods, which is how long the
+    /// recovery waits for a missing host.
+    pub store_recovery_timeout: Duration,
     /// Interval between full comparisons of the records with the kernel, which supplement kernel notifications.
     pub audit_interval: Duration,
 }
@@ -71,6 +74,7 @@ impl EngineConfig {
             peer_idle_timeout: Duration::from_secs(300),
             runtime_grace_period: Duration::from_secs(60),
             store_startup_timeout: Duration::from_secs(20),
+            store_recovery_timeout: Duration::from_secs(45),
             audit_interval: Duration::from_secs(60),
         }
     }

@@ -41,6 +41,7 @@ pub(crate) struct ThisHost {
     pub(crate) peer_idle_timeout: Duration,
     pub(crate) runtime_grace_period: Duration,
     pub(crate) store_startup_timeout: Duration,
+    pub(crate) store_recovery_timeout: Duration,
 }
 
 impl ThisHost {
@@ -63,6 +64,7 @@ impl ThisHost {
             peer_idle_timeout: config.peer_idle_timeout,
             runtime_grace_period: config.runtime_grace_period,
             store_startup_timeout: config.store_startup_timeout,
+            store_recovery_timeout: config.store_recovery_timeout,
         }
     }
 

@@ -133,3 +133,12 @@ fn describe_wait(cx: &Context, hosts: &BTreeSet<HostId>) -> String {
     let more = if hosts.len() > MAX_NAMES { format!(" and {} more", hosts.len() - MAX_NAMES) } else { String::new() };
     format!("waiting for the records of {}{more}", names.join(", "))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn attach_outwaits_the_hold_by_default() {
+        let config = crate::EngineConfig::new("/run");
+        assert!(config.store_recovery_timeout > config.lease_ttl * super::HOLD_LEASES);
+    }
+}

@@ -37,12 +37,14 @@ pub(super) fn store_outage(cluster: &ClusterRecords) -> Option<Outage> {
 /// Waits for the end of an outage that is likely to be short, for an operation that began at `started`. Returns whether
 /// the store is usable.
 pub(super) fn await_store(cluster: &ClusterRecords, started: Instant) -> bool {
-    let timeout = cluster.this_host.store_startup_timeout;
-    while started.elapsed() < timeout {
+    let (timeout, recovery_timeout) =
+        (cluster.this_host.store_startup_timeout, cluster.this_host.store_recovery_timeout);
+    while started.elapsed() < timeout.max(recovery_timeout) {
         let ConnectionState::Unreachable { since, outage, awaiting_first_contact } = connection_state(cluster) else {
             return true;
         };
         let is_short = match outage.cause {
+            Cause::Unreachable if started.elapsed() >= timeout => false,
             Cause::Unreachable => since.elapsed() < if awaiting_first_contact { timeout } else { ELECTION_TIMEOUT },
             Cause::Recovering => true,
             Cause::Full | Cause::Stale => false,
