@@ -47,6 +47,10 @@ fn same_commands_on_both_hosts_give_one_network_with_names() {
     second.ping("db", "web");
     first.ping("web", &second.docker("inspect -f {{.NetworkSettings.Networks.back.GlobalIPv6Address}} db"));
     until!(count_addresses(first, "tasks.agent") == 2);
+    // Containers keep their DNS server when the gateway changes.
+    first.ok("network update --gateway 10.9.0.254 back");
+    until!(second.docker("exec db ip route").contains("169.254.53.53 via 10.9.0.254"));
+    until!(second.try_docker("exec db ping -c 1 -W 1 web").success());
     // The route to the DNS server moves to the remaining network.
     first.docker("network disconnect front web");
     until!(count_addresses(first, "db") == 1 && count_addresses(first, "api") == 0);

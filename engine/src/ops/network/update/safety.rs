@@ -62,9 +62,7 @@ pub(super) fn stranded(cx: &Context, old: &Network, new: &Network, endpoints: &[
     if let Some(names) = find(&|e| !e.fixed && has(e, &|address| in_range(old, address) && !in_range(new, address))) {
         return Some(format!("the new range excludes {names}; hint: widen the range, or stop these containers first"));
     }
-    let loses_server = plan::dns::servers(old).iter().any(|server| !plan::dns::servers(new).contains(server));
-    let uses_dns = |e: &Endpoint| old.history.dns_enabled.is_none_or(|since| e.created >= since);
-    if let Some(names) = find(&|e| loses_server && uses_dns(e)) {
+    if let Some(names) = find(&|e| loses_dns_server(old, new, e)) {
         return Some(format!("{names} would lose the DNS server in resolv.conf; hint: stop these containers first"));
     }
     if let Some(names) = find(&|e| exceeds_underlay(cx, old, new, e)) {
@@ -74,6 +72,21 @@ pub(super) fn stranded(cx: &Context, old: &Network, new: &Network, endpoints: &[
     let setting = offline_option(old, new).or(changes_egress.then_some("gateway"))?;
     let names = find(&|_| true)?;
     Some(format!("the {setting} setting cannot be applied to {names}; hint: stop these containers first"))
+}
+
+/// Returns whether the update removes the DNS server address that `endpoint` was configured with.
+fn loses_dns_server(old: &Network, new: &Network, endpoint: &Endpoint) -> bool {
+    // Docker containers use the well-known address, whose route follows the gateway.
+    let servers = |network| match is_docker(endpoint) {
+        true => Vec::from_iter(plan::dns::well_known(network)),
+        false => plan::dns::servers(network),
+    };
+    let uses_dns = old.history.dns_enabled.is_none_or(|since| endpoint.created >= since);
+    uses_dns && servers(old).iter().any(|server| !servers(new).contains(server))
+}
+
+fn is_docker(endpoint: &Endpoint) -> bool {
+    endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker)
 }
 
 fn in_range(network: &Network, address: IpAddr) -> bool {
@@ -115,7 +128,6 @@ fn describe<'a>(cx: &Context, endpoints: impl Iterator<Item = &'a Endpoint>) -> 
 pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[Endpoint]) -> Vec<String> {
     let (before, after) = (&old.settings, &new.settings);
     let gateways = |network: &Network| network.subnets.iter().map(|s: &Subnet| s.gateway).collect::<Vec<_>>();
-    let is_docker = |e: &Endpoint| e.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
     let has_remote = endpoints.iter().any(|endpoint| endpoint.host != cx.this_host.id);
     let raises_mtu = after.mtu.is_some_and(|mtu| mtu > before.mtu.unwrap_or_default().max(1500));
     [
@@ -127,6 +139,14 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
             gateways(old) != gateways(new) && endpoints.iter().any(is_docker),
             "Docker remembers the old gateway of a running container; hint: restart the container before you connect \
              it to another network or disconnect it from one",
+        ),
+        (
+            after.names
+                && before.names
+                && plan::dns::servers(old) != plan::dns::servers(new)
+                && endpoints.iter().any(is_docker),
+            "the DNS server no longer listens on the old gateway; hint: if a container's --dns setting names that \
+             address, recreate it with the new gateway",
         ),
         (
             old.labels.contains_key(&label(Runtime::Docker)),
