@@ -2,16 +2,17 @@
 
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::runtimes::{PLUGINS, RUNTIMES, Runtime, Runtimes};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use testkit::{EtcdCluster, Host, Port, Switch, TestDaemon, until};
 
-/// Starts a daemon and all runtimes on both underlay hosts.
-fn start_hosts<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>) -> [Runtimes<'h>; 2] {
+/// Starts a daemon and all runtimes on both underlay hosts. `dockerd` has extra arguments for dockerd.
+fn start_hosts<'h>(underlay: &'h Underlay, etcd: &EtcdCluster<'_>, dockerd: &[&str]) -> [Runtimes<'h>; 2] {
     let store = etcd.url();
     let runtimes = |host: &'h Host| {
         let own = ["--store", &store, "--advertise", "eth0", "--host-name", host.name()];
         let arguments: Vec<&str> = own.into_iter().chain(PLUGINS).collect();
-        Runtimes::start(TestDaemon::start_with(host, &arguments).unwrap())
+        Runtimes::start_with(TestDaemon::start_with(host, &arguments).unwrap(), dockerd)
     };
     [runtimes(&underlay.hosts[0]), runtimes(&underlay.hosts[1])]
 }
@@ -77,8 +78,8 @@ fn await_all(hosts: &[Runtimes<'_>; 2], args: &[&str], expected: &str) {
 fn runtimes_share_overlay_across_hosts() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    let hosts = start_hosts(&underlay, &etcd);
-    // With DNS, the gateway could not change while containers run.
+    let hosts = start_hosts(&underlay, &etcd, &[]);
+    // With DNS, only Docker containers could follow a change of the gateway.
     network(&hosts, "overlay", "--internal -o dns=false", "10.40.0.0/24", "mixed");
     let addresses = start_all(&hosts, "mixed");
     hosts[1].trunkline("network update --gateway 10.40.0.254 -o mtu=1300 mixed".split(' ')).unwrap();
@@ -99,6 +100,52 @@ fn runtimes_share_overlay_across_hosts() {
 }
 
 #[test]
+fn runtimes_join_by_name_and_take_over_addresses_from_a_failed_host() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    // The daemon reads the network's name from Docker's default socket.
+    let hosts = start_hosts(&underlay, &etcd, &["--host", "unix:///run/docker.sock"]);
+    // Every runtime on every host has its own definition of the network.
+    let create = "network create -d trunkline-overlay --internal -o failover=true --subnet 10.60.0.0/24 app";
+    for host in &hosts {
+        host.podman.ok(create).unwrap();
+        host.docker(create.split(' ').chain(["--ipam-driver", "trunkline"])).unwrap();
+        let ipam = json!({"type": "host-local", "subnet": "10.60.0.0/24"});
+        let keys = json!({"driver": "overlay", "internal": true, "options": {"failover": "true"}, "ipam": ipam});
+        host.define_for_cni("app", keys);
+    }
+    let [survivor, failed] = &hosts;
+    let addresses = [10, 11, 12, 13].map(|last| format!("10.60.0.{last}"));
+    let all = || RUNTIMES.into_iter().zip(&addresses);
+    survivor.start_container(Runtime::Run, "app", "client").unwrap();
+    for (runtime, ip) in all() {
+        failed.start_container_at(runtime, "app", &name(1, runtime), Some(ip)).unwrap();
+        until!(survivor.ping(Runtime::Run, "client", ip));
+        let early = survivor.start_container_at(runtime, "app", "early", Some(ip)).unwrap_err().to_string();
+        assert!(early.contains("in use"), "{runtime:?}: {early}");
+        // A failed `trunkline run` leaves no container.
+        let _ = survivor.remove_container(runtime, "app", "early");
+    }
+    assert_eq!(survivor.json("network ls").as_array().unwrap().len(), 1);
+
+    underlay.connect(1, false);
+    until!(survivor.json("host ls").as_array().unwrap().iter().any(|host| host["status"] == "failed"));
+    for (runtime, ip) in all() {
+        survivor.start_container_at(runtime, "app", &name(0, runtime), Some(ip)).unwrap();
+        until!(survivor.ping(Runtime::Run, "client", ip));
+    }
+    // The returning host takes the addresses away from its containers.
+    underlay.connect(1, true);
+    for (runtime, ip) in all() {
+        until!({
+            let shown = failed.inside(runtime, &name(1, runtime), &["ip", "address"]);
+            shown.success() && !shown.stdout.contains(ip)
+        });
+        assert_eq!(survivor.address(runtime, &name(0, runtime)), *ip);
+    }
+}
+
+#[test]
 fn runtimes_share_macvlan_pool_across_hosts() {
     let underlay = Underlay::new(2);
     let (lan, router) = (Switch::plain().unwrap(), Host::new("router").unwrap());
@@ -108,7 +155,7 @@ fn runtimes_share_macvlan_pool_across_hosts() {
         host.plug(&lan, "eth1", &Port::Plain).unwrap();
     }
     let etcd = underlay.etcd(1);
-    let hosts = start_hosts(&underlay, &etcd);
+    let hosts = start_hosts(&underlay, &etcd, &[]);
     network(&hosts, "macvlan", "-o parent=eth1 --gateway 10.50.0.1", "10.50.0.0/24", "pool");
     let addresses = start_all(&hosts, "pool");
     all_ping_all(&hosts, &addresses);

@@ -14,8 +14,7 @@ const TESTED_IN_VM: &[&str] = &["vlan", "vlan_protocol", "link", "ipvlan_mode", 
 /// `gateway`, and the differential tests use `mode`.
 const RUNTIME_SYNTAX: &[&str] = &["name", "network", "gateway", "mode"];
 
-/// Options that need a cluster and a failed host. They act in the attach pipeline that all runtimes share, and are
-/// tested in `engine/tests/operations/failover.rs`.
+/// Options that need a cluster and a failed host. `runtimes::` tests them under every runtime.
 const TESTED_IN_CLUSTER: &[&str] = &["failover"];
 
 #[test]
