@@ -5,18 +5,20 @@
 
 mod process;
 pub(crate) mod settings;
+mod tree;
 
 use crate::error::{Error, Result};
-use crate::system::{create_directory, ignore_missing, write_file};
+use crate::system::{create_directory, write_file};
 use model::ErrorCode;
 use process::{Account, Runner};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use settings::Settings;
 use std::io::Read;
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io, process::Command};
+use tree::{chown_tree, remove_tree};
 
 /// The minor version of an etcd 3 release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -140,18 +142,4 @@ impl Etcd {
             Runner::Detached => format!("hint: see {}", self.directory.join(process::LOG_FILE).display()),
         }
     }
-}
-
-/// Deletes a directory that may belong to etcd. The daemon has `CAP_CHOWN`, but not `CAP_DAC_OVERRIDE`.
-fn remove_tree(path: &Path) -> Result<()> {
-    let removed = chown_tree(path, Account::current()).and_then(|()| fs::remove_dir_all(path));
-    ignore_missing(removed).map_err(Error::io("remove", path))
-}
-
-/// Changes the owner of a tree that no process is using. The root changes last, which marks the change as complete.
-fn chown_tree(path: &Path, owner: Account) -> io::Result<()> {
-    if fs::symlink_metadata(path)?.is_dir() {
-        fs::read_dir(path)?.try_for_each(|entry| chown_tree(&entry?.path(), owner))?;
-    }
-    lchown(path, Some(owner.uid), Some(owner.gid))
 }

@@ -5,9 +5,10 @@ use crate::system::{ignore_missing, retry, write_file};
 use model::ErrorCode;
 use rustix::process::{Pid, Signal, getegid, geteuid, kill_process};
 use std::fs::{self, File, OpenOptions};
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::Duration;
 
 pub(super) const ENVIRONMENT_FILE: &str = "etcd.env";
@@ -129,7 +130,7 @@ fn spawn(directory: &Path, account: Account) -> Result<()> {
     command.envs(environment.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('=')));
     // etcd inherits the locked directory as its standard input, and enters it after it has dropped its privileges.
     command.stdin(handle).current_dir("/proc/self/fd/0").stdout(open_log()?).stderr(open_log()?).process_group(0);
-    let spawned = command.uid(account.uid).gid(account.gid).spawn();
+    let spawned = spawn_without_new_privileges(command.uid(account.uid).gid(account.gid));
     let mut child =
         spawned.map_err(|error| failed(format!("failed to start etcd as user {}: {error}", account.uid)))?;
     tracing::info!(pid = child.id(), "started etcd");
@@ -140,6 +141,18 @@ fn spawn(directory: &Path, account: Account) -> Result<()> {
     }
     let reaper = std::thread::Builder::new().name("etcd".into()).spawn(move || child.wait());
     recorded.and(reaper.map(drop).map_err(Error::internal("start a thread")))
+}
+
+/// Spawns a process that cannot gain privileges from setuid programs.
+fn spawn_without_new_privileges(command: &mut Command) -> io::Result<Child> {
+    // A thread cannot clear this attribute, so it is set on a temporary one.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
+            rustix::thread::set_no_new_privs(true)?;
+            command.spawn()
+        })?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 fn systemctl(verb: &str) -> Result<()> {

@@ -37,6 +37,7 @@ fn networks_and_containers_survive_init_join_and_leave() {
     let pid = etcd_pid(&cluster.daemons[0]).unwrap();
     let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).unwrap();
     assert!(status.contains("CapEff:\t0000000000000000") && !status.contains("Uid:\t0"), "{status}");
+    assert!(status.contains("NoNewPrivs:\t1"), "{status}");
     cluster.daemons[0].restart().unwrap();
     assert_eq!(etcd_pid(&cluster.daemons[0]), Some(pid));
     managed::kill_etcd(&cluster, 0);
