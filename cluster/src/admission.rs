@@ -1,4 +1,4 @@
-//! Creates join tokens and admits the hosts that present them. Only members can do either.
+//! Admits the hosts that present a join token. Only members can do this.
 
 use crate::control::{Admission, Application, Preview};
 use crate::error::{Error, Result};
@@ -6,51 +6,21 @@ use crate::node::Node;
 use crate::plan::VOTERS;
 use crate::records::{self, Enrollment, Invitation};
 use crate::state::State;
-use crate::system::{now, random, timestamp};
+use crate::system::{now, timestamp};
+use crate::tokens::{self, invalid_token};
 use crate::trust::Serial;
-use crate::trust::authority::{MAX_CLOCK_SKEW, fingerprint};
-use crate::trust::signed::Signed;
-use crate::trust::token::Token;
+use crate::trust::authority::MAX_CLOCK_SKEW;
+use crate::trust::signed::{Signed, Unverified};
+use crate::trust::token::Secret;
 use model::ErrorCode;
-use model::cluster::{JoinToken, TokenRequest};
 use store::Txn;
 
-const DEFAULT_TTL: u64 = 86_400;
-const MAX_TTL: u64 = 365 * 86_400;
-/// Seconds for which an expired token is kept, so that it is reported as expired instead of unknown.
-const EXPIRED_RETENTION: u64 = 7 * 86_400;
 /// Maximum number of attempts while other hosts are being admitted.
 const ATTEMPTS: usize = 100;
 
-pub(crate) fn create_token(node: &Node, request: &TokenRequest) -> Result<JoinToken> {
-    let state = node.state();
-    let authority = state.require_authority("token")?;
-    let ttl = request.ttl_seconds.unwrap_or(DEFAULT_TTL);
-    if !(1..=MAX_TTL).contains(&ttl) {
-        return Err(Error::new(ErrorCode::InvalidArgument, "a token's lifetime must be from 1 second to 365 days"));
-    }
-    let members = state.own_member().cloned().into_iter().chain(state.other_members());
-    let addresses = members.map(|member| member.address).collect();
-    let token = Token { ca_hash: fingerprint(&state.ca)?, secret: random()?, addresses };
-    let (serial, expires) = (Serial::from_secret(&token.secret), now() + ttl);
-    let invitation = Signed::new(Invitation { serial, expires, client_only: request.client_only }, authority)?;
-    node.store.commit(Txn::new().put(records::key(records::TOKENS, serial), invitation.to_bytes()))?;
-    Ok(JoinToken { token: token.reveal(), expires: timestamp(expires) })
-}
-
-/// Deletes the tokens that expired long ago.
-pub(crate) fn prune_tokens(node: &Node) -> Result<()> {
-    let ca = &node.state().ca;
-    let is_current =
-        |value| Signed::<Invitation>::parse(value, ca).is_ok_and(|t| t.expires + EXPIRED_RETENTION > now());
-    let (tokens, _) = node.store.list(records::TOKENS)?;
-    let mut obsolete = tokens.iter().filter(|entry| !is_current(&entry.value));
-    obsolete.try_for_each(|entry| Ok(node.store.commit(Txn::new().delete(entry.key.clone())).map(drop)?))
-}
-
 /// Checks an application without using its token.
 pub(crate) fn preview(node: &Node, application: &Application) -> Result<Preview> {
-    let invitation = invitation(node, application)?;
+    let (invitation, _) = tokens::read(node, &application.secret)?;
     let state = node.load_roster()?;
     let host = decide(&state, &invitation, application, now())?;
     let (networks, _) = node.store.list(engine::transfer::NETWORKS)?;
@@ -64,7 +34,7 @@ pub(crate) fn preview(node: &Node, application: &Application) -> Result<Preview>
 /// Uses a token to enroll a host, and issues the host's certificate.
 pub(crate) fn admit(node: &Node, application: &Application) -> Result<Admission> {
     for _ in 0..ATTEMPTS {
-        let invitation = invitation(node, application)?;
+        let (invitation, revision) = tokens::read(node, &application.secret)?;
         let txn = match node.store.get(records::ADMISSIONS)? {
             Some(entry) => Txn::new().unchanged(entry.key, entry.revision),
             None => Txn::new().absent(records::ADMISSIONS),
@@ -73,12 +43,12 @@ pub(crate) fn admit(node: &Node, application: &Application) -> Result<Admission>
         let authority = state.require_authority("token")?;
         let host = Signed::new(decide(&state, &invitation, application, now())?, authority)?;
         let token = records::key(records::TOKENS, invitation.serial);
-        let mut txn = txn.exists(token.clone()).put(records::ADMISSIONS, "");
+        let mut txn = txn.unchanged(token.clone(), revision).put(records::ADMISSIONS, "");
         if !state.roster.contains_key(&host.serial) {
             txn = txn.put(records::key(records::HOSTS, host.serial), host.to_bytes());
         } else if host.serial != invitation.serial {
             // The host repeats an interrupted join with a new token, so no enrollment will mark that token as used.
-            txn = txn.delete(token);
+            txn = txn.put(token, tokens::revocation(&invitation, authority)?.to_bytes());
         }
         match node.store.commit(txn) {
             Err(error) if error.is_conflict() => continue,
@@ -88,7 +58,7 @@ pub(crate) fn admit(node: &Node, application: &Application) -> Result<Admission>
         tracing::info!(host = host.name, address = %host.address, "admitted a host to the cluster");
         return Ok(Admission {
             ca: state.ca.clone(),
-            certificate: authority.host_certificate(&state.directory.subject(&host), &application.request)?,
+            certificate: state.directory.certify(authority, &host, &application.request)?,
             host: host.raw().clone(),
             directory: state.directory.raw().clone(),
         });
@@ -96,29 +66,74 @@ pub(crate) fn admit(node: &Node, application: &Application) -> Result<Admission>
     Err(Error::new(ErrorCode::Busy, "too many hosts are joining at the same time; hint: try again"))
 }
 
-/// Returns the invitation that an application's secret refers to.
-fn invitation(node: &Node, application: &Application) -> Result<Signed<Invitation>> {
-    let serial = Serial::from_secret(&application.secret);
-    // The client is not authenticated yet, so it learns nothing about the store's servers.
-    let unavailable = |_| {
-        let message = "the cluster's store is unavailable; hint: run `trunkline cluster status` on one of its hosts";
-        Error::new(ErrorCode::ClusterUnreachable, message)
-    };
-    let entry = node.store.get(&records::key(records::TOKENS, serial)).map_err(unavailable)?;
-    let signed = entry.and_then(|entry| Signed::<Invitation>::parse(&entry.value, &node.state().ca).ok());
-    signed.filter(|invitation| invitation.serial == serial).ok_or_else(|| invalid_token("is not known to the cluster"))
+/// Uses a token to restore the enrollment of `caller`, which a recovery has lost. The host can then renew its
+/// certificate. It keeps its serial number, so that one revocation still covers all of its certificates.
+pub(crate) fn readmit(node: &Node, caller: Serial, secret: &Secret, host: Unverified) -> Result<()> {
+    let (invitation, revision) = tokens::read(node, secret)?;
+    let state = node.load_roster()?;
+    let (authority, host) = (state.require_authority("token")?, host.verify::<Enrollment>(&state.ca)?);
+    if host.serial != caller {
+        return Err(Error::new(ErrorCode::PermissionDenied, "the enrollment belongs to another certificate"));
+    }
+    if state.roster.contains_key(&caller) {
+        return Ok(());
+    }
+    let revoke = |old: &Enrollment| Signed::new(Enrollment { revoked: true, ..old.clone() }, authority);
+    let replaced = decide_readmission(&state, &invitation, &host, now())?.into_iter().map(revoke);
+    let (replaced, used) = (replaced.collect::<Result<Vec<_>>>()?, tokens::revocation(&invitation, authority)?);
+    let token = records::key(records::TOKENS, invitation.serial);
+    let txn = Txn::new().unchanged(token.clone(), revision).put(token, used.to_bytes()).put(records::ADMISSIONS, "");
+    node.store.commit(txn.put(records::key(records::HOSTS, caller), host.to_bytes()))?;
+    tracing::info!(host = host.name, "readmitted a host to the cluster");
+    node.update(|state| {
+        state.merge_token(used);
+        replaced.into_iter().chain([host]).for_each(|host| state.merge_host(host));
+    })
+}
+
+/// Returns the enrollments that `host` replaces. The backup has one if the host left and joined again after it.
+fn decide_readmission<'s>(
+    state: &'s State,
+    invitation: &Invitation,
+    host: &Enrollment,
+    now: u64,
+) -> Result<Vec<&'s Enrollment>> {
+    check_token(state, invitation, &host.key, now)?;
+    if invitation.client_only && !host.client_only {
+        return Err(invalid_token("is client-only, which cannot be applied to a host that has joined before"));
+    }
+    let replaced: Vec<&Enrollment> = state.hosts().map(|other| &**other).filter(|other| other.id == host.id).collect();
+    match replaced.iter().find(|other| other.joined >= host.joined || state.directory.member(other.serial).is_some()) {
+        Some(other) => Err(Error::new(
+            ErrorCode::HostExists,
+            format!(
+                "a clone of this host is in the cluster as {}; hint: run `trunkline cluster leave --force`",
+                other.name
+            ),
+        )),
+        None => Ok(replaced),
+    }
+}
+
+/// Fails unless the host whose key has the hash `key` can use a token.
+fn check_token(state: &State, invitation: &Invitation, key: &str, now: u64) -> Result<()> {
+    if state.roster.get(&invitation.serial).is_some_and(|user| user.revoked || user.key != key) {
+        return Err(invalid_token("has already been used"));
+    }
+    if invitation.revoked {
+        return Err(invalid_token("was revoked or has already been used"));
+    }
+    if now >= invitation.expires {
+        return Err(invalid_token(&format!("expired at {}", timestamp(invitation.expires))));
+    }
+    Ok(())
 }
 
 /// Returns the applicant's enrollment, which exists already if it is repeating an interrupted join.
 fn decide(state: &State, invitation: &Invitation, application: &Application, now: u64) -> Result<Enrollment> {
     let Application { id, name, address, time, request, .. } = application;
     let key = request.fingerprint()?;
-    if state.roster.get(&invitation.serial).is_some_and(|user| user.revoked || user.key != key) {
-        return Err(invalid_token("has already been used"));
-    }
-    if now >= invitation.expires {
-        return Err(invalid_token(&format!("expired at {}", timestamp(invitation.expires))));
-    }
+    check_token(state, invitation, &key, now)?;
     if time.abs_diff(now) > MAX_CLOCK_SKEW {
         let (seconds, direction) = (time.abs_diff(now), if *time > now { "ahead of" } else { "behind" });
         let message =
@@ -149,11 +164,6 @@ fn decide(state: &State, invitation: &Invitation, application: &Application, now
     Err(Error::new(ErrorCode::HostExists, message))
 }
 
-fn invalid_token(reason: &str) -> Error {
-    let message = format!("the join token {reason}; hint: create a new one with `trunkline cluster token`");
-    Error::new(ErrorCode::InvalidToken, message)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -171,7 +181,13 @@ mod tests {
     }
 
     fn token(secret: u8, expires: u64) -> Invitation {
-        Invitation { serial: Serial::from_secret(&[secret]), expires, client_only: false }
+        Invitation {
+            serial: Serial::from_secret(&[secret]),
+            expires,
+            client_only: false,
+            generation: None,
+            revoked: false,
+        }
     }
 
     /// Returns the state of a cluster that `first` joined with token 1.
@@ -180,8 +196,7 @@ mod tests {
         let (id, name, key) = (first.id.clone(), first.name.clone(), first.request.fingerprint().unwrap());
         let (serial, address) = (token(1, 0).serial, first.address);
         let host = Enrollment { serial, id, name, address, key, joined: 0, client_only: false, revoked };
-        let directory =
-            Directory { generation: 0, version: 0, cert_lifetime: 60, members: Vec::new(), key_holders: [].into() };
+        let directory = Directory { cert_lifetime: 60, ..Directory::default() };
         let (host, directory) = (Signed::new(host, &authority).unwrap(), Signed::new(directory, &authority).unwrap());
         State::new(Phase::Joined, authority.cluster.certificate.clone(), authority.cluster, host, directory)
     }
@@ -197,6 +212,7 @@ mod tests {
             ("clock ahead", false, &fresh, at(NOW + MAX_CLOCK_SKEW + 1), Err(ClockSkew)),
             ("clock behind", false, &fresh, at(0), Err(ClockSkew)),
             ("expired token", false, &token(2, NOW), at(NOW), Err(InvalidToken)),
+            ("revoked token", false, &Invitation { revoked: true, ..fresh.clone() }, at(NOW), Err(InvalidToken)),
             ("used token", false, &used, at(NOW), Err(InvalidToken)),
             ("used token, same name and ID", false, &used, application("a", 1), Err(InvalidToken)),
             ("repeated join", false, &used, first.clone(), Ok(used.serial)),
@@ -216,6 +232,28 @@ mod tests {
         ] {
             let outcome = decide(&cluster(&first, removed), token, &applicant, NOW);
             assert_eq!(outcome.map(|host| host.serial).map_err(|error| error.code), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn readmission_needs_an_unused_token_and_replaces_only_an_older_enrollment() {
+        use ErrorCode::{HostExists, InvalidToken};
+
+        let (state, fresh) = (cluster(&application("a", 1), false), token(2, NOW + 1));
+        let host = |id, joined| {
+            let (serial, id) = (token(3, 0).serial, HostId::from_entropy([id; 32]));
+            Enrollment { serial, id, joined, key: "new".into(), ..Enrollment::clone(&state.host) }
+        };
+        for (case, token, host, expected) in [
+            ("unknown host", &fresh, host(2, 1), Ok(0)),
+            ("host that joined again", &fresh, host(1, 1), Ok(1)),
+            ("superseded enrollment", &fresh, host(1, 0), Err(HostExists)),
+            ("used token", &token(1, NOW + 1), host(2, 1), Err(InvalidToken)),
+            ("expired token", &token(2, NOW), host(2, 1), Err(InvalidToken)),
+            ("client-only token", &Invitation { client_only: true, ..fresh.clone() }, host(2, 1), Err(InvalidToken)),
+        ] {
+            let outcome = decide_readmission(&state, token, &host, NOW);
+            assert_eq!(outcome.map(|replaced| replaced.len()).map_err(|error| error.code), expected, "{case}");
         }
     }
 }

@@ -7,6 +7,7 @@
 //! | `commands` | `init`, `join`, `leave`, `recover` and `status`, and the switch between standalone and cluster mode |
 //! | `agent` | Background threads that follow the store, reconcile its membership and serve other hosts |
 //! | `admission`, `removal` | Add a host to the cluster, and revoke its access |
+//! | `tokens` | Creates, lists and revokes join tokens |
 //! | `node` | This host's part in the cluster, which it applies to etcd and the store client |
 //! | `backup`, `state`, `control` | The backup format, the state file and the protocols between hosts |
 //! | `records`, `plan` | The cluster's records in the store, and the pure membership policy |
@@ -32,6 +33,7 @@ mod records;
 mod removal;
 mod state;
 mod system;
+mod tokens;
 mod trust;
 
 pub use commands::{Advertised, Cluster, ManagedStore, Settings};

@@ -7,7 +7,7 @@ use crate::control::client::Remote;
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
 use crate::etcd::settings::Inputs;
-use crate::records::{self, Directory, Enrollment, Member};
+use crate::records::{self, Directory, Enrollment, Invitation, Member};
 use crate::state::{Paths, Phase, State};
 use crate::trust::authority::{Authority, Identity};
 use crate::trust::signed::Signed;
@@ -72,7 +72,9 @@ pub(crate) fn store_address(endpoints: Vec<store::Endpoint>) -> Address {
 
 impl Node {
     /// Opens the store client. The store need not be reachable.
-    pub(crate) fn open(paths: Paths, state: State, etcd: Etcd) -> Result<Self> {
+    pub(crate) fn open(paths: Paths, mut state: State, etcd: Etcd) -> Result<Self> {
+        // The agent completes the removals that the previous daemon left unfinished.
+        state.must_rotate |= std::mem::take(&mut state.removals) > 0;
         state.export_certificates(&paths)?;
         let servers = ServerList::default();
         servers.set(state.servers());
@@ -158,9 +160,9 @@ impl Node {
             .ok_or_else(|| Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again"))
     }
 
-    /// Adopts the valid directory and enrollments among `entries`.
+    /// Adopts the valid directory, enrollments and tokens among `entries`.
     pub(crate) fn merge_entries<'e>(&self, entries: impl IntoIterator<Item = &'e Entry>) -> Result<()> {
-        let (state, mut directories, mut hosts) = (self.state(), Vec::new(), Vec::new());
+        let (state, mut directories, mut hosts, mut tokens) = (self.state(), Vec::new(), Vec::new(), Vec::new());
         for Entry { key, value, .. } in entries {
             if key == records::DIRECTORY && *value != state.directory.to_bytes() {
                 directories.extend(Signed::<Directory>::parse(value, &state.ca).ok());
@@ -168,14 +170,19 @@ impl Node {
                 && state.roster.get(&serial).is_none_or(|known| known.to_bytes() != *value)
             {
                 hosts.extend(Signed::<Enrollment>::parse(value, &state.ca).ok());
+            } else if let Some(serial) = records::serial(records::TOKENS, key).filter(|_| state.authority.is_some())
+                && state.tokens.get(&serial).is_none_or(|known| known.to_bytes() != *value)
+            {
+                tokens.extend(Signed::<Invitation>::parse(value, &state.ca).ok());
             }
         }
-        if directories.is_empty() && hosts.is_empty() {
+        if directories.is_empty() && hosts.is_empty() && tokens.is_empty() {
             return Ok(());
         }
         self.update(|state| {
             directories.into_iter().for_each(|directory| state.merge_directory(directory));
             hosts.into_iter().for_each(|host| state.merge_host(host));
+            tokens.into_iter().for_each(|token| state.merge_token(token));
         })
     }
 
@@ -188,7 +195,8 @@ impl Node {
     pub(crate) fn apply_update(&self, update: ClusterUpdate) -> Result<()> {
         let ca = &self.state().ca;
         let directory = update.directory.map(|directory| directory.verify(ca)).transpose()?;
-        let revocation = update.revocation.map(|host| host.verify(ca)).transpose()?;
+        // A host that a recovery has lost must not be able to enroll itself this way.
+        let revocation = update.revocation.map(|host| host.verify::<Enrollment>(ca)).transpose()?.filter(|h| h.revoked);
         self.update(|state| {
             directory.into_iter().for_each(|directory| state.merge_directory(directory));
             revocation.into_iter().for_each(|host| state.merge_host(host));

@@ -10,8 +10,9 @@
 //! | `departing/<serial>/` | Leased marker of a host that must give up its membership | The member that removes it |
 //! | `coordinator/` | Leased lock of the member that changes etcd's membership | Members |
 
+use crate::error::Result;
 use crate::trust::Serial;
-use crate::trust::authority::Subject;
+use crate::trust::authority::{Authority, SigningRequest, Subject};
 use crate::trust::signed::Record;
 use crate::{PEER_PORT, STORE_PORT};
 use model::HostId;
@@ -29,6 +30,9 @@ pub(crate) const PRESENCE: &str = "cluster/presence/";
 pub(crate) const DEPARTING: &str = "cluster/departing/";
 pub(crate) const COORDINATOR: &str = "cluster/coordinator/";
 
+/// Seconds for which an expired token is kept, so that it is reported as expired instead of unknown.
+const EXPIRED_TOKEN_RETENTION: u64 = 7 * 86_400;
+
 pub(crate) fn key(prefix: &str, serial: Serial) -> String {
     format!("{prefix}{serial}/")
 }
@@ -39,7 +43,7 @@ pub(crate) fn serial(prefix: &str, key: &str) -> Option<Serial> {
 }
 
 /// Lists the hosts that run the store. Every host keeps the newest one that it has seen.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Directory {
     /// 0 for the original store. After a recovery it is the Unix time in seconds, so that a recovery from an old backup
     /// still supersedes earlier recoveries.
@@ -52,6 +56,13 @@ pub(crate) struct Directory {
     pub(crate) members: Vec<Member>,
     /// The current and former members, which have all been given the CA keys.
     pub(crate) key_holders: BTreeSet<Serial>,
+    /// The DNS name that etcd requires in its clients' certificates. Each recovery chooses a new one, because the
+    /// recovered roster can lack hosts, whose certificates could then not be revoked.
+    #[serde(default)]
+    pub(crate) store_name: Option<String>,
+    /// Whether hosts must sign their WireGuard keys. False in a cluster that an earlier version created.
+    #[serde(default)]
+    pub(crate) signed_keys: bool,
 }
 
 impl Record for Directory {
@@ -70,7 +81,12 @@ impl Directory {
     /// Returns the next version, with different members.
     pub(crate) fn with_members(&self, members: Vec<Member>) -> Self {
         let key_holders = self.key_holders.iter().copied().chain(members.iter().map(|member| member.serial)).collect();
-        Self { version: self.version + 1, members, key_holders, ..*self }
+        Self { version: self.version + 1, members, key_holders, ..self.clone() }
+    }
+
+    /// Issues a host certificate that the current store accepts.
+    pub(crate) fn certify(&self, authority: &Authority, host: &Enrollment, request: &SigningRequest) -> Result<String> {
+        authority.host_certificate(&self.subject(host), self.store_name.as_deref(), request)
     }
 
     pub(crate) fn subject(&self, host: &Enrollment) -> Subject {
@@ -131,13 +147,27 @@ impl Record for Enrollment {
     const KIND: &'static str = "host";
 }
 
-/// The stored part of a join token. The token is used once an [`Enrollment`] with the same serial exists.
+/// The stored part of a join token. The token is used once an [`Enrollment`] with the same serial exists. The only
+/// change ever made to it is to set `revoked`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Invitation {
     pub(crate) serial: Serial,
     /// Unix time in seconds.
     pub(crate) expires: u64,
     pub(crate) client_only: bool,
+    /// The generation in which the token is valid. A recovered store may not know that it was used or revoked.
+    #[serde(default)]
+    pub(crate) generation: Option<u64>,
+    #[serde(default)]
+    pub(crate) revoked: bool,
+}
+
+impl Invitation {
+    /// Returns whether the record must be kept at the Unix time `now`.
+    pub(crate) fn is_retained(&self, directory: &Directory, now: u64) -> bool {
+        self.generation.is_none_or(|generation| generation == directory.generation)
+            && now < self.expires.saturating_add(EXPIRED_TOKEN_RETENTION)
+    }
 }
 
 impl Record for Invitation {

@@ -10,8 +10,9 @@ use crate::node::{Node, Restart};
 use crate::records::{self, Enrollment, Member};
 use crate::system::{in_parallel, retry};
 use crate::trust::signed::Signed;
-use model::view::HostState;
+use model::view::{HostState, StoreState};
 use model::{ErrorCode, HostId};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use store::Txn;
 
@@ -52,7 +53,7 @@ pub(crate) fn remove(node: &Node, reference: &str, force: bool) -> Result<Vec<St
     if enrollments().any(|host| state.directory.key_holders.contains(&host.serial)) {
         warnings.push(format!("host {name} has had the cluster's CA keys; {hint}"));
     } else if enrollments().next().is_none() {
-        warnings.push(format!("no certificate of host {name} is known, so none was revoked; {hint}"));
+        warnings.push(format!("host {name} was not enrolled, so it is unknown whether it has had the CA keys; {hint}"));
     }
     Ok(warnings)
 }
@@ -88,11 +89,18 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
         return Err(error.clone());
     }
     let revocation = Signed::new(Enrollment { revoked: true, ..host.clone() }, &authority)?;
-    node.update(|state| state.merge_host(revocation.clone()))?;
+    node.update(|state| {
+        state.merge_host(revocation.clone());
+        state.removals += 1;
+    })?;
     let warnings = disconnect(node, &revocation);
-    release(node, &host.id, &host.name).map_err(|error| {
-        // The agent then releases the host as soon as the store works again.
-        let _ = node.update(|state| state.must_rotate = true);
+    let released = release(node, &host.id, &host.name);
+    // After a failure, the agent releases the host as soon as the store works again.
+    let _ = node.update(|state| {
+        state.removals = state.removals.saturating_sub(1);
+        state.must_rotate |= released.is_err();
+    });
+    released.map_err(|error| {
         let (name, hint) = (&host.name, "this is retried until the store works; check `trunkline cluster status`");
         let message = format!("revoked the access of {name}, but failed to release its resources: {}", error.cause());
         Error::new(error.code, format!("{message}; hint: {hint}"))
@@ -188,22 +196,35 @@ fn release(node: &Node, id: &HostId, name: &str) -> Result<()> {
 
 /// Releases the records of hosts that have no access, because a removed host can leave records under any ID.
 pub(crate) fn release_orphans(node: &Node) -> Result<()> {
-    // A host is enrolled before it writes a record, so the roster must be read second.
-    let (mut orphans, state) = (engine::record_owners(&*node.store)?, node.load_roster()?);
-    // After a recovery, the roster can lack a host whose containers are running.
-    let is_accounted_for = |id: &HostId| state.directory.generation == 0 || state.roster.values().any(|h| h.id == *id);
-    orphans.retain(|id| is_accounted_for(id) && !state.hosts().any(|host| host.id == *id));
+    let orphans = find_orphans(node)?;
     if orphans.is_empty() {
         return Ok(());
     }
     orphans.iter().try_for_each(|id| engine::unregister_host(&*node.store, id))?;
     std::thread::sleep(REREGISTER_TIME);
     let (engine, _) = node.engine()?;
-    orphans.iter().try_for_each(|id| match engine.release_host(id, id.short()) {
+    if !matches!(engine.store_state(), StoreState::Reachable { .. }) {
+        // The engine's list of hosts is incomplete until then.
+        return Err(Error::new(ErrorCode::StoreUnreachable, "this host has not read the current store yet"));
+    }
+    find_orphans(node)?.intersection(&orphans).try_for_each(|id| match engine.release_host(id, id.short()) {
         // A host with a valid certificate has changed its ID, for example because it lost its embedded store.
         Err(error) if error.code() == ErrorCode::HostActive => Ok(()),
         outcome => Ok(outcome?),
     })
+}
+
+/// Returns the IDs that own records but have no access.
+fn find_orphans(node: &Node) -> Result<BTreeSet<HostId>> {
+    // A host is enrolled before it writes a record, so the roster must be read second.
+    let (mut orphans, state) = (engine::record_owners(&*node.store)?, node.load_roster()?);
+    // After a recovery, the roster can lack a host whose containers are running. `cluster status` warns about it, and
+    // the operator either readmits or removes it.
+    let views = if state.directory.generation == 0 { Vec::new() } else { node.engine()?.0.cached_hosts() };
+    let is_pending =
+        |id: &HostId| views.iter().any(|view| view.id == *id) && !state.roster.values().any(|h| h.id == *id);
+    orphans.retain(|id| !state.hosts().any(|host| host.id == *id) && !is_pending(id));
+    Ok(orphans)
 }
 
 fn no_quorum(error: Error) -> Error {

@@ -1,8 +1,8 @@
 //! The state file, which is replaced atomically and is the only record of this host's membership.
 
 use crate::error::{Error, Result};
-use crate::records::{Directory, Enrollment, Member};
-use crate::system::{create_directory, write_file};
+use crate::records::{Directory, Enrollment, Invitation, Member};
+use crate::system::{create_directory, now, write_file};
 use crate::trust::Serial;
 use crate::trust::authority::{Authority, Identity};
 use crate::trust::signed::Signed;
@@ -92,12 +92,19 @@ pub(crate) struct State {
     /// Every enrollment that this host has seen as a member. Entries are never deleted and revocations are never
     /// undone, so neither a malicious host nor a restore can make the cluster forget them.
     pub(crate) roster: BTreeMap<Serial, Signed<Enrollment>>,
+    /// The tokens that this host has seen as a member, so that a malicious host can neither hide one nor undo its
+    /// revocation.
+    #[serde(default)]
+    pub(crate) tokens: BTreeMap<Serial, Signed<Invitation>>,
     /// The [`Member::incarnation`] that etcd's data directory belongs to.
     pub(crate) data_of: Option<u32>,
     /// The number of revocations when etcd last started. Hosts that were revoked since may still be connected.
     pub(crate) enforced: usize,
     /// Whether a removed host may know the current gossip key, or still have records in the store.
     pub(crate) must_rotate: bool,
+    /// The number of removals that have revoked a host, but not yet released it.
+    #[serde(default)]
+    pub(crate) removals: u32,
 }
 
 impl State {
@@ -118,9 +125,11 @@ impl State {
             directory,
             authority: None,
             roster,
+            tokens: BTreeMap::new(),
             data_of: None,
             enforced: 0,
             must_rotate: false,
+            removals: 0,
         }
     }
 
@@ -179,6 +188,11 @@ impl State {
         if self.host.revoked { Err(Error::new(ErrorCode::HostRemoved, message)) } else { Ok(()) }
     }
 
+    /// Returns whether this host's certificate was issued for the current store.
+    pub(crate) fn has_store_certificate(&self) -> bool {
+        self.directory.store_name.as_ref().is_none_or(|name| self.identity.has_name(name))
+    }
+
     /// Returns the other members, voters first.
     pub(crate) fn other_members(&self) -> Vec<Member> {
         let mut others: Vec<_> =
@@ -207,6 +221,19 @@ impl State {
             }
             self.directory = directory;
         }
+    }
+
+    /// Returns the tokens that are valid, used or revoked, or that expired recently.
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = &Signed<Invitation>> {
+        self.tokens.values().filter(|token| token.is_retained(&self.directory, now()))
+    }
+
+    /// Adds a token or its revocation, and drops the obsolete tokens.
+    pub(crate) fn merge_token(&mut self, token: Signed<Invitation>) {
+        if self.tokens.get(&token.serial).is_none_or(|known| token.revoked && !known.revoked) {
+            self.tokens.insert(token.serial, token);
+        }
+        self.tokens.retain(|_, token| token.is_retained(&self.directory, now()));
     }
 
     /// Adds an enrollment or a revocation to the roster.

@@ -1,6 +1,7 @@
 //! Engine configuration.
 
 use ipnet::IpNet;
+use model::HostId;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,6 +26,8 @@ pub struct EngineConfig {
     pub host_access: Vec<IpNet>,
     /// The cluster's shared store, or `None` on a standalone host.
     pub shared: Option<Arc<dyn Store>>,
+    /// Proves which host published a WireGuard key. If `None`, any key in the shared store is trusted.
+    pub signer: Option<Arc<dyn HostSigner>>,
     /// The name and addresses that this host advertises to the cluster.
     pub host: HostConfig,
     /// The [credential](model::Host::credential) that this host publishes in its record.
@@ -66,6 +69,7 @@ impl EngineConfig {
             egress_pool: None,
             host_access: Vec::new(),
             shared: None,
+            signer: None,
             host: HostConfig { name: "localhost".into(), vtep: None, gossip: None },
             credential: None,
             services: Vec::new(),
@@ -78,6 +82,18 @@ impl EngineConfig {
             audit_interval: Duration::from_secs(60),
         }
     }
+}
+
+/// Signs messages as this host, and verifies the signatures of all hosts in the cluster.
+pub trait HostSigner: std::fmt::Debug + Send + Sync {
+    /// Returns a proof that this host wrote `message`.
+    ///
+    /// # Errors
+    /// Returns the reason if this host's credentials are unusable.
+    fn sign(&self, message: &[u8]) -> Result<String, String>;
+
+    /// Returns whether `proof` shows that `host` wrote `message`.
+    fn verify(&self, host: &HostId, message: &[u8], proof: &str) -> bool;
 }
 
 /// The name and addresses that a host advertises to the cluster.

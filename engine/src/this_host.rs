@@ -1,12 +1,13 @@
 //! The local host's identity, underlay address and settings.
 
 use crate::Error;
-use crate::config::{EngineConfig, HostConfig, WireguardConfig};
+use crate::config::{EngineConfig, HostConfig, HostSigner, WireguardConfig};
 use crate::system::entropy;
 use ipnet::IpNet;
 use model::{HostId, NamespaceId};
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use store::{Store, Txn};
 
@@ -36,6 +37,7 @@ pub(crate) struct ThisHost {
     pub(crate) egress_pool: Option<IpNet>,
     pub(crate) host_access: Vec<IpNet>,
     pub(crate) wireguard: WireguardConfig,
+    pub(crate) signer: Option<Arc<dyn HostSigner>>,
     pub(crate) serves_docker: bool,
     pub(crate) lease_ttl: Duration,
     pub(crate) peer_idle_timeout: Duration,
@@ -59,6 +61,7 @@ impl ThisHost {
             egress_pool: config.egress_pool,
             host_access: config.host_access.clone(),
             wireguard: config.wireguard.clone(),
+            signer: config.signer.clone(),
             serves_docker: config.serves_docker,
             lease_ttl: config.lease_ttl,
             peer_idle_timeout: config.peer_idle_timeout,

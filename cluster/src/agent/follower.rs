@@ -4,7 +4,7 @@
 
 use crate::agent::{Reporter, Shared};
 use crate::error::Result;
-use crate::records::{self, Enrollment, Presence};
+use crate::records::{self, Enrollment, Invitation, Presence};
 use crate::state::State;
 use crate::trust::signed::Signed;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ fn announce(shared: &Shared) -> Result<()> {
     write(shared, Txn::new().put(records::key(records::PRESENCE, state.host.serial), serde_json::to_vec(&presence)?))
 }
 
-/// Writes the directory and the enrollments wherever the store has none, an older one or an invalid one.
+/// Writes the directory, enrollments and revoked tokens wherever the store has none, an older one or an invalid one.
 fn publish(shared: &Shared, state: &State) -> Result<()> {
     let restore = |key: String, ours: Vec<u8>, is_equivalent: &dyn Fn(&[u8]) -> bool| match shared.view.get(&key) {
         Some(stored) if stored.value == ours || is_equivalent(&stored.value) => Ok(()),
@@ -75,6 +75,10 @@ fn publish(shared: &Shared, state: &State) -> Result<()> {
         // Two members that sign the same record produce different signatures.
         let is_equivalent = |value: &[u8]| Signed::<Enrollment>::parse(value, &state.ca).is_ok_and(|h| *h == **host);
         restore(records::key(records::HOSTS, host.serial), host.to_bytes(), &is_equivalent)
+    })?;
+    state.tokens().filter(|token| token.revoked).try_for_each(|token| {
+        let is_equivalent = |value: &[u8]| Signed::<Invitation>::parse(value, &state.ca).is_ok_and(|t| *t == **token);
+        restore(records::key(records::TOKENS, token.serial), token.to_bytes(), &is_equivalent)
     })
 }
 

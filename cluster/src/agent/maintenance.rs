@@ -9,7 +9,7 @@ use crate::node::{Node, Restart};
 use crate::records::Member;
 use crate::system::{in_parallel, now};
 use crate::trust::authority::{Identity, SigningRequest, generate_key};
-use crate::{admission, backup, removal};
+use crate::{backup, removal, tokens};
 use model::HostId;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -44,14 +44,19 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
     let node = &*shared.node;
     let (mut listen, mut etcd) = (Task::new("open the cluster port", 1), Task::new("run etcd", 0));
     let (mut renewal, mut search) = (Task::new("renew the certificate", 5), Task::new("find the store", 5));
-    let (mut snapshot, mut tokens) = (Task::new("take a snapshot", 60), Task::new("delete expired tokens", 86_400));
+    let (mut snapshot, mut pruning) = (Task::new("take a snapshot", 60), Task::new("delete expired tokens", 86_400));
     let mut rotation = Task::new("complete the removal of a host", 2);
+    let mut generation = node.state().directory.generation;
     while shared.pause(TICK) {
         listen.run(|| port.maintain());
         etcd.run(|| node.sync_etcd(Restart::Staggered));
         let (state, health) = (node.state(), node.store.health());
         if state.host.revoked || node.is_detached() {
             continue;
+        }
+        if std::mem::replace(&mut generation, state.directory.generation) != generation {
+            // The recovered store holds back allocations until this host has connected.
+            renewal.due = Instant::now();
         }
         renewal.run(|| renew(node));
         if !health.reachable {
@@ -67,22 +72,23 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
             });
         } else if state.authority.is_some() {
             snapshot.run(|| backup::snapshot_if_due(node));
-            tokens.run(|| admission::prune_tokens(node));
+            pruning.run(|| tokens::prune(node));
         }
     }
 }
 
-/// Replaces the host's key and certificate once half of the certificate's lifetime has passed.
-fn renew(node: &Node) -> Result<()> {
+/// Replaces the host's key and certificate once half of the certificate's lifetime has passed, and after a
+/// recovery.
+pub(crate) fn renew(node: &Node) -> Result<()> {
     let state = node.state();
-    if !state.identity.needs_renewal(state.directory.cert_lifetime) {
+    if !state.identity.needs_renewal(state.directory.cert_lifetime) && state.has_store_certificate() {
         return Ok(());
     }
     let key = generate_key()?;
     let request = SigningRequest::new(&key)?;
     let request_from = |m: &Member| node.member(m)?.call(&Request::Renew(request.clone()), REQUEST_TIMEOUT);
     let certificate = match &state.authority {
-        Some(authority) => authority.host_certificate(&state.directory.subject(&state.host), &request)?,
+        Some(authority) => state.directory.certify(authority, &state.host, &request)?,
         None => first_response(&state.other_members(), request_from)?,
     };
     node.update(|state| state.identity = Identity { certificate, key })?;

@@ -108,7 +108,11 @@ impl Handler for Requests {
             (Request::Update(update), ..) => to_value(removal::apply(node, update)?),
             (Request::Renew(request), Some(serial), _) => {
                 let (host, authority) = self.enrollment(serial)?;
-                to_value(authority.host_certificate(&state.directory.subject(&host), &request)?)
+                to_value(state.directory.certify(&authority, &host, &request)?)
+            }
+            (Request::Readmit { secret, host }, Some(serial), _) => {
+                let _turn = self.admitting.lock();
+                to_value(admission::readmit(node, serial, &secret, host)?)
             }
             (Request::Leave, Some(serial), _) => to_value(removal::remove_enrolled(node, &self.enrollment(serial)?.0)?),
             (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),

@@ -30,7 +30,7 @@ pub(super) fn init(cluster: &Cluster, advertised: Advertised, cert_lifetime: Opt
             "a certificate's lifetime must be from 1 minute to 30 years",
         ));
     }
-    let directory = Directory { generation: 0, version: 0, cert_lifetime, members: Vec::new(), key_holders: [].into() };
+    let directory = Directory { cert_lifetime, signed_keys: true, ..Directory::default() };
     new_state(cluster, Authority::generate()?, directory, advertised)?.save(&cluster.paths)
 }
 
@@ -66,8 +66,8 @@ fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised)
     };
     Version::installed()?;
     ensure_no_quorum(node, &state, backup.is_some())?;
-    // A backup can bring back the records of a removed host, and the gossip key that it knows.
-    let must_rotate = state.must_rotate || backup.is_some() && !state.revoked().is_empty();
+    // A backup can bring back the records of a removed host, and a gossip key that it or an unenrolled host knows.
+    let must_rotate = state.must_rotate || backup.is_some();
     let backup = match backup {
         Some(backup) => Some(backup),
         // An earlier attempt failed after it had set aside the old data.
@@ -108,7 +108,7 @@ fn recover_on_new_host(cluster: &Cluster, backup: &Backup, advertised: Advertise
     };
     let old = backup.directory.clone().verify::<Directory>(&backup.ca)?;
     let mut state = new_state(cluster, authority.clone(), next_generation(&old), advertised)?;
-    state.phase = Phase::Founding { recovering: true, was_standalone: true };
+    (state.phase, state.must_rotate) = (Phase::Founding { recovering: true, was_standalone: true }, true);
     engine::transfer::check(&*cluster.local, &restore(&mut state, backup, &authority)?)?;
     // If this host is in the backup, its new enrollment replaces the old one.
     let replaced = state.hosts().filter(|old| old.id == state.host.id && old.serial != state.host.serial);
@@ -158,7 +158,9 @@ fn new_state(cluster: &Cluster, authority: Authority, directory: Directory, adve
 }
 
 fn next_generation(old: &Directory) -> Directory {
-    Directory { generation: now().max(old.generation + 1), version: 0, ..old.clone() }
+    let generation = now().max(old.generation + 1);
+    let store_name = Some(format!("{generation}.store.trunkline.internal"));
+    Directory { generation, version: 0, store_name, ..old.clone() }
 }
 
 fn founding_directory(directory: Directory, host: &Enrollment, address: IpAddr) -> Result<Directory> {
@@ -175,8 +177,5 @@ fn founding_directory(directory: Directory, host: &Enrollment, address: IpAddr) 
 }
 
 fn issue(authority: &Authority, directory: &Directory, host: &Enrollment, key: String) -> Result<Identity> {
-    Ok(Identity {
-        certificate: authority.host_certificate(&directory.subject(host), &SigningRequest::new(&key)?)?,
-        key,
-    })
+    Ok(Identity { certificate: directory.certify(authority, host, &SigningRequest::new(&key)?)?, key })
 }

@@ -1,5 +1,6 @@
 //! Prepares `join`: checks everything that can fail, and only then uses the token.
 
+use crate::agent::maintenance::renew;
 use crate::commands::{Advertised, Cluster, already_joined};
 use crate::control::client::{Remote, connect, first_response};
 use crate::control::server::listen;
@@ -58,7 +59,8 @@ fn check(cluster: &Cluster, preview: Preview) -> Result<()> {
     Ok(engine::transfer::check(&*cluster.local, &networks.collect::<Vec<_>>())?)
 }
 
-/// Points a host at the new store of its own cluster, if it missed a recovery. The token's secret is not needed.
+/// Points a host at the new store of its own cluster, if it missed a recovery. The token is used up only if the
+/// recovery lost this host's enrollment.
 pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Result<()> {
     let state = node.state();
     state.require_access()?;
@@ -68,6 +70,12 @@ pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Resu
     let locate =
         |address: &_| Remote::own_member(&state.ca, &state.identity, *address)?.call(&Request::Locate, REQUEST_TIMEOUT);
     node.apply_update(first_response::<_, ClusterUpdate>(&token.addresses, locate)?)?;
-    node.state().require_access()?;
+    let state = node.state();
+    state.require_access()?;
+    if renew(node).is_err() {
+        let request = Request::Readmit { secret: token.secret, host: state.host.raw().clone() };
+        first_response(&state.other_members(), |member| node.member(member)?.call::<()>(&request, REQUEST_TIMEOUT))?;
+        renew(node)?;
+    }
     node.finish(|state| state.advertise = advertised.choice.or(state.advertise.take()))
 }

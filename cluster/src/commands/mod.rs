@@ -8,6 +8,7 @@ mod found;
 mod join;
 mod leave;
 mod queries;
+mod signer;
 mod status;
 mod switch;
 
@@ -19,10 +20,10 @@ use crate::etcd::Etcd;
 use crate::node::{Node, store_address, store_options};
 use crate::state::Paths;
 use crate::trust::token::Token;
-use crate::{admission, removal};
-use engine::Engine;
+use crate::{removal, tokens};
+use engine::{Engine, HostSigner};
 use model::ErrorCode;
-use model::cluster::{ClusterView, JoinToken, Outcome, RecoverRequest, SwitchError, TokenRequest};
+use model::cluster::{ClusterView, JoinToken, Outcome, RecoverRequest, SwitchError, TokenRequest, TokenView};
 use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -58,6 +59,8 @@ pub struct ManagedStore {
     pub store: Arc<dyn Store>,
     /// The store's current servers.
     pub address: store::Address,
+    /// Signs and verifies WireGuard keys with the hosts' certificates.
+    pub signer: Option<Arc<dyn HostSigner>>,
     /// The saved [`Advertised::choice`].
     pub advertise: Option<String>,
 }
@@ -117,7 +120,12 @@ impl Cluster {
         Ok(node.map(|node| {
             let state = node.state();
             let address = store_address(state.directory.members.iter().map(|member| member.endpoint()).collect());
-            ManagedStore { store: Arc::clone(&node.store), address, advertise: state.advertise.clone() }
+            ManagedStore {
+                store: Arc::clone(&node.store),
+                address,
+                signer: signer::of(&node),
+                advertise: state.advertise.clone(),
+            }
         }))
     }
 
@@ -185,7 +193,17 @@ impl Cluster {
 
     /// Creates a join token. Fails unless this host is a member and the store has a quorum.
     pub fn token(&self, request: &TokenRequest) -> Result<JoinToken> {
-        admission::create_token(&*self.node()?, request)
+        tokens::create(&*self.node()?, request)
+    }
+
+    /// Lists the tokens that can still admit a host. Fails unless this host is a member and the store has a quorum.
+    pub fn tokens(&self) -> Result<Vec<TokenView>> {
+        tokens::list(&*self.node()?)
+    }
+
+    /// Revokes an unused token. Fails unless this host is a member and the store has a quorum.
+    pub fn revoke_token(&self, id: &str) -> Result<TokenView> {
+        tokens::revoke(&*self.node()?, id)
     }
 
     /// Revokes a host's access and releases its resources. Fails unless this host is a member.

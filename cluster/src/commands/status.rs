@@ -13,6 +13,8 @@ use model::view::{HostView, StoreState};
 use std::collections::BTreeMap;
 
 const TRAFFIC: &str = "Running containers stay connected";
+const UNENROLLED: &str = "The store was recovered, and this host has no certificate for it yet. If this persists, run \
+                          `trunkline cluster join` here with a new token.";
 
 /// Describes a standalone host, or one that uses an external store.
 pub(super) fn unmanaged(engine: &Engine, is_external: bool) -> ClusterView {
@@ -70,13 +72,14 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
         true => {
             (0, "This host was removed from the cluster. Run `trunkline cluster leave` to use it on its own.".into())
         }
+        false if !state.has_store_certificate() => (0, UNENROLLED.to_owned()),
         false => tolerance(&hosts, quorum),
     };
     let orphans = views.iter().filter(|view| quorum && !state.hosts().any(|host| host.id == view.id)).map(|view| {
         let (name, id) = (&view.name, view.id.short());
         format!(
-            "host {name} has records but no known certificate; hint: have it join again, or run `trunkline cluster \
-             remove {id}`"
+            "host {name} has records but no access to the store; hint: run `trunkline cluster join` on it with a new \
+             token, or run `trunkline cluster remove {id}`"
         )
     });
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
@@ -240,6 +243,7 @@ mod tests {
             ("VvV", true, 0, "the loss of a or c"),
             ("vvV", false, 0, "Bring back a and b"),
             ("vvv", false, 0, "with a backup"),
+            ("v", true, 0, "a did not accept a new connection"),
             ("VVV", false, 0, "check the network"),
         ] {
             let (count, summary) = tolerance(&hosts(members), quorum);

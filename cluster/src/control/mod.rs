@@ -31,6 +31,8 @@ pub(crate) enum Request {
     Update(ClusterUpdate),
     /// Asks a member for a new host certificate, which is returned in PEM format.
     Renew(SigningRequest),
+    /// Uses a token to restore the caller's enrollment, which a recovery has lost.
+    Readmit { secret: Secret, host: Unverified },
     /// Asks a member to remove the caller from the cluster. Returns warnings.
     Leave,
     /// Asks whether the host can run etcd together with the members. If so, it listens on etcd's ports for a moment,

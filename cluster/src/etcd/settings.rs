@@ -73,7 +73,9 @@ impl Inputs {
             // This gives a recovered store a new cluster ID, so that etcd rejects the members of the old one.
             ("INITIAL_CLUSTER_TOKEN", self.member.etcd_name()),
         ];
-        let variables: String = variables.iter().map(|(name, value)| format!("ETCD_{name}={value}\n")).collect();
+        let store_name = self.directory.store_name.clone().map(|name| ("CLIENT_CERT_ALLOWED_HOSTNAME", name));
+        let variables: String =
+            variables.iter().chain(&store_name).map(|(name, value)| format!("ETCD_{name}={value}\n")).collect();
         let Authority { cluster, peer } = &self.authority;
         let tls_files = vec![
             ("ca.pem", cluster.certificate.clone().into()),

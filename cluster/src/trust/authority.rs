@@ -2,7 +2,7 @@
 //!
 //! | Certificate | CA | Names | Holder |
 //! |---|---|---|---|
-//! | Host | Cluster | [`host_name`] | Every host |
+//! | Host | Cluster | [`host_name`], and after a recovery the store's name | Every host |
 //! | Member | Cluster | [`host_name`] and [`MEMBER_NAME`] | A member's daemon |
 //! | Server | Cluster | IP addresses; it cannot authenticate a client | etcd |
 //! | Peer | Peer | The member's IP address | etcd |
@@ -18,8 +18,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertificateSigningRequestParams, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, RevokedCertParams,
 };
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
 use time::OffsetDateTime;
@@ -61,6 +62,11 @@ impl Identity {
         let is_fresh =
             |details: Details| (details.not_before..details.not_after.saturating_sub(lifetime / 2)).contains(&now());
         !Details::from_pem(&self.certificate).is_ok_and(is_fresh)
+    }
+
+    /// Returns whether the certificate contains the DNS name `name`.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        der(&self.certificate).is_ok_and(|certificate| has_name(&certificate, name))
     }
 
     fn new_ca(name: &str) -> Result<Self> {
@@ -140,8 +146,14 @@ impl Authority {
     }
 
     /// Issues a host certificate. Only the public key is taken from the request.
-    pub(crate) fn host_certificate(&self, subject: &Subject, request: &SigningRequest) -> Result<String> {
-        self.cluster.issue(subject, vec![host_name(&subject.id)], MUTUAL, &request.parse()?.public_key)
+    pub(crate) fn host_certificate(
+        &self,
+        subject: &Subject,
+        store_name: Option<&str>,
+        request: &SigningRequest,
+    ) -> Result<String> {
+        let names = [host_name(&subject.id)].into_iter().chain(store_name.map(str::to_owned)).collect();
+        self.cluster.issue(subject, names, MUTUAL, &request.parse()?.public_key)
     }
 
     /// Issues a member's certificate for the cluster port.
@@ -225,6 +237,14 @@ pub(crate) fn der(pem: &str) -> Result<CertificateDer<'static>> {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(Error::internal("parse a certificate"))
 }
 
+/// Returns whether `certificate` contains the DNS name `name`. Does not verify the certificate.
+pub(crate) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
+    let (Ok(parsed), Ok(name)) = (ParsedCertificate::try_from(certificate), ServerName::try_from(name)) else {
+        return false;
+    };
+    rustls::client::verify_server_name(&parsed, &name).is_ok()
+}
+
 /// Returns the SHA-256 hash of a certificate in PEM format.
 pub(crate) fn fingerprint(pem: &str) -> Result<[u8; 32]> {
     Ok(sha256(&der(pem)?))
@@ -252,7 +272,7 @@ mod tests {
         let greedy = CertificateParams::new([MEMBER_NAME.to_owned(), "192.0.2.1".to_owned()]).unwrap();
         let request = SigningRequest(greedy.serialize_request(&key).unwrap().pem().unwrap());
         let subject = Subject { id: HostId::from_entropy([1; 32]), serial: Serial::from_secret(b"s"), lifetime: 60 };
-        let issued = der(&authority.host_certificate(&subject, &request).unwrap()).unwrap();
+        let issued = der(&authority.host_certificate(&subject, None, &request).unwrap()).unwrap();
         let (_, parsed) = x509_parser::parse_x509_certificate(&issued).unwrap();
         let names = &parsed.subject_alternative_name().unwrap().unwrap().value.general_names;
         assert_eq!(*names, [x509_parser::extensions::GeneralName::DNSName(&host_name(&subject.id))]);

@@ -1,6 +1,7 @@
 //! Certificates, signed records and join tokens.
 
 pub(crate) mod authority;
+pub(crate) mod proof;
 pub(crate) mod self_signed;
 pub(crate) mod signed;
 pub(crate) mod tls;
@@ -23,6 +24,11 @@ impl Serial {
         let hash = sha256(secret).into_iter().take(16).fold(0, |number, byte| number << 8 | u128::from(byte));
         // The top bits are 01, so that the DER integer is positive and always has 16 bytes.
         Self(hash >> 2 | 1 << 126)
+    }
+
+    /// Returns the first 12 digits, which are the ID of a token.
+    pub(crate) fn short(self) -> String {
+        format!("{:012x}", self.0 >> 80)
     }
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {

@@ -118,7 +118,8 @@ mod tests {
         let subject =
             Subject { id: model::HostId::from_entropy([1; 32]), serial: Serial::from_secret(b""), lifetime: 9 };
         let member = |authority: &Authority| authority.member_identity(&subject).unwrap().certificate;
-        let client = ours.host_certificate(&subject, &SigningRequest::new(&generate_key().unwrap()).unwrap()).unwrap();
+        let client =
+            ours.host_certificate(&subject, None, &SigningRequest::new(&generate_key().unwrap()).unwrap()).unwrap();
         let verifier = PinnedCa { ca_hash: fingerprint(&ours.cluster.certificate).unwrap(), provider: provider() };
         for (case, certificate, chain, accepted) in [
             ("member", member(&ours), &ours, true),

@@ -72,6 +72,8 @@ pub struct TokenRequest {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct JoinToken {
+    /// ID with which the token can be revoked.
+    pub id: String,
     /// The secret token.
     pub token: String,
     /// Time when the token expires.
@@ -81,8 +83,20 @@ pub struct JoinToken {
 impl fmt::Debug for JoinToken {
     /// Omits the token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JoinToken").field("expires", &self.expires).finish_non_exhaustive()
+        f.debug_struct("JoinToken").field("id", &self.id).field("expires", &self.expires).finish_non_exhaustive()
     }
+}
+
+/// A join token, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TokenView {
+    /// The token's ID, which has 12 hexadecimal digits.
+    pub id: String,
+    /// Time when the token expires.
+    pub expires: Timestamp,
+    /// Whether the host must never run the store or hold the cluster's CA keys.
+    pub client_only: bool,
 }
 
 /// The response to a request that changes the cluster.

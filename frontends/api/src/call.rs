@@ -2,7 +2,7 @@
 
 use crate::path;
 use model::cluster::{
-    ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest,
+    ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest, TokenView,
 };
 use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
@@ -265,6 +265,16 @@ pub fn recover_cluster(request: &RecoverRequest) -> Call<Outcome> {
 /// Creates a single-use join token.
 pub fn create_token(request: &TokenRequest) -> Call<JoinToken> {
     post(path::CLUSTER_TOKENS, request)
+}
+
+/// Lists the join tokens that can still admit a host.
+pub fn tokens() -> Call<Vec<TokenView>> {
+    call(Method::GET, path::CLUSTER_TOKENS)
+}
+
+/// Revokes an unused join token.
+pub fn revoke_token(id: &str) -> Call<TokenView> {
+    call(Method::DELETE, path::fill(path::CLUSTER_TOKEN, id))
 }
 
 /// Gets a backup of the cluster's store and keys.

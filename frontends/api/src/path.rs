@@ -53,8 +53,11 @@ pub const CLUSTER_JOIN: &str = "/v1/cluster/join";
 pub const CLUSTER_LEAVE: &str = "/v1/cluster/leave";
 /// POST takes a [`model::cluster::RecoverRequest`] and starts rebuilding the store on this host.
 pub const CLUSTER_RECOVER: &str = "/v1/cluster/recover";
-/// POST takes a [`model::cluster::TokenRequest`] and returns a [`model::cluster::JoinToken`].
+/// GET lists the unused tokens. POST takes a [`model::cluster::TokenRequest`] and returns a
+/// [`model::cluster::JoinToken`].
 pub const CLUSTER_TOKENS: &str = "/v1/cluster/tokens";
+/// DELETE revokes an unused token and returns its [`model::cluster::TokenView`].
+pub const CLUSTER_TOKEN: &str = "/v1/cluster/tokens/{reference}";
 /// GET returns a backup of the store and the cluster's keys.
 pub const CLUSTER_BACKUP: &str = "/v1/cluster/backup";
 /// DELETE revokes a host's access and releases its resources. Use `?force=true` if its containers may be running.

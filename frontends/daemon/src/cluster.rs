@@ -98,14 +98,15 @@ impl From<Error> for ApiError {
     }
 }
 
-pub(crate) fn handlers() -> [(&'static str, MethodRouter<App>); 8] {
+pub(crate) fn handlers() -> [(&'static str, MethodRouter<App>); 9] {
     [
         (path::CLUSTER, get(status)),
         (path::CLUSTER_INIT, post(init)),
         (path::CLUSTER_JOIN, post(join)),
         (path::CLUSTER_LEAVE, post(leave)),
         (path::CLUSTER_RECOVER, post(recover)),
-        (path::CLUSTER_TOKENS, post(token)),
+        (path::CLUSTER_TOKENS, get(tokens).post(token)),
+        (path::CLUSTER_TOKEN, delete(revoke_token)),
         (path::CLUSTER_BACKUP, get(backup)),
         (path::CLUSTER_HOST, delete(remove)),
     ]
@@ -155,6 +156,19 @@ async fn recover(State(app): State<App>, caller: Extension<Caller>, body: Payloa
 
 async fn token(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     Ok(json(StatusCode::CREATED, &authorize(&app, caller)?.cluster.token(&parse(body)?)?))
+}
+
+async fn tokens(State(app): State<App>, caller: Extension<Caller>) -> ApiResult {
+    Ok(json(StatusCode::OK, &authorize(&app, caller)?.cluster.tokens()?))
+}
+
+async fn revoke_token(
+    State(app): State<App>,
+    caller: Extension<Caller>,
+    path: Result<Path<String>, PathRejection>,
+) -> ApiResult {
+    let Path(id) = path.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
+    Ok(json(StatusCode::OK, &authorize(&app, caller)?.cluster.revoke_token(&id)?))
 }
 
 async fn backup(State(app): State<App>, caller: Extension<Caller>) -> ApiResult {

@@ -62,7 +62,8 @@ pub fn run(config: &Config) -> Result<(), Error> {
     let (public, file) = public.map(|Socket { listener, file }| (listener, file)).unzip();
     let files = api.file.into_iter().chain(file.flatten()).chain(dns_feed.file).chain(plugins);
     let listeners = Listeners { api: api.listener, public, docker, metrics };
-    let resources = Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, vtep, gossip: None };
+    let resources =
+        Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, signer: None, vtep, gossip: None };
     let outcome = serve_all_modes(config, resources, &listeners, &dns_feed.listener);
     files.for_each(SocketFile::remove);
     outcome
@@ -85,15 +86,15 @@ fn serve_all_modes(
     let server = |operation| move |source| Error::Server { operation, source };
     let mut process = Process::new(config, &resources)?;
     loop {
-        let (config, shared) = match process.managed.cluster.resume()? {
-            Some(managed) => (process.managed.configure(&managed), Some(managed.store)),
-            None => (config.clone(), resources.shared.clone()),
+        let (config, shared, signer) = match process.managed.cluster.resume()? {
+            Some(managed) => (process.managed.configure(&managed), Some(managed.store), managed.signer),
+            None => (config.clone(), resources.shared.clone(), None),
         };
         if !config.is_shared() {
             gossip::forget_members(&config);
         }
         let vtep = vtep::vtep(&config, &*resources.kernel)?;
-        let resources = Resources { shared, vtep, gossip: gossip_address(&config, vtep)?, ..resources.clone() };
+        let resources = Resources { shared, signer, vtep, gossip: gossip_address(&config, vtep)?, ..resources.clone() };
         let sockets = listeners.try_clone().and_then(|listeners| Ok((listeners, dns_feed.try_clone()?)));
         let (listeners, dns_feed) = sockets.map_err(server("duplicate the sockets"))?;
         if serve(&config, resources, listeners, dns_feed, &mut process)? == Exit::Signal {
@@ -162,6 +163,7 @@ struct Resources {
     kernel: Arc<Rtnl>,
     local: Arc<Redb>,
     shared: Option<Arc<dyn Store>>,
+    signer: Option<Arc<dyn engine::HostSigner>>,
     vtep: Option<IpAddr>,
     /// The gossip address advertised to other hosts.
     gossip: Option<SocketAddr>,
@@ -181,6 +183,7 @@ fn serve(
     settings.host_access.clone_from(&config.host_access);
     settings.egress_pool = config.egress_pool;
     settings.wireguard.clone_from(&config.wireguard);
+    settings.signer.clone_from(&resources.signer);
     settings.store_servers = vtep::resolve_servers(&config.store.servers()).collect();
     if config.is_shared() && !managed.config.is_shared() {
         // Any host can become a member of the store.

@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::is_valid_peer_address;
 use crate::managers::wireguard::members::Members;
-use crate::managers::wireguard::record::{HostRecord, host_key, host_of};
+use crate::managers::wireguard::record::{HostRecord, host_key, host_of, verify_record};
 use crate::registry::change::Change;
 use crate::schema::keys::log_invalid_record;
 use crate::system::now;
@@ -25,7 +25,7 @@ pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change)
         }
         Change::Record(event) => host_of(&event.key).is_some_and(|host| {
             let record = match &event.kind {
-                EventKind::Put(value) => HostRecord::parse(&event.key, value).inspect_err(log_invalid_record).ok(),
+                EventKind::Put(value) => read_record(cx, members, &host, value).inspect_err(log_invalid_record).ok(),
                 EventKind::Delete => None,
             };
             members.set_record(&host, record)
@@ -35,6 +35,17 @@ pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change)
             false
         }
         _ => false,
+    }
+}
+
+/// Parses the record of `host`, and verifies its signature if the cluster requires one.
+fn read_record(cx: &Context, members: &Members, host: &HostId, value: &[u8]) -> Result<HostRecord, Error> {
+    let record = HostRecord::parse(&host_key(host), value)?;
+    // Each listing repeats all records. This host always checks its own, so that it restores a stripped signature.
+    let is_verified = *host != cx.this_host.id && members.records.get(host).is_some_and(|old| old.key == record.key);
+    match cx.this_host.signer.as_deref().filter(|_| !is_verified) {
+        Some(signer) => verify_record(signer, host, value).map(|()| record),
+        None => Ok(record),
     }
 }
 

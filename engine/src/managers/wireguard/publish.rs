@@ -6,6 +6,7 @@ use crate::managers::wireguard::WireguardManager;
 use crate::managers::wireguard::key::HostKey;
 use crate::managers::wireguard::record::{HostRecord, host_key};
 use crate::schema::validate::is_host_address;
+use model::ErrorCode;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use store::Txn;
@@ -35,7 +36,9 @@ pub(super) fn publish(manager: &WireguardManager, cx: &Context, key: &HostKey) -
         return Ok(());
     }
     let record = own_record(cx, key);
-    commit(cx, "publish", Txn::new().put(host_key(&cx.this_host.id), record.to_json()))?;
+    let unsigned = |reason| Error::Invalid(ErrorCode::Internal, format!("failed to sign the WireGuard key: {reason}"));
+    let value = record.to_json(cx.this_host.signer.as_deref()).map_err(unsigned)?;
+    commit(cx, "publish", Txn::new().put(host_key(&cx.this_host.id), value))?;
     manager.members.lock().records.insert(cx.this_host.id.clone(), record);
     Ok(())
 }

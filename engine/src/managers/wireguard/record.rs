@@ -1,6 +1,7 @@
 //! The store records for encryption. Every host watches them.
 
 use crate::Error;
+use crate::config::HostSigner;
 use crate::schema;
 use crate::schema::keys::parts;
 use crate::schema::validate::is_host_address;
@@ -31,11 +32,15 @@ pub(super) struct HostRecord {
 struct StoredHost {
     public_key: String,
     endpoint: Option<SocketAddr>,
+    /// The host's signature of its public key, in a cluster that has a [`HostSigner`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    proof: Option<String>,
 }
 
 impl HostRecord {
+    /// Parses a record without checking who wrote it.
     pub(super) fn parse(key: &str, value: &[u8]) -> Result<Self, Error> {
-        let StoredHost { public_key, endpoint } = schema::read(key, value)?;
+        let StoredHost { public_key, endpoint, .. } = schema::read(key, value)?;
         let invalid = |reason| Error::record(key, reason);
         let bytes = decode_key(&public_key).filter(|bytes| *bytes != [0; 32]);
         let bytes = bytes.ok_or_else(|| invalid("the public key is not a WireGuard key"))?;
@@ -45,9 +50,25 @@ impl HostRecord {
         Ok(Self { key: PublicKey(bytes), endpoint })
     }
 
-    pub(super) fn to_json(self) -> Vec<u8> {
-        schema::json(&StoredHost { public_key: encode_key(self.key.0), endpoint: self.endpoint })
+    pub(super) fn to_json(self, signer: Option<&dyn HostSigner>) -> Result<Vec<u8>, String> {
+        let public_key = encode_key(self.key.0);
+        let proof = signer.map(|signer| signer.sign(&signed_message(&public_key))).transpose()?;
+        Ok(schema::json(&StoredHost { public_key, endpoint: self.endpoint, proof }))
     }
+}
+
+/// Fails unless `host` signed the public key in its record. Any host can write that record.
+pub(super) fn verify_record(signer: &dyn HostSigner, host: &HostId, value: &[u8]) -> Result<(), Error> {
+    let key = host_key(host);
+    let StoredHost { public_key, proof, .. } = schema::read(&key, value)?;
+    match proof.is_some_and(|proof| signer.verify(host, &signed_message(&public_key), &proof)) {
+        true => Ok(()),
+        false => Err(Error::record(&key, "the public key is not signed by its host")),
+    }
+}
+
+fn signed_message(public_key: &str) -> Vec<u8> {
+    format!("wireguard key {public_key}").into_bytes()
 }
 
 /// Returns the key of a host's [`HostRecord`].

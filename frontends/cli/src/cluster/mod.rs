@@ -3,17 +3,18 @@
 mod encryption;
 mod recovery;
 mod status;
+mod token;
 mod wait;
 
 pub(crate) use wait::with_progress;
 
 use crate::error::Error;
 use crate::session::Session;
-use crate::status::Style;
-use crate::{clock, listing, output};
+use crate::{clock, output};
 use api::call;
-use model::cluster::{InitRequest, JoinRequest, JoinToken, LeaveRequest, TokenRequest};
+use model::cluster::{InitRequest, JoinRequest, LeaveRequest, TokenRequest};
 use std::io::{self, BufRead, IsTerminal, Read};
+use token::TokenOutput;
 use wait::switch;
 
 /// Maximum length of a line on standard input, in bytes.
@@ -33,10 +34,10 @@ pub(crate) enum Command {
     Join(JoinArgs),
     /// Show the hosts, their roles and the failures that the cluster survives
     Status(status::Args),
-    /// Create a token with which one host can join
+    /// Create a token with which one host can join, or list and revoke tokens
     ///
     /// Run this on a voter or learner.
-    Token(TokenArgs),
+    Token(token::Args),
     /// Change the cluster's settings
     ///
     /// This also works with your own etcd or Consul.
@@ -74,16 +75,6 @@ pub(crate) struct AddressArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct TokenOutput {
-    /// Print only the token
-    #[arg(short, long, conflicts_with = "format")]
-    quiet: bool,
-    /// Output format
-    #[arg(long, default_value = "table")]
-    format: Style,
-}
-
-#[derive(Debug, clap::Args)]
 pub(crate) struct InitArgs {
     #[command(flatten)]
     address: AddressArgs,
@@ -104,18 +95,6 @@ pub(crate) struct JoinArgs {
     /// Token from `trunkline cluster init` or `trunkline cluster token` [default: read from standard input]
     #[arg(value_name = "TOKEN")]
     token: Option<String>,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct TokenArgs {
-    /// Time until the token expires [default: 24h]
-    #[arg(long, value_name = "DURATION", value_parser = clock::seconds)]
-    ttl: Option<u64>,
-    /// Never let the host run the store or hold the cluster's CA keys
-    #[arg(long)]
-    client_only: bool,
-    #[command(flatten)]
-    output: TokenOutput,
 }
 
 #[derive(Debug, clap::Args)]
@@ -140,10 +119,7 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
         Command::Init(args) => init(args, session),
         Command::Join(args) => join(args, session),
         Command::Status(args) => status::run(args, session),
-        Command::Token(args) => {
-            let request = TokenRequest { ttl_seconds: args.ttl, client_only: args.client_only };
-            args.output.print("", &session.daemon()?.send(&call::create_token(&request))?)
-        }
+        Command::Token(args) => return token::run(args, session),
         Command::Update(args) => encryption::update(args, session),
         Command::RotateKey(args) => encryption::rotate_key(args, session),
         Command::Leave(args) => {
@@ -190,21 +166,6 @@ fn remove(args: &RemoveArgs, session: &Session) -> Result<(), Error> {
     let view = wait::until_converged(session)?;
     output::line(&format!("Removed {}.", args.host))?;
     status::print_summary(&view)
-}
-
-impl TokenOutput {
-    fn print(&self, heading: &str, token: &JoinToken) -> Result<(), Error> {
-        let JoinToken { token: text, expires } = token;
-        match self.format {
-            _ if self.quiet => output::line(text),
-            Style::Json => output::line(&listing::json(token)?),
-            Style::Table => output::text(&format!(
-                "{heading}To add a host, run this command on it:\n\n    trunkline cluster join {text}\n\n\
-                 The token works once and expires at {expires}.\n\
-                 For each further host, run `trunkline cluster token`.\n"
-            )),
-        }
-    }
 }
 
 /// Reads one line from standard input. Shows `prompt` if that is a terminal.

@@ -102,6 +102,18 @@ trunkline cluster token
 trunkline cluster token --quiet --ttl 10m --client-only",
     ),
     (
+        "cluster token ls",
+        r"
+# List the unused tokens
+trunkline cluster token ls",
+    ),
+    (
+        "cluster token rm",
+        r"
+# Revoke a token that has leaked
+trunkline cluster token rm 5c1e0f4b9a27",
+    ),
+    (
         "cluster update",
         r"
 # Encrypt new overlays by default

@@ -3,7 +3,7 @@
 use super::Builder;
 use api::path;
 use model::cluster::{
-    ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest,
+    ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest, TokenView,
 };
 use model::encryption::{EncryptionSettings, EncryptionView};
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
@@ -235,6 +235,13 @@ fn cluster(api: &mut Builder) {
     api.operation("post", path::CLUSTER_TOKENS, "createJoinToken", "Create a join token")
         .body::<TokenRequest>()
         .response::<JoinToken>(201, "The token.")
+        .error(409, CONFLICT);
+    api.operation("get", path::CLUSTER_TOKENS, "listJoinTokens", "List the unused join tokens")
+        .response::<Vec<TokenView>>(200, "The tokens, in the order in which they expire.")
+        .error(409, CONFLICT);
+    api.operation("delete", path::CLUSTER_TOKEN, "revokeJoinToken", "Revoke an unused join token")
+        .parameter::<String>("path", "reference", "ID of the token.")
+        .response::<TokenView>(200, "The revoked token.")
         .error(409, CONFLICT);
     api.operation("get", path::CLUSTER_BACKUP, "backUpCluster", "Back up the store and the cluster's keys")
         .response::<Object>(200, "The file that `trunkline cluster recover --backup` reads.")

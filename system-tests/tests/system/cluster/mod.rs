@@ -3,10 +3,47 @@
 mod joining;
 mod membership;
 mod recovery;
+mod revocation;
 mod security;
 
-use crate::fixtures::cluster::Cluster;
+use crate::fixtures::cluster::{Cluster, Underlay};
+use crate::fixtures::managed;
+use std::path::Path;
 use testkit::{Output, until};
+
+/// Creates a cluster of the voter h0 and the client h1.
+fn voter_and_client<'h>(underlay: &'h Underlay, init: &str) -> Cluster<'h> {
+    let cluster = managed::standalone(underlay, &[]);
+    cluster.ok(0, init);
+    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    cluster
+}
+
+/// Sends a request from h1 to h0's cluster port, with the certificate in `credentials` if given.
+fn request(cluster: &Cluster<'_>, credentials: Option<&Path>, body: &str) -> String {
+    let certificate = credentials.map(|path| format!("-cert {}/host.pem", path.display())).unwrap_or_default();
+    let frame = format!("printf '\\0\\0\\{:o}\\{:o}%s' '{body}'", body.len() / 256, body.len() % 256);
+    let line = format!("{frame} | openssl s_client -quiet -connect 192.168.56.11:7947 {certificate} | tail -c +5");
+    cluster.daemons[1].shell(&line).unwrap().stdout
+}
+
+/// Returns the value of a key in the store, or an empty string if there is none. Waits until h0's etcd responds.
+fn get(cluster: &Cluster<'_>, key: &str) -> String {
+    let mut output = None;
+    until!(output.insert(etcdctl(cluster, 0, &format!("get trunkline/v1/{key} --print-value-only"))).success());
+    output.unwrap().stdout.trim().to_owned()
+}
+
+/// Writes a key with the certificate of `host`.
+fn put(cluster: &Cluster<'_>, host: usize, key: &str, value: &str) {
+    until!(etcdctl(cluster, host, &format!("put trunkline/v1/{key} '{value}'")).success());
+}
+
+fn gossip_key(cluster: &Cluster<'_>) -> String {
+    let key = get(cluster, "gossip-key/");
+    assert!(!key.is_empty());
+    key
+}
 
 /// Waits until `host` can attach a new container to `net`.
 fn attach(cluster: &Cluster<'_>, host: usize) {
@@ -19,7 +56,7 @@ fn reach(cluster: &Cluster<'_>, host: usize, from: &str, address: &str) {
 }
 
 /// Returns an etcdctl command line for h0's etcd, with the certificate in the directory `credentials`.
-fn etcdctl_line(credentials: &std::path::Path, arguments: &str) -> String {
+fn etcdctl_line(credentials: &Path, arguments: &str) -> String {
     let directory = credentials.display();
     format!(
         "etcdctl --endpoints https://192.168.56.11:7948 --dial-timeout 2s --command-timeout 3s --cacert \

@@ -1,28 +1,12 @@
 //! The guarantees in the "Managed clusters" section of SECURITY.md.
 
-use super::{etcdctl, etcdctl_line};
-use crate::fixtures::cluster::{Cluster, Underlay};
+use super::{etcdctl, etcdctl_line, gossip_key, request, voter_and_client};
+use crate::fixtures::cluster::Underlay;
 use crate::fixtures::managed::{self, roles};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use testkit::until;
-
-/// Creates a cluster of the voter h0 and the client h1.
-fn voter_and_client<'h>(underlay: &'h Underlay, init: &str) -> Cluster<'h> {
-    let cluster = managed::standalone(underlay, &[]);
-    cluster.ok(0, init);
-    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
-    cluster
-}
-
-/// Sends a request from h1 to h0's cluster port, with the certificate in `credentials` if given.
-fn request(cluster: &Cluster<'_>, credentials: Option<&Path>, body: &str) -> String {
-    let certificate = credentials.map(|path| format!("-cert {}/host.pem", path.display())).unwrap_or_default();
-    let frame = format!("printf '\\0\\0\\0\\{:o}%s' '{body}'", body.len());
-    let line = format!("{frame} | openssl s_client -quiet -connect 192.168.56.11:7947 {certificate} | tail -c +5");
-    cluster.daemons[1].shell(&line).unwrap().stdout
-}
 
 #[test]
 fn removal_closes_connections_and_revokes_every_certificate() {
@@ -56,7 +40,6 @@ fn hostile_host_cannot_evade_its_removal() {
     let underlay = Underlay::new(3);
     let mut cluster = voter_and_client(&underlay, "cluster init");
     cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
-    let gossip_key = |cluster: &Cluster<'_>| etcdctl(cluster, 0, "get trunkline/v1/gossip-key/").stdout;
     // h1 deletes its own records, so that the engine does not know it.
     let (id, before) = (cluster.json(0, "cluster status")["hosts"][1]["id"].clone(), gossip_key(&cluster));
     cluster.daemons[1].kill9().unwrap();
@@ -69,7 +52,7 @@ fn hostile_host_cannot_evade_its_removal() {
     cluster.ok(0, "cluster remove h1");
     assert_eq!(etcdctl(&cluster, 0, &format!("get {ghost}")).stdout, "");
     let after = gossip_key(&cluster);
-    assert!(!after.is_empty() && after != before);
+    assert_ne!(after, before);
 
     // h2 locks everyone else out of the store.
     for command in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"] {
@@ -84,6 +67,8 @@ fn hostile_host_cannot_evade_its_removal() {
     cluster.ok(0, "cluster recover --yes");
     until!(etcdctl(&cluster, 0, "get x").success());
     assert!(!etcdctl(&cluster, 2, "get x").success());
+    // The interrupted removal is completed.
+    until!(gossip_key(&cluster) != after && cluster.json(0, "host ls").as_array().unwrap().len() == 1);
 }
 
 #[test]
@@ -144,4 +129,5 @@ fn unknown_hosts_and_unprivileged_users_get_nothing() {
         cluster.daemons[0].shell(&format!("setpriv --reuid 12345 --clear-groups {curl}")).unwrap().stdout
     };
     assert_eq!(["hosts", "cluster/backup", "cluster/tokens -d {}"].map(as_user), ["200", "403", "403"]);
+    assert_eq!(["cluster/tokens", "cluster/tokens/0 -X DELETE"].map(as_user), ["403", "403"]);
 }

@@ -1,0 +1,115 @@
+//! Creates, lists and revokes join tokens. Only members can do this.
+
+use crate::error::{Error, Result};
+use crate::node::Node;
+use crate::records::{self, Invitation};
+use crate::state::State;
+use crate::system::{now, random, timestamp};
+use crate::trust::Serial;
+use crate::trust::authority::{Authority, fingerprint};
+use crate::trust::signed::Signed;
+use crate::trust::token::{Secret, Token};
+use model::ErrorCode;
+use model::cluster::{JoinToken, TokenRequest, TokenView};
+use std::sync::Arc;
+use store::Txn;
+
+const DEFAULT_TTL: u64 = 86_400;
+const MAX_TTL: u64 = 365 * 86_400;
+
+pub(crate) fn create(node: &Node, request: &TokenRequest) -> Result<JoinToken> {
+    let state = node.state();
+    let authority = state.require_authority("token")?;
+    let ttl = request.ttl_seconds.unwrap_or(DEFAULT_TTL);
+    if !(1..=MAX_TTL).contains(&ttl) {
+        return Err(Error::new(ErrorCode::InvalidArgument, "a token's lifetime must be from 1 second to 365 days"));
+    }
+    let members = state.own_member().cloned().into_iter().chain(state.other_members());
+    let addresses = members.map(|member| member.address).collect();
+    let token = Token { ca_hash: fingerprint(&state.ca)?, secret: random()?, addresses };
+    let (serial, expires) = (Serial::from_secret(&token.secret), now() + ttl);
+    let generation = Some(state.directory.generation);
+    let invitation = Invitation { serial, expires, client_only: request.client_only, generation, revoked: false };
+    let invitation = Signed::new(invitation, authority)?;
+    node.store.commit(Txn::new().put(records::key(records::TOKENS, serial), invitation.to_bytes()))?;
+    node.update(|state| state.merge_token(invitation))?;
+    Ok(JoinToken { id: serial.short(), token: token.reveal(), expires: timestamp(expires) })
+}
+
+/// Lists the tokens that can still admit a host, in the order in which they expire.
+pub(crate) fn list(node: &Node) -> Result<Vec<TokenView>> {
+    let state = load(node, "token ls")?;
+    let usable = state.tokens().filter(|t| !t.revoked && now() < t.expires && !state.roster.contains_key(&t.serial));
+    let mut views: Vec<TokenView> = usable.map(|token| view(token)).collect();
+    views.sort_by_key(|view| view.expires);
+    Ok(views)
+}
+
+/// Revokes the token with the ID `id`. Fails if a host has used it.
+pub(crate) fn revoke(node: &Node, id: &str) -> Result<TokenView> {
+    let state = load(node, "token rm")?;
+    let Some(token) = state.tokens().find(|token| token.serial.short() == id) else {
+        // The argument is not repeated, because it could be a whole token.
+        let message = "no join token has that ID; hint: list tokens with `trunkline cluster token ls`";
+        return Err(Error::new(ErrorCode::InvalidToken, message));
+    };
+    ensure_unused(&state, token)?;
+    let revoked = revocation(token, state.require_authority("token rm")?)?;
+    node.update(|state| state.merge_token(revoked.clone()))?;
+    node.store.commit(Txn::new().put(records::key(records::TOKENS, token.serial), revoked.to_bytes()))?;
+    // Another member may have admitted a host just before the commit.
+    ensure_unused(&*node.load_roster()?, token)?;
+    tracing::info!(id, "revoked a join token");
+    Ok(view(token))
+}
+
+pub(crate) fn revocation(token: &Invitation, authority: &Authority) -> Result<Signed<Invitation>> {
+    Signed::new(Invitation { revoked: true, ..token.clone() }, authority)
+}
+
+/// Returns the token that `secret` refers to, and the revision of its record.
+pub(crate) fn read(node: &Node, secret: &Secret) -> Result<(Signed<Invitation>, u64)> {
+    let serial = Serial::from_secret(secret);
+    // The client is not authenticated yet, so it learns nothing about the store's servers.
+    let unavailable = |_| {
+        let message = "the cluster's store is unavailable; hint: run `trunkline cluster status` on one of its hosts";
+        Error::new(ErrorCode::ClusterUnreachable, message)
+    };
+    let entry = node.store.get(&records::key(records::TOKENS, serial)).map_err(unavailable)?;
+    // A revocation that this host has seen takes precedence over the store's record.
+    node.merge_entries(&entry)?;
+    let token = node.state().tokens().find(|token| token.serial == serial).cloned();
+    token.zip(entry.map(|entry| entry.revision)).ok_or_else(|| invalid_token("is not known to the cluster"))
+}
+
+/// Deletes the records of the tokens that expired long ago.
+pub(crate) fn prune(node: &Node) -> Result<()> {
+    let state = node.state();
+    let is_retained =
+        |value| Signed::<Invitation>::parse(value, &state.ca).is_ok_and(|t| t.is_retained(&state.directory, now()));
+    let (tokens, _) = node.store.list(records::TOKENS)?;
+    let mut obsolete = tokens.iter().filter(|entry| !is_retained(&entry.value));
+    obsolete.try_for_each(|entry| Ok(node.store.commit(Txn::new().delete(entry.key.clone())).map(drop)?))
+}
+
+pub(crate) fn invalid_token(reason: &str) -> Error {
+    let message = format!("the join token {reason}; hint: create a new one with `trunkline cluster token`");
+    Error::new(ErrorCode::InvalidToken, message)
+}
+
+/// Returns the state with the store's current tokens and enrollments.
+fn load(node: &Node, command: &str) -> Result<Arc<State>> {
+    node.state().require_authority(command)?;
+    node.merge_entries(&node.store.list(records::TOKENS)?.0)?;
+    node.load_roster()
+}
+
+fn ensure_unused(state: &State, token: &Invitation) -> Result<()> {
+    let Some(host) = state.hosts().find(|host| host.serial == token.serial) else { return Ok(()) };
+    let hint = format!("revoke its access with `trunkline cluster remove {}`", host.id.short());
+    Err(Error::state(format!("host {} has already used the token; hint: {hint}", host.name)))
+}
+
+fn view(token: &Invitation) -> TokenView {
+    TokenView { id: token.serial.short(), expires: timestamp(token.expires), client_only: token.client_only }
+}

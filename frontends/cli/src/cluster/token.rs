@@ -1,0 +1,96 @@
+//! `trunkline cluster token`, which creates, lists and revokes join tokens.
+
+use crate::error::Error;
+use crate::session::{Session, for_all};
+use crate::status::Style;
+use crate::{clock, listing, output};
+use api::call;
+use model::cluster::{JoinToken, TokenRequest, TokenView};
+
+#[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Time until the token expires [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = clock::seconds)]
+    ttl: Option<u64>,
+    /// Never let the host run the store or hold the cluster's CA keys
+    #[arg(long)]
+    client_only: bool,
+    #[command(flatten)]
+    output: TokenOutput,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// List the tokens that can still admit a host
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Print only IDs
+        #[arg(short, long, conflicts_with = "format")]
+        quiet: bool,
+        /// Output format
+        #[arg(long, default_value = "table")]
+        format: Style,
+    },
+    /// Revoke unused tokens
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// ID from `trunkline cluster token ls`
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<String>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TokenOutput {
+    /// Print only the token
+    #[arg(short, long, conflicts_with = "format")]
+    quiet: bool,
+    /// Output format
+    #[arg(long, default_value = "table")]
+    format: Style,
+}
+
+pub(super) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
+    let mut daemon = session.daemon()?;
+    match &args.command {
+        None => {
+            let request = TokenRequest { ttl_seconds: args.ttl, client_only: args.client_only };
+            args.output.print("", &daemon.send(&call::create_token(&request))?)
+        }
+        Some(Command::Ls { quiet, format }) => {
+            let tokens = daemon.send(&call::tokens())?;
+            match format {
+                _ if *quiet => tokens.iter().try_for_each(|token| output::line(&token.id)),
+                Style::Json => output::line(&listing::json(&tokens)?),
+                Style::Table => {
+                    let rows: Vec<_> = tokens.iter().map(row).collect();
+                    output::text(&output::table(&["ID", "EXPIRES", "ROLE"], &rows)?)
+                }
+            }
+        }
+        Some(Command::Rm { ids }) => return for_all(ids, |id| output::line(&daemon.send(&call::revoke_token(id))?.id)),
+    }
+    .map(|()| 0)
+}
+
+fn row(token: &TokenView) -> Vec<String> {
+    vec![token.id.clone(), token.expires.to_string(), if token.client_only { "client" } else { "any" }.into()]
+}
+
+impl TokenOutput {
+    pub(super) fn print(&self, heading: &str, token: &JoinToken) -> Result<(), Error> {
+        let JoinToken { id, token: text, expires } = token;
+        match self.format {
+            _ if self.quiet => output::line(text),
+            Style::Json => output::line(&listing::json(token)?),
+            Style::Table => output::text(&format!(
+                "{heading}To add a host, run this command on it:\n\n    trunkline cluster join {text}\n\n\
+                 The token works once and expires at {expires}. Its ID is {id}.\n\
+                 For each further host, run `trunkline cluster token`.\n"
+            )),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Tests that a lost access stays lost: after a restore, a missed revocation or a forged record.
+
+use super::{etcdctl, etcdctl_line, get, gossip_key, put, request, voter_and_client};
+use crate::fixtures::cluster::{Cluster, Underlay};
+use crate::fixtures::encrypted::Encrypted;
+use crate::fixtures::managed::{self, roles};
+use serde_json::{Value, json};
+use testkit::until;
+
+fn state(cluster: &Cluster<'_>, host: usize) -> Value {
+    let path = cluster.daemons[host].state_dir().join("cluster/state.json");
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}
+
+/// Backs up the cluster on h0, and returns the command that restores it.
+fn back_up(cluster: &Cluster<'_>) -> String {
+    let path = cluster.daemons[0].run_dir().join("backup.json");
+    cluster.ok(0, &format!("cluster backup {}", path.display()));
+    format!("cluster recover --yes --backup {}", path.display())
+}
+
+fn has_access(cluster: &Cluster<'_>, host: usize) -> bool {
+    etcdctl(cluster, host, "get x").success()
+}
+
+#[test]
+fn host_that_joined_after_the_backup_needs_a_new_token() {
+    let underlay = Underlay::new(2);
+    let cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    let (old_token, restore) = (cluster.ok(0, "cluster token -q --client-only"), back_up(&cluster));
+    let (key, tokens) = (gossip_key(&cluster), etcdctl(&cluster, 0, "get --prefix trunkline/v1/cluster/token/").stdout);
+    cluster.ok(1, &format!("cluster join {old_token}"));
+    // Leaving erases everything that h0 knows about h1.
+    cluster.ok(0, "cluster leave --force");
+    cluster.ok(0, &restore);
+    until!(cluster.ok(1, "cluster status").contains("no certificate"));
+    until!(gossip_key(&cluster) != key);
+
+    // h1 can neither deliver its own enrollment, nor use a token that an accomplice writes back.
+    let update = json!({"update": {"directory": null, "revocation": state(&cluster, 1)["host"]["raw"]}});
+    let credentials = cluster.daemons[1].state_dir().join("cluster");
+    assert!(request(&cluster, Some(&credentials), &update.to_string()).contains("Ok"));
+    for record in tokens.lines().collect::<Vec<_>>().chunks(2) {
+        put(&cluster, 0, record[0].trim_start_matches("trunkline/v1/"), record[1]);
+    }
+    cluster.assert_fails(1, &format!("cluster join {old_token}"), &["invalid_token"]);
+    assert!(has_access(&cluster, 0) && !has_access(&cluster, 1));
+    assert_eq!(roles(&cluster, 0), ["h0=voter"]);
+
+    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q")));
+    assert_eq!(roles(&cluster, 0), ["h0=voter", "h1=client"]);
+    assert_eq!(cluster.ok(0, "cluster token ls -q"), "");
+    // It can now be removed, together with the records that it leaves under another ID.
+    let ghost = format!("encryption/host/{}/", "a".repeat(64));
+    put(&cluster, 1, &ghost, "key");
+    cluster.ok(0, "cluster remove h1");
+    assert_eq!(get(&cluster, &ghost), "");
+    assert!(!has_access(&cluster, 1));
+}
+
+#[test]
+fn restore_does_not_undo_a_removal_that_the_member_knows() {
+    let underlay = Underlay::new(2);
+    let mut cluster = voter_and_client(&underlay, "cluster init");
+    let record = format!("known-host/{}/", state(&cluster, 1)["host"]["value"]["id"].as_str().unwrap());
+    until!(!get(&cluster, &record).is_empty());
+    let (restore, key) = (back_up(&cluster), gossip_key(&cluster));
+    cluster.daemons[1].kill9().unwrap();
+    cluster.ok(0, "cluster remove h1");
+    cluster.ok(0, &restore);
+    until!(get(&cluster, &record).is_empty() && gossip_key(&cluster) != key);
+    assert!(!has_access(&cluster, 1));
+}
+
+#[test]
+fn member_that_missed_a_removal_replaces_the_gossip_key_again() {
+    let underlay = Underlay::new(3);
+    let mut cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    managed::join(&cluster, 1);
+    cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    let (seen, credentials) =
+        (cluster.daemons[2].run_dir().join("seen"), cluster.daemons[2].state_dir().join("cluster"));
+    let watch =
+        format!("exec {} > {}", etcdctl_line(&credentials, "watch --prefix trunkline/v1/gossip"), seen.display());
+    let mut watch = underlay.hosts[2].spawn(underlay.hosts[2].command("sh", ["-c", &watch])).unwrap();
+    let has_seen = |text: &str| std::fs::read_to_string(&seen).is_ok_and(|seen| seen.contains(text));
+    until!(etcdctl(&cluster, 0, "put trunkline/v1/gossip-test/ ready").success() && has_seen("ready"));
+    cluster.daemons[2].kill9().unwrap();
+    cluster.daemons[0].kill9().unwrap();
+
+    // The voter's etcd keeps running, and sends the new key to the removed host.
+    let removal = cluster.cli(1, "cluster remove h2");
+    assert!(removal.stderr.contains("can still use the etcd on h0"), "{removal}");
+    let leaked = gossip_key(&cluster);
+    until!(has_seen(&leaked));
+    cluster.daemons[0].launch().unwrap();
+    until!(gossip_key(&cluster) != leaked);
+    assert!(!has_seen(&gossip_key(&cluster)));
+    watch.kill().and_then(|()| watch.wait()).unwrap();
+}
+
+#[test]
+fn client_can_neither_hide_a_token_nor_undo_its_revocation() {
+    let underlay = Underlay::new(3);
+    let mut cluster = voter_and_client(&underlay, "cluster init");
+    let token = cluster.json(0, "cluster token");
+    let (id, join) = (token["id"].as_str().unwrap(), format!("cluster join {}", token["token"].as_str().unwrap()));
+    let stored = etcdctl(&cluster, 1, &format!("get --prefix trunkline/v1/cluster/token/{id}")).stdout;
+    let (key, valid) = stored.trim().trim_start_matches("trunkline/v1/").split_once('\n').unwrap();
+    assert!(etcdctl(&cluster, 1, &format!("del trunkline/v1/{key}")).success());
+    // `init` printed the other token. The one that h1 used is not listed.
+    let listed = cluster.ok(0, "cluster token ls -q");
+    assert!(listed.contains(id) && listed.lines().count() == 2, "{listed}");
+
+    cluster.assert_fails(1, &format!("cluster token rm {id}"), &["is a client"]);
+    cluster.assert_fails(0, "cluster token rm 000000000000", &["invalid_token"]);
+    let used = state(&cluster, 1)["host"]["value"]["serial"].as_str().unwrap()[..12].to_owned();
+    cluster.assert_fails(0, &format!("cluster token rm {used}"), &["h1 has already used"]);
+    assert_eq!(cluster.ok(0, &format!("cluster token rm {id}")), id);
+    assert!(!cluster.ok(0, "cluster token ls").contains(id));
+
+    cluster.daemons[0].kill9().unwrap();
+    put(&cluster, 1, key, valid);
+    cluster.daemons[0].launch().unwrap();
+    cluster.assert_fails(2, &join, &["invalid_token", "revoked"]);
+    until!(get(&cluster, key) != valid);
+}
+
+#[test]
+fn wireguard_key_under_the_id_of_another_host_is_rejected() {
+    let underlay = Underlay::new(2);
+    let mut net = Encrypted::on(managed::form_with(&underlay, &["--wireguard-go"]));
+    let key = format!("encryption/host/{}/", state(&net, 1)["host"]["value"]["id"].as_str().unwrap());
+    let (genuine, public_key) = (serde_json::from_str::<Value>(&get(&net, &key)).unwrap(), net.public_key(1));
+    net.daemons[1].kill9().unwrap();
+    let rejections = |net: &Encrypted<'_>| net.daemons[0].log().matches("not signed by its host").count();
+    for proof in [Value::Null, genuine["proof"].clone()] {
+        let forged =
+            json!({"public_key": format!("{}E=", "B".repeat(42)), "endpoint": "192.168.56.5:4799", "proof": proof});
+        let before = rejections(&net);
+        put(&net, 0, &key, &forged.to_string());
+        until!(rejections(&net) > before);
+        assert_eq!(net.peer_keys(0), [public_key.as_str()]);
+    }
+    net.daemons[1].launch().unwrap();
+    until!(get(&net, &key).contains(&public_key));
+    net.wait_for_traffic(0, 1);
+}
