@@ -49,8 +49,8 @@ pub struct EngineConfig {
     /// may come up last, and container runtimes do not retry a failed start. This also limits how long an attach waits
     /// for a leader election.
     pub store_startup_timeout: Duration,
-    /// How long an attach waits for the recovery from a restore. It must exceed two lease periods, which is how long the
-    /// recovery waits for a missing host.
+    /// How long an attach waits for the recovery from a restore. It must exceed two lease periods, which is how long
+    /// the recovery waits for a missing host.
     pub store_recovery_timeout: Duration,
     /// Interval between full comparisons of the records with the kernel, which supplement kernel notifications.
     pub audit_interval: Duration,
