@@ -48,7 +48,7 @@ pub use managers::dns::subscriber::DnsSubscriber;
 pub use managers::overlay::Counters;
 pub use managers::stats::Traffic;
 pub use managers::wireguard::handle::Encryption;
-pub use ops::cluster::eviction::{record_owners, unregister_host};
+pub use ops::cluster::eviction::{isolate_host, record_owners, unregister_host};
 pub use ops::cluster::transfer;
 pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 pub use ops::docker::network::RuntimeNetwork;

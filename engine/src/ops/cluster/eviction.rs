@@ -115,6 +115,15 @@ pub fn unregister_host(store: &dyn Store, id: &HostId) -> Result<(), Error> {
     commit_to(store, "unregister host", id.short(), Txn::new().delete(schema::host_key(id)))
 }
 
+/// Deletes the records that make other hosts accept a host's overlay traffic. Its addresses stay allocated.
+///
+/// # Errors
+/// Fails if the store cannot be written.
+pub fn isolate_host(store: &dyn Store, id: &HostId) -> Result<(), Error> {
+    let txn = Txn::new().delete(schema::host_key(id)).delete(schema::known_key(id));
+    commit_to(store, "isolate host", id.short(), txn.delete(wireguard::record::host_key(id)))
+}
+
 /// Deletes everything that belongs to a host that is not registered, and replaces the gossip key.
 pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), Error> {
     if let Some(reason) = cx.records.outage() {

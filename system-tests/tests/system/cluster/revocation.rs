@@ -69,7 +69,8 @@ fn restore_does_not_undo_a_removal_that_the_member_knows() {
     cluster.daemons[1].kill9().unwrap();
     cluster.ok(0, "cluster remove h1");
     cluster.ok(0, &restore);
-    until!(get(&cluster, &record).is_empty() && gossip_key(&cluster) != key);
+    assert_eq!(get(&cluster, &record), "");
+    until!(gossip_key(&cluster) != key);
     assert!(!has_access(&cluster, 1));
 }
 
