@@ -81,6 +81,9 @@ fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool)
         // A backup can contain removed hosts, which the agent releases only after the engines have loaded them.
         let mut removed = state.roster.values().filter(|old| !state.hosts().any(|host| host.id == old.id));
         removed.try_for_each(|host| engine::isolate_host(&*store, &host.id))?;
+        if state.must_rotate {
+            engine::rotate_gossip_key(&*store)?;
+        }
         // The engines then start a new epoch, and reject the old store permanently.
         engine::promote_store(&*store)?;
         // The next start makes etcd listen on the advertised address.
