@@ -26,6 +26,7 @@ mod egress;
 mod encryption;
 mod engine_faults;
 mod engine_lazy;
+mod explain;
 mod fixtures;
 mod gossip;
 mod hostile;

@@ -1,0 +1,81 @@
+//! What `trunkline explain` promises for every path: honest verdicts, exit codes, and no lasting changes.
+
+use super::{lab::Lab, table::steps, traffic::flows};
+use crate::fixtures::testbed::Runtime;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+use std::net::UdpSocket;
+use std::process::Stdio;
+use testkit::until;
+
+/// Prints a namespace's configuration, without counters, timers and learned entries.
+const CONFIGURATION: &str = "nft -s list ruleset; ip -d -o link | sed 's/_timer *[0-9.]*//g'; ip -br address
+    ip route show table all; ip rule; ip neighbor show nud permanent; tc qdisc; bridge fdb show state permanent";
+
+fn signal_daemon(lab: &Lab<'_>, host: &str, signal: Signal) {
+    kill_process(Pid::from_raw(lab.daemon(host).pid().unwrap().cast_signed()).unwrap(), signal).unwrap();
+}
+
+#[test]
+fn verdict_claims_only_what_was_verified() {
+    Lab::run(Runtime::Run, &["ov1", "ov2"], |lab| {
+        let outcome = |path: &str| {
+            let report = lab.explain("h1", path);
+            json!([report["verdict"], report["cause"]])
+        };
+        until!(flows(lab, "ov1 ov2:80"));
+        assert_eq!(outcome("ov1 ov2:7/udp"), json!(["reachable", null]));
+        assert_eq!(outcome("ov1 ov2:9/udp"), json!(["unreachable", "not_listening"]));
+        let _silent = lab.enter("ov2", || UdpSocket::bind("0.0.0.0:9").unwrap());
+        assert_eq!(outcome("ov1 ov2:9/udp"), json!(["inconclusive", "no_reply"]));
+        assert_eq!(outcome("ov1 missing.example.com:80"), json!(["unreachable", "dns_name_not_found"]));
+        for arguments in ["ov1", "nosuch ov2", "ov1 ov2:99999", "ov1 ov2:80/sctp"] {
+            assert_eq!(lab.explain_output("h1", arguments).code(), Some(2), "{arguments}");
+        }
+
+        // A daemon that does not respond makes the result partial, whether or not the path works.
+        signal_daemon(lab, "h2", Signal::STOP);
+        let report = lab.explain("h1", "ov1 ov2:80");
+        assert_eq!(json!([report["verdict"], report["partial"]]), json!(["reachable", true]), "{report:#}");
+        assert!(report["uninspected"][0].as_str().unwrap().starts_with("h2: "), "{report:#}");
+        signal_daemon(lab, "h2", Signal::KILL);
+        lab.sh("ov2", "drop inet input tcp dport 80");
+        let report = lab.explain("h1", "ov1 ov2:80");
+        assert!(report["verdict"] != "reachable" && report["partial"] == true, "{report:#}");
+        assert!(steps(&report).all(|step| step["cause"] != "tunnel_blocked"), "{report:#}");
+        assert_eq!(lab.explain("h1", "ov2 ov1:80")["verdict"], "inconclusive");
+        assert_eq!(lab.explain_output("h2", "ov2 ov1:80").code(), Some(4));
+    });
+}
+
+#[test]
+fn configuration_is_unchanged_even_after_a_crash() {
+    Lab::run(Runtime::Run, &["ov1", "ov2", "lan1"], |lab| {
+        let paths = ["ov1 ov2:80", "-6 ov2 ov1", "ov1 www.example.com:80", "h2 h1:8081", "lan1 203.0.113.10:80"];
+        paths.iter().for_each(|path| until!(flows(lab, path)));
+        for container in ["ov1", "ov2", "lan1"] {
+            lab.sh(container, "drop inet input tcp dport 80; drop inet input tcp sport 80");
+        }
+        let places = ["h1", "h2", "h1/ov", "h2/ov", "ov1", "ov2", "lan1"];
+        let configuration = || places.map(|place| lab.sh(place, CONFIGURATION));
+        let before = configuration();
+        let verdicts = paths.map(|path| lab.explain("h1", path)["verdict"].clone());
+        assert_eq!(verdicts, ["unreachable", "reachable", "unreachable", "unreachable", "unreachable"]);
+        for ((place, before), after) in places.iter().zip(&before).zip(configuration()) {
+            assert_eq!(*before, after, "{place}");
+        }
+
+        let is_tracing = || lab.sh("ov2", "nft list tables").contains("trunkline_trace");
+        let mut explain = None::<std::process::Child>;
+        testkit::until("a trace is in progress", || {
+            if explain.as_mut().is_none_or(|child| child.try_wait().unwrap().is_some()) {
+                let mut command = lab.daemons[0].cli_command(["explain", "ov1", "ov2:80"]);
+                explain = Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+            }
+            is_tracing()
+        });
+        signal_daemon(lab, "h2", Signal::KILL);
+        until!(!is_tracing());
+        explain.unwrap().wait().unwrap();
+    });
+}

@@ -1,0 +1,110 @@
+//! Faults inside a container.
+
+use crate::explain::table::{
+    Change::{Hang, Listen, Sh},
+    Fault, fails,
+};
+
+pub(super) const FIREWALLS: &[Fault] = &[
+    Fault {
+        name: "nftables drops the port",
+        path: "ov1 ov2:80",
+        inject: &[Sh("ov2", "drop inet input tcp dport 80")],
+        undo: &[Sh("ov2", "undrop inet")],
+        expect: fails("firewall", "firewall_drop").at("ov2").showing(&[
+            "inet f c",
+            "tcp dport 80 drop",
+            "nft insert rule",
+        ]),
+    },
+    Fault {
+        name: "iptables rejects the port with a reset",
+        path: "ov1 ov2:80",
+        inject: &[Sh("ov2", "iptables -I INPUT -p tcp -j REJECT --reject-with tcp-reset")],
+        undo: &[Sh("ov2", "iptables -D INPUT 1")],
+        expect: fails("firewall", "firewall_drop").at("ov2").showing(&["rule 1 of the iptables INPUT chain"]),
+    },
+    Fault {
+        name: "iptables-legacy drops the port",
+        path: "ov1 ov2:80",
+        inject: &[Sh("ov2", "iptables-legacy -I INPUT -p tcp --dport 80 -j DROP")],
+        undo: &[Sh("ov2", "iptables-legacy -D INPUT 1")],
+        expect: fails("firewall", "firewall_drop").at("ov2").showing(&["rule 1 of the iptables-legacy INPUT chain"]),
+    },
+    Fault {
+        name: "the destination drops its own replies",
+        path: "-6 ov1 ov2:80",
+        inject: &[Sh("ov2", "drop ip6 output tcp sport 80")],
+        undo: &[Sh("ov2", "undrop ip6")],
+        expect: fails("firewall", "firewall_drop").at("ov2").on_reply().showing(&["tcp sport 80 drop"]),
+    },
+    Fault {
+        name: "the source's input policy drops replies",
+        path: "ov1 ov2:80",
+        inject: &[Sh("ov1", "iptables -P INPUT DROP")],
+        undo: &[Sh("ov1", "iptables -P INPUT ACCEPT")],
+        expect: fails("firewall", "firewall_drop")
+            .at("ov1")
+            .on_reply()
+            .showing(&["policy of the iptables INPUT chain"]),
+    },
+    Fault {
+        name: "the source drops outgoing UDP",
+        path: "ov1 ov2:7/udp",
+        inject: &[Sh("ov1", "drop inet output udp dport 7")],
+        undo: &[Sh("ov1", "undrop inet")],
+        expect: fails("firewall", "firewall_drop").at("ov1").showing(&["udp dport 7 drop"]),
+    },
+    Fault {
+        name: "the destination drops incoming UDP",
+        path: "ov1 ov2:7/udp",
+        inject: &[Sh("ov2", "drop inet input udp dport 7")],
+        undo: &[Sh("ov2", "undrop inet")],
+        expect: fails("firewall", "firewall_drop").at("ov2").showing(&["udp dport 7 drop"]),
+    },
+    Fault {
+        name: "a qdisc drops all packets",
+        path: "ov1 ov2:80",
+        inject: &[Sh("ov1", "tc qdisc add dev eth0 root pfifo limit 0")],
+        undo: &[Sh("ov1", "tc qdisc del dev eth0 root")],
+        expect: fails("firewall", "traffic_control_drop").at("ov1").showing(&["pfifo"]),
+    },
+];
+
+pub(super) const SERVICES: &[Fault] = &[
+    Fault {
+        name: "the service listens on another port",
+        path: "ov1 ov2:80",
+        inject: &[Listen("ov2", "[::]:8000")],
+        undo: &[Listen("ov2", "[::]:80")],
+        expect: fails("socket", "not_listening").at("ov2"),
+    },
+    Fault {
+        name: "the service listens on 127.0.0.1",
+        path: "ov1 ov2:80",
+        inject: &[Listen("ov2", "127.0.0.1:80")],
+        undo: &[Listen("ov2", "[::]:80")],
+        expect: fails("socket", "wrong_listen_address").at("ov2").showing(&["127.0.0.1"]),
+    },
+    Fault {
+        name: "the service listens only on IPv4",
+        path: "-6 ov1 ov2:80",
+        inject: &[Listen("ov2", "0.0.0.0:80")],
+        undo: &[Listen("ov2", "[::]:80")],
+        expect: fails("socket", "wrong_listen_address").at("ov2").showing(&["0.0.0.0"]),
+    },
+    Fault {
+        name: "the service does not accept connections",
+        path: "ov1 ov2:80",
+        inject: &[Hang("ov2")],
+        undo: &[Listen("ov2", "[::]:80")],
+        expect: fails("socket", "listen_queue_full").at("ov2"),
+    },
+    Fault {
+        name: "the destination ignores ping",
+        path: "ov1 ov2",
+        inject: &[Sh("ov2", "sysctl -w net.ipv4.icmp_echo_ignore_all=1")],
+        undo: &[Sh("ov2", "sysctl -w net.ipv4.icmp_echo_ignore_all=0")],
+        expect: fails("socket", "echo_ignored").at("ov2").showing(&["icmp_echo_ignore_all"]),
+    },
+];

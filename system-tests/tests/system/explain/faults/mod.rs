@@ -1,0 +1,61 @@
+//! The faults, grouped by the part of the path that they break. Each test shares one lab among its faults.
+
+mod container;
+mod egress;
+mod lan;
+mod names;
+mod overlay;
+mod runtimes;
+
+use super::table::run;
+use crate::fixtures::testbed::Runtime;
+
+#[test]
+fn switch_and_router_faults_are_named() {
+    run(Runtime::Run, &["lan1", "lan2"], &[lan::INFRASTRUCTURE]);
+}
+
+#[test]
+fn address_and_route_faults_are_named() {
+    run(Runtime::Run, &["lan1", "lan2"], &[lan::ADDRESSING]);
+}
+
+#[test]
+fn container_firewall_and_service_faults_are_named() {
+    run(Runtime::Run, &["ov1", "ov2"], &[container::FIREWALLS, container::SERVICES]);
+}
+
+#[test]
+fn overlay_faults_are_named() {
+    run(Runtime::Run, &["ov1", "ov2"], &[overlay::PLAIN]);
+}
+
+#[test]
+fn encrypted_overlay_faults_are_named() {
+    run(Runtime::Run, &["secure1", "secure2"], &[overlay::ENCRYPTED]);
+}
+
+#[test]
+fn egress_and_published_port_faults_are_named() {
+    run(Runtime::Run, &["ov1", "ov2"], &[egress::FAULTS, runtimes::ALL, runtimes::EGRESS_BRIDGE]);
+}
+
+#[test]
+fn dns_and_dhcp_faults_are_named() {
+    run(Runtime::Run, &["ov1", "ov2", "leased1"], &[names::DNS, names::DHCP]);
+}
+
+#[test]
+fn docker_container_faults_are_named() {
+    run(Runtime::Docker, &["ov1", "ov2", "lan1"], &[runtimes::ALL, runtimes::MACVLAN, runtimes::DOCKER]);
+}
+
+#[test]
+fn podman_container_faults_are_named() {
+    run(Runtime::Podman, &["ov1", "ov2", "lan1"], &[runtimes::ALL, runtimes::MACVLAN, runtimes::EGRESS_BRIDGE]);
+}
+
+#[test]
+fn cni_container_faults_are_named() {
+    run(Runtime::Cni, &["ov1", "ov2", "lan1"], &[runtimes::ALL, runtimes::MACVLAN, runtimes::EGRESS_BRIDGE]);
+}

@@ -1,0 +1,11 @@
+//! `trunkline explain` on real traffic.
+//!
+//! The tables in [`faults`] list the faults, and [`table`] runs them in the network that [`lab`] builds. To run only
+//! the faults whose name contains some text, set `TRUNKLINE_FAULT`.
+
+mod contract;
+mod faults;
+mod lab;
+mod service;
+mod table;
+mod traffic;
