@@ -66,7 +66,7 @@ pub(crate) struct Headers {
     pub(crate) ports: Option<(u16, u16)>,
 }
 
-/// What the earlier events have shown about a packet.
+/// The properties of a packet that earlier events reported.
 #[derive(Default)]
 struct Packet {
     flow: Option<(usize, Direction)>,

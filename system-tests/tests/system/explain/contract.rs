@@ -1,4 +1,4 @@
-//! What `trunkline explain` promises for every path: honest verdicts, exit codes, and no lasting changes.
+//! The guarantees of `trunkline explain` for every path: honest verdicts, exit codes, and no lasting changes.
 
 use super::{lab::Lab, table::steps, traffic::flows};
 use crate::fixtures::testbed::Runtime;
@@ -8,8 +8,8 @@ use std::net::UdpSocket;
 use std::process::Stdio;
 use testkit::until;
 
-/// Prints a namespace's configuration, without counters, timers and learned entries.
-const CONFIGURATION: &str = "nft -s list ruleset; ip -d -o link | sed 's/_timer *[0-9.]*//g'; ip -br address
+/// Prints a namespace's configuration, without counters, timers, set elements and learned entries.
+const CONFIGURATION: &str = "nft -s -t list ruleset; ip -d -o link | sed 's/_timer *[0-9.]*//g'; ip -br address
     ip route show table all; ip rule; ip neighbor show nud permanent; tc qdisc; bridge fdb show state permanent";
 
 fn signal_daemon(lab: &Lab<'_>, host: &str, signal: Signal) {

@@ -24,12 +24,12 @@ pub(super) enum Change {
     Hang(&'static str),
 }
 
-/// What a fault does to traffic.
+/// A fault's effect on traffic.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
     /// No traffic flows, so the first report must name the fault.
     Broken,
-    /// Traffic comes and goes, so some report must name the fault, as a failure or a warning.
+    /// Traffic flows only at times, so some report must name the fault, as a failure or a warning.
     Intermittent,
     /// Traffic still flows, but a report must eventually warn.
     Latent,

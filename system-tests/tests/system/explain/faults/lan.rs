@@ -43,7 +43,7 @@ pub(super) const INFRASTRUCTURE: &[Fault] = &[
         path: "lan1 lan2",
         inject: &[Sh("switch", "ip link set p-h2 mtu 1400")],
         undo: &[Sh("switch", "ip link set p-h2 mtu 1500")],
-        expect: fails("mtu", "mtu_exceeded").showing(&["1400"]),
+        expect: fails("mtu", "mtu_exceeded").showing(&["-o mtu=140"]),
     },
     Fault {
         name: "a netdev rule on the destination's parent",

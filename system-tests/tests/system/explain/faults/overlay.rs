@@ -36,7 +36,7 @@ pub(super) const PLAIN: &[Fault] = &[
         path: "ov1 ov2",
         inject: &[Sh("switch", "ip link set p-h2 mtu 1400")],
         undo: &[Sh("switch", "ip link set p-h2 mtu 1500")],
-        expect: fails("mtu", "mtu_exceeded").showing(&["1350"]),
+        expect: fails("mtu", "mtu_exceeded").showing(&["-o mtu=135"]),
     },
     Fault {
         name: "a rule on the overlay's bridge",
@@ -65,7 +65,8 @@ pub(super) const PLAIN: &[Fault] = &[
         path: "ov1 ov2:80",
         inject: &[Sh(
             "h1/ov",
-            "timeout 300 sh -c \"while sleep 0.02; do bridge fdb del $ov2_mac dev vxlan0 self; done\" >/dev/null 2>&1 &\necho $! >/run/deleter.pid",
+            "timeout 300 sh -c \"while sleep 0.02; do bridge fdb del $ov2_mac dev vxlan0 self; done\" \
+             >/dev/null 2>&1 & echo $! >/run/deleter.pid",
         )],
         undo: &[Sh("h1", "kill $(cat /run/deleter.pid)")],
         expect: fails("fdb", "fdb_missing").at("h1").intermittently(),
