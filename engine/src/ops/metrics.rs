@@ -63,10 +63,11 @@ pub struct LeaseCounts {
 }
 
 pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
-    let findings = match check_host_cached(cx, managers) {
+    let endpoints = cx.registry.lock().endpoints.len();
+    let findings = managers.stats.findings(endpoints, || match check_host_cached(cx, managers) {
         Ok(found) => found.iter().map(|finding| finding.code).collect(),
         Err(_) => vec![FindingCode::InspectionFailed],
-    };
+    });
     let is_standalone = cx.records.watched_revision().is_none();
     let peers = managers.overlay.peer_counts();
     let registry = cx.registry.lock();
