@@ -126,6 +126,11 @@ impl Inventory {
         if name == "host" {
             return Ok(Some(self.host(&self.this)));
         }
+        // A pod is listed as `NAMESPACE/NAME`, but its name is enough if it is unique.
+        let is_pod = |e: &&EndpointView| e.container.name.as_ref().is_some_and(|own| own.as_str() == name);
+        if let Some(side) = self.unique(name, self.endpoints().filter(is_pod).collect(), false)? {
+            return Ok(Some(side));
+        }
         let has_prefix = |id: &str| name.len() >= MIN_ID_PREFIX && id.starts_with(name);
         let by_container = |e: &&EndpointView| e.container.id.as_ref().is_some_and(|id| has_prefix(id.as_str()));
         match self.unique(name, self.endpoints().filter(by_container).collect(), false)? {

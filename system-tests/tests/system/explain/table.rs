@@ -89,6 +89,8 @@ impl Diagnosis {
         ensure(self.effect != Effect::Broken || report["cause"] == self.cause, "the step's cause in the report")?;
         ensure(step["kind"] == self.kind, &format!("a {} step", self.kind))?;
         let place = step["container"].as_str().or(step["host"].as_str());
+        // The name of a pod includes its namespace.
+        let place = place.map(|place| place.trim_start_matches("default/"));
         ensure(self.place.is_none() || place == self.place, &format!("a step in {:?}, not {place:?}", self.place))?;
         ensure(self.direction.is_none_or(|direction| step["direction"] == direction), "a step of the reply")?;
         ensure(step["fix"].is_string(), "a fix")?;
