@@ -4,8 +4,8 @@ use super::lab::{Lab, concurrently, cpu_ms, etcd_cpu_ms, wait_until};
 use super::results::Results;
 use crate::{Error, daemon};
 use api::{Client, call};
-use model::NetworkSpec;
 use model::request::{ConnectRequest, EndpointSpec, Target};
+use model::{ErrorCode, NetworkSpec};
 use std::io::read_to_string;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -145,7 +145,11 @@ fn client(socket: &Path) -> Result<Client, Error> {
 fn connect(socket: &Path, sandbox: &Sandbox) -> Result<(), Error> {
     let endpoint = EndpointSpec { network: NETWORK.into(), ..EndpointSpec::default() };
     let request = ConnectRequest { target: Target::Path(sandbox.path()), endpoint, define: None };
-    client(socket)?.send(&call::connect(NETWORK, &request)).map(drop).map_err(Error::api("attach"))
+    // When all hosts attach at once, they can starve etcd of CPU time, because it runs on the same machine.
+    wait_until("the store accepts an attach", || match client(socket)?.send(&call::connect(NETWORK, &request)) {
+        Err(error) if error.code() == ErrorCode::StoreUnreachable => Ok(false),
+        result => result.map(|_| true).map_err(Error::api("attach")),
+    })
 }
 
 /// Returns the sum of a daemon's samples of `metrics`. A name without labels matches all of its samples.
