@@ -1,9 +1,11 @@
 //! Tests whether full-size packets pass a path that small ones do.
 
 use crate::case::Case;
+use crate::diagnose::firewall_block;
 use crate::inventory::Site;
 use crate::narrate::position;
 use crate::observation::{Class, Flow, Space};
+use crate::path::to_trace;
 use crate::query::{Action, Answer};
 use crate::round::{Hop, Round};
 use crate::{Cause, Place, Protocol, Status, Step, StepKind, trail};
@@ -50,6 +52,12 @@ pub(crate) fn test(case: &Case<'_>, round: &Round, trail: &[Hop<'_>], destinatio
     if passed.is_empty() {
         return Some(untested());
     }
+    if let Some(step) = test.size_filter(&watched) {
+        // A rule against large pings does not affect other protocols.
+        let is_for_icmp = step.evidence.iter().any(|rule| rule.contains("icmp"));
+        let step = step.note(format!("Small packets pass, but those of {mtu} bytes do not"));
+        return Some(if is_for_icmp && round.flow.protocol != Protocol::Icmp { untested() } else { step });
+    }
     let largest = test.search(mtu);
     if largest < MIN_PLAUSIBLE && destination.is_none() {
         return Some(untested());
@@ -86,6 +94,16 @@ impl Test<'_> {
             passed = arrivals.filter(|hop| !hop.seen.outgoing).map(|hop| hop.seen.size).collect();
         }
         Some((round, mtu, passed))
+    }
+
+    /// Looks for a firewall rule that drops the full-size packet, if the small one of `watched` got a reply.
+    fn size_filter(&self, watched: &Round) -> Option<Step> {
+        watched.hops_of(Class::Reply).find(|hop| hop.at.site == self.source && !hop.seen.outgoing)?;
+        let flow = self.case.flow(Protocol::Icmp, self.flow.source, self.flow.destination);
+        let traced = to_trace(self.case, watched);
+        let send = || self.echo(flow, vec![FULL], SEARCH_WAIT_MS);
+        let (round, _) = Round::run(self.case, &self.sites, flow, &traced, send);
+        firewall_block(self.case, &round)
     }
 
     /// Finds the largest size below `failed` that passes.

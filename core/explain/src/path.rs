@@ -238,7 +238,7 @@ fn lossy(case: &Case<'_>, round: &Round) -> Step {
 }
 
 /// Returns the packets that a failed round depended on: the probe, its tunnels and its neighbors.
-fn to_trace(case: &Case<'_>, round: &Round) -> Vec<Traced> {
+pub(crate) fn to_trace(case: &Case<'_>, round: &Round) -> Vec<Traced> {
     let Flow { destination, .. } = round.flow;
     let mut all = vec![Traced::Probe(destination)];
     all.extend(round.hops_of(Class::Request).map(|hop| Traced::Probe(hop.seen.destination)));

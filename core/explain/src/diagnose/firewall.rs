@@ -17,10 +17,12 @@ pub(super) fn traced(leg: &Leg<'_>, select: impl Fn(Traced, Direction) -> bool) 
     Some(step(leg.case, site, state, block, leg.packet()))
 }
 
-/// Reports the first rule that was seen to stop any packet of the probe.
+/// Reports the first rule that was seen to stop any packet of the probe, or of its tunnel.
 pub(crate) fn any(case: &Case<'_>, round: &Round) -> Option<Step> {
     blocks(round).find_map(|(site, state, block)| match block.packet {
-        Some((Traced::Probe(_), way)) => Some(step(case, site, state, block, "packet").with_direction(way)),
+        Some((Traced::Probe(_) | Traced::Tunnel { .. }, way)) => {
+            Some(step(case, site, state, block, "packet").with_direction(way))
+        }
         _ => None,
     })
 }

@@ -81,6 +81,13 @@ fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     }
     let forwarded = (leg.flow.destination.port() != port)
         .then(|| format!("Port {} is forwarded to port {port} of {name}", leg.flow.destination.port()));
+    if on_port.iter().any(|own| own.is_ipv6() && own.ip().is_unspecified()) {
+        let summary = format!("{name} refuses IPv4 connections to port {port}, although a service listens on [::]");
+        let fix =
+            format!("Make the service listen on 0.0.0.0:{port} too, or look for a NAT rule that redirects the port");
+        let step = fail(Cause::WrongListenAddress, summary).notes(forwarded).with_fix(fix);
+        return Some(firewall::counted(leg, site).unwrap_or(step));
+    }
     if !on_port.is_empty() {
         let summary = format!("The service in {name} listens only on {}, not on {}", list(&on_port), wanted.ip());
         let any = if wanted.is_ipv4() { "0.0.0.0" } else { "[::]" };

@@ -63,6 +63,13 @@ pub(super) const FIREWALLS: &[Fault] = &[
         expect: fails("firewall", "firewall_drop").at("ov2").showing(&["udp dport 7 drop"]),
     },
     Fault {
+        name: "a rule drops large packets",
+        path: "ov1 ov2",
+        inject: &[Sh("ov2", "drop inet input meta length gt 600")],
+        undo: &[Sh("ov2", "undrop inet")],
+        expect: fails("firewall", "firewall_drop").at("ov2").showing(&["meta length > 600 drop"]),
+    },
+    Fault {
         name: "a qdisc drops all packets",
         path: "ov1 ov2:80",
         inject: &[Sh("ov1", "tc qdisc add dev eth0 root pfifo limit 0")],

@@ -39,6 +39,13 @@ pub(super) const PLAIN: &[Fault] = &[
         expect: fails("mtu", "mtu_exceeded").showing(&["-o mtu=135"]),
     },
     Fault {
+        name: "a host drops large VXLAN packets",
+        path: "ov1 ov2",
+        inject: &[Sh("h2", "drop inet input udp dport 4789 udp length gt 600")],
+        undo: &[Sh("h2", "undrop inet")],
+        expect: fails("firewall", "firewall_drop").at("h2").showing(&["udp length > 600 drop"]),
+    },
+    Fault {
         name: "a rule on the overlay's bridge",
         path: "ov1 ov2:80",
         inject: &[Sh("h2/ov", "drop bridge forward tcp dport 80")],
