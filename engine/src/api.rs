@@ -34,6 +34,7 @@ use crate::ops::endpoint::detach::disconnect_for;
 use crate::ops::export::export;
 use crate::ops::local_view::LocalView;
 use crate::ops::metrics::{Gauges, gauges};
+use crate::ops::monitor::{PeerQuery, start_monitor};
 use crate::ops::network::create::{create_network, plan_network};
 use crate::ops::network::define::ensure_network;
 use crate::ops::network::remove::{force_remove_network, prune_networks, remove_network};
@@ -137,6 +138,16 @@ impl Engine {
     /// Sets the gossip transport. Later calls log an error and have no effect.
     pub fn attach_gossip(&self, gossip: Box<dyn Gossip>) {
         self.cx.gossip.set(gossip);
+    }
+
+    /// Starts the background checks of tunnels, switch ports, DHCP servers and upstream DNS servers. Tunnels are tested
+    /// only if there is a `query` for contacting other hosts.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a thread cannot be started.
+    pub fn start_monitor(&self, query: Option<PeerQuery>) -> Result<(), Error> {
+        start_monitor(&self.cx, &self.managers, query)
     }
 
     /// Returns the overlay counters accumulated since startup.

@@ -32,6 +32,10 @@ pub(crate) enum EventKind {
     EndpointAssert,
     /// The record of an endpoint on a failed host was deleted, so that a local endpoint can take its addresses.
     EndpointFailover,
+    /// A background check found a problem.
+    FindingRaise,
+    /// A problem that a background check found no longer exists.
+    FindingClear,
     HostRegister,
     HostUnknown,
     HostFailed,
@@ -74,6 +78,8 @@ impl EventKind {
             Self::EndpointReady => ("endpoint", "ready"),
             Self::EndpointAssert => ("endpoint", "assert"),
             Self::EndpointFailover => ("endpoint", "failover"),
+            Self::FindingRaise => ("finding", "raise"),
+            Self::FindingClear => ("finding", "clear"),
             Self::HostRegister => ("host", "register"),
             Self::HostUnknown => ("host", "unknown"),
             Self::HostFailed => ("host", "failed"),
@@ -105,6 +111,7 @@ impl EventKind {
             Self::EndpointConflict
                 | Self::EndpointDegraded
                 | Self::NetworkDegraded
+                | Self::FindingRaise
                 | Self::HostFailed
                 | Self::StoreUnreachable
                 | Self::StoreFull

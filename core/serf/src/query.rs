@@ -27,6 +27,15 @@ const TIMEOUT_FACTOR: u32 = 16;
 /// Upper bound on the timeout of both local and received queries.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// The Lamport time of direct queries, which no broadcast has. Only their recipient sees them, so real times would let
+/// the members' clocks drift apart until broadcasts look stale.
+const DIRECT_TIME: u64 = 0;
+
+/// Returns the key of a pending query. Direct queries all have the same time, so they are told apart by their IDs.
+fn pending_key(time: u64, id: u32) -> u64 {
+    if time == DIRECT_TIME { 1 << 63 | u64::from(id) } else { time }
+}
+
 /// Name prefix of queries that are handled internally and not delivered to the application.
 const INTERNAL_PREFIX: &str = "_serf_";
 
@@ -45,6 +54,8 @@ pub struct QueryOptions {
     pub relay_factor: u8,
     /// How long to accept responses. `None` scales with the cluster size (3.2 s for up to nine members).
     pub timeout: Option<Duration>,
+    /// The address of the only member to send the query to, in one packet. If `None`, the query is broadcast.
+    pub direct: Option<SocketAddr>,
 }
 
 /// A received query. Pass it to [`Serf::respond`] to reply.
@@ -121,12 +132,12 @@ impl Serf {
         let filters: Vec<Vec<u8>> = options.filters.iter().map(Filter::encode).collect();
         let source_node = self.swim.name.clone();
         let message = QueryMessage {
-            time: self.query_clock.time(),
+            time: if options.direct.is_some() { DIRECT_TIME } else { self.query_clock.time() },
             id: (self.swim.random.bits() >> 33) as u32,
             source: self.config.advertise,
             source_node: &source_node,
             filters: filters.iter().map(Vec::as_slice).collect(),
-            flags: if options.acks { ACK } else { 0 },
+            flags: if options.acks { ACK } else { 0 } | if options.direct.is_some() { NO_BROADCAST } else { 0 },
             relay_factor: options.relay_factor,
             timeout,
             name,
@@ -137,12 +148,17 @@ impl Serf {
         if bytes.len() > limit {
             return Err(Error::TooLong { what: "encoded query", limit });
         }
-        let time = self.query_clock.tick();
+        let time =
+            if options.direct.is_some() { pending_key(DIRECT_TIME, message.id) } else { self.query_clock.tick() };
         self.pending_queries
             .insert(time, PendingQuery { id: message.id, acks: BTreeSet::new(), responses: BTreeSet::new() });
         self.timers.set(now + timeout, Timer::QueryEnd(time));
-        self.handle_query(now, &message)?;
-        self.swim.broadcast_local(Topic::Query, Self::wrap_user_message(&bytes));
+        if let Some(address) = options.direct {
+            self.swim.send(address, Self::wrap_user_message(&bytes), false);
+        } else {
+            self.handle_query(now, &message)?;
+            self.swim.broadcast_local(Topic::Query, Self::wrap_user_message(&bytes));
+        }
         self.process_pending(now);
         Ok(QueryId(time))
     }
@@ -176,7 +192,8 @@ impl Serf {
 
     /// Processes a query unless it is a duplicate. Returns `true` if the query is new.
     fn handle_query(&mut self, now: Duration, message: &QueryMessage<'_>) -> Result<bool> {
-        if !self.query_buffer.insert(self.query_clock.time(), message.time, message.id) {
+        let is_direct = message.time == DIRECT_TIME && message.flags & NO_BROADCAST != 0;
+        if !is_direct && !self.query_buffer.insert(self.query_clock.time(), message.time, message.id) {
             return Ok(false);
         }
         for filter in &message.filters {
@@ -292,11 +309,10 @@ impl Serf {
     }
 
     fn handle_response(&mut self, response: &Response<'_>) {
-        let Some(pending) = self.pending_queries.get_mut(&response.time).filter(|pending| pending.id == response.id)
-        else {
+        let query = QueryId(pending_key(response.time, response.id));
+        let Some(pending) = self.pending_queries.get_mut(&query.0).filter(|pending| pending.id == response.id) else {
             return;
         };
-        let query = QueryId(response.time);
         let from = response.from.to_owned();
         let is_new = match response.ack {
             true => pending.acks.len() < MAX_RESPONSES && pending.acks.insert(from.clone()),

@@ -220,6 +220,20 @@ fn queries_and_responses_are_delivered_once() {
 }
 
 #[test]
+fn direct_queries_reach_only_their_recipient_and_leave_broadcasts_working() {
+    let mut simulation = Simulation::cluster(1, RELIABLE, 4, |_| ());
+    let options = QueryOptions { direct: Some(address(1)), timeout: Some(ms(400)), ..QueryOptions::default() };
+    // This is more than the window of Lamport times, and more than the IDs that are remembered for one time.
+    for _ in 0..1100 {
+        let query = simulation.with(2, |serf, now| serf.query(now, "who", b"?", &options)).unwrap();
+        assert_eq!(run_and_respond(&mut simulation, ms(500)), [0, 1, 0, 0]);
+        assert_eq!(count_replies(&simulation, 2, query), (0, 1));
+    }
+    simulation.with(0, |serf, now| serf.query(now, "who", b"?", &QueryOptions::default())).unwrap();
+    assert_eq!(run_and_respond(&mut simulation, s(4)), [1; 4]);
+}
+
+#[test]
 fn key_rotation_keeps_cluster_connected() {
     let (old, new) = ([1; 16], [2; 32]);
     let mut simulation = Simulation::cluster(1, RELIABLE, 5, |config| {

@@ -17,6 +17,11 @@ pub(crate) fn lan_interface_on(cx: &Context, parent: LinkName, driver: Driver) -
     LanInterface { mac: source_mac(&cx.this_host.id, &parent), parent, use_macvlan }
 }
 
+/// Returns whether `parent` exists, is up and has a carrier.
+pub(crate) fn is_connected(cx: &Context, parent: &LinkName) -> bool {
+    cx.kernel.host_link(parent).is_ok_and(|link| link.is_some_and(|link| link.up && link.carrier))
+}
+
 /// Derives the source MAC address for the frames that this host sends on `parent`.
 ///
 /// The address is stable because some switch ports limit the number of MAC addresses. It differs per parent because two

@@ -4,5 +4,6 @@ pub(crate) mod addresses;
 pub(crate) mod drift;
 pub(crate) mod lan;
 pub(crate) mod links;
+pub(crate) mod mac_filter;
 pub(crate) mod namespaces;
 pub(crate) mod test_link;

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
+use crate::managers::alarms::AlarmManager;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::keys::validate_lease_record;
 use crate::managers::dns::DnsManager;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 /// All managers. The named fields are for feature-specific calls, such as obtaining a DHCP lease.
 pub(crate) struct Managers {
+    pub(crate) alarms: Arc<AlarmManager>,
     pub(crate) dhcp: Arc<DhcpManager>,
     pub(crate) probe: Arc<ProbeManager>,
     pub(crate) dns: Arc<DnsManager>,
@@ -40,7 +42,8 @@ impl Managers {
     /// Creates the built-in managers, followed by `extra`.
     pub(crate) fn new(layout: AddressLayout, extra: Vec<Arc<dyn Manager>>) -> Self {
         let probe = Arc::new(ProbeManager::default());
-        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe)));
+        let alarms = Arc::new(AlarmManager::default());
+        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&alarms)));
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
         let host_access = Arc::new(HostAccessManager::new(layout, Arc::clone(&probe)));
         let egress = Arc::new(EgressManager::default());
@@ -52,9 +55,9 @@ impl Managers {
         // An encrypted overlay needs the tunnel's namespace.
         ordered.extend::<[Arc<dyn Manager>; 3]>([wireguard.clone(), overlay.clone(), Arc::new(RouteManager)]);
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
-        ordered.push(stats.clone());
+        ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);
-        Self { dhcp, probe, dns, host_access, egress, wireguard, overlay, stats, ordered, delivery: Mutex::default() }
+        Self { alarms, dhcp, probe, dns, host_access, egress, wireguard, overlay, stats, ordered, delivery: Mutex::default() }
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<dyn Manager>> {

@@ -9,6 +9,7 @@ pub(crate) mod integrity;
 pub(crate) mod load;
 pub(crate) mod local_view;
 pub(crate) mod metrics;
+pub(crate) mod monitor;
 pub(crate) mod network;
 mod orphans;
 pub(crate) mod reconcile;

@@ -6,11 +6,13 @@ use model::{Endpoint, EndpointId, HostId, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Remote endpoints, indexed by ID, network, name and MAC address.
+/// Remote endpoints, indexed by ID, network, host, name and MAC address.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RemoteEndpoints {
     all: BTreeMap<EndpointId, Endpoint>,
     by_network: BTreeMap<NetworkId, BTreeSet<EndpointId>>,
+    /// The number of endpoints that each host has on each network.
+    by_host: BTreeMap<HostId, BTreeMap<NetworkId, usize>>,
     index: Index,
     changes: Arc<ChangeFeed>,
 }
@@ -26,7 +28,9 @@ impl RemoteEndpoints {
         self.by_network.entry(endpoint.network.clone()).or_default().insert(endpoint.id.clone());
         if let Some(previous) = self.all.insert(endpoint.id.clone(), endpoint.clone()) {
             self.index.remove(&endpoint.id, remote_keys(&previous));
+            self.uncount(&previous);
         }
+        *self.by_host.entry(endpoint.host.clone()).or_default().entry(endpoint.network.clone()).or_default() += 1;
         self.index.insert(&endpoint.id, remote_keys(endpoint));
         self.publish(endpoint, revision);
     }
@@ -34,6 +38,7 @@ impl RemoteEndpoints {
     pub(crate) fn remove(&mut self, id: &EndpointId) -> Option<Endpoint> {
         let endpoint = self.all.remove(id)?;
         self.index.remove(id, remote_keys(&endpoint));
+        self.uncount(&endpoint);
         self.publish(&endpoint, 0);
         if let Some(set) = self.by_network.get_mut(&endpoint.network) {
             set.remove(id);
@@ -78,6 +83,22 @@ impl RemoteEndpoints {
     /// Returns copies of the endpoints on `host`.
     pub(crate) fn on_host(&self, host: &HostId) -> Vec<Endpoint> {
         self.all.values().filter(|endpoint| endpoint.host == *host).cloned().collect()
+    }
+
+    /// Returns the networks on which `host` has endpoints.
+    pub(crate) fn networks_of(&self, host: &HostId) -> impl Iterator<Item = &NetworkId> {
+        self.by_host.get(host).into_iter().flat_map(BTreeMap::keys)
+    }
+
+    fn uncount(&mut self, endpoint: &Endpoint) {
+        let Some(networks) = self.by_host.get_mut(&endpoint.host) else { return };
+        match networks.get_mut(&endpoint.network) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = networks.remove(&endpoint.network),
+        }
+        if networks.is_empty() {
+            self.by_host.remove(&endpoint.host);
+        }
     }
 
     fn publish(&self, endpoint: &Endpoint, revision: u64) {

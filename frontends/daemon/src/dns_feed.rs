@@ -144,6 +144,7 @@ fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscri
     let (inbox, mut batches) = (Inbox::new(stream, &source.reports), 0);
     while let Some(update) = subscriber.next(POLL_INTERVAL) {
         inbox.poll()?;
+        subscriber.set_unresponsive(&source.reports.latest().map(|report| report.unresponsive).unwrap_or_default());
         // Send listeners before records, because a container can send queries as soon as it starts.
         sync_listeners(stream, source, &subscriber, &mut sent, &mut warned)?;
         update.iter().try_for_each(|update| send(stream, update, &[]))?;

@@ -3,17 +3,20 @@
 use crate::gossip::Membership;
 use crate::response::ApiError;
 use axum::http::StatusCode;
-use engine::Engine;
+use engine::{Engine, PeerQuery};
 use model::view::{HostView, PeerCheck};
 use model::{ErrorCode, FindingCode, Problem};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use underlay_check::{Outcome, Peer, TestEnd, Tunnel};
 
 /// Time to wait for a remote daemon's response to each query attempt.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-const QUERY_ATTEMPTS: usize = 2;
+const QUERY_ATTEMPTS: usize = 3;
+/// Time to wait for a response during a background check, for which a missed response is only inconclusive.
+const BACKGROUND_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to wait for a reply through the WireGuard tunnel, which allows for one repeated handshake.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -26,6 +29,13 @@ pub(crate) fn tunnel_opener(engine: &Engine) -> impl Fn(&TestEnd) -> Result<Tunn
         let link = engine.open_test_link(end).map_err(|error| error.to_string())?;
         Ok(Tunnel { namespace: link.namespace().to_owned(), guard: Box::new(link) })
     }
+}
+
+/// Returns the function through which the background checks contact other hosts.
+pub(crate) fn background_query(membership: Arc<Membership>) -> PeerQuery {
+    Box::new(move |host: &str, request: &[u8]| {
+        membership.query_directly(host, underlay_check::QUERY, request, BACKGROUND_QUERY_TIMEOUT)
+    })
 }
 
 /// Tests connectivity to every other host. Fails if the store is not shared.
@@ -98,7 +108,11 @@ fn check_direct(
     }
     let mtu = host.underlay_mtu.unwrap_or(DEFAULT_MTU).min(mtu);
     let query = |payload: &[u8]| {
-        let once = |_| membership.query_member(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT);
+        // Older versions may respond only to broadcasts.
+        let once = |attempt| match attempt {
+            0 => membership.query_directly(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT),
+            _ => membership.query_member(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT),
+        };
         (0..QUERY_ATTEMPTS).find_map(once)
     };
     let Some((port, extra_ports)) = ports.split_first() else {

@@ -7,7 +7,7 @@ use crate::gossip;
 use crate::listen::{self, Socket, SocketFile};
 use crate::metrics::{InstrumentedStore, Metrics};
 use crate::serve::{Limits, Server};
-use crate::{Error, dns_feed, docker, logs, public, remote, sandbox_logs, vtep};
+use crate::{Error, dns_feed, docker, logs, peer_checks, public, remote, sandbox_logs, vtep};
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
 use model::ResolvConf;
@@ -223,6 +223,7 @@ fn serve(
     let gossip = resources.vtep.filter(|_| config.is_shared()).map(|vtep| gossip::start(config, vtep, &engine, kernel));
     let gossip = gossip.transpose().inspect_err(|_| engine.stop())?;
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
+    engine.start_monitor(membership.clone().map(peer_checks::background_query)).inspect_err(|_| engine.stop())?;
     let members = membership.as_ref().map(Arc::downgrade).unwrap_or_default();
     let forget = move |host: &str| members.upgrade().into_iter().for_each(|members| members.force_leave(host));
     let app = App {

@@ -9,8 +9,11 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
+
+/// Time for which a server counts as being in use after it has failed a query.
+const RECENT: Duration = Duration::from_secs(300);
 
 /// The state of each server that has not responded since a query to it went unanswered.
 #[derive(Debug, Default)]
@@ -20,11 +23,29 @@ pub(crate) struct Health(Mutex<HashMap<SocketAddr, Suspect>>);
 struct Suspect {
     is_down: bool,
     is_probed: bool,
+    /// How the latest unanswered query was sent, and when.
+    last_failure: Option<(Target, Instant)>,
 }
 
 impl Health {
     pub(crate) fn is_down(&self, server: SocketAddr) -> bool {
         self.0.lock().get(&server).is_some_and(|suspect| suspect.is_down)
+    }
+
+    pub(crate) fn is_suspect(&self, server: SocketAddr) -> bool {
+        self.0.lock().contains_key(&server)
+    }
+
+    /// Returns the servers that have recently failed a query and not responded since.
+    pub(crate) fn recent_suspects(&self) -> Vec<Target> {
+        let suspects = self.0.lock();
+        let failures = suspects.values().filter_map(|suspect| suspect.last_failure.as_ref());
+        failures.filter(|(_, at)| at.elapsed() < RECENT).map(|(target, _)| target.clone()).collect()
+    }
+
+    /// Drops the state of a server that is no longer in use.
+    pub(crate) fn forget(&self, server: SocketAddr) {
+        self.0.lock().remove(&server);
     }
 
     pub(crate) fn record_response(&self, server: SocketAddr) {
@@ -35,9 +56,13 @@ impl Health {
 
     /// Starts a probe, unless one is in progress. `max_wait` is the time that a working server may take to respond.
     pub(crate) fn probe(self: &Arc<Self>, target: &Target, max_wait: Duration) {
-        if std::mem::replace(&mut self.0.lock().entry(target.address).or_default().is_probed, true) {
+        let mut suspects = self.0.lock();
+        let suspect = suspects.entry(target.address).or_default();
+        suspect.last_failure = Some((target.clone(), Instant::now()));
+        if std::mem::replace(&mut suspect.is_probed, true) {
             return;
         }
+        drop(suspects);
         let (health, target) = (Arc::clone(self), target.clone());
         tokio::spawn(async move {
             let query = dns_core::probe();

@@ -15,6 +15,7 @@ mod failover;
 mod fd_store;
 mod health;
 mod listeners;
+mod monitor;
 mod quota;
 mod relay;
 mod service;
@@ -57,6 +58,7 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
         tracing::info!(version = env!("CARGO_PKG_VERSION"), domain = %service.domain, "ready");
         tokio::select! {
             () = Arc::clone(&cache).save_on_change(Arc::clone(&service)) => {}
+            () = service.watch_upstreams() => {}
             _ = term.recv() => {}
             _ = int.recv() => {}
         }

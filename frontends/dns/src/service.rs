@@ -5,6 +5,7 @@ use crate::exchange::Target;
 use crate::failover::{self, Plan};
 use crate::health::Health;
 use crate::listeners::Listeners;
+use crate::monitor::Monitor;
 use crate::quota::{Account, Quota};
 use crate::stats::Stats;
 use crate::upstream::{HostResolver, Upstream};
@@ -34,6 +35,7 @@ pub(crate) struct Service {
     pub(crate) changed: Notify,
     upstream: Upstream,
     health: Arc<Health>,
+    monitor: Monitor,
     pub(crate) forwarded_queries: Arc<Quota>,
     pub(crate) connections: Arc<Quota>,
     pub(crate) listeners: Listeners,
@@ -51,6 +53,7 @@ impl Service {
             changed: Notify::new(),
             upstream: Upstream::new(&flags.server),
             health: Arc::default(),
+            monitor: Monitor::default(),
             forwarded_queries: Quota::new(MAX_FORWARDED_QUERIES.min(descriptors / DESCRIPTORS_PER_QUERY)),
             connections: Quota::new(MAX_CONNECTIONS),
             listeners: Listeners::default(),
@@ -60,7 +63,7 @@ impl Service {
 
     /// Returns the state to report to the daemon.
     pub(crate) fn report(&self) -> Report {
-        self.stats.report()
+        Report { unresponsive: self.monitor.unresponsive(), ..self.stats.report() }
     }
 
     pub(crate) fn table(&self) -> RwLockReadGuard<'_, Table> {
@@ -121,6 +124,17 @@ impl Service {
             stats.count_forwarded(response.as_deref(), start.elapsed());
             response
         }
+    }
+
+    /// Probes the upstream servers in the background. Never returns.
+    pub(crate) async fn watch_upstreams(&self) {
+        let defaults = || {
+            let (host, table) = (HostResolver::read(), self.table());
+            let is_needed = table.endpoints().any(|endpoint| endpoint.local.is_some() && !endpoint.internal);
+            let [servers, _] = self.upstream.servers("", &host, &[]);
+            servers.into_iter().filter(|_| is_needed).map(|address| self.target(&table, address, host.tcp)).collect()
+        };
+        self.monitor.run(&self.health, defaults).await;
     }
 
     fn plan(&self, name: &str, listener: &DnsListener, from: IpAddr, tcp: bool) -> Plan {

@@ -314,9 +314,15 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.step(&format!("configure {}", link.name), || self.inner.configure_wireguard(link, changes))
     }
 
-    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
+    fn probe_wireguard(
+        &self,
+        link: &WireguardLink,
+        address: IpAddr,
+        size: u32,
+        timeout: Duration,
+    ) -> Result<bool, Error> {
         self.alive()?;
-        self.inner.probe_wireguard(link, address, timeout)
+        self.inner.probe_wireguard(link, address, size, timeout)
     }
 
     fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error> {

@@ -358,8 +358,15 @@ pub trait Kernel: Send + Sync {
     /// Applies `changes` in order to a WireGuard interface that is up. Stops at the first error.
     fn configure_wireguard(&self, link: &WireguardLink, changes: &[wireguard::Change]) -> Result<(), Error>;
 
-    /// Works like [`Kernel::probe`], but sends the requests through a WireGuard interface.
-    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, timeout: Duration) -> Result<bool, Error>;
+    /// Works like [`Kernel::probe`], but sends the requests through a WireGuard interface. They are padded to `size`
+    /// bytes, including the IP header.
+    fn probe_wireguard(
+        &self,
+        link: &WireguardLink,
+        address: IpAddr,
+        size: u32,
+        timeout: Duration,
+    ) -> Result<bool, Error>;
 
     /// Ends the wireguard-go process that serves the interface `name`, if there is one. This deletes the interface.
     fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error>;

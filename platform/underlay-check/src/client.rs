@@ -1,34 +1,28 @@
 //! Client side of the connectivity test.
 
 use crate::packet::{self, TRANSFER_BYTES};
+use crate::probes::{self, Fragmentation, PROBE_WAIT, SMALL_PROBE_BYTES};
 use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, parse_hex, parse_results, random};
 use crate::tunnel::{self, OpenTunnel};
 use model::{FindingCode, Problem};
-use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Read and write timeout for the TCP transfer.
-const IO_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time to wait for a connection through the test tunnel, which covers several lost ARP requests and SYNs.
+const TUNNEL_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Number of copies sent of each probe packet, to tolerate occasional loss.
-const PROBE_COPIES: usize = 3;
-
-/// Delay between sending probe packets and requesting the results.
-const PROBE_WAIT: Duration = Duration::from_millis(100);
-
-/// Size in bytes of a probe that fits any path, well below the IPv6 minimum MTU (RFC 8200 section 5).
-const SMALL_PROBE_BYTES: u16 = 576;
+/// Read and write timeout for the TCP transfer. It is long, because a loaded host must not look like a broken one.
+const IO_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Encapsulation overhead in bytes, excluding the outer IP header: UDP, VXLAN and inner Ethernet headers.
 const OVERHEAD: u16 = 8 + 8 + 14;
 
-/// Common path MTUs: Ethernet, PPPoE, GRE, VXLAN, WireGuard, IPsec, cloud networks and the IPv6 minimum.
-const COMMON_MTUS: [u16; 16] =
+/// Common path MTUs, descending: Ethernet, PPPoE, GRE, VXLAN, WireGuard, IPsec, cloud networks and the IPv6 minimum.
+pub const COMMON_MTUS: [u16; 16] =
     [8900, 8500, 4000, 2000, 1500, 1492, 1480, 1476, 1460, 1450, 1440, 1420, 1400, 1360, 1300, 1280];
 
 /// The remote host of a connectivity test.
@@ -81,6 +75,7 @@ pub fn check_peer(
         }
         None => outcomes.extend(untested(&["transfer"], &skipped("the VXLAN test failed"))),
     }
+    end_session(nonce, &mut query);
     outcomes
 }
 
@@ -104,7 +99,11 @@ pub fn check_port(local_vtep: IpAddr, peer: &Peer, mut query: impl FnMut(&[u8]) 
     let challenge = challenge(&mut query).ok_or_else(|| no_gossip_response(peer));
     let tested = challenge.and_then(|challenge| start_session(local_vtep, peer, challenge, &mut query));
     let small = Peer { mtu: u32::from(SMALL_PROBE_BYTES), ..peer.clone() };
-    let all = tested.map(|nonce| check_vxlan(local_vtep, &small, nonce, &mut query).0);
+    let all = tested.map(|nonce| {
+        let outcomes = check_vxlan(local_vtep, &small, nonce, &mut query).0;
+        end_session(nonce, &mut query);
+        outcomes
+    });
     match all.map(|outcomes| outcomes.into_iter().next()) {
         Ok(Some(outcome)) => outcome,
         Ok(None) => Outcome { check: "vxlan", result: Err(test_error("the test returned no result")) },
@@ -134,12 +133,12 @@ fn untested(checks: &[&'static str], reason: &Problem) -> Vec<Outcome> {
 }
 
 /// Requests the challenge that the responder requires to start a test.
-fn challenge(query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>) -> Option<u64> {
+pub(crate) fn challenge(query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>) -> Option<u64> {
     parse_hex(std::str::from_utf8(&query(Request::Challenge.to_string().as_bytes())?).ok()?)
 }
 
 /// Starts a test session on the peer and returns its nonce.
-fn start_session(
+pub(crate) fn start_session(
     local_vtep: IpAddr,
     peer: &Peer,
     challenge: u64,
@@ -158,6 +157,12 @@ fn start_session(
             "skipped: the remote daemon may be busy with other tests; hint: try again shortly, or check its log",
         )),
     }
+}
+
+/// Frees the session's slot on the peer. Otherwise, tests in quick succession would use up all slots.
+pub(crate) fn end_session(nonce: Nonce, query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>) {
+    // If the request is lost, the session expires.
+    let _ = query(Request::End(nonce).to_string().as_bytes());
 }
 
 fn check_gossip_tcp(peer: &Peer) -> Result<String, Problem> {
@@ -183,43 +188,52 @@ fn check_vxlan(
     nonce: Nonce,
     query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
 ) -> (Vec<Outcome>, Option<u16>) {
-    let largest = u16::try_from(peer.mtu).unwrap_or(u16::MAX);
-    let mut arrived = |sizes: &[u16]| -> Result<Vec<u16>, Problem> {
-        send_probes(local_vtep, peer, nonce, sizes)?;
-        thread::sleep(PROBE_WAIT);
-        let request = Request::Results(nonce).to_string();
-        let received = query(request.as_bytes()).and_then(|response| parse_results(&response));
-        let received =
-            received.ok_or_else(|| test_error("the remote daemon returned no results; hint: check its log"))?;
-        Ok(received.into_iter().map(|ReceivedProbe { size }| size).collect())
-    };
-    let received = match arrived(&[SMALL_PROBE_BYTES, largest]) {
-        Ok(received) => received,
+    let Peer { vtep, port, .. } = peer;
+    let path_mtu = match largest_arrival(local_vtep, peer, nonce, Fragmentation::Forbidden, query) {
+        Ok(Some(path_mtu)) => path_mtu,
+        Ok(None) => {
+            let reason = format!(
+                "VXLAN packets do not reach {vtep} on UDP port {port}; hint: open the port on both hosts and on any \
+                 firewall between them"
+            );
+            let closed = Outcome { check: "vxlan", result: Err(Problem::new(FindingCode::VxlanBlocked, reason)) };
+            let rest = untested(&["path-mtu"], &skipped("the VXLAN test failed"));
+            return ([vec![closed], rest].concat(), None);
+        }
         Err(reason) => return (untested(&["vxlan", "path-mtu"], &reason), None),
     };
-    let Peer { vtep, port, .. } = peer;
-    if received.is_empty() {
-        let reason = format!(
-            "VXLAN packets do not reach {vtep} on UDP port {port}; hint: open the port on both hosts and on any \
-             firewall between them"
-        );
-        let closed = Outcome { check: "vxlan", result: Err(Problem::new(FindingCode::VxlanBlocked, reason)) };
-        let rest = untested(&["path-mtu"], &skipped("the VXLAN test failed"));
-        return ([vec![closed], rest].concat(), None);
-    }
     let open = Outcome { check: "vxlan", result: Ok(format!("packets reach {vtep} on UDP port {port}")) };
-    let (path, path_mtu) = if received.contains(&largest) {
-        (Ok(format!("{largest}-byte packets arrive without fragmentation")), largest)
-    } else {
-        let below: Vec<u16> = COMMON_MTUS.into_iter().filter(|size| *size < largest).collect();
-        match arrived(&below).map(|received| received.into_iter().max().unwrap_or(SMALL_PROBE_BYTES)) {
-            Ok(path_mtu) => {
-                (Err(Problem::new(FindingCode::PathMtuTooSmall, mtu_error_message(*vtep, largest, path_mtu))), path_mtu)
-            }
-            Err(reason) => (Err(reason), SMALL_PROBE_BYTES),
-        }
+    let largest = u16::try_from(peer.mtu).unwrap_or(u16::MAX);
+    let result = match path_mtu >= largest {
+        true => Ok(format!("{largest}-byte packets arrive without fragmentation")),
+        false => Err(Problem::new(FindingCode::PathMtuTooSmall, mtu_error_message(*vtep, largest, path_mtu))),
     };
-    (vec![open, Outcome { check: "path-mtu", result: path }], Some(path_mtu))
+    (vec![open, Outcome { check: "path-mtu", result }], Some(path_mtu))
+}
+
+/// Returns the size in bytes of the largest probe that reaches the peer, or `None` if none does.
+pub(crate) fn largest_arrival(
+    local_vtep: IpAddr,
+    peer: &Peer,
+    nonce: Nonce,
+    fragmentation: Fragmentation,
+    query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
+) -> Result<Option<u16>, Problem> {
+    let mut largest_of = |sizes: &[u16]| {
+        probes::send(local_vtep, SocketAddr::new(peer.vtep, peer.port), nonce, sizes, fragmentation)
+            .map_err(|error| test_error(format!("failed to send from {local_vtep} to {}: {error}", peer.vtep)))?;
+        thread::sleep(PROBE_WAIT);
+        let received = query(Request::Results(nonce).to_string().as_bytes()).and_then(|text| parse_results(&text));
+        let largest = received.map(|received| received.into_iter().map(|ReceivedProbe { size }| size).max());
+        largest.ok_or_else(|| test_error("the remote daemon returned no results; hint: check its log"))
+    };
+    let full = u16::try_from(peer.mtu).unwrap_or(u16::MAX);
+    if largest_of(&[full])? == Some(full) {
+        return Ok(Some(full));
+    }
+    // The full size gets a second chance, in case a burst of other traffic displaced it.
+    let smaller = COMMON_MTUS.into_iter().chain([SMALL_PROBE_BYTES]).filter(|size| *size < full);
+    largest_of(&Vec::from_iter(smaller.chain([full])))
 }
 
 fn mtu_error_message(vtep: IpAddr, largest: u16, path_mtu: u16) -> String {
@@ -229,33 +243,6 @@ fn mtu_error_message(vtep: IpAddr, largest: u16, path_mtu: u16) -> String {
          hosts, or run `trunkline network update -o mtu={} NETWORK` for each overlay",
         path_mtu.saturating_sub(overhead)
     )
-}
-
-/// Sends probes of the given sizes with fragmentation disabled. Skips sizes above the local link MTU.
-fn send_probes(local_vtep: IpAddr, peer: &Peer, nonce: Nonce, sizes: &[u16]) -> Result<(), Problem> {
-    let failed = |error: io::Error| test_error(format!("failed to send from {local_vtep} to {}: {error}", peer.vtep));
-    let socket = UdpSocket::bind(SocketAddr::new(local_vtep, 0)).map_err(failed)?;
-    // `IP_PMTUDISC_PROBE` sets the DF bit and ignores the cached path MTU (ip(7)).
-    let set = match local_vtep {
-        IpAddr::V4(_) => sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE),
-        IpAddr::V6(_) => sockopt::set_ipv6_mtu_discover(&socket, Ipv6PathMtuDiscovery::PROBE),
-    };
-    set.map_err(|errno| failed(errno.into()))?;
-    for _ in 0..PROBE_COPIES {
-        for size in sizes {
-            let payload = packet::payload(nonce, peer.vtep, *size);
-            match socket.send_to(&payload, SocketAddr::new(peer.vtep, peer.port)) {
-                Ok(_) => {}
-                Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error()) => {}
-                // ICMP port unreachable for an earlier probe: it arrived, but the peer has no VXLAN device on that
-                // port.
-                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
-                Err(error) => return Err(failed(error)),
-            }
-        }
-        thread::sleep(Duration::from_millis(5));
-    }
-    Ok(())
 }
 
 /// Sends data over TCP through a VXLAN tunnel and verifies the echo. `path_mtu` is the measured MTU in bytes.
@@ -276,7 +263,7 @@ fn check_transfer(
     let sent = packet::pattern(nonce, TRANSFER_BYTES);
     let started = Instant::now();
     let echoed = tunnel::in_namespace(&tunnel.namespace, || {
-        exchange(&mut TcpStream::connect_timeout(&tunnel::responder_address(), CONNECT_TIMEOUT)?, nonce, &sent)
+        exchange(&mut TcpStream::connect_timeout(&tunnel::responder_address(), TUNNEL_CONNECT_TIMEOUT)?, nonce, &sent)
     });
     let failure = match echoed {
         Ok(echoed) if echoed == sent => {
@@ -284,6 +271,8 @@ fn check_transfer(
             return Ok(format!("{} KB echoed intact over TCP in {elapsed} ms", TRANSFER_BYTES / 1024));
         }
         Ok(_) => "returned corrupted data".to_owned(),
+        // A socket timeout is reported as EAGAIN (socket(7)).
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => "stalled".to_owned(),
         Err(error) => format!("failed: {error}"),
     };
     let message = format!(

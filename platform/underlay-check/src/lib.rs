@@ -4,17 +4,20 @@
 //! [`check_peer`] runs the test against a peer's [`Responder`]. Control messages travel as gossip queries ([`QUERY`]),
 //! which tests gossip as well. The responder observes probes on a raw socket, which receives a copy of each packet that
 //! passes the firewall and does not interfere with VXLAN devices. Probes use the highest VNI and an experimental
-//! EtherType, so no device accepts them.
+//! EtherType, so no device accepts them. [`measure_path`] sends only the probes, for the daemon's background check.
 
 #![forbid(unsafe_code)]
 
 mod client;
 mod packet;
+mod path;
+mod probes;
 mod protocol;
 mod responder;
 mod tunnel;
 
-pub use client::{Outcome, Peer, check_gossip, check_peer, check_port};
+pub use client::{COMMON_MTUS, Outcome, Peer, check_gossip, check_peer, check_port};
+pub use path::{Path, measure_path};
 pub use plan::TestEnd;
 pub use protocol::{ReceivedProbe, Request, Start, parse_request, parse_results};
 pub use responder::Responder;

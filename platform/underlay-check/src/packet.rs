@@ -1,6 +1,7 @@
 //! Probe packets: VXLAN (RFC 7348) carrying an Ethernet frame that no device accepts.
 
 use crate::protocol::Nonce;
+use socket2::SockFilter;
 use std::net::IpAddr;
 
 /// The VXLAN header's I flag, which marks the VNI as valid.
@@ -58,6 +59,23 @@ pub(crate) fn read(bytes: &[u8], ipv4: bool, port: u16, nonce: Nonce) -> Option<
     let marker = payload.get(VXLAN_HEADER + ETHERNET..MIN_PAYLOAD_BYTES)?;
     let is_probe = to == port && marker[..MAGIC.len()] == *MAGIC && marker[MAGIC.len()..] == nonce.to_be_bytes();
     is_probe.then(|| u16::try_from(header + udp.len()).ok()).flatten()
+}
+
+/// Builds a classic BPF program for a raw socket that accepts only packets with the low half of `nonce` in its place.
+pub(crate) fn filter(ipv4: bool, nonce: Nonce) -> [SockFilter; 5] {
+    // Opcodes from linux/bpf_common.h.
+    const INDEX_FROM_IP_HEADER: u16 = 0xb1;
+    const INDEX_FROM_CONSTANT: u16 = 0x01;
+    const LOAD_WORD_INDEXED: u16 = 0x40;
+    const JUMP_EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    [
+        SockFilter::new(if ipv4 { INDEX_FROM_IP_HEADER } else { INDEX_FROM_CONSTANT }, 0, 0, 0),
+        SockFilter::new(LOAD_WORD_INDEXED, 0, 0, (UDP + MIN_PAYLOAD_BYTES - size_of::<u32>()) as u32),
+        SockFilter::new(JUMP_EQUAL, 0, 1, nonce as u32),
+        SockFilter::new(RETURN, 0, 0, u32::MAX),
+        SockFilter::new(RETURN, 0, 0, 0),
+    ]
 }
 
 /// Generates the pseudorandom transfer payload, using xorshift64 seeded with the nonce.

@@ -20,6 +20,10 @@ pub enum Request {
     Transfer(u64),
     /// Requests the sizes of the probes received in the session with this nonce.
     Results(u64),
+    /// Asks the responder to send small probes back to the client of this session. The response is `ready`.
+    Reflect(u64),
+    /// Ends the session with this nonce, which frees its slot. The response is `ready`.
+    End(u64),
 }
 
 /// Parameters for starting a test session.
@@ -51,6 +55,8 @@ impl fmt::Display for Request {
             }
             Self::Transfer(nonce) => write!(f, "transfer {nonce:016x}"),
             Self::Results(nonce) => write!(f, "seen {nonce:016x}"),
+            Self::Reflect(nonce) => write!(f, "reflect {nonce:016x}"),
+            Self::End(nonce) => write!(f, "end {nonce:016x}"),
         }
     }
 }
@@ -80,6 +86,8 @@ pub fn parse_request(payload: &[u8]) -> Option<Request> {
         }),
         "transfer" => Request::Transfer(parse_hex(fields.next()?)?),
         "seen" => Request::Results(parse_hex(fields.next()?)?),
+        "reflect" => Request::Reflect(parse_hex(fields.next()?)?),
+        "end" => Request::End(parse_hex(fields.next()?)?),
         _ => return None,
     };
     fields.next().is_none().then_some(request)

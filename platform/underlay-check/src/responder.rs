@@ -1,20 +1,19 @@
 //! Server side of the connectivity test.
 
-use crate::packet::{self, TRANSFER_BYTES};
+use crate::packet::TRANSFER_BYTES;
+use crate::probes::{self, Fragmentation, Receiver, SMALL_PROBE_BYTES};
 use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, encode_results, parse_request, random};
 use crate::tunnel::{self, OpenTunnel, Tunnel};
 use parking_lot::Mutex;
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, connect, ipproto, recv, socket_with, sockopt};
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// Lifetime of a test session. Its sockets are closed afterward, even if the client has not finished.
-const SESSION_LIFETIME: Duration = Duration::from_secs(20);
+const SESSION_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Maximum number of concurrent sessions. Each tested host and port uses one.
 const MAX_SESSIONS: usize = 16;
@@ -24,21 +23,18 @@ const MAX_TESTS_PER_CHALLENGE: usize = 4096;
 
 /// Accept, read and write timeout for the TCP transfer. It includes the time that the client needs to receive the
 /// response to its query and to create its end of the tunnel.
-const IO_TIMEOUT: Duration = Duration::from_secs(10);
+const IO_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Standard Ethernet MTU in bytes.
 const ETHERNET_MTU: u32 = 1500;
 
-/// Interval between polls of a session's non-blocking sockets.
+/// Interval between polls of the transfer's listener.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Maximum number of packets read at a time. The socket also receives overlay traffic, which may never pause.
-const MAX_PACKETS_PER_POLL: usize = 4096;
+/// Interval at which the thread that expires a session checks whether it has already ended.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Size in bytes of the largest IP packet.
-const MAX_PACKET_BYTES: usize = 65_536;
-
-/// Active sessions, shared with the threads that collect their probes.
+/// Active sessions, shared with the threads that expire them.
 type Sessions = Arc<Mutex<Vec<Session>>>;
 
 #[derive(Debug)]
@@ -46,21 +42,7 @@ struct Session {
     request: Start,
     /// Whether the transfer has been requested. Each session allows only one, to bound memory use.
     transfer_started: bool,
-    received: BTreeSet<ReceivedProbe>,
-    /// The raw socket on which the probes arrive.
-    socket: OwnedFd,
-}
-
-impl Session {
-    /// Records the sizes of the probes that are queued on the socket.
-    fn collect(&mut self, buffer: &mut [u8]) {
-        let Start { from, port, nonce, .. } = self.request;
-        for _ in 0..MAX_PACKETS_PER_POLL {
-            let Ok((_, length)) = recv(&self.socket, &mut buffer[..], RecvFlags::empty()) else { return };
-            let size = packet::read(&buffer[..length.min(buffer.len())], from.is_ipv4(), port, nonce);
-            self.received.extend(size.map(|size| ReceivedProbe { size }));
-        }
-    }
+    receiver: Receiver,
 }
 
 /// A random challenge and the nonces already used with it, which together prevent replay.
@@ -90,9 +72,19 @@ impl Responder {
             Request::Results(nonce) => {
                 let mut sessions = self.sessions.lock();
                 let session = sessions.iter_mut().find(|session| session.request.nonce == nonce)?;
-                // On a busy host, the collecting thread may not have run since the probes arrived.
-                session.collect(&mut vec![0; MAX_PACKET_BYTES]);
-                Some(encode_results(session.received.iter().copied()).into_bytes())
+                let sizes = session.receiver.sizes().iter().map(|size| ReceivedProbe { size: *size });
+                Some(encode_results(sizes).into_bytes())
+            }
+            Request::Reflect(nonce) => {
+                let sessions = self.sessions.lock();
+                let Start { from, port, .. } = sessions.iter().find(|session| session.request.nonce == nonce)?.request;
+                drop(sessions);
+                let client = SocketAddr::new(from, port);
+                ready(probes::send(local_vtep, client, nonce, &[SMALL_PROBE_BYTES], Fragmentation::Allowed))
+            }
+            Request::End(nonce) => {
+                end_session(&self.sessions, nonce);
+                Some(READY.to_vec())
             }
         }
     }
@@ -127,19 +119,13 @@ impl Responder {
         if !self.claim_nonce(request) {
             return Err(io::Error::other("test request has expired or is for another host"));
         }
-        let socket = open_raw_socket(request.from)?;
-        self.sessions.lock().push(Session {
-            request: request.clone(),
-            transfer_started: false,
-            received: BTreeSet::new(),
-            socket,
-        });
+        let receiver = Receiver::open(request.from, request.port, request.nonce)?;
         let (sessions, nonce) = (Arc::clone(&self.sessions), request.nonce);
-        let started = thread::Builder::new().name("underlay-check".into()).spawn(move || {
-            collect_probes(&sessions, nonce);
-            end_session(&sessions, nonce);
-        });
-        started.map(drop)
+        // Hold the lock, so that the thread finds the session, and no session exists without a thread.
+        let mut active = self.sessions.lock();
+        thread::Builder::new().name("underlay-check".into()).spawn(move || expire_session(&sessions, nonce))?;
+        active.push(Session { request: request.clone(), transfer_started: false, receiver });
+        Ok(())
     }
 
     /// Creates the local end of the test tunnel and spawns a thread to echo one transfer.
@@ -190,28 +176,13 @@ fn serve_transfer(tunnel: &Tunnel, listener: &TcpListener, nonce: Nonce) {
     tracing::debug!(namespace = %tunnel.namespace.display(), "connectivity test finished");
 }
 
-/// Opens a raw socket that receives a copy of every UDP packet from `from` that passes the firewall.
-fn open_raw_socket(from: IpAddr) -> io::Result<OwnedFd> {
-    let family = if from.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-    let socket = socket_with(family, SocketType::RAW, flags, Some(ipproto::UDP))?;
-    connect(&socket, &SocketAddr::new(from, 0))?;
-    // The socket also receives the peer's regular overlay traffic, so enlarge the buffer (best effort).
-    let _ = sockopt::set_socket_recv_buffer_size(&socket, 1 << 20);
-    Ok(socket)
-}
-
-/// Records the sizes of arriving probes until the session ends or expires.
-fn collect_probes(sessions: &Sessions, nonce: Nonce) {
+/// Ends a session whose client has not ended it in time.
+fn expire_session(sessions: &Sessions, nonce: Nonce) {
     let deadline = Instant::now() + SESSION_LIFETIME;
-    let mut buffer = vec![0; MAX_PACKET_BYTES];
-    while Instant::now() < deadline {
-        match sessions.lock().iter_mut().find(|session| session.request.nonce == nonce) {
-            Some(session) => session.collect(&mut buffer),
-            None => return,
-        }
-        thread::sleep(POLL_INTERVAL);
+    while Instant::now() < deadline && sessions.lock().iter().any(|session| session.request.nonce == nonce) {
+        thread::sleep(EXPIRY_POLL_INTERVAL);
     }
+    end_session(sessions, nonce);
 }
 
 fn end_session(sessions: &Sessions, nonce: Nonce) {

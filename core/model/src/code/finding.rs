@@ -13,6 +13,9 @@ codes! {
         ParentNoCarrier = "parent_no_carrier",
             "The parent interface has no carrier.",
             "Check the cable and the switch port.";
+        MacAddressFiltered = "mac_address_filtered",
+            "The gateway responds to the host's MAC address, but not to the MAC addresses of containers.",
+            "Allow multiple MAC addresses on the switch port or virtual NIC, or use the ipvlan driver.";
         GatewayUnreachable = "gateway_unreachable",
             "The gateway does not respond and does not match the host's own configuration.",
             "Set the LAN's gateway with `trunkline network update --gateway`. If the subnet is wrong, recreate \
@@ -43,6 +46,9 @@ codes! {
         AddressRangeOccupied = "address_range_occupied",
             "Other devices on the LAN respond for all free addresses of a network, or for more than a thousand.",
             "Move the range, or find the device that forges the replies. `-o probe=false` ignores them.";
+        DhcpServerUnreachable = "dhcp_server_unreachable",
+            "No DHCP server responds. New containers cannot get an address, and running ones keep theirs.",
+            "Check that the DHCP server is running, is reachable and has free leases.";
         DhcpLeaseExpired = "dhcp_lease_expired",
             "A DHCP lease expired without a response from the server. The container keeps its address.",
             "Check that the DHCP server is running and reachable. The daemon keeps retrying.";
@@ -52,6 +58,9 @@ codes! {
         DnsNotRunning = "dns_not_running",
             "DNS is enabled on a network, but the DNS server is not running.",
             "Run `systemctl enable --now trunkline-dns`.";
+        DnsUpstreamUnreachable = "dns_upstream_unreachable",
+            "A server to which the DNS server forwards queries is not responding.",
+            "Check that it is running and reachable from this host, or replace it.";
         DnsNameConflict = "dns_name_conflict",
             "An endpoint's alias is also the name of another endpoint on the network.",
             "Change the alias or rename the other container.";
@@ -127,6 +136,9 @@ codes! {
         BacklogTooSmall = "backlog_too_small",
             "An overlay has so many local endpoints that the kernel drops some copies of each broadcast.",
             "Raise `net.core.netdev_max_backlog`.";
+        UnderlayDown = "underlay_down",
+            "The interface through which this host reaches the other hosts is down or has no carrier.",
+            "Bring the interface up, and check the cable and the switch port.";
         HostUnreachable = "host_unreachable",
             "Another host is down, and its endpoints were removed from the forwarding tables.",
             "Bring the host back online, or remove it with `trunkline host rm`.";
@@ -222,7 +234,7 @@ codes! {
             "The daemon could not remove an unused endpoint.",
             "Fix the cause given in the message, then run `trunkline gc`.";
 
-        // Connectivity tests (`trunkline check --peers`)
+        // Connectivity tests (`trunkline check --peers` and the background checks)
         PeerAddressMissing = "peer_address_missing",
             "The other host has not registered an address.",
             "Check the daemon log and the `--advertise` setting on that host.";

@@ -6,10 +6,13 @@
 
 use crate::context::Context;
 use crate::host::lan::{lan_interface, lan_interface_on};
+use crate::host::mac_filter::find_gateway;
+use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::claims::release_claim;
 use crate::managers::dhcp::client::{
-    describe_failure, hostname_of, new_exchange, no_lease, run_exchange, send_message, xid,
+    describe_failure, describe_silence, hostname_of, new_exchange, no_lease, run_exchange, send_message,
+    silence_problem, xid,
 };
 use crate::managers::dhcp::ipv6_autoconf::release_lease6;
 use crate::managers::dhcp::keys::lease_key;
@@ -66,7 +69,7 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option
     let exchange = new_exchange(client, Goal::Discover, lease_policy(&resolved.settings, &[]), timeout)?;
     match run_exchange(cx, &lan, exchange, &|| false)? {
         Outcome::Lease(offer) => Ok(Some(offer)),
-        failed => Err(no_lease(name, describe_failure(cx, &failed, &lan))),
+        failed => Err(no_lease(name, describe_failure(cx, &failed, &lan, find_gateway(cx, parent, &[])))),
     }
 }
 
@@ -181,12 +184,14 @@ fn obtain_free(
         let exchange = new_exchange(client.clone(), goal, lease_policy(&network.settings, &network.subnets), timeout)?;
         let lease = match run_exchange(cx, lan, exchange, &is_canceled)? {
             Outcome::Lease(lease) => lease,
-            failed => {
-                let is_silent = failed == Outcome::TimedOut(None) && !cx.threads.is_stopping() && !is_canceled();
-                let resumed = last.filter(|_| is_silent).and_then(|last| resume_lease(manager, cx, network, last));
-                return resumed.ok_or_else(|| no_lease(&network.name, describe_failure(cx, &failed, lan)));
+            Outcome::TimedOut(None) if !cx.threads.is_stopping() && !is_canceled() => {
+                let reason = report_silence(manager, cx, network, lan);
+                let resumed = last.and_then(|last| resume_lease(manager, cx, network, last));
+                return resumed.ok_or_else(|| no_lease(&network.name, reason));
             }
+            failed => return Err(no_lease(&network.name, describe_failure(cx, &failed, lan, None))),
         };
+        manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
         let network = &match ensure_lease_subnet(cx, network, &lease) {
             Ok(network) => network,
             Err(error) => {
@@ -209,6 +214,17 @@ fn obtain_free(
         }
     }
     Err(no_lease(&network.name, format!("the DHCP server only offered addresses that are already in use: {taken}")))
+}
+
+/// Raises a finding for an attach to which no server responded, and returns the reason for the attach's error.
+fn report_silence(manager: &DhcpManager, cx: &Context, network: &Network, lan: &LanInterface) -> String {
+    let problem = silence_problem(cx, lan, find_gateway(cx, &lan.parent, &network.subnets));
+    let reason = describe_silence(lan, &problem);
+    if problem.code != FindingCode::ParentNoCarrier {
+        let verdict = Verdict::Confirmed(problem.into_finding("network", &network.name));
+        manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), verdict);
+    }
+    reason
 }
 
 /// Returns whether an endpoint of `network` has a lease that expired because no server responded.

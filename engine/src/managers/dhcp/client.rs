@@ -2,12 +2,13 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::mac_filter::test_mac_address;
 use crate::system::{entropy, now};
 use dhcp::{Action, Exchange, Goal, Outcome, Policy, StateMachine};
 use kernel::LanInterface;
-use model::{Container, LeaseClient, PortProtocol};
+use model::{Container, FindingCode, LeaseClient, PortProtocol, Problem};
 use std::io::ErrorKind;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 /// Interval at which a running exchange checks whether it was canceled.
@@ -84,35 +85,49 @@ pub(super) fn no_lease(network: impl ToString, reason: String) -> Error {
     Error::NoLease { network: network.to_string(), reason }
 }
 
-/// Returns a user-facing explanation of why an exchange produced no lease.
-pub(super) fn describe_failure(cx: &Context, outcome: &Outcome, lan: &LanInterface) -> String {
+/// Returns a user-facing explanation of why an exchange produced no lease. See [`silence_problem`] for `gateway`.
+pub(super) fn describe_failure(cx: &Context, outcome: &Outcome, lan: &LanInterface, gateway: Option<IpAddr>) -> String {
     match outcome {
         Outcome::Rejected { server, reason } => {
             let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
             format!("DHCP server {server} rejected the request{reason}")
         }
         Outcome::TimedOut(Some(unusable)) => unusable.to_string(),
-        _ => format!("no DHCP offer received on {}; hint: {}", lan.parent, silence_hint(cx, lan)),
+        _ => describe_silence(lan, &silence_problem(cx, lan, gateway)),
     }
 }
 
-/// Returns the most likely remedy for a LAN on which no server responds.
-fn silence_hint(cx: &Context, lan: &LanInterface) -> String {
+/// Formats the result of [`silence_problem`] as the reason for a failed request.
+pub(super) fn describe_silence(lan: &LanInterface, Problem { code, reason, hint }: &Problem) -> String {
+    let cause = if *code == FindingCode::MacAddressFiltered { format!(": {reason}") } else { String::new() };
+    model::join_hint(&format!("no DHCP offer received on {}{cause}", lan.parent), hint.as_deref())
+}
+
+/// Finds the most likely reason that no server responds. With a `gateway`, it tests whether the switch is to blame.
+pub(super) fn silence_problem(cx: &Context, lan: &LanInterface, gateway: Option<IpAddr>) -> Problem {
     let parent = &lan.parent;
+    let problem = |code, hint: String| Problem::new(code, format!("no DHCP server responds on {parent}; hint: {hint}"));
     if cx.kernel.host_link(parent).is_ok_and(|link| link.is_some_and(|link| !link.carrier)) {
-        return format!("{parent} has no carrier, so check its cable and switch port");
+        let hint = format!("{parent} has no carrier, so check its cable and switch port");
+        return problem(FindingCode::ParentNoCarrier, hint);
     }
+    let switch = match gateway.filter(|_| lan.use_macvlan).and_then(|gateway| test_mac_address(cx, lan, gateway)) {
+        Some(Err(filtered)) => return filtered,
+        None if lan.use_macvlan => ", and that the switch allows multiple MAC addresses",
+        _ => "",
+    };
     let server_port = cx.kernel.reserve_port((Ipv4Addr::UNSPECIFIED, dhcp::SERVER_PORT).into(), PortProtocol::Udp);
-    if server_port.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
-        return format!(
+    let hint = match server_port.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+        true => format!(
             "a DHCP server runs on this host, but containers cannot reach one that listens on their parent interface \
              {parent}; move it to a macvlan interface on {parent} or into a container, or check the LAN's server"
-        );
-    }
-    format!(
-        "check that the DHCP server is running and has free leases, and that the switch allows multiple MAC \
-         addresses; to debug, run `tcpdump -ni {parent} port 67`"
-    )
+        ),
+        false => format!(
+            "check that the DHCP server is running and has free leases{switch}; to debug, run `tcpdump -ni {parent} \
+             port 67`"
+        ),
+    };
+    problem(FindingCode::DhcpServerUnreachable, hint)
 }
 
 #[cfg(test)]

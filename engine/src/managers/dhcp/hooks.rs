@@ -121,12 +121,12 @@ mod tests {
         fixture.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().respond(frame));
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
         let endpoint = fixture.endpoint(&network, 100);
-        let (manager, mut request) = (&DhcpManager::new(Arc::default()), EndpointRequest::default());
+        let (manager, mut request) = (&DhcpManager::new(Arc::default(), Arc::default()), EndpointRequest::default());
         let lease = obtain_lease(manager, cx, "n", &endpoint.id, &mut request, &endpoint.attachment).unwrap();
         assert_eq!(request.ip, Some([10, 9, 0, 100].into()));
         fixture.register(&endpoint);
 
-        let restarted = DhcpManager::new(Arc::default());
+        let restarted = DhcpManager::new(Arc::default(), Arc::default());
         restarted.recover(cx).unwrap();
         assert_eq!(restarted.lease(&endpoint.id), lease);
         fixture.unregister(&endpoint);

@@ -13,9 +13,11 @@ mod lease6;
 mod renewal;
 mod renumber;
 mod routes;
+pub(crate) mod server_check;
 pub(crate) mod subnet;
 mod unused_subnets;
 
+use crate::managers::alarms::AlarmManager;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::probe::ProbeManager;
@@ -29,6 +31,7 @@ use std::sync::Arc;
 /// Owns the leases of local endpoints, which are stored under `lease/`, `lease6/` and `last-lease/`.
 pub(crate) struct DhcpManager {
     probe: Arc<ProbeManager>,
+    alarms: Arc<AlarmManager>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
     /// The key of one claim in each learned subnet, which proves cheaply that the subnet is still in use.
     subnet_claims: Mutex<BTreeMap<(NetworkId, IpNet), String>>,
@@ -45,9 +48,9 @@ struct DynamicAddresses {
 }
 
 impl DhcpManager {
-    pub(crate) fn new(probe: Arc<ProbeManager>) -> Self {
+    pub(crate) fn new(probe: Arc<ProbeManager>, alarms: Arc<AlarmManager>) -> Self {
         let (endpoints, subnet_claims, last_full_pass6) = Default::default();
-        Self { probe, endpoints, subnet_claims, last_full_pass6 }
+        Self { probe, alarms, endpoints, subnet_claims, last_full_pass6 }
     }
 
     /// Returns the client identifiers of the leases that local endpoints hold.

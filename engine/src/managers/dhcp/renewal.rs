@@ -6,6 +6,7 @@
 use crate::context::Context;
 use crate::events::EventKind;
 use crate::host::lan::lan_interface;
+use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::acquire::{release_lease, save_lease};
 use crate::managers::dhcp::client::{describe_failure, hostname_of, new_exchange, run_exchange};
@@ -120,6 +121,11 @@ fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) {
     let _guard = cx.locks.endpoint(id);
     let Some(((network, endpoint), _)) = current().filter(|(_, latest)| *latest == held) else { return };
     let responded = !matches!(outcome, Some(Ok(Outcome::TimedOut(None)) | Err(_)));
+    match &outcome {
+        Some(Ok(Outcome::TimedOut(None))) => manager.alarms.suspect(Check::DhcpServer, network.id.as_str()),
+        Some(Ok(_)) => manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed),
+        _ => {}
+    }
     let renewed = match (outcome, &held.before) {
         _ if cx.threads.is_stopping() => return,
         (Some(outcome), _) => {
@@ -208,7 +214,7 @@ fn apply_outcome(
     let Some(lan) = lan_interface(cx, network) else {
         return fail("the network no longer has a parent interface".into());
     };
-    let Outcome::Lease(mut lease) = outcome else { return fail(describe_failure(cx, &outcome, &lan)) };
+    let Outcome::Lease(mut lease) = outcome else { return fail(describe_failure(cx, &outcome, &lan, None)) };
     let (before, attachment) = (&held.lease, &endpoint.attachment);
     let is_incomplete =
         remove_foreign_routes(cx, network, &endpoint.id, attachment, &mut lease) && awaits_sandbox(cx, attachment);

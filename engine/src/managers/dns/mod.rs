@@ -10,7 +10,7 @@ pub(crate) mod subscriber;
 
 use model::{EndpointId, Lease, Network};
 use parking_lot::{Condvar, Mutex};
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -50,13 +50,26 @@ struct Subscribers {
     last_seen: Instant,
     /// The position in the change feed up to which a DNS server has applied all updates.
     confirmed: u64,
+    /// The upstream servers that the connected DNS server reports as unresponsive.
+    unresponsive: Vec<SocketAddr>,
 }
 
 impl DnsManager {
     pub(crate) fn new(leases: Arc<dyn Leases>) -> Self {
-        let subscribers =
-            Mutex::new(Subscribers { count: 0, has_connected: false, last_seen: Instant::now(), confirmed: 0 });
+        let subscribers = Mutex::new(Subscribers {
+            count: 0,
+            has_connected: false,
+            last_seen: Instant::now(),
+            confirmed: 0,
+            unresponsive: Vec::new(),
+        });
         Self { leases, subscribers, progressed: Condvar::new() }
+    }
+
+    /// Returns the upstream servers that are not responding, or none if no DNS server is connected.
+    pub(crate) fn unresponsive_upstreams(&self) -> Vec<SocketAddr> {
+        let subscribers = self.subscribers.lock();
+        if subscribers.count == 0 { Vec::new() } else { subscribers.unresponsive.clone() }
     }
 
     /// Returns whether no DNS server is connected, or about to connect.

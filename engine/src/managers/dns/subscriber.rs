@@ -125,6 +125,11 @@ impl DnsSubscriber {
         self.manager.progressed.notify_all();
     }
 
+    /// Records the upstream servers that the DNS server reports as unresponsive, which become findings.
+    pub fn set_unresponsive(&self, servers: &[std::net::SocketAddr]) {
+        servers.clone_into(&mut self.manager.subscribers.lock().unresponsive);
+    }
+
     fn record(&self, registry: &Registry, endpoint: &Endpoint) -> Option<DnsEndpoint> {
         dns_endpoint(&self.manager, registry, endpoint, self.observed.get(&endpoint.id).cloned().unwrap_or_default())
     }

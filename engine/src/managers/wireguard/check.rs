@@ -96,7 +96,18 @@ pub(crate) fn probe_peer(
     host: &HostId,
     timeout: Duration,
 ) -> Option<Result<(), Problem>> {
-    Some(match cx.kernel.probe_wireguard(&link_to(manager, host)?, address(host).into(), timeout) {
+    probe_peer_with_size(manager, cx, host, 0, timeout)
+}
+
+/// Works like [`probe_peer`], with packets of at least `size` bytes before encryption.
+pub(crate) fn probe_peer_with_size(
+    manager: &WireguardManager,
+    cx: &Context,
+    host: &HostId,
+    size: u32,
+    timeout: Duration,
+) -> Option<Result<(), Problem>> {
+    Some(match cx.kernel.probe_wireguard(&link_to(manager, host)?, address(host).into(), size, timeout) {
         Ok(true) => Ok(()),
         Ok(false) => Err(unreachable_problem(&manager.members.lock(), host)),
         Err(error) => Err(Problem::new(FindingCode::PeerTestError, error)),

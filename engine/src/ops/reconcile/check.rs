@@ -15,6 +15,7 @@ use crate::ops::integrity::scan::invalid_record_findings;
 use crate::ops::network::rollout::check_updates;
 use crate::ops::orphans;
 use crate::ops::orphans::{check_orphaned_links, check_unknown_links};
+use crate::ops::reconcile::causes::keep_causes;
 use crate::ops::reconcile::check_store::{check_late_hosts, check_space};
 use crate::ops::reconcile::claims::{ClaimSource, check_claims, check_orphans};
 use crate::ops::reconcile::intents::{interrupted_operation, stale_intents};
@@ -69,16 +70,16 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     {
         found.push(host_drift_problem(&drift.ops).into_finding("link", &drift.plan.link.alias));
     }
-    for network in networks {
+    for network in &networks {
         let endpoints = cx.registry.lock().ready_endpoints(&network.id);
-        found.extend(managers.findings(|manager| manager.check_network(cx, &network, &endpoints))?);
+        found.extend(managers.findings(|manager| manager.check_network(cx, network, &endpoints))?);
         for endpoint in endpoints {
             if let Some(stage) = handoff_stage(cx, &endpoint.id) {
-                found.extend(check_handoff(cx, &network, &endpoint, stage));
+                found.extend(check_handoff(cx, network, &endpoint, stage));
                 continue;
             }
 
-            match endpoint_drift(cx, managers, &network, &endpoint, plan::delta) {
+            match endpoint_drift(cx, managers, network, &endpoint, plan::delta) {
                 Ok(None) => {}
                 Ok(Some(drift)) => {
                     found.push(container_drift_problem(&drift.ops).into_finding("endpoint", endpoint.display_name()))
@@ -104,6 +105,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(check_unknown_links(cx));
     found.extend(check_orphaned_links(cx)?);
     found.extend(stale_intents(cx)?.iter().map(interrupted_operation).map(with_gc_hint));
+    keep_causes(cx, &networks, &mut found);
     Ok(found)
 }
 

@@ -410,7 +410,13 @@ impl Kernel for FakeKernel {
         Ok(())
     }
 
-    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, _timeout: Duration) -> Result<bool, Error> {
+    fn probe_wireguard(
+        &self,
+        link: &WireguardLink,
+        address: IpAddr,
+        _size: u32,
+        _timeout: Duration,
+    ) -> Result<bool, Error> {
         let mut state = self.state();
         Ok(state.wireguard(link)?.by_address().contains_key(&address) && state.answering.contains(&address))
     }

@@ -364,7 +364,7 @@ impl Kernel for Rtnl {
             let _guard = self.context.host.enter()?;
             reach::open(address)?
         };
-        reach::probe(&socket, address, timeout)
+        reach::probe(&socket, address, 0, timeout)
     }
 
     fn wireguard(&self, link: &WireguardLink) -> Result<plan::wireguard::Device, Error> {
@@ -382,8 +382,14 @@ impl Kernel for Rtnl {
         }
     }
 
-    fn probe_wireguard(&self, link: &WireguardLink, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
-        reach::probe(&self.in_namespace_of(link, || reach::open(address))?, address, timeout)
+    fn probe_wireguard(
+        &self,
+        link: &WireguardLink,
+        address: IpAddr,
+        size: u32,
+        timeout: Duration,
+    ) -> Result<bool, Error> {
+        reach::probe(&self.in_namespace_of(link, || reach::open(address))?, address, size, timeout)
     }
 
     fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error> {

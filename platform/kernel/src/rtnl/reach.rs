@@ -54,8 +54,9 @@ pub(super) fn open(address: IpAddr) -> Result<OwnedFd, Error> {
         .map_err(|errno| Error::refused("open ICMP socket", errno.raw_os_error()))
 }
 
-/// Returns whether `address` replies to an echo request within `timeout` (RFC 792, RFC 4443 section 4.1).
-pub(super) fn probe(socket: &OwnedFd, address: IpAddr, timeout: Duration) -> Result<bool, Error> {
+/// Returns whether `address` replies to an echo request within `timeout` (RFC 792, RFC 4443 section 4.1). The
+/// request is padded to `size` bytes, including the IP header.
+pub(super) fn probe(socket: &OwnedFd, address: IpAddr, size: u32, timeout: Duration) -> Result<bool, Error> {
     let with_op = |errno: rustix::io::Errno| Error::refused(format!("probe {address}"), errno.raw_os_error());
     // A connected socket receives packets only from this address.
     match connect(socket, &SocketAddrAny::from(SocketAddr::new(address, 0))) {
@@ -64,7 +65,7 @@ pub(super) fn probe(socket: &OwnedFd, address: IpAddr, timeout: Duration) -> Res
     }
     let start = Instant::now();
     for number in 0..ATTEMPTS {
-        let request = echo(address, number as u16);
+        let request = echo(address, number as u16, size);
         match send(socket, &request, SendFlags::empty()) {
             // `send` may report an error caused by an earlier request.
             Err(errno) if is_unreachable(errno) => {}
@@ -93,11 +94,13 @@ fn echo_payload() -> [u8; 12] {
     [t, r, u, n, k, l, i, e, a, b, c, d]
 }
 
-fn echo(address: IpAddr, number: u16) -> Vec<u8> {
+fn echo(address: IpAddr, number: u16, size: u32) -> Vec<u8> {
     let kind = if address.is_ipv4() { 8 } else { 128 };
     let mut message = vec![kind, 0, 0, 0, b't', b'l'];
     message.extend(number.to_be_bytes());
     message.extend(echo_payload());
+    let header = if address.is_ipv4() { 20 } else { 40 };
+    message.resize(message.len().max(size.min(u16::MAX.into()).saturating_sub(header) as usize), 0);
     // The kernel writes the checksum of ICMPv6 itself.
     if address.is_ipv4() {
         let checksum = packet::internet_checksum(&message);
@@ -151,7 +154,7 @@ mod tests {
         for (address, reply) in [("192.0.2.1", 0), ("2001:db8::1", 129)] {
             let address: IpAddr = address.parse().unwrap();
             let header = if address.is_ipv4() { vec![0x45; 20] } else { Vec::new() };
-            let request = [header, echo(address, 1)].concat();
+            let request = [header, echo(address, 1, 0)].concat();
             assert!(!is_reply(address, &request));
             let at = request.len() - 20;
             let mut response = request.clone();
@@ -160,6 +163,6 @@ mod tests {
             *response.last_mut().unwrap() ^= 1;
             assert!(!is_reply(address, &response));
         }
-        assert_eq!(packet::internet_checksum(&echo([192, 0, 2, 1].into(), 1)), 0);
+        assert_eq!(packet::internet_checksum(&echo([192, 0, 2, 1].into(), 1, 1400)), 0);
     }
 }

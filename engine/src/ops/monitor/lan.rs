@@ -1,0 +1,46 @@
+//! Checks that the switch behind each macvlan parent accepts the containers' MAC addresses.
+
+use crate::context::Context;
+use crate::host::lan::{is_connected, lan_interface};
+use crate::host::mac_filter::{find_gateway, test_mac_address};
+use crate::managers::alarms::Verdict;
+use crate::netns::netns_of;
+use crate::registry::Registry;
+use crate::registry::excluded_addresses::probed_lan;
+use kernel::LanInterface;
+use model::{LinkName, Network};
+use std::collections::BTreeSet;
+
+/// Returns the networks that have local endpoints and allow probes, each with its parent.
+fn networks_in_use(registry: &Registry) -> impl Iterator<Item = (&LinkName, &Network)> {
+    let used = registry.ready_networks().filter(|network| registry.endpoints.count_on(&network.id) > 0);
+    used.filter_map(|network| Some((probed_lan(network)?, network)))
+}
+
+/// Returns the names of the parents to check.
+pub(super) fn parents(cx: &Context) -> BTreeSet<String> {
+    networks_in_use(&cx.registry.lock()).map(|(parent, _)| parent.to_string()).collect()
+}
+
+/// Tests `parent` with the MAC address of its newest endpoint, which a port that limits the number of addresses would
+/// reject first. Returns `None` if the check does not apply.
+pub(super) fn check_parent(cx: &Context, parent: &str) -> Option<Verdict> {
+    let (network, endpoint) = {
+        let registry = cx.registry.lock();
+        let networks = networks_in_use(&registry).filter(|(name, _)| name.as_str() == parent);
+        let endpoints = networks.flat_map(|(_, network)| registry.endpoints.on(&network.id));
+        let newest = endpoints.filter(|e| !registry.endpoints.is_changing(&e.id)).max_by_key(|e| e.created)?;
+        registry.endpoint_with_network(&newest.id)?
+    };
+    let lan = lan_interface(cx, &network).filter(|lan| lan.use_macvlan && is_connected(cx, &lan.parent))?;
+    let gateway = find_gateway(cx, &lan.parent, &network.subnets)?;
+    // The container may have changed its MAC address, and the NIC accepts replies only for the current one.
+    let links = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[plan::LinkTag::of(endpoint.id.as_str())]));
+    let mac = links.ok().and_then(|mut links| links.pop()).filter(|link| link.info.up).and_then(|link| link.info.mac);
+    let tested = mac.and_then(|mac| test_mac_address(cx, &LanInterface { use_macvlan: false, mac, ..lan }, gateway));
+    Some(match tested {
+        Some(Ok(())) => Verdict::Passed,
+        Some(Err(problem)) => Verdict::Failed(problem.into_finding("parent", parent)),
+        None => Verdict::Inconclusive,
+    })
+}

@@ -1,0 +1,148 @@
+//! Checks that the traffic of the overlays that this host shares with another host can pass between them.
+
+use crate::context::Context;
+use crate::managers::alarms::Verdict;
+use crate::managers::set::Managers;
+use crate::managers::wireguard::check::probe_peer_with_size;
+use crate::ops::view::hosts::is_alive_in_gossip;
+use model::{Driver, FindingCode, Host, HostId, Problem};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use underlay_check::{COMMON_MTUS, Peer};
+
+/// Sends a request of the underlay test to the named host only. Returns the response, or `None` after a short timeout.
+pub type PeerQuery = Box<dyn Fn(&str, &[u8]) -> Option<Vec<u8>> + Send>;
+
+/// Time to wait for a reply through WireGuard. It is short, so that it does not delay a shutdown.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of small echo requests, which allows for a repeated handshake. With it, a finding also takes longer than it
+/// takes to notice a host that is down.
+const ECHO_ATTEMPTS: usize = 6;
+/// Maximum number of VXLAN ports to test for one host.
+const MAX_PORTS: usize = 4;
+
+/// The largest packet that the shared overlays send in one way.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Demand {
+    /// The size on the underlay, in bytes.
+    size: u32,
+    /// The number of those bytes that encapsulation adds.
+    overhead: u32,
+}
+
+/// The ways in which this host exchanges overlay traffic with another host.
+struct Tunnels {
+    local: Host,
+    remote: Host,
+    /// The unencrypted overlays, by UDP port.
+    vxlan: BTreeMap<u16, Demand>,
+    wireguard: Option<Demand>,
+}
+
+/// Tests the tunnels to the host with the ID `subject`. Returns `None` if there are none, or if the host is down.
+pub(super) fn check_tunnel(cx: &Context, managers: &Managers, query: &PeerQuery, subject: &str) -> Option<Verdict> {
+    let tunnels = tunnels_to(cx, &subject.parse().ok()?)?;
+    let is_alive = is_alive_in_gossip(cx, &tunnels.remote.name);
+    let ports = tunnels.vxlan.iter().filter(|_| is_alive).take(MAX_PORTS);
+    let mut results: Vec<_> = ports.map(|(port, demand)| check_vxlan(cx, &tunnels, query, *port, *demand)).collect();
+    // Gossip does not reach a host behind NAT, so only the store shows that such a host is running.
+    let encrypted = tunnels.wireguard.filter(|_| is_alive || cx.records.outage().is_none());
+    results.extend(encrypted.map(|demand| check_wireguard(cx, managers, &tunnels, demand)));
+    match results.iter().flatten().find_map(|result| result.clone().err()) {
+        Some(problem) => Some(Verdict::Failed(problem.into_finding("host", &tunnels.remote.name))),
+        None if results.is_empty() => None,
+        None if results.contains(&None) => Some(Verdict::Inconclusive),
+        None => Some(Verdict::Passed),
+    }
+}
+
+fn tunnels_to(cx: &Context, id: &HostId) -> Option<Tunnels> {
+    let registry = cx.registry.lock();
+    let remote = registry.hosts().get(id).filter(|state| state.missing_since.is_none())?.host.clone();
+    let local = registry.hosts().get(&cx.this_host.id)?.host.clone();
+    let (mut vxlan, mut wireguard) = (BTreeMap::<u16, Demand>::new(), None);
+    let shared = registry.remote.networks_of(id).filter(|network| registry.endpoints.count_on(network) > 0);
+    for network in shared.filter_map(|network| registry.networks.get(network)) {
+        let (Driver::Overlay { port, .. }, true) =
+            (network.settings.driver, network.settings.driver.has_stored_peers())
+        else {
+            continue;
+        };
+        let overhead = plan::overlay::network_overhead(network, local.vtep.is_ipv6());
+        // A link MTU that is too small on either host is reported as `mtu_mismatch`.
+        let limit = local.underlay_mtu.min(remote.underlay_mtu);
+        let demand = Demand { size: network.settings.mtu.map_or(limit, |mtu| limit.min(mtu + overhead)), overhead };
+        if network.settings.encrypted {
+            wireguard = wireguard.max(Some(demand));
+        } else {
+            let largest = vxlan.entry(port).or_default();
+            *largest = demand.max(*largest);
+        }
+    }
+    Some(Tunnels { local, remote, vxlan, wireguard })
+}
+
+/// Returns `None` if the other daemon does not take part in the test.
+fn check_vxlan(
+    cx: &Context,
+    Tunnels { local, remote, .. }: &Tunnels,
+    query: &PeerQuery,
+    port: u16,
+    demand: Demand,
+) -> Option<Result<(), Problem>> {
+    let peer = Peer { vtep: remote.vtep, gossip: remote.gossip?, mtu: demand.size, port };
+    let query = |request: &[u8]| if cx.threads.is_stopping() { None } else { query(&remote.name, request) };
+    let path = underlay_check::measure_path(local.vtep, &peer, query)?;
+    // Both hosts describe a blocked direction in the same words, so that a view of the cluster can show it once.
+    let blocked = |from: &Host, to: &Host| {
+        let problem = format!(
+            "VXLAN packets from {} ({}) do not reach {} ({}); hint: open UDP port {port} on both hosts and on any \
+             firewall between them",
+            from.name, from.vtep, to.name, to.vtep
+        );
+        Err(Problem::new(FindingCode::VxlanBlocked, problem))
+    };
+    match (path.largest_sent.map(u32::from), path.receives) {
+        (None, _) => Some(blocked(local, remote)),
+        (_, Some(false)) => Some(blocked(remote, local)),
+        (Some(size), _) if size < demand.size.min(u16::MAX.into()) => Some(Err(small_mtu(remote, demand, size))),
+        (_, receives) => receives.map(|_| Ok(())),
+    }
+}
+
+/// Returns `None` if the test cannot be run.
+fn check_wireguard(
+    cx: &Context,
+    managers: &Managers,
+    Tunnels { local, remote, .. }: &Tunnels,
+    demand: Demand,
+) -> Option<Result<(), Problem>> {
+    let echo = |size: u32| {
+        let inner = size.saturating_sub(plan::wireguard::overhead(local.vtep.is_ipv6()));
+        let is_running = !cx.threads.is_stopping();
+        let result = is_running.then(|| probe_peer_with_size(&managers.wireguard, cx, &remote.id, inner, ECHO_TIMEOUT));
+        result.flatten().filter(|result| !result.as_ref().is_err_and(|p| p.code == FindingCode::PeerTestError))
+    };
+    if echo(demand.size)?.is_ok() {
+        return Some(Ok(()));
+    }
+    if !(1..ECHO_ATTEMPTS).any(|_| echo(0) == Some(Ok(()))) {
+        return echo(0).filter(Result::is_err);
+    }
+    // The tunnel may have just come up, so try the full size again first.
+    let smaller = COMMON_MTUS.into_iter().map(u32::from).filter(|size| *size < demand.size);
+    let size = std::iter::once(demand.size).chain(smaller).find(|size| echo(*size) == Some(Ok(())))?;
+    Some(if size == demand.size { Ok(()) } else { Err(small_mtu(remote, demand, size)) })
+}
+
+fn small_mtu(remote: &Host, demand: Demand, path_mtu: u32) -> Problem {
+    let problem = format!(
+        "{}-byte packets do not reach {} ({}), but {path_mtu}-byte packets do; hint: raise the MTU between the hosts, \
+         or run `trunkline network update -o mtu={} NETWORK` for each overlay",
+        demand.size,
+        remote.name,
+        remote.vtep,
+        path_mtu.saturating_sub(demand.overhead)
+    );
+    Problem::new(FindingCode::PathMtuTooSmall, problem)
+}

@@ -1,0 +1,85 @@
+//! Removes the findings that are only symptoms of another finding, so that one cause is reported once.
+
+use crate::context::Context;
+use model::view::Finding;
+use model::{FindingCode as Code, Network};
+use plan::LinkInfo;
+use std::collections::BTreeSet;
+
+/// The findings that a host reports about others when it is itself cut off.
+const ISOLATION_SYMPTOMS: [Code; 7] = [
+    Code::HostUnreachable,
+    Code::HostDaemonUnreachable,
+    Code::HostHeartbeatMissing,
+    Code::WireguardPeerUnreachable,
+    Code::VxlanBlocked,
+    Code::PathMtuTooSmall,
+    Code::DnsUpstreamUnreachable,
+];
+
+const PARENT_PROBLEMS: [Code; 3] = [Code::ParentMissing, Code::ParentDown, Code::ParentNoCarrier];
+
+/// Replaces the symptoms in `found` with their causes. `networks` are the networks that were checked.
+pub(super) fn keep_causes(cx: &Context, networks: &[Network], found: &mut Vec<Finding>) {
+    if found.is_empty() {
+        return;
+    }
+    networks.iter().for_each(|network| remove_lan_symptoms(cx, network, found));
+    let is_isolated = |f: &Finding| f.code == Code::StoreUnreachable || ISOLATION_SYMPTOMS.contains(&f.code);
+    if let Some(link) = found.iter().any(is_isolated).then(|| disconnected_underlay(cx)).flatten() {
+        found.retain(|finding| !ISOLATION_SYMPTOMS.contains(&finding.code));
+        let mut users = networks.iter().filter(|n| n.parent.as_ref().is_some_and(|name| name.as_str() == link.name));
+        if !users.any(|network| has_parent_problem(network, found)) {
+            found.push(underlay_down(&link));
+        }
+    }
+    // A lost WireGuard session is noticed both by inspection and by the background check.
+    let mut hosts = BTreeSet::new();
+    let is_about_session = |f: &Finding| matches!(f.code, Code::WireguardPeerUnreachable | Code::WireguardKeyMissing);
+    found.retain(|f| !is_about_session(f) || hosts.insert((f.object.clone(), f.name.clone())));
+}
+
+fn concerns(finding: &Finding, network: &Network) -> bool {
+    finding.object == "network" && finding.name == network.name.as_str()
+}
+
+fn has_parent_problem(network: &Network, found: &[Finding]) -> bool {
+    found.iter().any(|finding| PARENT_PROBLEMS.contains(&finding.code) && concerns(finding, network))
+}
+
+/// Removes the findings about the gateway and the DHCP server if the containers of `network` cannot reach the LAN.
+fn remove_lan_symptoms(cx: &Context, network: &Network, found: &mut Vec<Finding>) {
+    let Some(parent) = &network.parent else { return };
+    let is_port_filter =
+        |f: &Finding| f.code == Code::MacAddressFiltered && f.object == "parent" && f.name == parent.as_str();
+    let is_disconnected = has_parent_problem(network, found);
+    if !is_disconnected && !found.iter().any(is_port_filter) {
+        return;
+    }
+    let endpoints: BTreeSet<String> =
+        cx.registry.lock().endpoints.on(&network.id).iter().map(|endpoint| endpoint.display_name()).collect();
+    found.retain(|finding| match finding.code {
+        _ if is_port_filter(finding) => !is_disconnected,
+        Code::GatewayUnreachable | Code::DhcpServerUnreachable | Code::MacAddressFiltered => {
+            !concerns(finding, network)
+        }
+        Code::DhcpLeaseExpired => !endpoints.contains(&finding.name),
+        _ => true,
+    });
+}
+
+/// Returns the interface that has this host's underlay address, if it is down or has no carrier.
+fn disconnected_underlay(cx: &Context) -> Option<LinkInfo> {
+    let vtep = cx.this_host.vtep()?;
+    let address = cx.kernel.host_addresses(None).ok()?.into_iter().find(|own| own.address.addr() == vtep)?;
+    cx.kernel.host_link_by_index(address.link).ok()?.filter(|link| !(link.up && link.carrier))
+}
+
+fn underlay_down(LinkInfo { name, up, .. }: &LinkInfo) -> Finding {
+    let (state, hint) = match up {
+        true => ("has no carrier", "check the cable and the switch port".to_owned()),
+        false => ("is down", format!("run `ip link set {name} up`")),
+    };
+    let problem = format!("interface {name} {state}, so this host cannot reach other hosts; hint: {hint}");
+    Finding::new(Code::UnderlayDown, "link", name, problem)
+}
