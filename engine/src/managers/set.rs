@@ -57,7 +57,19 @@ impl Managers {
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);
-        Self { alarms, dhcp, probe, dns, host_access, egress, wireguard, overlay, stats, ordered, delivery: Mutex::default() }
+        Self {
+            alarms,
+            dhcp,
+            probe,
+            dns,
+            host_access,
+            egress,
+            wireguard,
+            overlay,
+            stats,
+            ordered,
+            delivery: Mutex::default(),
+        }
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<dyn Manager>> {

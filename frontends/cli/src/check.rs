@@ -3,10 +3,28 @@
 use crate::error::Error;
 use crate::filter::Filtered;
 use crate::listing::{Listing, Row};
+use crate::output;
 use crate::session::Session;
 use api::call;
 use model::Timestamp;
 use model::view::{Finding, PeerCheck};
+
+/// What a passing check does not prove. It follows the table, because "no problems" is easily mistaken for "it works".
+const NOT_TESTED: &str = "
+Not tested:
+  connections to or from containers   trunkline explain SOURCE DESTINATION
+  ports and transfers between hosts   trunkline check --peers
+  problems on other hosts             trunkline status";
+
+/// Follows [`NOT_TESTED`] if nothing was found.
+const BACKGROUND_DELAY: &str = "
+Tunnels, switch ports, and DHCP and DNS servers are checked in the background
+while containers use them. A new fault can take a minute or two to appear.";
+
+const PEERS_NOT_TESTED: &str = "
+Not tested:
+  connections to or from containers   trunkline explain SOURCE DESTINATION
+  paths between other hosts           trunkline check --peers, on those hosts";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -31,6 +49,7 @@ impl Filtered for Finding {
 
 impl Row for Finding {
     const HEADERS: &'static [&'static str] = &["OBJECT", "NAME", "CODE", "FINDING"];
+    const ENDS_WITH_MESSAGE: bool = true;
     const EMPTY_MESSAGE: &'static str = "No findings match the filter.";
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
@@ -61,6 +80,7 @@ impl Filtered for PeerCheck {
 
 impl Row for PeerCheck {
     const HEADERS: &'static [&'static str] = &["HOST", "CHECK", "RESULT", "CODE", "DETAIL"];
+    const ENDS_WITH_MESSAGE: bool = true;
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let result = if self.ok { "ok" } else { "failed" };
@@ -80,6 +100,9 @@ impl Row for PeerCheck {
 fn peers(args: &Args, session: &Session) -> Result<u8, Error> {
     let checks = session.daemon()?.send(&call::check_peers())?;
     args.listing.print(&checks)?;
+    if args.listing.is_table() {
+        output::line(PEERS_NOT_TESTED)?;
+    }
     match checks.iter().filter(|check| !check.ok).count() {
         0 => Ok(0),
         failed => Err(Error::Underlay { failed, all: checks.len() }),
@@ -90,20 +113,42 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     if args.peers {
         return peers(args, session);
     }
-    let findings = session.daemon()?.send(&call::check())?;
-    if findings.is_empty() {
-        args.listing.print_or("No configuration problems found. Connectivity was not tested.", &findings)?;
-        return Ok(0);
+    let mut findings = session.daemon()?.send(&call::check())?;
+    if args.listing.is_table() {
+        findings = merge_networks(findings);
     }
-    args.listing.print(&findings)?;
-    Err(Error::Problems(findings.len()))
+    let empty_message = if findings.is_empty() { "No problems found on this host." } else { Finding::EMPTY_MESSAGE };
+    args.listing.print_or(empty_message, &findings)?;
+    if args.listing.is_table() {
+        output::line(NOT_TESTED)?;
+        if findings.is_empty() {
+            output::line(BACKGROUND_DELAY)?;
+        }
+    }
+    if findings.is_empty() { Ok(0) } else { Err(Error::Problems(findings.len())) }
+}
+
+/// Combines the findings of networks that have the same problem, such as a shared parent without carrier.
+fn merge_networks(findings: Vec<Finding>) -> Vec<Finding> {
+    let mut merged: Vec<Finding> = Vec::new();
+    for finding in findings {
+        let is_same = |known: &&mut Finding| {
+            let is_network = known.object == "network" && finding.object == "network";
+            is_network && (known.code, &known.problem, &known.hint) == (finding.code, &finding.problem, &finding.hint)
+        };
+        match merged.iter_mut().find(is_same) {
+            Some(known) => known.name = format!("{},{}", known.name, finding.name),
+            None => merged.push(finding),
+        }
+    }
+    merged
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::filter::Filters;
-    use crate::listing::table_with_hints;
+    use crate::style::Terminal;
     use model::FindingCode;
 
     fn findings() -> [Finding; 2] {
@@ -113,9 +158,29 @@ mod tests {
         ]
     }
 
+    fn table(findings: &[Finding], width: Option<usize>) -> String {
+        let cells = findings.iter().map(|finding| finding.cells(Timestamp(0))).collect();
+        let lines = crate::listing::table(&Vec::from_iter(findings), cells, width).unwrap();
+        Terminal { color: false, width }.render(&lines)
+    }
+
+    #[test]
+    fn shared_cause_is_one_row_whose_message_wraps_on_a_narrow_terminal() {
+        let message = "parent interface eth0 has no carrier, which is a long story; hint: check the cable";
+        let findings = ["lan", "iot"].map(|name| Finding::new(FindingCode::ParentNoCarrier, "network", name, message));
+        let expected = [
+            "OBJECT    NAME      CODE",
+            "network   lan,iot   parent_no_carrier",
+            "  parent interface eth0 has no carrier,",
+            "  which is a long story",
+            "  hint: check the cable",
+        ];
+        assert_eq!(table(&merge_networks(findings.into()), Some(40)).lines().collect::<Vec<_>>(), expected);
+    }
+
     #[test]
     fn hint_is_printed_below_its_row() {
-        let table = table_with_hints(&findings().each_ref()).unwrap();
+        let table = table(&findings(), None);
         let expected = [
             "OBJECT    NAME      CODE          FINDING",
             "network   lan       parent_down   down",

@@ -3,8 +3,8 @@
 use crate::error::Error;
 use crate::session::Session;
 use crate::{
-    check, cluster, daemon, dns, document, endpoint, events, exec, explain, gc, host, install, logs, network, parent,
-    peers, ps, rm, run, stats, status, stop, store, version,
+    address, check, cluster, daemon, dns, document, endpoint, events, exec, explain, gc, host, install, logs, network,
+    parent, peers, ps, rm, run, stats, status, stop, store, version,
 };
 use clap::{Parser, Subcommand};
 use std::path::PathBuf;
@@ -72,6 +72,9 @@ enum Command {
     /// Show endpoints (connections between containers and networks)
     #[command(subcommand, arg_required_else_help = true)]
     Endpoint(endpoint::Command),
+    /// Show which container or host has an IP address
+    #[command(subcommand, arg_required_else_help = true)]
+    Address(address::Command),
     /// List the remote endpoints of an overlay network
     ///
     /// Each endpoint in the store is compared with the kernel's neighbor table and forwarding database (FDB). The DRIFT
@@ -101,7 +104,10 @@ enum Command {
     Stats(stats::Args),
     /// Stream events from the daemon
     Events(events::Args),
-    /// Show the status of the daemon and the store
+    /// Show hosts, interfaces, networks and containers as a tree, with their problems
+    ///
+    /// The tree follows a summary of this host's daemon and the store. In a large tree, healthy entries are folded, but
+    /// problems are always shown. A host that does not respond is marked as partial. Set `NO_COLOR` to turn off colors.
     #[command(alias = "info")]
     Status(status::Args),
     /// Serve a live map of the cluster to your browser
@@ -115,7 +121,9 @@ enum Command {
     /// Diagnose configuration problems or test connectivity between hosts
     ///
     /// By default, this command compares the state of this host with the store and reports each problem with a code. It
-    /// does not test connectivity between containers. For that, use `trunkline explain`.
+    /// also reports what the daemon's background checks have found: broken tunnels, unresponsive DHCP and DNS servers,
+    /// and switches that drop container MAC addresses. It does not test connectivity between containers. For that,
+    /// use `trunkline explain`.
     Check(check::Args),
     /// Explain why a container or host can or cannot reach a destination
     ///
@@ -181,6 +189,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Host(command) => host::dispatch(&command, &session),
         Command::Store(command) => store::dispatch(&command, &session),
         Command::Stats(args) => stats::run(&args, &session),
+        Command::Address(command) => address::dispatch(&command, &session),
         Command::Events(args) => events::run(&args, &session),
         Command::Status(args) => status::run(&args, &session),
         Command::Web(args) => crate::web::run(&args, &session),

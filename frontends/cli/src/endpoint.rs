@@ -1,7 +1,7 @@
 //! `trunkline endpoint ls`.
 
 use crate::error::Error;
-use crate::filter::Filtered;
+use crate::filter::{self, Filtered};
 use crate::listing::{Listing, Row};
 use crate::session::Session;
 use api::call;
@@ -11,6 +11,8 @@ use model::view::{EndpointView, Health};
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the endpoints of all networks, with their IP and MAC addresses
+    ///
+    /// Host access addresses and gateways are not endpoints. To find those, use `trunkline address ls`.
     #[command(visible_alias = "list")]
     Ls(Args),
 }
@@ -22,12 +24,13 @@ pub(crate) struct Args {
 }
 
 impl Filtered for EndpointView {
-    const KEYS: &'static [&'static str] = &["name", "id", "network", "sandbox", "host"];
+    const KEYS: &'static [&'static str] = &["name", "id", "ip", "network", "sandbox", "host"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
             "name" => self.name.contains(value) || self.aliases.iter().any(|alias| alias.contains(value)),
             "id" => self.id.as_str().starts_with(value),
+            "ip" => has_ip(self, value),
             "network" => self.network == value || self.network_id.as_str().starts_with(value),
             "host" => self.host_name.as_deref() == Some(value) || self.host.as_str().starts_with(value),
             _ => self.sandbox.as_deref() == Some(value),
@@ -38,6 +41,7 @@ impl Filtered for EndpointView {
 impl Row for EndpointView {
     const HEADERS: &'static [&'static str] =
         &["ENDPOINT ID", "NAME", "NETWORK", "ADDRESSES", "MAC ADDRESS", "HOST", "LINK", "NAMESPACE", "STATUS"];
+    const OPTIONAL: &'static [&'static str] = &["NAMESPACE", "LINK", "ENDPOINT ID", "MAC ADDRESS"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let addresses: Vec<String> = self.addresses.iter().chain(&self.advertised).map(ToString::to_string).collect();
@@ -59,6 +63,13 @@ impl Row for EndpointView {
     fn key(&self) -> &str {
         self.id.short()
     }
+}
+
+/// Returns whether any address of `endpoint`, including those for egress, matches the `ip` filter `selector`.
+pub(crate) fn has_ip(endpoint: &EndpointView, selector: &str) -> bool {
+    let egress = endpoint.egress.iter().flat_map(|egress| &egress.addresses);
+    let all = endpoint.addresses.iter().chain(&endpoint.advertised).chain(egress);
+    filter::overlaps(selector, all.map(|address| address.addr()))
 }
 
 /// Formats a health status for a table cell.

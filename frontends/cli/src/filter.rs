@@ -2,7 +2,9 @@
 //! keys and all labels are combined with AND.
 
 use crate::error::Error;
+use ipnet::IpNet;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// An item that can be selected with `--filter`.
 pub(crate) trait Filtered {
@@ -27,6 +29,9 @@ impl Filters {
             if !T::KEYS.contains(&key) {
                 return Err(invalid(format!("valid keys are {}", T::KEYS.join(", "))));
             }
+            if key == "ip" && parse_prefix(value).is_none() {
+                return Err(invalid("expected an IP address or a subnet in CIDR notation".into()));
+            }
             filters.entry(key.to_owned()).or_default().push(value.to_owned());
         }
         Ok(Self(filters))
@@ -39,6 +44,16 @@ impl Filters {
             if key == "label" { values.iter().all(matches) } else { values.iter().any(matches) }
         })
     }
+}
+
+fn parse_prefix(text: &str) -> Option<IpNet> {
+    text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
+}
+
+/// Returns whether the IP address or subnet `selector` has an address in common with any of `candidates`.
+pub(crate) fn overlaps<T: Into<IpNet>>(selector: &str, candidates: impl IntoIterator<Item = T>) -> bool {
+    let Some(selector) = parse_prefix(selector) else { return false };
+    candidates.into_iter().map(Into::<IpNet>::into).any(|other| selector.contains(&other) || other.contains(&selector))
 }
 
 /// Returns whether `labels` matches `selector`, which is `KEY` or `KEY=VALUE`.
@@ -78,6 +93,21 @@ mod tests {
         assert!(pass(&["label=a", "label=b=2"], &thing));
         assert!(!pass(&["label=a", "label=b=3"], &thing));
         assert!(!pass(&["name=web", "label=c"], &thing));
+    }
+
+    #[test]
+    fn ip_filter_matches_addresses_and_subnets() {
+        for (selector, candidate, expected) in [
+            ("10.0.0.1", "10.0.0.1", true),
+            ("10.0.0.1", "10.0.0.10", false),
+            ("10.0.0.0/28", "10.0.0.10", true),
+            ("10.0.0.200", "10.0.0.0/24", true),
+            ("10.0.1.0/24", "10.0.0.0/24", false),
+            ("2001:DB8:0::1", "2001:db8::1", true),
+            ("::/0", "10.0.0.1", false),
+        ] {
+            assert_eq!(overlaps(selector, parse_prefix(candidate)), expected, "{selector} and {candidate}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `trunkline host ls` and `trunkline host rm`.
 
 use crate::error::Error;
-use crate::filter::Filtered;
+use crate::filter::{self, Filtered};
 use crate::listing::{Listing, Row};
 use crate::output;
 use crate::session::{self, Session};
@@ -41,12 +41,13 @@ pub(crate) struct RemoveArgs {
 }
 
 impl Filtered for HostView {
-    const KEYS: &'static [&'static str] = &["name", "id", "status"];
+    const KEYS: &'static [&'static str] = &["name", "id", "ip", "status"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
             "name" => self.name.contains(value),
             "id" => self.id.as_str().starts_with(value),
+            "ip" => filter::overlaps(value, self.vtep.into_iter().chain(self.gossip.map(|gossip| gossip.ip()))),
             _ => state_name(self.status) == value,
         }
     }
@@ -54,6 +55,7 @@ impl Filtered for HostView {
 
 impl Row for HostView {
     const HEADERS: &'static [&'static str] = &["NAME", "ID", "STATUS", "VTEP", "ENDPOINTS", "VERSION"];
+    const OPTIONAL: &'static [&'static str] = &["ID", "VERSION"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         vec![

@@ -2,6 +2,8 @@
 
 use crate::error::Error;
 use crate::filter::{Filtered, Filters};
+use crate::fit::Table;
+use crate::style::{self, Line, Terminal, Tone};
 use crate::template::Template;
 use crate::{clock, output};
 use serde::Serialize;
@@ -45,17 +47,31 @@ pub(crate) struct Listing {
     /// Output format: `table`, `json` or a template
     #[arg(long, default_value = "table")]
     pub(crate) format: Format,
+    /// Do not hide columns or truncate values to fit the terminal
+    #[arg(long)]
+    pub(crate) no_trunc: bool,
 }
 
 /// An item that a list command prints as a table row.
 pub(crate) trait Row: Serialize + Filtered {
     const HEADERS: &'static [&'static str];
 
+    /// The columns to hide, in this order, until the table fits the terminal.
+    const OPTIONAL: &'static [&'static str] = &[];
+
+    /// Whether the last column is a message, which moves below its row instead of being truncated.
+    const ENDS_WITH_MESSAGE: bool = false;
+
     /// Message to print when there are no rows. If it is empty, the column headers are printed instead.
     const EMPTY_MESSAGE: &'static str = "";
 
     /// Returns the row's cells. Ages are relative to `now`.
     fn cells(&self, now: model::Timestamp) -> Vec<String>;
+
+    /// Returns the row's cells for `--no-trunc`, if [`Self::cells`] shortens any.
+    fn full_cells(&self, now: model::Timestamp) -> Vec<String> {
+        self.cells(now)
+    }
 
     /// Returns the ID or name that `--quiet` prints.
     fn key(&self) -> &str;
@@ -88,23 +104,46 @@ impl Listing {
                 output::text(&output::columns(&template.headers(), &rows)?)
             }
             Format::Table if rows.is_empty() && !empty_message.is_empty() => output::line(empty_message),
-            Format::Table => output::text(&table_with_hints(&rows)?),
+            Format::Table => {
+                let (now, terminal) = (clock::now(), Terminal::stdout());
+                let cells = rows.iter().map(|row| if self.no_trunc { row.full_cells(now) } else { row.cells(now) });
+                terminal.print(&table(&rows, cells.collect(), terminal.width.filter(|_| !self.no_trunc))?)
+            }
         }
+    }
+
+    /// Returns whether the output is the default table, which is meant for people.
+    pub(crate) fn is_table(&self) -> bool {
+        matches!(self.format, Format::Table) && !self.quiet
     }
 }
 
-/// Formats rows as a table. Each hint goes on its own line and does not affect the column widths.
-pub(crate) fn table_with_hints<T: Row>(rows: &[&T]) -> Result<String, Error> {
-    let now = clock::now();
-    let cells: Vec<_> = rows.iter().map(|row| row.cells(now)).collect();
-    let table = output::table(T::HEADERS, &cells)?;
-    // The first line is the header.
-    let hints = std::iter::once(None).chain(rows.iter().map(|row| row.hint()));
-    let lines = table.lines().zip(hints).map(|(line, hint)| match hint {
-        Some(hint) => format!("{line}\n  hint: {}\n", output::one_line(hint)),
-        None => format!("{line}\n"),
-    });
-    Ok(lines.collect())
+/// Formats the `cells` of `rows` as a table that fits `width`, if there is one. Each hint goes below its row and does
+/// not affect the column widths.
+pub(crate) fn table<T: Row>(rows: &[&T], cells: Vec<Vec<String>>, width: Option<usize>) -> Result<Vec<Line>, Error> {
+    let mut table = Table { headers: T::HEADERS.to_vec(), rows: cells };
+    let moves_message = T::ENDS_WITH_MESSAGE && width.is_some_and(|width| !table.fits(width));
+    let messages = if moves_message { table.pop_column() } else { Vec::new() };
+    let hidden = width.map(|width| table.fit(width, T::OPTIONAL)).unwrap_or_default();
+    let wrap = |indent: &'static str, tone, text: String| {
+        let wrapped = width.map_or_else(
+            || vec![output::one_line(&text)],
+            |width| style::wrap(&text, width.saturating_sub(indent.len())),
+        );
+        wrapped.into_iter().map(move |text| Line::new(Tone::Plain, indent).add(tone, text))
+    };
+    let text = table.format()?;
+    let mut formatted = text.lines().map(|line| Line::new(Tone::Plain, line));
+    let mut lines = Vec::from_iter(formatted.next());
+    for (n, (row, line)) in rows.iter().zip(formatted).enumerate() {
+        lines.push(line);
+        lines.extend(messages.get(n).into_iter().flat_map(|message| wrap("  ", Tone::Plain, message.clone())));
+        lines.extend(row.hint().into_iter().flat_map(|hint| wrap("  ", Tone::Warning, format!("hint: {hint}"))));
+    }
+    if !hidden.is_empty() && !rows.is_empty() {
+        lines.extend(wrap("", Tone::Dim, format!("Use --no-trunc to also show {}.", hidden.join(", "))));
+    }
+    Ok(lines)
 }
 
 /// Serializes `value` as indented JSON that is safe to print to a terminal.

@@ -3,6 +3,7 @@
 //! [`command`] defines the subcommands, each of which has its own module. Most are thin API clients. [`run`] also
 //! spawns the sandbox process itself, so that sandboxes survive a daemon restart.
 
+mod address;
 mod capture;
 mod check;
 mod clock;
@@ -18,6 +19,7 @@ mod events;
 mod exec;
 mod explain;
 mod filter;
+mod fit;
 mod gc;
 mod help;
 mod host;

@@ -1,8 +1,8 @@
 //! `trunkline parent ls`.
 
 use crate::error::Error;
-use crate::filter::Filtered;
-use crate::listing::{Format, Listing, Row};
+use crate::filter::{self, Filtered};
+use crate::listing::{Listing, Row};
 use crate::output;
 use crate::session::Session;
 use api::call;
@@ -23,12 +23,13 @@ pub(crate) struct Args {
 }
 
 impl Filtered for ParentView {
-    const KEYS: &'static [&'static str] = &["name", "kind", "network"];
+    const KEYS: &'static [&'static str] = &["name", "kind", "ip", "network"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
             "name" => self.name.contains(value),
             "kind" => self.kind == value,
+            "ip" => filter::overlaps(value, self.subnets.iter().copied()),
             _ => self.networks.iter().any(|network| network == value),
         }
     }
@@ -37,6 +38,7 @@ impl Filtered for ParentView {
 impl Row for ParentView {
     const HEADERS: &'static [&'static str] =
         &["PARENT", "KIND", "STATE", "MTU", "SUBNETS", "GATEWAYS", "NETWORKS", "NOTES"];
+    const OPTIONAL: &'static [&'static str] = &["NOTES", "GATEWAYS", "KIND", "MTU"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let list = |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.join(",") };
@@ -72,7 +74,7 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
     let Command::Ls(args) = command;
     let parents = session.daemon()?.send(&call::parents())?;
     args.listing.print(&parents)?;
-    if matches!(args.listing.format, Format::Table) && !args.listing.quiet {
+    if args.listing.is_table() {
         for parent in &parents {
             parent.warnings.iter().for_each(|warning| output::warn(&format!("{}: {warning}", parent.name)));
         }

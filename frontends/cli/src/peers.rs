@@ -1,7 +1,7 @@
 //! `trunkline peers`: compares an overlay's remote endpoints in the store with the kernel's tables.
 
 use crate::error::Error;
-use crate::filter::Filtered;
+use crate::filter::{self, Filtered};
 use crate::listing::{Listing, Row};
 use crate::session::Session;
 use api::call;
@@ -21,13 +21,14 @@ pub(crate) struct Args {
 }
 
 impl Filtered for PeerView {
-    const KEYS: &'static [&'static str] = &["endpoint", "host", "address", "mac", "vtep"];
+    const KEYS: &'static [&'static str] = &["endpoint", "host", "ip", "address", "mac", "vtep"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         let is = |text: Option<String>| text.as_deref() == Some(value);
         match key {
             "endpoint" => self.endpoint.as_ref().is_some_and(|name| name.contains(value)),
             "host" => is(self.host.clone()),
+            "ip" => filter::overlaps(value, self.address.into_iter().chain(self.vtep)),
             "address" => is(self.address.map(|a| a.to_string())),
             "mac" => self.mac.to_string() == value,
             _ => is(self.vtep.map(|a| a.to_string())),
@@ -38,6 +39,7 @@ impl Filtered for PeerView {
 impl Row for PeerView {
     const HEADERS: &'static [&'static str] =
         &["ENDPOINT", "HOST", "ADDRESS", "MAC ADDRESS", "VTEP", "NEIGHBOUR", "FDB", "DRIFT"];
+    const OPTIONAL: &'static [&'static str] = &["NEIGHBOUR", "FDB", "MAC ADDRESS", "VTEP"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         fn text(value: Option<impl ToString>) -> String {

@@ -1,6 +1,7 @@
 //! `trunkline ps`.
 
 use crate::clock;
+use crate::endpoint::has_ip;
 use crate::error::Error;
 use crate::filter::Filtered;
 use crate::listing::{Listing, Row};
@@ -19,12 +20,13 @@ pub(crate) struct Args {
 }
 
 impl Filtered for SandboxView {
-    const KEYS: &'static [&'static str] = &["name", "id", "network", "status"];
+    const KEYS: &'static [&'static str] = &["name", "id", "ip", "network", "status"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
             "name" => self.name.contains(value),
             "id" => self.id.as_str().starts_with(value),
+            "ip" => self.endpoints.iter().any(|endpoint| has_ip(endpoint, value)),
             "network" => self.endpoints.iter().any(|e| e.network == value || e.network_id.as_str().starts_with(value)),
             _ => value == if self.status == SandboxStatus::Running { "running" } else { "exited" },
         }
@@ -33,11 +35,13 @@ impl Filtered for SandboxView {
 
 impl Row for SandboxView {
     const HEADERS: &'static [&'static str] =
-        &["SANDBOX ID", "COMMAND", "CREATED", "STATUS", "PID", "ADDRESSES", "NAMES"];
+        &["SANDBOX ID", "COMMAND", "CREATED", "STATUS", "PID", "ADDRESSES", "PORTS", "NAMES"];
+    const OPTIONAL: &'static [&'static str] = &["CREATED", "PID", "SANDBOX ID", "COMMAND"];
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let addresses: Vec<String> =
             self.endpoints.iter().flat_map(|e| e.addresses.iter().map(|a| a.addr().to_string())).collect();
+        let ports: Vec<String> = self.endpoints.iter().flat_map(|e| &e.published).map(ToString::to_string).collect();
         let (status, pid) = match &self.status {
             SandboxStatus::Running => (format!("Up {}", clock::span(self.created, now)), self.pid.to_string()),
             SandboxStatus::Exited { code, at } => {
@@ -52,8 +56,17 @@ impl Row for SandboxView {
             status,
             pid,
             if addresses.is_empty() { "-".into() } else { addresses.join(",") },
+            if ports.is_empty() { "-".into() } else { ports.join(",") },
             self.name.clone(),
         ]
+    }
+
+    fn full_cells(&self, now: Timestamp) -> Vec<String> {
+        let full = |(cell, header): (String, &&str)| match *header {
+            "COMMAND" => format!("\"{}\"", self.command.join(" ")),
+            _ => cell,
+        };
+        self.cells(now).into_iter().zip(Self::HEADERS).map(full).collect()
     }
 
     fn key(&self) -> &str {

@@ -1,6 +1,7 @@
 //! Multi-host operations: settings, listings, underlay checks, metrics and store migration.
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
+use crate::fixtures::host::unwrapped;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -38,11 +39,11 @@ fn listings_show_cluster_state() {
     assert!(Path::new(&shown("netns")).exists());
     let status = cluster.ok(0, "status");
     for part in
-        ["etcd://192.168.56.5:2379 (reachable since ", "VTEP 192.168.56.11", "vxlan      ready", "veth       ready"]
+        ["etcd://192.168.56.5:2379 (reachable since ", "VTEP 192.168.56.11", "veth, vxlan ready", "c1  10.9.0.11"]
     {
         assert!(status.contains(part), "{part} in:\n{status}");
     }
-    until!(cluster.ok(0, "status").contains("h1         192.168.56.12:7946 alive"));
+    until!(cluster.ok(0, "status").contains("h1  192.168.56.12:7946 alive"));
 
     // Active hosts cannot be removed, and unknown names are rejected.
     cluster.assert_fails(0, "host rm h0", &["[host_active]", "h0", "local host"]);
@@ -61,7 +62,8 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     for check in ["gossip-tcp", "gossip-udp", "vxlan", "path-mtu", "transfer"] {
         assert_eq!(rows_with(&good, &["h1", check, "ok"]), 1, "{good}");
     }
-    assert_eq!(lines(&good).len(), 6, "{good}");
+    assert_eq!(good.lines().take_while(|line| !line.is_empty()).count(), 6, "{good}");
+    assert!(good.contains("Not tested:"), "{good}");
 
     let filter = |rules: &str| {
         let table = format!("table ip f {{ chain c {{ type filter hook input priority 0; {rules}; }}; }}");
@@ -80,6 +82,8 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     for (name, port) in [("usual", 4789), ("moved", 4790)] {
         cluster.ok(0, &format!("network create -d overlay -o vxlan_port={port} {name}"));
     }
+    // The other host has 16 slots for tests, so each test must free its slot when it ends.
+    (0..17).for_each(|_| drop(cluster.ok(0, "check --peers")));
     let both = cluster.ok(0, "check --peers");
     for port in [4789, 4790] {
         let rows = both.lines().filter(|line| line.contains("192.168.56.12") && line.ends_with(&format!(" {port}")));
@@ -94,7 +98,7 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
         cluster.ok(0, &format!("network rm {name}"));
     }
 
-    underlay.hosts[1].run("ip", ["link", "set", "eth0", "mtu", "1400"]).unwrap();
+    filter("udp dport 4789 ip length > 1400 drop");
     let output = cluster.cli(0, "check --peers");
     assert!(output.stdout.contains("path_mtu_too_small") && output.stdout.contains("-o mtu=1350"), "{output}");
 }
@@ -209,7 +213,7 @@ fn migrate_to(underlay: &Underlay, store: &str) {
     fs::write(&settings, format!("host_name = 'h0'\nadvertise = 'eth0'\nstore = '{store}'\n")).unwrap();
     daemon.restart().unwrap();
     assert!(ping.wait_for(20));
-    assert!(ok(&daemon, "status").contains(&format!("{store} (reachable")));
+    assert!(unwrapped(&ok(&daemon, "status")).contains(&format!("{store} (reachable")));
     assert_eq!(ok(&daemon, "endpoint ls --format json"), before);
     assert_eq!(ok(&daemon, "check --format json"), "[]");
     assert_no_packet_loss(ping);
@@ -284,7 +288,7 @@ fn serf_agent_joins_with_shared_keyring() {
         let members = underlay.hosts[0].output("serf", ["members"]).unwrap();
         members.stdout.lines().filter(|line| line.contains("alive")).count() == 3
     });
-    until!(ok(1, "status").contains("agent      192.168.56.11:7947 alive"));
+    until!(ok(1, "status").contains("agent  192.168.56.11:7947 alive"));
 
     let network = ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
     until!(daemons[1].cli(["network", "inspect", "net"]).unwrap().success());

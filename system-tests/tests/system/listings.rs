@@ -134,6 +134,52 @@ fn listings_support_tables_templates_and_filters() {
     assert!(endpoints.contains("02:42:c0:a8:01:02") && endpoints.contains(" ready"), "{endpoints}");
     let status = fixture.ok("status");
     assert!(status.contains("Networks:    1\n") && status.contains("Degraded:    none"), "{status}");
+    assert!(status.contains("─ mcv  macvlan  192.168.1.0/24 ") && status.contains("─ web  192.168.1.2"), "{status}");
+}
+
+#[test]
+fn lists_find_addresses_and_fit_the_terminal() {
+    let switch = Switch::plain().unwrap();
+    let host = host(&switch);
+    let fixture = TestHost::start(&host);
+    fixture.ok("network create -o parent=eth0 -o host_access=true --subnet 10.1.0.0/24 lan");
+    fixture.ok("network create -d overlay --subnet 10.2.0.0/24 back");
+    fixture.ok("run -d --name web --net lan --ip 10.1.0.9 -- sleep 1000");
+    fixture.ok("run -d --name a-container-whose-name-is-much-too-long --net back -p 8081:80 -- sleep 1000");
+    assert!(fixture.ok("ps").contains("8081:80/tcp"));
+    for (listing, ip, rows) in [
+        ("endpoint ls", "10.1.0.9", 1),
+        ("endpoint ls", "10.1.0.90", 0),
+        ("endpoint ls", "10.0.0.0/8", 2),
+        ("ps", "10.2.0.0/24", 1),
+        ("network ls", "10.1.0.77", 1),
+        ("parent ls", "203.0.113.1", 0),
+        ("address ls", "10.1.0.8/31", 1),
+    ] {
+        assert_eq!(fixture.ok(&format!("{listing} -q -f ip={ip}")).lines().count(), rows, "{listing} {ip}");
+    }
+    fixture.assert_fails("endpoint ls -f ip=web", &["invalid filter", "CIDR"]);
+    let own = fixture.inspect("lan")["host_addresses"][0].as_str().unwrap().to_owned();
+    assert!(fixture.ok(&format!("address ls {own}")).contains(" host-access "));
+
+    let on_terminal = |environment: &str, line: &str| {
+        let script = format!(
+            "TERM=xterm {environment} script -qec 'stty cols 80; trunkline {line} 2>/dev/null' /dev/null </dev/null"
+        );
+        let output = fixture.daemon.shell(&script).unwrap();
+        assert!(output.success(), "{output}");
+        output.stdout
+    };
+    let width = |text: &str| text.lines().map(|line| line.chars().count()).max().unwrap();
+    for line in ["endpoint ls", "network ls", "host ls", "ps", "parent ls", "address ls", "check", "status"] {
+        let text = on_terminal("NO_COLOR=1", line);
+        assert!(width(&text) <= 80 && !text.contains("\u{1b}[0m"), "{text}");
+    }
+    assert!(on_terminal("NO_COLOR=", "status").contains("\u{1b}[32m"));
+    for text in [on_terminal("", "endpoint ls --no-trunc"), fixture.ok("endpoint ls")] {
+        assert!(text.contains("NAMESPACE") && text.contains("a-container-whose-name-is-much-too-long"), "{text}");
+    }
+    fixture.ok("rm -f web a-container-whose-name-is-much-too-long");
 }
 
 /// `status` must give a reason for each kernel module that is unavailable.
@@ -262,7 +308,7 @@ fn check_status_and_events_report_same_findings() {
     host.wire("lan0", &other, "eth0").unwrap();
     let fixture = TestHost::start(&host);
     fixture.create("-o parent=lan0 --subnet 10.1.0.0/24 lan");
-    assert_eq!(fixture.ok("check"), "No configuration problems found. Connectivity was not tested.");
+    assert!(fixture.ok("check").starts_with("No problems found on this host.\n\nNot tested:\n"));
     for (change, code, hint, state) in
         [("other", "parent_no_carrier", "cable", "no carrier"), ("host", "parent_down", "ip link set lan0 up", "down")]
     {
@@ -277,7 +323,7 @@ fn check_status_and_events_report_same_findings() {
         assert_eq!(fixture.degraded(), [format!("lan {code}")]);
         for text in [&output.stdout, &fixture.ok("status")] {
             let next = text.lines().skip_while(|line| !line.contains(code)).nth(1).unwrap();
-            assert!(next.trim_start().starts_with("hint: ") && next.contains(hint), "{text}");
+            assert!(next.trim_start_matches([' ', '│']).starts_with("hint: ") && next.contains(hint), "{text}");
         }
         assert!(fixture.ok("parent ls --filter name=lan0").contains(state));
         let events = || fixture.ok("events --since 1h --until now --filter action=degraded");

@@ -1,6 +1,7 @@
 //! Tests that running containers keep their addresses when a real store is restored, replaced, full or leaderless.
 
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
+use crate::fixtures::host::unwrapped;
 use testkit::{ConsulOptions, ConsulServer, EtcdOptions, EtcdServer, Sandbox, StoreServer, until};
 
 fn state(cluster: &Cluster<'_>, host: usize) -> String {
@@ -16,7 +17,7 @@ fn recover_from(mut cluster: Cluster<'_>, disaster: impl FnOnce()) {
     let ping = cluster.ping(0, "c0", "10.9.0.2", 600);
     cluster.daemons[1].kill9().unwrap();
     disaster();
-    until!(cluster.ok(0, "status").contains("waiting for the records of h1"));
+    until!(unwrapped(&cluster.ok(0, "status")).contains("waiting for the records of h1"));
     cluster.assert_fails(0, "network create -d overlay other", &["[store_recovering]"]);
     cluster.daemons[1].launch().unwrap();
     cluster.converge("net", 4);

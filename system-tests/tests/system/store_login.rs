@@ -1,6 +1,7 @@
 //! Tests of etcd access with TLS, client certificates and password authentication.
 
 use crate::fixtures::cluster::Underlay;
+use crate::fixtures::host::unwrapped;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -108,7 +109,7 @@ fn etcd_access_requires_valid_certificates_and_password() {
         (Credentials { ca: &foreign, certificate: Some(&client), password: &right }, "certificate"),
     ] {
         let daemon = credentials.daemon(&underlay.hosts[0]);
-        let status = ok(&daemon, "status").to_lowercase();
+        let status = unwrapped(&ok(&daemon, "status")).to_lowercase();
         assert!(status.contains("unreachable") && status.contains(&reason.to_lowercase()), "{reason}:\n{status}");
         let output = daemon.cli("network create -d overlay more".split(' ')).unwrap();
         assert_eq!((output.code(), output.messages().len()), (Some(1), 1), "{output}");

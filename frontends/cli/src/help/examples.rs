@@ -259,7 +259,19 @@ trunkline ps --quiet --filter network=lan",
 trunkline endpoint ls --format 'table {{.Name}}\t{{.Addresses}}'
 
 # List the endpoints of one network on one host
-trunkline endpoint ls --filter network=backend --filter host=host2",
+trunkline endpoint ls --filter network=backend --filter host=host2
+
+# Find the endpoints in a subnet
+trunkline endpoint ls --filter ip=192.168.1.224/27",
+    ),
+    (
+        "address ls",
+        r"
+# Find the owner of an IP address
+trunkline address ls 192.168.1.225
+
+# List the host access addresses of all hosts
+trunkline address ls --filter kind=host-access",
     ),
     ("peers", "trunkline peers --check backend"),
     ("host ls", "trunkline host ls --filter status=failed"),
@@ -311,7 +323,18 @@ trunkline events --filter network=lan
 # Print the last hour's events as JSON and exit
 trunkline events --since 1h --until now --format json",
     ),
-    ("status", "trunkline status --format json"),
+    (
+        "status",
+        r"
+# Show the whole cluster
+trunkline status
+
+# Expand one network on one host
+trunkline status --host host2 --network backend
+
+# Print the summary and this host's problems for a script
+trunkline status --format json",
+    ),
     ("version", "trunkline version"),
     (
         "check",

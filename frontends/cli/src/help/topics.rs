@@ -18,6 +18,9 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
         "ps" => listing(filter_keys::<SandboxView>("The `status` is `running` or `exited`.")),
         "parent ls" => listing(filter_keys::<ParentView>("")),
         "endpoint ls" => listing(filter_keys::<EndpointView>("The `name` filter also matches aliases.")),
+        "address ls" => listing(filter_keys::<crate::address::Address>(
+            "The `kind` is `container`, `host-access`, `gateway`, `auxiliary` or `dns`.",
+        )),
         "peers" => listing(filter_keys::<PeerView>("")),
         "host ls" => listing(filter_keys::<HostView>("")),
         "gc" => listing(filter_keys::<Finding>("Filters require `--dry-run`.")),
@@ -102,7 +105,8 @@ fn filter_keys<T: Filtered>(note: &str) -> Section {
 pub(crate) fn filtering() -> Section {
     let rules = text(
         "You can repeat `--filter KEY=VALUE`. Filters with the same key are combined with OR. Filters with different \
-         keys, and all `label` filters, are combined with AND. Unless noted otherwise, `name` matches a substring and \
+         keys, and all `label` filters, are combined with AND. An `ip` filter takes an IP address or a subnet in CIDR \
+         notation. Unless noted otherwise, `name` matches a substring and \
          `id` matches a prefix.",
     );
     Section { title: "Filtering", blocks: vec![rules] }

@@ -15,12 +15,13 @@ pub(crate) struct Args {
 }
 
 impl Filtered for NetworkView {
-    const KEYS: &'static [&'static str] = &["name", "id", "driver", "label", "parent", "scope"];
+    const KEYS: &'static [&'static str] = &["name", "id", "ip", "driver", "label", "parent", "scope"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
             "name" => self.name.contains(value),
             "id" => self.id.as_str().starts_with(value),
+            "ip" => filter::overlaps(value, self.subnets.iter().map(|usage| usage.subnet.prefix)),
             "driver" => self.driver.to_string() == value,
             "label" => filter::has_label(&self.labels, value),
             "parent" => self.parent == value,
@@ -31,6 +32,7 @@ impl Filtered for NetworkView {
 
 impl Row for NetworkView {
     const HEADERS: &'static [&'static str] = &["NETWORK ID", "NAME", "DRIVER", "SCOPE", "PARENT", "SUBNETS"];
+    const OPTIONAL: &'static [&'static str] = &["SCOPE", "NETWORK ID"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let subnets: Vec<String> = self.subnets.iter().map(|usage| usage.subnet.prefix.to_string()).collect();

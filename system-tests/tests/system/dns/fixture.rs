@@ -101,7 +101,8 @@ impl State {
             at += 1 + length;
         }
         let (name, kind) = (labels.join("."), query[at + 2]);
-        self.queried.lock().push(name.clone());
+        // Do not record the background probes, which ask for the root.
+        self.queried.lock().extend(Some(name.clone()).filter(|name| !name.is_empty()));
         let exists = ZONE.contains(&name.as_str()) || name.ends_with(".wild.test");
         let (behavior, mut flags) = (*self.behavior.lock(), [0x81, if exists { 0x80 } else { 0x83 }]);
         match behavior {

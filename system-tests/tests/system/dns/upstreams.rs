@@ -2,6 +2,7 @@
 
 use super::fixture::Behavior::{self, Normal, Silent, Slow, TcpOnly, Truncates};
 use super::fixture::{NXDOMAIN, REFUSED, SERVFAIL, Upstream, first_address, query, set_resolv_conf};
+use crate::background_checks::{await_findings, finding_events};
 use crate::fixtures::host::{TestHost, ip, lan};
 use std::net::UdpSocket;
 use std::thread;
@@ -26,6 +27,29 @@ fn in_container(fixture: &TestHost<'_>, database: &str, name: &str) -> String {
 }
 
 const WWW: &str = "www.example.test";
+
+#[test]
+fn dead_upstream_server_is_reported_until_it_responds() {
+    let (_switch, host, router) = lan();
+    let (fixture, _server) = start(&host);
+    router.add_address("eth0", "192.168.1.1/24").unwrap();
+    let (first, _second) =
+        (Upstream::start(&router, "192.168.1.1", 1, Silent), Upstream::start(&host, "127.0.0.1", 2, Normal));
+    set_resolv_conf(&host, "nameserver 192.168.1.1\nnameserver 127.0.0.1\noptions timeout:2");
+    until!(in_container(&fixture, "ahostsv4", WWW) == "203.0.113.2");
+    assert!(await_findings(&fixture.daemon, &["dns_upstream_unreachable"]).contains("server 192.168.1.1 is not"));
+    first.set(Normal);
+    await_findings(&fixture.daemon, &[]);
+    // A server that is known to work is watched even while containers send no queries.
+    first.set(Silent);
+    await_findings(&fixture.daemon, &["dns_upstream_unreachable"]);
+    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    await_findings(&fixture.daemon, &[]);
+    assert_eq!(
+        finding_events(&fixture.daemon),
+        ["raise dns_upstream_unreachable", "clear dns_upstream_unreachable"].repeat(2)
+    );
+}
 
 /// Each case has the upstream servers, another line for resolv.conf, a name, and the server whose answer is expected,
 /// counting from 1. With 0, the name must not resolve.

@@ -1,0 +1,114 @@
+//! `trunkline address ls`: every IP address that Trunkline has assigned or reserved, with its owner.
+
+use crate::error::Error;
+use crate::filter::{self, Filtered};
+use crate::listing::{Listing, Row};
+use crate::session::Session;
+use api::call;
+use model::Timestamp;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use topology::{Purpose, Topology};
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// List the IP addresses in use on all hosts, with their owners
+    ///
+    /// Besides the addresses of containers, the list has host access addresses, gateways, auxiliary addresses and the
+    /// addresses of the DNS server.
+    #[command(visible_alias = "list")]
+    Ls(Args),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    listing: Listing,
+    /// Show only this IP address or subnet (short for `--filter ip=IP`)
+    #[arg(value_name = "IP")]
+    ip: Option<String>,
+}
+
+/// An IP address and its owner.
+#[derive(Debug, Serialize)]
+pub(crate) struct Address {
+    address: String,
+    #[serde(skip)]
+    ip: IpAddr,
+    network: String,
+    /// `container`, `host-access`, `gateway`, `auxiliary` or `dns`.
+    kind: &'static str,
+    /// Name of the container or the auxiliary address.
+    name: Option<String>,
+    host: Option<String>,
+}
+
+impl Filtered for Address {
+    const KEYS: &'static [&'static str] = &["ip", "network", "kind", "name", "host"];
+
+    fn matches(&self, key: &str, value: &str) -> bool {
+        match key {
+            "ip" => filter::overlaps(value, [self.ip]),
+            "network" => self.network == value,
+            "kind" => self.kind == value,
+            "name" => self.name.as_ref().is_some_and(|name| name.contains(value)),
+            _ => self.host.as_deref() == Some(value),
+        }
+    }
+}
+
+impl Row for Address {
+    const HEADERS: &'static [&'static str] = &["ADDRESS", "NETWORK", "KIND", "HOST", "NAME"];
+
+    fn cells(&self, _: Timestamp) -> Vec<String> {
+        let or_none = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".into());
+        vec![self.address.clone(), self.network.clone(), self.kind.into(), or_none(&self.host), or_none(&self.name)]
+    }
+
+    fn key(&self) -> &str {
+        &self.address
+    }
+}
+
+/// Lists the addresses by network, in ascending order.
+fn addresses(topology: &Topology) -> Vec<Address> {
+    let hosts: BTreeMap<_, _> = topology.hosts.iter().map(|host| (&host.id, &host.name)).collect();
+    let networks: BTreeMap<_, _> = topology.networks.iter().map(|network| (&network.id, &network.name)).collect();
+    let mut all = Vec::new();
+    let mut add = |ip: IpAddr, network, kind, name, host: Option<&model::HostId>| {
+        let network = networks.get(network).map(ToString::to_string).unwrap_or_default();
+        let host = host.and_then(|id| hosts.get(id)).map(ToString::to_string);
+        all.push(Address { address: ip.to_string(), ip, network, kind, name, host });
+    };
+    for network in &topology.networks {
+        for reserved in network.subnets.iter().flat_map(|subnet| &subnet.reserved) {
+            let kind = match reserved.purpose {
+                Purpose::Gateway => "gateway",
+                Purpose::Auxiliary => "auxiliary",
+                Purpose::HostAccess => "host-access",
+                Purpose::Dns => "dns",
+            };
+            add(reserved.address, &network.id, kind, reserved.name.clone(), reserved.host.as_ref());
+        }
+    }
+    for endpoint in &topology.endpoints {
+        for address in &endpoint.addresses {
+            add(address.addr(), &endpoint.network, "container", Some(endpoint.name.clone()), Some(&endpoint.host));
+        }
+    }
+    all.sort_by(|a, b| (&a.network, a.ip).cmp(&(&b.network, b.ip)));
+    all
+}
+
+pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
+    let Command::Ls(args) = command;
+    let mut listing = args.listing.clone();
+    listing.filter.extend(args.ip.iter().map(|ip| format!("ip={ip}")));
+    let topology = session.daemon()?.send(&call::topology())?;
+    listing.print(&addresses(&topology))?;
+    if topology.partial || topology.redacted && topology.clustered {
+        crate::output::warn("not all hosts were queried, so some of their addresses may be missing");
+    }
+    Ok(0)
+}

@@ -1,0 +1,91 @@
+//! Makes a table fit the terminal.
+
+use crate::error::Error;
+use crate::output;
+use crate::style::{self, width};
+
+/// The space between columns, and the minimum width of a column without it. See [`output::table`].
+const PADDING: usize = 3;
+const MIN_COLUMN: usize = 7;
+/// No column is truncated to fewer columns than this, which keeps short IDs and IPv4 addresses intact.
+const MIN_TRUNCATED: usize = 15;
+
+/// The headers and cells of a table.
+#[derive(Debug)]
+pub(crate) struct Table {
+    pub(crate) headers: Vec<&'static str>,
+    pub(crate) rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    pub(crate) fn format(&self) -> Result<String, Error> {
+        output::table(&self.headers, &self.rows)
+    }
+
+    fn widths(&self) -> Vec<usize> {
+        let cells = |n: usize| self.rows.iter().filter_map(move |row| row.get(n)).map(|c| width(&output::sanitize(c)));
+        self.headers.iter().enumerate().map(|(n, header)| cells(n).fold(width(header), usize::max)).collect()
+    }
+
+    /// Returns whether the table is at most `columns` wide.
+    pub(crate) fn fits(&self, columns: usize) -> bool {
+        total(&self.widths()) <= columns
+    }
+
+    /// Removes the last column and returns its cells.
+    pub(crate) fn pop_column(&mut self) -> Vec<String> {
+        self.headers.pop();
+        self.rows.iter_mut().map(|row| row.pop().unwrap_or_default()).collect()
+    }
+
+    /// Hides the `optional` columns in order, then truncates the widest ones, until the table is at most `columns`
+    /// wide. Returns the headers of the hidden columns.
+    pub(crate) fn fit(&mut self, columns: usize, optional: &[&'static str]) -> Vec<&'static str> {
+        let mut hidden = Vec::new();
+        for header in optional {
+            let position = self.headers.iter().position(|known| known == header);
+            if let Some(position) = position.filter(|_| !self.fits(columns)) {
+                hidden.push(self.headers.remove(position));
+                self.rows.iter_mut().for_each(|row| drop(row.remove(position)));
+            }
+        }
+        let mut widths = self.widths();
+        while total(&widths) > columns
+            && let Some(widest) = widths.iter_mut().max().filter(|widest| **widest > MIN_TRUNCATED)
+        {
+            *widest -= 1;
+        }
+        for row in &mut self.rows {
+            row.iter_mut().zip(&widths).for_each(|(cell, width)| *cell = style::truncate(cell, *width));
+        }
+        hidden
+    }
+}
+
+/// Returns the width of a table whose columns have the given `widths`.
+fn total(widths: &[usize]) -> usize {
+    let Some((last, others)) = widths.split_last() else { return 0 };
+    others.iter().map(|width| MIN_COLUMN.max(*width) + PADDING).sum::<usize>() + last
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn optional_columns_are_hidden_before_cells_are_truncated() {
+        for (columns, hidden, row) in [
+            (61, &[][..], "0123456789ab   a-container-with-a-long-name   eth0      ready"),
+            (60, &["LINK"], "0123456789ab   a-container-with-a-long-name   ready"),
+            (50, &["LINK", "ID"], "a-container-with-a-long-name   ready"),
+            (28, &["LINK", "ID"], "a-container-with-a-…   ready"),
+            (10, &["LINK", "ID"], "a-container-wi…   ready"),
+        ] {
+            let cells = ["0123456789ab", "a-container-with-a-long-name", "eth0", "ready"];
+            let mut table =
+                Table { headers: vec!["ID", "NAME", "LINK", "STATE"], rows: vec![cells.map(Into::into).into()] };
+            assert_eq!(table.fit(columns, &["LINK", "ID"]), hidden);
+            assert_eq!(table.format().unwrap().lines().nth(1), Some(row));
+        }
+    }
+}

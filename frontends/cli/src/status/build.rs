@@ -1,0 +1,234 @@
+//! Arranges the topology as a tree, with each problem on the entry that it concerns.
+
+use super::pool;
+use super::tree::{Kind, Node, Problem};
+use crate::style::{Line, Tone};
+use model::view::{self, HostState, MemberView};
+use model::{FindingCode, HostId, NetworkId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use topology::{Endpoint, Finding, Host, Interface, Network, Topology};
+
+/// The problems that every network on a parent interface reports, but that the tree shows once, on the interface.
+const PARENT_PROBLEMS: [FindingCode; 3] =
+    [FindingCode::ParentMissing, FindingCode::ParentDown, FindingCode::ParentNoCarrier];
+/// Maximum number of hosts that are named as having reported a problem.
+const MAX_REPORTERS: usize = 3;
+
+/// Returns the roots: the store if it has problems, this host, the other hosts, and whatever belongs to no host.
+pub(super) fn build(topology: &Topology, members: &[MemberView]) -> Vec<Node> {
+    let mut builder = Builder::new(topology);
+    let mut store = Node::new(Kind::Section, "Store");
+    store.problems = topology.store.findings.iter().map(|finding| builder.problem(finding, None)).collect();
+    let mut roots = Vec::from_iter((!store.problems.is_empty()).then_some(store));
+    let (local, others): (Vec<&Host>, Vec<&Host>) = topology.hosts.iter().partition(|host| host.this);
+    for host in local.into_iter().chain(others) {
+        roots.push(builder.host(host, members.iter().find(|member| member.name == host.name)));
+    }
+    let mut unused = Node::new(Kind::Section, "Unused networks");
+    let is_unused = |network: &&Network| !builder.shown.contains(&network.id);
+    unused.children = topology.networks.iter().filter(is_unused).map(|network| builder.network(network)).collect();
+    let mut agents = Node::new(Kind::Section, "Other gossip members");
+    for member in members.iter().filter(|member| topology.hosts.iter().all(|host| host.name != member.name)) {
+        let mut node = Node::new(Kind::Member, &member.name);
+        node.detail(Tone::Dim, format!("{} {}", member.address, member.status));
+        agents.children.push(node);
+    }
+    roots.extend([unused, agents].into_iter().filter(|section| !section.children.is_empty()));
+    roots
+}
+
+/// Lists this host's problems when there is no topology to place them in.
+pub(super) fn unplaced(findings: &[view::Finding]) -> Vec<Node> {
+    let problem = |view::Finding { code, object, name, problem, hint }: &view::Finding| Problem {
+        text: format!("{object} {name}: {problem} [{code}]"),
+        hint: hint.clone(),
+    };
+    let node = Node { problems: findings.iter().map(problem).collect(), ..Node::new(Kind::Section, "This host") };
+    Vec::from_iter((!findings.is_empty()).then_some(node))
+}
+
+struct Builder<'a> {
+    topology: &'a Topology,
+    names: BTreeMap<&'a HostId, &'a str>,
+    endpoints: BTreeMap<(&'a HostId, &'a NetworkId), Vec<&'a Endpoint>>,
+    /// The addresses of each network's endpoints on all hosts.
+    addresses: BTreeMap<&'a NetworkId, Vec<IpAddr>>,
+    /// The networks that appear under a host.
+    shown: BTreeSet<&'a NetworkId>,
+    /// The blocked tunnels that are already in the tree. Both of their hosts report them.
+    tunnels: BTreeSet<&'a str>,
+}
+
+impl<'a> Builder<'a> {
+    fn new(topology: &'a Topology) -> Self {
+        let names = topology.hosts.iter().map(|host| (&host.id, host.name.as_str())).collect();
+        let (endpoints, addresses, shown, tunnels) = Default::default();
+        let mut builder = Self { topology, names, endpoints, addresses, shown, tunnels };
+        for endpoint in &topology.endpoints {
+            builder.endpoints.entry((&endpoint.host, &endpoint.network)).or_default().push(endpoint);
+            let addresses = endpoint.addresses.iter().map(|address| address.addr());
+            builder.addresses.entry(&endpoint.network).or_default().extend(addresses);
+        }
+        builder
+    }
+
+    fn host(&mut self, host: &'a Host, member: Option<&MemberView>) -> Node {
+        let mut node = Node::new(Kind::Host, &host.name);
+        (node.is_local, node.is_checked) = (host.this, host.this || !self.topology.redacted);
+        node.partial.clone_from(&host.unavailable);
+        match (member, host.address) {
+            (Some(member), _) => node.detail(Tone::Dim, format!("{} {}", member.address, member.status)),
+            (None, Some(address)) => node.detail(Tone::Dim, address.to_string()),
+            (None, None) => {}
+        }
+        match host.state {
+            HostState::Alive => {}
+            HostState::Unknown => node.detail(Tone::Warning, "not connected to the store"),
+            HostState::Failed => node.detail(Tone::Bad, "down"),
+        }
+        if host.this && self.topology.clustered {
+            node.detail(Tone::Dim, "this host");
+        }
+        for finding in &host.findings {
+            let is_shared = finding.code == FindingCode::VxlanBlocked && !self.topology.redacted;
+            if !is_shared || self.tunnels.insert(&finding.problem) {
+                node.problems.push(self.problem(finding, Some(host)));
+            }
+        }
+        let mut interfaces: BTreeMap<&str, Node> = host
+            .interfaces
+            .iter()
+            .map(|interface| (interface.name.as_str(), self.interface(host, interface)))
+            .collect();
+        for network in &self.topology.networks {
+            self.add_network(host, network, &mut interfaces, &mut node);
+        }
+        node.children.splice(..0, nest(interfaces, &host.interfaces));
+        node
+    }
+
+    fn interface(&self, host: &Host, interface: &Interface) -> Node {
+        let mut node = Node::new(Kind::Interface, &interface.name);
+        match (interface.vlan, interface.kind.as_str()) {
+            (Some(id), _) => node.detail(Tone::Plain, format!("VLAN {id}")),
+            (None, "physical" | "veth") => {}
+            (None, kind) => node.detail(Tone::Plain, kind),
+        }
+        match (interface.up, interface.carrier) {
+            (false, _) => node.detail(Tone::Warning, "down"),
+            (true, false) => node.detail(Tone::Warning, "no carrier"),
+            (true, true) => {}
+        }
+        interface.subnets.iter().for_each(|subnet| node.detail(Tone::Dim, subnet.to_string()));
+        node.detail(Tone::Dim, format!("MTU {}", interface.mtu));
+        node.problems = interface.findings.iter().map(|finding| self.problem(finding, Some(host))).collect();
+        node
+    }
+
+    /// Adds `network` below its interface, or else below `root`, if `host` uses it or has a problem with it.
+    fn add_network(
+        &mut self,
+        host: &'a Host,
+        network: &'a Network,
+        interfaces: &mut BTreeMap<&'a str, Node>,
+        root: &mut Node,
+    ) {
+        let is_own = |f: &&Finding| f.reported_by.contains(&host.id) || f.reported_by.is_empty() && host.this;
+        let findings: Vec<&Finding> = network.findings.iter().filter(is_own).collect();
+        let attachment = network.hosts.iter().find(|attachment| attachment.host == host.id);
+        if attachment.is_none() && findings.is_empty() {
+            return;
+        }
+        self.shown.insert(&network.id);
+        let parent = match attachment.map_or(&network.parent, |attachment| &attachment.interface) {
+            Some(name) => interfaces.entry(name).or_insert_with(|| Node::new(Kind::Interface, name)),
+            None => root,
+        };
+        let mut node = self.network(network);
+        for finding in findings {
+            let owner = if PARENT_PROBLEMS.contains(&finding.code) { &mut *parent } else { &mut node };
+            let problem = self.problem(finding, None);
+            if !owner.problems.contains(&problem) {
+                owner.problems.push(problem);
+            }
+        }
+        let reserved = network.subnets.iter().flat_map(|subnet| &subnet.reserved);
+        for access in reserved.filter(|reserved| reserved.host.as_ref() == Some(&host.id)) {
+            node.detail(Tone::Dim, format!("host access {}", access.address));
+        }
+        let endpoints = self.endpoints.get(&(&host.id, &network.id)).map_or(&[][..], Vec::as_slice);
+        let first_address = |e: &&Endpoint| e.addresses.first().map_or(0, |first| first.addr().to_string().len());
+        let address_width = endpoints.iter().map(first_address).max().unwrap_or(0);
+        node.children = endpoints.iter().map(|endpoint| self.container(endpoint, address_width)).collect();
+        parent.children.push(node);
+    }
+
+    fn network(&self, network: &Network) -> Node {
+        let mut node = Node::new(Kind::Network, &network.name);
+        let traits = [(network.encrypted, ", encrypted"), (network.internal, ", internal"), (network.dhcp, ", DHCP")];
+        let traits: String = traits.iter().filter(|(applies, _)| *applies).map(|(_, name)| *name).collect();
+        node.detail(Tone::Plain, format!("{}{traits}", network.driver));
+        let addresses = self.addresses.get(&network.id).map_or(&[][..], Vec::as_slice);
+        node.details.extend(network.subnets.iter().map(|subnet| pool::usage(network, subnet, addresses)));
+        node
+    }
+
+    fn container(&self, endpoint: &Endpoint, address_width: usize) -> Node {
+        let mut node = Node::new(Kind::Container, &endpoint.name);
+        let addresses = endpoint.addresses.iter().map(|address| Line::new(Tone::Plain, address.addr().to_string()));
+        node.details.extend(addresses.map(|address| address.pad(address_width)));
+        if let Some(runtime) = endpoint.runtime {
+            node.detail(Tone::Dim, runtime.to_string());
+        }
+        endpoint.published.iter().for_each(|ports| node.detail(Tone::Dim, ports.to_string()));
+        node.problems = endpoint.findings.iter().map(|finding| self.problem(finding, None)).collect();
+        node
+    }
+
+    /// Describes a finding. If it is shown on a `host` and comes from other hosts, also names those.
+    fn problem(&self, finding: &Finding, host: Option<&Host>) -> Problem {
+        let Finding { code, object, name, problem, hint, reported_by } = finding;
+        // The daemon withholds its messages from unprivileged users, but the code's description is public.
+        let (problem, hint) = match self.topology.redacted {
+            true => (code.summary(), Some(code.fix().to_owned())),
+            false => (problem.as_str(), hint.clone()),
+        };
+        let is_placed =
+            ["host", "network", "overlay", "pool", "endpoint", "parent", "store"].contains(&object.as_str());
+        let is_about_host = |host: &Host| host.name == *name || host.interfaces.iter().any(|own| own.name == *name);
+        let is_obvious =
+            host.map_or(is_placed, is_about_host) || !self.topology.redacted && problem.contains(name.as_str());
+        let subject = if is_obvious || name.is_empty() { String::new() } else { format!("{object} {name}: ") };
+        let others = reported_by.iter().filter(|id| host.is_some_and(|host| host.id != **id));
+        let others: Vec<&str> = others.filter_map(|id| self.names.get(id).copied()).collect();
+        let source = match others.len() {
+            0 => String::new(),
+            1..=MAX_REPORTERS => format!(" (reported by {})", others.join(", ")),
+            number => format!(" (reported by {number} hosts)"),
+        };
+        Problem { text: format!("{subject}{problem}{source} [{code}]"), hint }
+    }
+}
+
+/// Moves VLANs below their lower interfaces, and ports below their bonds or bridges. Returns the top-level nodes.
+fn nest(mut nodes: BTreeMap<&str, Node>, interfaces: &[Interface]) -> Vec<Node> {
+    fn owner(interface: &Interface) -> Option<&str> {
+        interface.lower.as_deref().or(interface.master.as_deref())
+    }
+    // Removing each node as it is placed also ends the recursion if a remote host reports a cycle.
+    fn take(nodes: &mut BTreeMap<&str, Node>, name: &str, interfaces: &[Interface]) -> Option<Node> {
+        let mut node = nodes.remove(name)?;
+        let mut below: Vec<&Interface> = interfaces.iter().filter(|other| owner(other) == Some(name)).collect();
+        below.sort_by_key(|other| other.vlan);
+        node.children.extend(below.iter().filter_map(|other| take(nodes, &other.name, interfaces)));
+        Some(node)
+    }
+    let owned = interfaces.iter().filter(|interface| owner(interface).is_some_and(|owner| nodes.contains_key(owner)));
+    let owned: BTreeSet<&str> = owned.map(|interface| interface.name.as_str()).collect();
+    let (top, rest): (Vec<&str>, Vec<&str>) = nodes.keys().copied().partition(|name| !owned.contains(name));
+    let mut roots: Vec<Node> = top.iter().chain(&rest).filter_map(|name| take(&mut nodes, name, interfaces)).collect();
+    // Unused NICs go last, so that they are the ones to be folded.
+    roots.sort_by_key(|root| root.children.is_empty());
+    roots
+}

@@ -1,0 +1,128 @@
+//! `trunkline status`: a summary of the daemon, followed by a tree of hosts, interfaces, networks and containers.
+//!
+//! [`render`] is a pure function. It [builds](build) a tree from the topology, [folds](fold) it if it is large, and
+//! [draws](tree) it below the [`summary`].
+
+mod build;
+mod fold;
+mod pool;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use crate::cluster::with_progress;
+use crate::error::Error;
+use crate::session::Session;
+use crate::style::{self, DEFAULT_WIDTH, Line, Terminal, Tone};
+use crate::{listing, output};
+use api::call;
+use model::view::Status;
+use topology::Topology;
+use tree::{Kind, Node};
+
+/// Text is hard to read in lines longer than this many columns.
+const MAX_WIDTH: usize = 120;
+/// A narrower terminal wraps the lines itself.
+const MIN_WIDTH: usize = 60;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    selection: Selection,
+    /// Output format; `json` prints the summary and this host's problems, without the tree
+    #[arg(long, default_value = "table")]
+    format: Style,
+}
+
+/// The part of the tree to show.
+#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+struct Selection {
+    /// Show every host and container, even if there are many
+    #[arg(short, long)]
+    all: bool,
+    /// Show only this host, with all of its containers
+    #[arg(long, value_name = "NAME", add = crate::complete::hosts())]
+    host: Option<String>,
+    /// Show only this network, with all of its containers
+    #[arg(long, value_name = "NAME", add = crate::complete::networks())]
+    network: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub(crate) enum Style {
+    Table,
+    Json,
+}
+
+pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
+    let is_json = matches!(args.format, Style::Json);
+    if is_json && args.selection != Selection::default() {
+        let expected = "--all, --host and --network apply only to the table format".into();
+        return Err(Error::Value { what: "format", text: "json".into(), expected });
+    }
+    let mut daemon = session.daemon()?;
+    let status = daemon.send(&call::status())?;
+    if is_json {
+        return output::line(&listing::json(&status)?).map(|()| 0);
+    }
+    let topology = match with_progress("Waiting for other hosts", || daemon.send(&call::topology())) {
+        Ok(topology) => Some(args.selection.validate(&topology).map(|()| topology)?),
+        // The summary is still useful, for example with a daemon that has not been restarted since an upgrade.
+        Err(error) => {
+            output::warn(&format!("failed to get the list of hosts and networks: {error}"));
+            None
+        }
+    };
+    let terminal = Terminal::stdout();
+    let width = terminal.width.unwrap_or(DEFAULT_WIDTH).clamp(MIN_WIDTH, MAX_WIDTH);
+    terminal.print(&render(&status, topology.as_ref(), &args.selection, width)).map(|()| 0)
+}
+
+impl Selection {
+    fn validate(&self, topology: &Topology) -> Result<(), Error> {
+        let unknown = |what, name: &String| {
+            let expected = format!("no such {what}; hint: run `trunkline status --all` to see the names");
+            Err(Error::Value { what, text: name.clone(), expected })
+        };
+        match (&self.host, &self.network) {
+            (Some(name), _) if topology.hosts.iter().all(|host| host.name != *name) => unknown("host", name),
+            (_, Some(name)) if topology.networks.iter().all(|known| known.name != *name) => unknown("network", name),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Formats the status in lines of at most `width` columns. Only a single word can make a line longer.
+fn render(status: &Status, topology: Option<&Topology>, selection: &Selection, width: usize) -> Vec<Line> {
+    let mut roots = match topology {
+        Some(topology) => build::build(topology, &status.members),
+        None => build::unplaced(&status.degraded),
+    };
+    let problems = roots.iter().map(Node::count_problems).sum();
+    let silent = topology.iter().flat_map(|topology| &topology.hosts).filter(|host| host.unavailable.is_some()).count();
+    let mut lines = summary::summary(status, problems, silent, width);
+    if let Some(name) = &selection.host {
+        roots.retain(|root| root.kind == Kind::Host && root.name == *name);
+    }
+    if let Some(name) = &selection.network {
+        roots.retain_mut(|root| root.keep_network(name));
+    }
+    let is_folded = *selection == Selection::default() && fold::fold(&mut roots);
+    lines.extend(tree::draw(&roots, width));
+    let is_redacted = topology.is_some_and(|topology| topology.redacted);
+    let notes = [
+        (roots.iter().map(Node::count_problems).sum::<usize>() < problems, "Some problems are outside this selection."),
+        (is_folded, "Healthy entries are folded. Expand them with --all, --host or --network."),
+        (is_redacted, "Run with sudo to see interface details, full messages and other hosts' problems."),
+    ];
+    let notes: Vec<_> = notes.iter().filter(|(applies, _)| *applies).flat_map(|(_, n)| style::wrap(n, width)).collect();
+    lines.extend(notes.first().map(|_| Line::default()));
+    lines.extend(notes.iter().map(|note| Line::new(Tone::Dim, note)));
+    lines
+}
+
+/// Formats a number with its noun, such as `1 host` or `2 hosts`.
+fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

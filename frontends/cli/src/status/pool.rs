@@ -1,0 +1,39 @@
+//! Describes how full a subnet is.
+
+use crate::style::{Line, Tone};
+use std::net::IpAddr;
+use topology::{Network, Purpose, Subnet};
+
+/// Width of the usage bar, in columns.
+const BAR_WIDTH: u128 = 10;
+/// Above this number of free addresses, as in most IPv6 subnets, the number is not worth showing.
+const PLENTY: u128 = 1 << 32;
+
+/// Formats a subnet with its usage on all hosts. `addresses` are those of the network's endpoints.
+pub(super) fn usage(network: &Network, subnet: &Subnet, addresses: &[IpAddr]) -> Line {
+    let hosts = subnet.reserved.iter().filter(|reserved| reserved.purpose == Purpose::HostAccess).map(|r| &r.address);
+    let used: Vec<&IpAddr> = addresses.iter().chain(hosts).filter(|ip| subnet.prefix.contains(*ip)).collect();
+    let line = Line::new(Tone::Plain, format!("{} ", subnet.prefix));
+    // Only the DHCP server knows the size of its pool.
+    if network.dhcp && subnet.prefix.addr().is_ipv4() {
+        return line.add(Tone::Dim, format!("{} leased", used.len()));
+    }
+    if subnet.available > PLENTY {
+        return line.add(Tone::Dim, format!("{} used", used.len()));
+    }
+    // A static address outside the ranges takes nothing from the pool.
+    let is_pooled =
+        |ip: &IpAddr| subnet.ranges.is_empty() || subnet.ranges.iter().any(|r| (r.first..=r.last).contains(ip));
+    let taken = used.iter().filter(|ip| is_pooled(ip)).count() as u128;
+    let (filled, tone) = match subnet.available {
+        0 => (BAR_WIDTH, Tone::Bad),
+        free => {
+            let tone = if free * 10 <= taken + free { Tone::Warning } else { Tone::Good };
+            ((taken * BAR_WIDTH).div_ceil(taken + free).min(BAR_WIDTH - 1), tone)
+        }
+    };
+    line.add(tone, "█".repeat(filled as usize)).add(Tone::Dim, "░".repeat((BAR_WIDTH - filled) as usize)).add(
+        if tone == Tone::Good { Tone::Dim } else { tone },
+        format!(" {} used, {} free", used.len(), subnet.available),
+    )
+}
