@@ -9,9 +9,10 @@ use model::HostId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 
-/// Probes use source ports above Linux's ephemeral range, so that they are not confused with other traffic.
-const FIRST_MARK: u16 = 61_000;
+/// The source ports of probes: Linux's ephemeral range, within which egress NAT preserves a port.
+const MARKS: Range<u16> = 32_768..61_000;
 
 pub(crate) struct Case<'a> {
     pub(crate) inventory: &'a Inventory,
@@ -63,8 +64,8 @@ impl<'a> Case<'a> {
 
     /// Returns a flow with a new mark.
     pub(crate) fn flow(&self, protocol: Protocol, source: Option<IpAddr>, destination: SocketAddr) -> Flow {
-        let offset = self.observer.random() % u64::from(u16::MAX - FIRST_MARK);
-        Flow { protocol, source, mark: FIRST_MARK + offset as u16, destination }
+        let offset = self.observer.random() % u64::from(MARKS.end - MARKS.start);
+        Flow { protocol, source, mark: MARKS.start + offset as u16, destination }
     }
 
     pub(crate) fn probe(&self, site: &Site, flow: Flow, wait_ms: u32) -> Option<Outcome> {

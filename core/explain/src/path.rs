@@ -58,7 +58,8 @@ impl<'a> Path<'a> {
             flow: round.flow,
             trail: &request,
         };
-        if !is_answered || self.is_impostor(&round) {
+        let hidden = is_answered.then(|| rewritten(case, &round, &request)).flatten();
+        if !is_answered || (hidden.is_none() && self.is_impostor(&round)) {
             let mut steps = lost(&leg);
             if let Some(step) = steps.last_mut().filter(|step| is_answered && step.cause == Some(Cause::PacketLost)) {
                 step.evidence.push(format!("Something other than {} answered it", self.destination.name));
@@ -67,7 +68,8 @@ impl<'a> Path<'a> {
             return tested;
         }
         tested.steps.extend(narrate(case, &round, &request));
-        tested.steps.extend(self.delivery(case, &round, &request));
+        let visible = if hidden.is_some() { &[] } else { &request[..] };
+        tested.steps.extend(hidden.into_iter().chain(self.delivery(case, &round, visible)));
         tested.verified = self.follow_reply(&leg, &outcome, &mut tested.steps);
         if tested.verified {
             tested.steps.extend(retried.then(|| lossy(case, &round)));
@@ -81,7 +83,7 @@ impl<'a> Path<'a> {
         let inventory = case.inventory;
         let mut sites: BTreeSet<Site> =
             [&self.source, &self.destination].iter().flat_map(|side| inventory.sites(side)).collect();
-        let (mut traced, mut rounds) = (Vec::new(), 1..=MAX_ROUNDS);
+        let (mut traced, mut rounds) = (Vec::new(), 1..MAX_ROUNDS);
         loop {
             let flow = case.flow(self.protocol, self.from, self.to);
             let wait_ms = if traced.is_empty() { FIRST_WAIT_MS } else { WAIT_MS };
@@ -91,10 +93,14 @@ impl<'a> Path<'a> {
             };
             let (round, answer) = Round::run(case, &sites, flow, &traced, || case.act(site, action));
             let Answer::Outcome(outcome) = answer.filter(|_| round.states.contains_key(site))? else { return None };
+            if outcome == Outcome::PortInUse {
+                rounds.next()?;
+                continue;
+            }
             let known = sites.len();
             sites.extend(self.discover(case, &round).iter().flat_map(|side| inventory.sites(side)));
             let is_final = sites.len() == known && (outcome == Outcome::Completed || !traced.is_empty());
-            if is_final || rounds.next() == Some(MAX_ROUNDS) {
+            if is_final || rounds.next().is_none() {
                 return Some((round, outcome, !traced.is_empty()));
             }
             if outcome != Outcome::Completed {
@@ -223,6 +229,16 @@ fn lost(leg: &Leg<'_>) -> Vec<Step> {
     }
     steps.push(step);
     steps
+}
+
+/// Returns a step if the request's trail ends on a host that must have forwarded it, because it passes a reply back.
+fn rewritten(case: &Case<'_>, round: &Round, request: &[Hop<'_>]) -> Option<Step> {
+    let last = request.last().filter(|hop| !hop.seen.outgoing && hop.at.link.kind == "bridge")?;
+    let site = Some(last.at.site).filter(|site| site.space == Space::Host)?;
+    let replies = round.hops_of(Class::Reply).any(|hop| hop.at.site == site && hop.seen.outgoing);
+    let is_forwarded = replies && case.route_to(site, last.seen.destination.ip())? != Route::Local;
+    let summary = "A NAT rule changes the source port, which hides the rest of the path";
+    is_forwarded.then(|| Step::ok(StepKind::Nat, case.place(site), summary).with_status(Status::Unknown))
 }
 
 fn lossy(case: &Case<'_>, round: &Round) -> Step {

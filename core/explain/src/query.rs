@@ -147,6 +147,8 @@ pub enum Outcome {
     Refused,
     /// Nothing arrived.
     Silent,
+    /// Nothing was sent, because another socket has the source port.
+    PortInUse,
     /// The socket reported this error.
     Error(String),
 }

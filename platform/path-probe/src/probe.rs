@@ -38,6 +38,7 @@ pub(crate) fn send(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
     Ok(match result {
         Ok(outcome) => outcome,
         Err(Errno::CONNREFUSED) => Outcome::Refused,
+        Err(Errno::ADDRINUSE) => Outcome::PortInUse,
         Err(errno) => Outcome::Error(errno.to_string()),
     })
 }
@@ -86,6 +87,10 @@ fn handshake(socket: &OwnedFd, deadline: Instant) -> Result<Outcome, Errno> {
         Err(Errno::CONNRESET | Errno::PIPE) => Ok(true),
         result => result.map(|()| false),
     };
+    // An ICMP error also wakes the socket, and shutting down an unfinished connection would look like a reset.
+    if net::getpeername(socket).is_err() {
+        return Ok(if is_reset()? { Outcome::Completed } else { Outcome::Silent });
+    }
     // A firewall can pass the handshake and drop the rest. An acknowledged FIN rules that out without sending data.
     let _ = net::shutdown(socket, Shutdown::Write);
     let deadline = Instant::now() + ACK_WAIT;

@@ -1,7 +1,7 @@
 //! Linux bridges: those of overlays, the egress bridge and Docker's.
 
 use super::{Leg, interface};
-use crate::observation::{Mac, Space};
+use crate::observation::{Mac, Route, Space};
 use crate::query::Action;
 use crate::round::{Hop, Interface};
 use crate::{Cause, Step, StepKind};
@@ -20,7 +20,7 @@ pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: Mac) -> Option<Step> 
         return Some(step);
     }
     if bridge.link.mac == Some(mac) {
-        return None;
+        return hairpin(leg, hop);
     }
     let Some(port) = port_for(leg, hop, mac) else {
         let is_sent = matches!(site.space, Space::Overlay(_)) && hop.at.link.vxlan.is_none();
@@ -42,6 +42,20 @@ pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: Mac) -> Option<Step> 
             _ => "Use the container's address on a network that both sides are connected to".into(),
         };
         Step::failed(StepKind::Bridge, Cause::BridgePortBlocked, case.place_of(port), summary).with_fix(fix)
+    })
+}
+
+/// Reports a request for a port that a container on the same bridge publishes. With `br_netfilter`, the bridge
+/// translates the destination and switches the frame instead of routing it, which isolated ports do not allow.
+fn hairpin(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
+    let (case, site) = (leg.case, hop.at.site);
+    let (endpoint, to) = case.inventory.published(&site.host, leg.flow.protocol, hop.seen.destination)?;
+    let is_local = case.route_to(site, hop.seen.destination.ip())? == Route::Local;
+    (is_local && hop.at.link.port?.isolated).then(|| {
+        let summary = "With br_netfilter, containers cannot reach ports published on their own host";
+        Step::failed(StepKind::Bridge, Cause::Isolated, case.place_of(hop.at), summary)
+            .note(format!("The bridge sends the request straight to {to}, but its ports are isolated"))
+            .with_fix(format!("Connect to {} on network {} instead", endpoint.name, endpoint.network))
     })
 }
 

@@ -178,7 +178,6 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
         Some(_) => "Run `trunkline check` on that host, which may not have learned of the endpoint",
         None => "No container has this address. List the addresses in use with `trunkline endpoint ls`",
     };
-    (!has_entry).then(|| {
-        fail(last.at, format!("{} has no neighbor entry for {next_hop}", case.name(last.at.site))).with_fix(fix)
-    })
+    (!has_entry)
+        .then(|| fail(last.at, format!("{} has no neighbor entry for {next_hop}", case.name_of(last.at))).with_fix(fix))
 }
