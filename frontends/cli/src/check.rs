@@ -9,7 +9,7 @@ use api::call;
 use model::Timestamp;
 use model::view::{Finding, PeerCheck};
 
-/// What a passing check does not prove. It follows the table, because "no problems" is easily mistaken for "it works".
+/// The limits of the check. They follow the table, because "no problems" is easily mistaken for "it works".
 const NOT_TESTED: &str = "
 Not tested:
   connections to or from containers   trunkline explain SOURCE DESTINATION

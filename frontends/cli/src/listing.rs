@@ -112,7 +112,7 @@ impl Listing {
         }
     }
 
-    /// Returns whether the output is the default table, which is meant for people.
+    /// Returns whether the output is the default, human-readable table.
     pub(crate) fn is_table(&self) -> bool {
         matches!(self.format, Format::Table) && !self.quiet
     }

@@ -7,9 +7,9 @@ use crate::style::Tone;
 /// A tree with more entries than this is folded.
 const MAX_ENTRIES: usize = 60;
 /// Number of healthy children of each kind that an entry of a folded tree keeps.
-const KEPT_CHILDREN: usize = 5;
+const VISIBLE_CHILDREN: usize = 5;
 /// Number of healthy hosts that stay listed once the other hosts are collapsed.
-const KEPT_HOSTS: usize = 10;
+const VISIBLE_HOSTS: usize = 10;
 
 /// Folds `roots` in stages until the tree is small enough. Returns whether anything was hidden.
 pub(super) fn fold(roots: &mut Vec<Node>) -> bool {
@@ -20,11 +20,11 @@ pub(super) fn fold(roots: &mut Vec<Node>) -> bool {
         return false;
     }
     let mut folded = roots.clone();
-    folded.iter_mut().for_each(|root| fold_children(root, KEPT_CHILDREN));
+    folded.iter_mut().for_each(|root| fold_children(root, VISIBLE_CHILDREN));
     if size(&folded) <= MAX_ENTRIES {
         *roots = folded;
     } else {
-        limit(roots, Kind::Host, KEPT_HOSTS);
+        limit(roots, Kind::Host, VISIBLE_HOSTS);
         roots.iter_mut().for_each(collapse_other_host);
     }
     size(roots) < full_size
@@ -33,7 +33,7 @@ pub(super) fn fold(roots: &mut Vec<Node>) -> bool {
 /// Reduces another host to one line and its problems. Folds any other root as usual.
 fn collapse_other_host(root: &mut Node) {
     if root.kind != Kind::Host || root.is_local {
-        return fold_children(root, KEPT_CHILDREN);
+        return fold_children(root, VISIBLE_CHILDREN);
     }
     root.detail(Tone::Dim, count(containers(root), "container"));
     keep_problems(root);
