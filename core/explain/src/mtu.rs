@@ -1,7 +1,7 @@
 //! Tests whether full-size packets pass a path that small ones do.
 
 use crate::case::Case;
-use crate::diagnose::firewall_block;
+use crate::diagnose::{counted_block, firewall_block};
 use crate::inventory::Site;
 use crate::narrate::position;
 use crate::observation::{Class, Flow, Space};
@@ -96,14 +96,18 @@ impl Test<'_> {
         Some((round, mtu, passed))
     }
 
-    /// Looks for a firewall rule that drops the full-size packet, if the small one of `watched` got a reply.
+    /// Looks for a firewall rule or qdisc that drops the full-size packet, if the small one of `watched` got a reply.
     fn size_filter(&self, watched: &Round) -> Option<Step> {
         watched.hops_of(Class::Reply).find(|hop| hop.at.site == self.source && !hop.seen.outgoing)?;
         let flow = self.case.flow(Protocol::Icmp, self.flow.source, self.flow.destination);
         let traced = to_trace(self.case, watched);
         let send = || self.echo(flow, vec![FULL], SEARCH_WAIT_MS);
         let (round, _) = Round::run(self.case, &self.sites, flow, &traced, send);
-        firewall_block(self.case, &round)
+        // Other traffic also increases counters, so trust only those of the host on which the packet disappeared.
+        let last = |class, origin| trail::of_class(&round, origin, class).last().map(|hop| hop.at.site.host.clone());
+        let host = last(Class::Reply, self.destination).or_else(|| last(Class::Request, Some(self.source)));
+        let host = host.unwrap_or_else(|| self.source.host.clone());
+        firewall_block(self.case, &round).or_else(|| counted_block(self.case, &round, &host))
     }
 
     /// Finds the largest size below `failed` that passes.

@@ -56,6 +56,8 @@ pub struct State {
     pub sightings: Vec<Sighting>,
     /// The rules that dropped or rejected packets, if the firewall was traced.
     pub blocks: Vec<Block>,
+    /// The rules that exempted a traced packet from connection tracking, and therefore from NAT.
+    pub untracked: Vec<Block>,
     /// The parts of the firewall that could not be traced.
     pub gaps: Vec<String>,
     /// The local addresses of the sockets that accept the probe's protocol.

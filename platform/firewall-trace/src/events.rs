@@ -1,4 +1,4 @@
-//! Receives nftables trace events (net/netfilter/nf_tables_trace.c), and finds the packets that were dropped.
+//! Receives nftables trace events (net/netfilter/nf_tables_trace.c), and finds the rules that affected a packet.
 
 use crate::{Direction, marker::Role};
 use netlink_packet_core::{NetlinkBuffer, NlasIterator};
@@ -32,18 +32,30 @@ const VERDICT_CODE: u16 = 1;
 // Verdicts of linux/netfilter.h. The upper bits hold a queue number or an errno.
 const VERDICT_MASK: u32 = 0xff;
 const NF_DROP: u32 = 0;
+const NF_ACCEPT: u32 = 1;
 const NF_QUEUE: u32 = 3;
+const NFT_CONTINUE: u32 = u32::MAX;
 
 /// A subscription to the trace events of one namespace.
 pub(crate) struct Events(Socket);
 
-/// A packet of a traced flow that a rule or policy dropped, or passed to a userspace queue.
+/// The verdict of a rule or policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Dropped,
+    /// The packet was passed to a userspace queue.
+    Queued,
+    /// The packet continued, in a hook where the rule may have exempted it from connection tracking.
+    Passed,
+}
+
+/// A packet of a traced flow that matched a rule or reached a chain's policy.
 #[derive(Debug)]
-pub(crate) struct Dropped {
+pub(crate) struct Hit {
     pub(crate) flow: usize,
     pub(crate) direction: Direction,
     pub(crate) place: Place,
-    pub(crate) is_queued: bool,
+    pub(crate) outcome: Outcome,
     pub(crate) hook: Option<String>,
     pub(crate) headers: Option<Headers>,
 }
@@ -86,29 +98,29 @@ impl Events {
         Ok(Self(socket))
     }
 
-    /// Returns the distinct drops of the packets that `marker_table` marked, and whether all events were received.
-    pub(crate) fn drops(self, marker_table: &str) -> io::Result<(Vec<Dropped>, bool)> {
-        let (mut packets, mut drops, mut complete) = (HashMap::new(), Vec::<Dropped>::new(), true);
+    /// Returns the distinct hits of the packets that `marker_table` marked, and whether all events were received.
+    pub(crate) fn hits(self, marker_table: &str) -> io::Result<(Vec<Hit>, bool)> {
+        let (mut packets, mut hits, mut complete) = (HashMap::new(), Vec::<Hit>::new(), true);
         let mut datagram = Vec::with_capacity(8192);
         for _ in 0..MAX_EVENTS {
             datagram.clear();
             match self.0.recv(&mut datagram, 0) {
                 Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok((drops, complete)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok((hits, complete)),
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => complete = false,
                 Err(error) => return Err(error),
             }
             let Some(new) = follow(&datagram, marker_table, &mut packets) else { continue };
-            if !drops.iter().any(|old| (old.flow, old.direction, &old.place) == (new.flow, new.direction, &new.place)) {
-                drops.push(new);
+            if !hits.iter().any(|old| (old.flow, old.direction, &old.place) == (new.flow, new.direction, &new.place)) {
+                hits.push(new);
             }
         }
-        Ok((drops, false))
+        Ok((hits, false))
     }
 }
 
-/// Records one event in `packets`, and returns the drop that it reports, if any.
-fn follow(datagram: &[u8], marker_table: &str, packets: &mut HashMap<u32, Packet>) -> Option<Dropped> {
+/// Records one event in `packets`, and returns the hit that it reports, if any.
+fn follow(datagram: &[u8], marker_table: &str, packets: &mut HashMap<u32, Packet>) -> Option<Hit> {
     let message =
         NetlinkBuffer::new_checked(datagram).ok().filter(|message| message.message_type() == TRACE_MESSAGE)?;
     let [family, _, _, _, attributes @ ..] = message.payload() else { return None };
@@ -132,15 +144,14 @@ fn follow(datagram: &[u8], marker_table: &str, packets: &mut HashMap<u32, Packet
         }
     };
     let place = Place { family: family_name(*family)?, table, chain, handle };
-    let (hook, headers, is_queued) = (packet.hook.clone(), packet.headers, verdict & VERDICT_MASK == NF_QUEUE);
-    (is_queued || verdict & VERDICT_MASK == NF_DROP).then_some(Dropped {
-        flow,
-        direction,
-        place,
-        is_queued,
-        hook,
-        headers,
-    })
+    let is_before_conntrack = matches!(packet.hook.as_deref(), Some("prerouting" | "output"));
+    let outcome = match (verdict, verdict & VERDICT_MASK) {
+        (_, NF_DROP) => Outcome::Dropped,
+        (_, NF_QUEUE) => Outcome::Queued,
+        (NFT_CONTINUE | NF_ACCEPT, _) if is_before_conntrack && handle.is_some() => Outcome::Passed,
+        _ => return None,
+    };
+    Some(Hit { flow, direction, place, outcome, hook: packet.hook.clone(), headers: packet.headers })
 }
 
 /// Returns the nftables name of an `NFPROTO_*` constant.

@@ -4,14 +4,14 @@
 
 use crate::{
     Direction, Flow, Owner, Protocol,
-    events::{Dropped, Headers, Place},
+    events::{Headers, Hit, Place},
     flow::optional,
 };
 
 /// An exception for the flow of a dropped packet.
 pub(crate) struct Exception<'a> {
     pub(crate) flow: &'a Flow,
-    pub(crate) dropped: &'a Dropped,
+    pub(crate) hit: &'a Hit,
     /// Whether the chain already accepts established connections before it drops.
     pub(crate) accepts_replies: bool,
 }
@@ -29,7 +29,7 @@ enum Selector {
 impl Exception<'_> {
     /// Returns the shell command for the tool that manages the chain. `iptables` is set if that is an iptables command.
     pub(crate) fn command(&self, owner: Owner, iptables: Option<&str>) -> Option<String> {
-        let Place { family, table, chain, .. } = &self.dropped.place;
+        let Place { family, table, chain, .. } = &self.hit.place;
         let native = match owner {
             Owner::Trunkline => return None,
             Owner::Firewalld => return self.firewalld(),
@@ -52,16 +52,16 @@ impl Exception<'_> {
     }
 
     fn is_at(&self, hook: &str) -> bool {
-        self.dropped.hook.as_deref() == Some(hook)
+        self.hit.hook.as_deref() == Some(hook)
     }
 
     fn selectors(&self) -> Option<Vec<Selector>> {
         if self.flow.protocol == Protocol::Neighbor {
             return Some(vec![Selector::Neighbor]);
         }
-        let packet = Selector::Packet(self.dropped.headers?);
-        let is_tracked = matches!(self.dropped.place.family, "ip" | "ip6" | "inet");
-        Some(match self.dropped.direction {
+        let packet = Selector::Packet(self.hit.headers?);
+        let is_tracked = matches!(self.hit.place.family, "ip" | "ip6" | "inet");
+        Some(match self.hit.direction {
             Direction::Reply if is_tracked && (self.is_at("input") || self.is_at("forward")) => {
                 vec![Selector::Established]
             }
@@ -76,7 +76,7 @@ impl Exception<'_> {
     /// Returns the name and value of the field that holds the server's port.
     fn server_port(&self, headers: &Headers) -> Option<(&'static str, u16)> {
         let (source, destination) = headers.ports.filter(|_| self.flow.protocol != Protocol::Icmp)?;
-        Some(if self.dropped.direction == Direction::Request { ("dport", destination) } else { ("sport", source) })
+        Some(if self.hit.direction == Direction::Request { ("dport", destination) } else { ("sport", source) })
     }
 
     fn nft_match(&self, selector: &Selector) -> String {
@@ -108,7 +108,7 @@ impl Exception<'_> {
     }
 
     fn firewalld(&self) -> Option<String> {
-        let headers = self.dropped.headers?;
+        let headers = self.hit.headers?;
         let change = match self.server_port(&headers) {
             Some(("dport", port)) if self.is_at("input") => format!("--add-port={port}/{}", self.flow.transport()),
             _ if self.is_at("forward") => format!("--zone=trusted --add-source={}", headers.source),
@@ -118,9 +118,9 @@ impl Exception<'_> {
     }
 
     fn ufw(&self) -> Option<String> {
-        let headers = self.dropped.headers?;
+        let headers = self.hit.headers?;
         let (_, port) = self.server_port(&headers).filter(|(field, _)| *field == "dport")?;
-        let verb = match self.dropped.hook.as_deref()? {
+        let verb = match self.hit.hook.as_deref()? {
             "forward" => "route prepend allow",
             "output" => "prepend allow out",
             _ => "prepend allow",

@@ -65,27 +65,28 @@ impl Trace {
         result
             .and_then(|thread| thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread panicked"))))
             .unwrap_or_else(|error| Report {
-                blocks: Vec::new(),
                 gaps: vec![format!("failed to read the firewall trace: {error}")],
+                ..Report::default()
             })
     }
 
     fn collect(self) -> io::Result<Report> {
         let Self { flows, namespace, nftables, counters, mut gaps } = self;
         move_into_link_name_space(namespace?.as_fd(), Some(LinkNameSpaceType::Network))?;
-        let mut blocks = Vec::new();
+        let mut blocks = Vec::<Block>::new();
         if let Some(Nftables { ruleset, events, marker }) = nftables {
-            let (drops, complete) = events.drops(marker.table())?;
+            let (hits, complete) = events.hits(marker.table())?;
             drop(marker);
             if !complete {
                 gaps.push("some nftables trace events were lost".to_owned());
             }
-            blocks.extend(drops.iter().filter_map(|drop| ruleset.describe(drop, flows.get(drop.flow)?)));
+            blocks.extend(hits.iter().filter_map(|hit| ruleset.describe(hit, flows.get(hit.flow)?)));
         }
         blocks.extend(Counters::read(&mut gaps).increased_since(&counters, &flows));
         gaps.sort();
         gaps.dedup();
-        Ok(Report { blocks, gaps })
+        let (untracked, blocks) = blocks.into_iter().partition(|block| block.action == Action::Untrack);
+        Ok(Report { blocks, untracked, gaps })
     }
 }
 

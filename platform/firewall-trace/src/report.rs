@@ -8,6 +8,8 @@ use std::fmt;
 pub struct Report {
     /// The traced blocks in the order in which they first occurred, followed by those inferred from counters.
     pub blocks: Vec<Block>,
+    /// The nftables rules that exempted a packet from connection tracking, which also keeps NAT from applying.
+    pub untracked: Vec<Block>,
     /// Descriptions of what could not be traced, and why.
     pub gaps: Vec<String>,
 }
@@ -18,7 +20,7 @@ pub struct Block {
     /// The index of the packet's flow, and its direction. `None` if the block was inferred from a counter, which other
     /// traffic may have increased.
     pub packet: Option<(usize, Direction)>,
-    /// Whether the sender was notified.
+    /// The rule's effect.
     pub action: Action,
     /// The rule's position, such as "rule 1 of the iptables FORWARD chain".
     pub location: String,
@@ -33,13 +35,15 @@ pub struct Block {
     pub fix: Option<String>,
 }
 
-/// The way in which a packet was discarded.
+/// The effect of a rule on a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// The packet was discarded silently.
     Drop,
     /// The sender received an ICMP error or a TCP reset.
     Reject,
+    /// The packet continued without connection tracking. This occurs only in [`Report::untracked`].
+    Untrack,
 }
 
 /// The software that manages a rule, as indicated by the names of its table and chain.
@@ -86,6 +90,7 @@ impl fmt::Display for Action {
         f.write_str(match self {
             Self::Drop => "dropped",
             Self::Reject => "rejected",
+            Self::Untrack => "exempted from connection tracking",
         })
     }
 }

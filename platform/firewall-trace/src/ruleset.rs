@@ -5,7 +5,7 @@
 
 use crate::{
     Action, Block, Flow, Owner,
-    events::{Dropped, Place},
+    events::{Hit, Outcome, Place},
     fix::Exception,
     program::{is_plain, printable, run},
     report::iptables_location,
@@ -84,9 +84,9 @@ impl Ruleset {
         (is_builtin && chains.any(|chain| chain.name == chain.hook.to_uppercase())).then_some(program)
     }
 
-    /// Looks up the rule that dropped a packet of `flow`. Returns `None` if the packet was queued and may have passed.
-    pub(crate) fn describe(&self, dropped: &Dropped, flow: &Flow) -> Option<Block> {
-        let Place { family, table, chain, handle } = &dropped.place;
+    /// Looks up the rule that a packet of `flow` matched. Returns `None` if the rule may have been harmless.
+    pub(crate) fn describe(&self, hit: &Hit, flow: &Flow) -> Option<Block> {
+        let Place { family, table, chain, handle } = &hit.place;
         let is_plain = is_plain(table) && is_plain(chain);
         let listing = is_plain.then(|| run("nft", &["-a", "-s", "-t", "list", "chain", family, table, chain]).ok());
         let listing = listing.flatten().unwrap_or_default();
@@ -102,14 +102,17 @@ impl Ruleset {
             }
             (Some(handle), None) => (format!("a rule of {name}"), format!("handle {handle}")),
         };
-        let iptables = self.iptables(&dropped.place).filter(|_| is_plain && handle.is_some() == position.is_some());
+        let iptables = self.iptables(&hit.place).filter(|_| is_plain && handle.is_some() == position.is_some());
         let iptables = iptables.and_then(|program| Some((program, iptables_rule(program, table, chain, position)?)));
         if let Some((program, text)) = &iptables {
             (location, rule) = (iptables_location(program, table, chain, position), printable(text));
         }
-        if dropped.is_queued && (rule.contains("bypass") || has_queue_listener()) {
-            return None;
-        }
+        let action = match hit.outcome {
+            Outcome::Queued if rule.contains("bypass") || has_queue_listener() => return None,
+            Outcome::Passed if rule.to_lowercase().contains("notrack") => Action::Untrack,
+            Outcome::Passed => return None,
+            Outcome::Dropped | Outcome::Queued => Action::of(&rule),
+        };
 
         let owner = match Owner::of(table, chain) {
             // ufw blocks with the policies of the built-in chains.
@@ -118,10 +121,9 @@ impl Ruleset {
         };
         let earlier = rules.get(..index.unwrap_or(rules.len())).unwrap_or_default();
         let accepts_replies = earlier.iter().any(|(_, text)| text.contains("established"));
-        let exception = Exception { flow, dropped, accepts_replies };
+        let exception = Exception { flow, hit, accepts_replies };
         let fix = is_plain.then(|| exception.command(owner, iptables.map(|(program, _)| program))).flatten();
-        let action = Action::of(&rule);
-        let (packet, hook) = (Some((dropped.flow, dropped.direction)), dropped.hook.clone());
+        let (packet, hook) = (Some((hit.flow, hit.direction)), hit.hook.clone());
         Some(Block { packet, action, location, rule, owner, hook, fix })
     }
 }

@@ -7,6 +7,7 @@ use crate::observation::{Block, State, Traced};
 use crate::round::Round;
 use crate::step::list;
 use crate::{Cause, Direction, Step, StepKind};
+use model::HostId;
 
 /// Reports a rule that was seen to stop a packet that `select` accepts, preferably where the trail ends.
 pub(super) fn traced(leg: &Leg<'_>, select: impl Fn(Traced, Direction) -> bool) -> Option<Step> {
@@ -25,6 +26,12 @@ pub(crate) fn any(case: &Case<'_>, round: &Round) -> Option<Step> {
         }
         _ => None,
     })
+}
+
+/// Reports a rule or qdisc on `host` whose drop counter increased during the round.
+pub(crate) fn counted_on(case: &Case<'_>, round: &Round, host: &HostId) -> Option<Step> {
+    let (site, state, block) = blocks(round).find(|(site, _, block)| site.host == *host && block.packet.is_none())?;
+    Some(step(case, site, state, block, "packet").note("Its drop counter increased during the probe"))
 }
 
 fn blocks(round: &Round) -> impl Iterator<Item = (&Site, &State, &Block)> {

@@ -47,6 +47,7 @@ impl Leg<'_> {
         let last = self.trail.last().copied();
         let is_received = |hop: Hop<'_>| !hop.seen.outgoing && hop.seen.tunnel.is_none() && hop.at.link.port.is_none();
         let arrived = last.is_some_and(|hop| is_received(hop) && Some(hop.at.site) == self.to.site.as_ref());
+        let is_accepted = arrived && last.is_some_and(|hop| hop.at.has(hop.seen.destination.ip()));
         let en_route = |check: fn(&Self) -> Option<Step>| if arrived { None } else { check(self) };
         if let Some(step) = en_route(interface::of_sender).or_else(|| en_route(routing::detour)) {
             return Loss::AtOrigin(step.with_direction(self.direction));
@@ -56,7 +57,7 @@ impl Leg<'_> {
             .or_else(|| {
                 firewall::traced(self, |traced, way| matches!(traced, Traced::Probe(_)) && way == self.direction)
             })
-            .or_else(|| en_route(interface::of_receiver))
+            .or_else(|| if is_accepted { None } else { interface::of_receiver(self) })
             .or_else(|| en_route(|leg| address::duplicate(leg.case, leg.round, leg.to)))
             .or_else(|| en_route(switch::isolated_siblings))
             .or_else(|| neighbor::wrong_mac(self))
@@ -131,4 +132,4 @@ impl Leg<'_> {
     }
 }
 
-pub(crate) use firewall::any as firewall_block;
+pub(crate) use firewall::{any as firewall_block, counted_on as counted_block};

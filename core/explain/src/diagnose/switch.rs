@@ -133,9 +133,15 @@ fn untranslated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
             leg.case.name(hop.at.site),
             hop.seen.source.ip()
         );
-        Step::failed(StepKind::Nat, Cause::NatMissing, leg.case.place_of(hop.at), summary)
-            .note(format!("No masquerade rule applied to it after {}", bridge.at.link.name))
-            .with_fix("Look for NAT or notrack rules that take precedence, and run `trunkline check` on that host")
+        let step = Step::failed(StepKind::Nat, Cause::NatMissing, leg.case.place_of(hop.at), summary);
+        match hop.at.state.untracked.iter().find_map(|rule| Some((rule, rule.fix.as_ref()?))) {
+            Some((rule, fix)) => step
+                .note(format!("NAT needs connection tracking, which {} turns off: {}", rule.location, rule.rule))
+                .with_fix(leg.case.run_at(hop.at, fix)),
+            None => step
+                .note(format!("No masquerade rule applied to it after {}", bridge.at.link.name))
+                .with_fix("Look for NAT rules that take precedence, and run `trunkline check` on that host"),
+        }
     })
 }
 

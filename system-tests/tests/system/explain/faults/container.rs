@@ -70,6 +70,20 @@ pub(super) const FIREWALLS: &[Fault] = &[
         expect: fails("firewall", "firewall_drop").at("ov2").showing(&["meta length > 600 drop"]),
     },
     Fault {
+        name: "a qdisc drops large packets",
+        path: "ov1 ov2",
+        inject: &[Sh("ov2", "tc qdisc add dev eth0 root tbf rate 10mbit burst 1000 limit 30000")],
+        undo: &[Sh("ov2", "tc qdisc del dev eth0 root")],
+        expect: fails("firewall", "traffic_control_drop").at("ov2").showing(&["tbf"]),
+    },
+    Fault {
+        name: "the destination cannot resolve the source",
+        path: "-6 ov1 ov2:80",
+        inject: &[Sh("ov2", "drop inet input meta l4proto icmpv6; ip -6 neighbor flush all")],
+        undo: &[Sh("ov2", "undrop inet")],
+        expect: fails("firewall", "firewall_drop").at("ov2").on_reply().showing(&["inet f c"]),
+    },
+    Fault {
         name: "a qdisc drops all packets",
         path: "ov1 ov2:80",
         inject: &[Sh("ov1", "tc qdisc add dev eth0 root pfifo limit 0")],

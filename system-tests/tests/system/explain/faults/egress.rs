@@ -22,7 +22,9 @@ pub(super) const FAULTS: &[Fault] = &[
         path: "ov1 203.0.113.10:80",
         inject: &[Sh("h1", "iptables -t raw -I PREROUTING -d 203.0.113.10 -j NOTRACK")],
         undo: &[Sh("h1", "iptables -t raw -D PREROUTING 1")],
-        expect: fails("nat", "nat_missing").at("h1"),
+        expect: fails("nat", "nat_missing")
+            .at("h1")
+            .showing(&["rule 1 of the iptables PREROUTING chain in the raw table"]),
     },
     Fault {
         name: "the host has no default route",

@@ -108,6 +108,20 @@ pub(super) const ADDRESSING: &[Fault] = &[
         expect: fails("route", "reverse_path_filter").at("lan2").showing(&["rp_filter"]),
     },
     Fault {
+        name: "a policy rule discards replies",
+        path: "lan1 lan2:80",
+        inject: &[Sh("lan2", "ip route add blackhole default table 100; ip rule add ipproto tcp sport 80 table 100")],
+        undo: &[Sh("lan2", "ip rule del table 100")],
+        expect: fails("route", "no_route").at("lan2").on_reply(),
+    },
+    Fault {
+        name: "the destination's static neighbor entry is wrong",
+        path: "lan1 lan2:80",
+        inject: &[Sh("lan2", "ip neighbor replace $lan1 lladdr 02:00:00:00:00:99 dev eth0")],
+        undo: &[Sh("lan2", "ip neighbor del $lan1 dev eth0")],
+        expect: fails("neighbor", "wrong_neighbor").at("lan2").on_reply().showing(&["02:00:00:00:00:99"]),
+    },
+    Fault {
         name: "a static neighbor entry is wrong",
         path: "lan1 lan2:80",
         inject: &[Sh("lan1", "ip neighbor replace $lan2 lladdr 02:00:00:00:00:99 dev eth0")],

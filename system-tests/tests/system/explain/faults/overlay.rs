@@ -60,6 +60,16 @@ pub(super) const PLAIN: &[Fault] = &[
         expect: fails("bridge", "bridge_port_blocked").at("h2").showing(&["vxlan0"]),
     },
     Fault {
+        name: "an IPsec policy discards VXLAN",
+        path: "ov1 ov2:80",
+        inject: &[Sh(
+            "h2",
+            "ip xfrm policy add src 192.168.1.11 proto udp dport 4789 dir in tmpl proto esp mode transport",
+        )],
+        undo: &[Sh("h2", "ip xfrm policy flush")],
+        expect: fails("firewall", "kernel_drop").at("h2").showing(&["IPsec"]),
+    },
+    Fault {
         name: "the container has changed its MAC address",
         path: "ov1 ov2:80",
         inject: &[Sh("ov2", "ip link set eth0 address 02:00:00:00:00:99")],
