@@ -52,7 +52,7 @@ pub struct Instruction(pub u16, pub u8, pub u8, pub u32);
 pub enum CaptureMessage {
     /// Describes an interface before its first packet. Interfaces are numbered from 0, in the order of these messages.
     Interface(CapturedInterface),
-    /// Every host is now capturing or has failed.
+    /// Every host is now capturing or has failed. No packet precedes this message.
     Started,
     /// A captured packet.
     Packet(CapturedPacket),

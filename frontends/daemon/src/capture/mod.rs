@@ -98,14 +98,16 @@ fn run(app: &App, query: &CaptureQuery, hosts: &[HostView], queue: &Queue) -> Re
                 Some(Ok(reason)) => ending = reason,
                 None => {}
             }
-            if starting.remove(&index) && starting.is_empty() {
-                if queue.interfaces() == 0 && !errors.is_empty() {
-                    return Err(errors.remove(0));
-                }
-                queue.push(CaptureMessage::Started);
+            let was_starting = starting.remove(&index);
+            if !starting.is_empty() {
+                continue;
             }
-            if starting.is_empty() {
-                errors.drain(..).for_each(|error| queue.push(CaptureMessage::Warning(error.message)));
+            if was_starting && queue.interfaces() == 0 && !errors.is_empty() {
+                return Err(errors.remove(0));
+            }
+            errors.drain(..).for_each(|error| queue.push(CaptureMessage::Warning(error.message)));
+            if was_starting {
+                queue.push(CaptureMessage::Started);
             }
         }
         Ok(ending)

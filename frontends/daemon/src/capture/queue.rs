@@ -28,13 +28,15 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct State {
-    messages: VecDeque<CaptureMessage>,
+    /// Messages other than packets, which overtake the packets.
+    messages: Vec<CaptureMessage>,
+    packets: VecDeque<CapturedPacket>,
     bytes: usize,
-    /// The number of interfaces that were added, and that were taken from the queue.
-    added: u32,
-    taken: u32,
+    interfaces: u32,
     /// Unreported drops by interface. They overtake the packets, so that a client that quits early has seen them.
     dropped: BTreeMap<u32, u64>,
+    /// Packets are held until this is set, so that a client that needs only a few still learns which hosts failed.
+    is_started: bool,
     is_stopped: bool,
 }
 
@@ -59,17 +61,17 @@ impl Queue {
     /// Announces an interface and returns its number.
     pub(super) fn add_interface(&self, interface: CapturedInterface) -> Result<u32, ApiError> {
         let mut state = self.state.lock();
-        if state.added == MAX_INTERFACES {
+        if state.interfaces == MAX_INTERFACES {
             let message = format!("the capture has reached its limit of {MAX_INTERFACES} interfaces");
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
         }
-        state.messages.push_back(CaptureMessage::Interface(interface));
-        state.added += 1;
-        Ok(state.added - 1)
+        state.messages.push(CaptureMessage::Interface(interface));
+        state.interfaces += 1;
+        Ok(state.interfaces - 1)
     }
 
     pub(super) fn interfaces(&self) -> u32 {
-        self.state.lock().added
+        self.state.lock().interfaces
     }
 
     /// Adds a packet, or counts it as dropped if the queue is full.
@@ -79,7 +81,7 @@ impl Queue {
             return state.count_dropped(packet.interface, 1);
         }
         state.bytes += size(&packet);
-        state.messages.push_back(CaptureMessage::Packet(packet));
+        state.packets.push_back(packet);
         self.changed.notify_one();
     }
 
@@ -91,7 +93,9 @@ impl Queue {
 
     /// Adds a message that is sent at most once per host, and therefore needs no limit.
     pub(super) fn push(&self, message: CaptureMessage) {
-        self.state.lock().messages.push_back(message);
+        let mut state = self.state.lock();
+        state.is_started |= message == CaptureMessage::Started;
+        state.messages.push(message);
         self.changed.notify_one();
     }
 
@@ -126,27 +130,28 @@ impl Queue {
     /// Waits for the next messages. Returns `None` if the capture has stopped and the queue is empty.
     fn take(&self) -> Option<Vec<CaptureMessage>> {
         let mut state = self.state.lock();
-        self.changed.wait_while_for(&mut state, |state| state.messages.is_empty() && !state.is_stopped, IDLE_INTERVAL);
-        let (mut batch, limit) = (Vec::new(), state.bytes.saturating_sub(MAX_BATCH_BYTES));
-        while state.bytes >= limit
-            && let Some(message) = state.messages.pop_front()
-        {
-            match &message {
-                CaptureMessage::Packet(packet) => state.bytes -= size(packet),
-                CaptureMessage::Interface(_) => state.taken += 1,
-                _ => {}
+        self.changed.wait_while_for(&mut state, |state| !state.is_ready(), IDLE_INTERVAL);
+        let mut batch = std::mem::take(&mut state.messages);
+        if state.is_started {
+            let dropped = std::mem::take(&mut state.dropped).into_iter();
+            batch.extend(dropped.map(|(interface, packets)| CaptureMessage::Dropped { interface, packets }));
+            let limit = state.bytes.saturating_sub(MAX_BATCH_BYTES);
+            while state.bytes >= limit
+                && let Some(packet) = state.packets.pop_front()
+            {
+                state.bytes -= size(&packet);
+                batch.push(CaptureMessage::Packet(packet));
             }
-            batch.push(message);
         }
-        let taken = state.taken;
-        let unannounced = state.dropped.split_off(&taken);
-        let dropped = std::mem::replace(&mut state.dropped, unannounced);
-        batch.extend(dropped.into_iter().map(|(interface, packets)| CaptureMessage::Dropped { interface, packets }));
         if batch.is_empty() { (!state.is_stopped).then(|| vec![CaptureMessage::Idle]) } else { Some(batch) }
     }
 }
 
 impl State {
+    fn is_ready(&self) -> bool {
+        self.is_stopped || !self.messages.is_empty() || (self.is_started && !self.packets.is_empty())
+    }
+
     fn count_dropped(&mut self, interface: u32, packets: u64) {
         let count = self.dropped.entry(interface).or_default();
         *count = count.saturating_add(packets);
@@ -154,7 +159,7 @@ impl State {
 }
 
 fn size(packet: &CapturedPacket) -> usize {
-    size_of::<CaptureMessage>() + packet.data.capacity()
+    size_of::<CapturedPacket>() + packet.data.capacity()
 }
 
 /// Encodes each message as a line of JSON.

@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::capture::query::CaptureQuery;
 use crate::capture::queue::Queue;
-use crate::capture::taps::Taps;
+use crate::capture::taps::{Taps, is_handed_off};
 use crate::capture::target::{Target, ambiguous};
 use crate::response::ApiError;
 use axum::http::StatusCode;
@@ -17,10 +17,8 @@ use std::time::{Duration, Instant};
 
 /// Interval for closing the sockets of stopped containers, which keep their namespaces alive until then.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Minimum interval for listing the endpoints.
+/// Minimum interval for listing the endpoints, and for looking for the interfaces that have no socket yet.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
-/// How long to keep listing after an event. Docker moves an interface into its container without a further event.
-const RELIST_TIME: Duration = Duration::from_secs(5);
 
 /// The endpoints to capture.
 enum Selection {
@@ -100,13 +98,18 @@ fn read(
     updates: &Receiver<Update>,
 ) -> Result<Ending, ApiError> {
     let (started, duration) = (Instant::now(), query.duration_seconds.map_or(Duration::MAX, Duration::from_secs));
+    let (mut endpoints, mut searched) = (Vec::new(), started);
     while !queue.is_stopped() && started.elapsed() < duration {
         taps.read_for(CHECK_INTERVAL.min(duration.saturating_sub(started.elapsed())))?;
         taps.remove_detached()?;
         match updates.try_iter().last() {
-            Some(Some(endpoints)) => taps.add(&endpoints, false)?,
+            Some(Some(latest)) => endpoints = latest,
             Some(None) => return Ok(Ending::NetworkRemoved),
             None => {}
+        }
+        if searched.elapsed() >= LIST_INTERVAL {
+            taps.add(&endpoints, false)?;
+            searched = Instant::now();
         }
         if taps.is_empty() && matches!(query.target, Target::Container(_)) {
             return Ok(Ending::ContainerStopped);
@@ -124,15 +127,15 @@ fn watch(
     updates: &Sender<Update>,
     finished: &Receiver<()>,
 ) {
-    let (mut changed, mut listed) = (None::<Instant>, Instant::now());
+    let (mut is_stale, mut listed) = (true, Instant::now());
     while finished.recv_timeout(CHECK_INTERVAL) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
         let mut has_network_event = false;
         loop {
             match events.next(Duration::ZERO) {
                 RecvResult::Event(event) if event.object == "network" => has_network_event = true,
                 RecvResult::Event(event) if event.object != "endpoint" => {}
-                RecvResult::Event(_) => changed = Some(Instant::now()),
-                RecvResult::Lagged => (events, changed) = (engine.subscribe_events(None).1, Some(Instant::now())),
+                RecvResult::Event(_) => is_stale = true,
+                RecvResult::Lagged => (events, is_stale) = (engine.subscribe_events(None).1, true),
                 RecvResult::Timeout | RecvResult::Closed => break,
             }
         }
@@ -140,9 +143,11 @@ fn watch(
             let _ = updates.send(None);
             return;
         }
-        if changed.is_some() && listed.elapsed() >= LIST_INTERVAL {
-            changed = changed.filter(|time| time.elapsed() < RELIST_TIME);
-            let _ = updates.send(Some(selection.filter(local_endpoints(engine))));
+        if is_stale && listed.elapsed() >= LIST_INTERVAL {
+            let endpoints = local_endpoints(engine);
+            // There is no event when Docker moves an interface into its container.
+            is_stale = endpoints.iter().any(is_handed_off);
+            let _ = updates.send(Some(selection.filter(endpoints)));
             listed = Instant::now();
         }
     }

@@ -73,8 +73,7 @@ impl<'a> Taps<'a> {
     }
 
     fn find_link(&self, endpoint: &EndpointView, is_egress: bool) -> Option<LinkInfo> {
-        // This is the path of an endpoint that Docker has not moved into its container yet.
-        if endpoint.path == Path::new("/proc/self/ns/net") {
+        if is_handed_off(endpoint) {
             return None;
         }
         let netns = Netns::Sandbox(SandboxPath { path: endpoint.path.clone(), id: endpoint.namespace.clone() });
@@ -180,6 +179,11 @@ impl<'a> Taps<'a> {
         close(taps);
         Ok(())
     }
+}
+
+/// Returns whether the endpoint's interface is still in the host's namespace, waiting for Docker to move it.
+pub(super) fn is_handed_off(endpoint: &EndpointView) -> bool {
+    endpoint.path == Path::new("/proc/self/ns/net")
 }
 
 /// Closes sockets concurrently, because each waits for an RCU grace period (`packet_release` in af_packet.c).

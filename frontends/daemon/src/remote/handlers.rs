@@ -17,9 +17,12 @@ const HANDLERS: &[Handler] = &[
     Handler::of::<crate::stats::StatsQuery>(),
 ];
 
+/// Takes a query as JSON, and returns its response as JSON.
+type Run = fn(&App, &[u8], &mut Incoming<'_>) -> Result<Vec<u8>, ApiError>;
+
 struct Handler {
     name: &'static str,
-    run: fn(&App, &[u8], &mut Incoming<'_>) -> Result<Vec<u8>, ApiError>,
+    run: Run,
 }
 
 impl Handler {

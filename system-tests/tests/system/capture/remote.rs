@@ -82,6 +82,11 @@ fn capture_works_with_consul_and_ends_when_the_host_is_lost() {
     let report = capture.wait(1);
     assert!(report.contains("[cluster_unreachable]") && report.contains("port 7947"), "{report}");
     until!(capture_threads(&cluster.daemons[1]) == 0);
+
+    // The local packets are enough for the count long before the silent host times out.
+    let _ping = cluster.ping(0, "c0", "10.9.0.11", 600);
+    let report = cluster.cli(0, "capture net -c 1 icmp").stderr;
+    assert!(report.contains("warning: failed to query host h1") && report.contains("incomplete"), "{report}");
 }
 
 #[test]
