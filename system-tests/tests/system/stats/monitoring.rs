@@ -53,7 +53,8 @@ impl<'h> Prometheus<'h> {
     fn start(host: &'h Host) -> Self {
         let directory = TempDir::new().unwrap();
         let targets = json!([{"targets": ["127.0.0.1:9477"]}]);
-        let job = json!({"job_name": "trunkline", "scrape_interval": "2s", "static_configs": targets});
+        // A shorter interval would also shorten the scrape timeout, which a loaded machine then exceeds.
+        let job = json!({"job_name": "trunkline", "scrape_interval": "10s", "static_configs": targets});
         let config = json!({"rule_files": [file("alerts.yml")], "scrape_configs": [job]});
         let path = |name| directory.path().join(name).display().to_string();
         fs::write(path("prometheus.yml"), config.to_string()).unwrap();
@@ -163,13 +164,13 @@ fn prometheus_has_data_for_the_dashboard_and_the_alerts() {
     until!(prometheus.has_data("up == 1"));
     let (dashboard, alerts) = (dashboard_queries(), alert_selectors(&prometheus.get("rules")));
     assert!(dashboard.len() > 30 && alerts.len() > 30, "{dashboard:?} {alerts:?}");
-    let (mut empty, deadline) = (&dashboard | &alerts, Instant::now() + Duration::from_secs(120));
+    let (mut empty, deadline) = (&dashboard | &alerts, Instant::now() + Duration::from_secs(300));
     while !empty.is_empty() {
         assert!(Instant::now() < deadline, "no data for {empty:#?}");
         // Quantiles need events between two scrapes.
         cluster.ok(0, "run --rm --net app true");
         cluster.ok(0, "exec web dig +tries=1 @169.254.53.53 web localhost");
-        std::thread::sleep(Duration::from_secs(2));
+        std::thread::sleep(Duration::from_secs(5));
         empty.retain(|query| !prometheus.has_data(query));
     }
     for query in [
