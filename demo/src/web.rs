@@ -78,7 +78,7 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
         signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
     let cli = format!("sudo {} --socket {}", daemons[0].program().display(), daemons[0].socket().display());
-    print_line(&format!(
+    print_line(format!(
         "\nOpen {}\n\nOne thing is broken: worker cannot reach redis:6379. Use Explain on the page to find out why.\n\
          To use the command line: {cli} status\n\nPress Ctrl-C to stop and clean up.",
         server.url()

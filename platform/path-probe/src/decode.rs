@@ -218,7 +218,7 @@ mod tests {
         let seen = decode(&frame).unwrap();
         assert_eq!((seen.class, seen.mss, seen.destination.port()), (Class::Request, Some(1280), 80));
         assert_eq!(seen.tunnel.map(|tunnel| (tunnel.vni, tunnel.destination.port())), Some((258, 4789)));
-        (0..frame.len()).for_each(|length| drop(decode(&frame[..length])));
+        (0..frame.len()).for_each(|length| _ = decode(&frame[..length]));
     }
 
     #[test]
