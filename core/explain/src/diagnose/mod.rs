@@ -47,7 +47,11 @@ impl Leg<'_> {
         let last = self.trail.last().copied();
         let is_received = |hop: Hop<'_>| !hop.seen.outgoing && hop.seen.tunnel.is_none() && hop.at.link.port.is_none();
         let arrived = last.is_some_and(|hop| is_received(hop) && Some(hop.at.site) == self.to.site.as_ref());
-        let is_accepted = arrived && last.is_some_and(|hop| hop.at.has(hop.seen.destination.ip()));
+        let is_addressee = |hop: Hop<'_>| {
+            let has_mac = hop.seen.macs.zip(hop.at.link.mac).is_none_or(|((_, to), own)| to == own);
+            has_mac && hop.at.has(hop.seen.destination.ip())
+        };
+        let is_accepted = arrived && last.is_some_and(is_addressee);
         let en_route = |check: fn(&Self) -> Option<Step>| if arrived { None } else { check(self) };
         if let Some(step) = en_route(interface::of_sender).or_else(|| en_route(routing::detour)) {
             return Loss::AtOrigin(step.with_direction(self.direction));

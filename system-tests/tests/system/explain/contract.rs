@@ -29,6 +29,16 @@ fn verdict_claims_only_what_was_verified() {
         let _silent = lab.enter("ov2", || UdpSocket::bind("0.0.0.0:9").unwrap());
         assert_eq!(outcome("ov1 ov2:9/udp"), json!(["inconclusive", "no_reply"]));
         assert_eq!(outcome("ov1 missing.example.com:80"), json!(["unreachable", "dns_name_not_found"]));
+        // Without pings, a path that loses large packets would look the same.
+        lab.sh("internet", "drop inet input icmp type echo-request");
+        assert_eq!(outcome("ov1 203.0.113.10:80"), json!(["inconclusive", "mtu_unverified"]));
+
+        // The address in the store works, but an application would use the one in /etc/hosts.
+        lab.sh("h1", "echo 10.9.0.77 ov2 >/run/hosts; trunkline exec ov1 mount --bind /run/hosts /etc/hosts");
+        assert!(lab.sh("h1", "trunkline exec ov1 getent ahostsv4 ov2").starts_with("10.9.0.77"));
+        assert_eq!(outcome("ov1 ov2:80"), json!(["unreachable", "dns_wrong_address"]));
+        lab.sh("h1", "trunkline exec ov1 umount /etc/hosts");
+
         for arguments in ["ov1", "nosuch ov2", "ov1 ov2:99999", "ov1 ov2:80/sctp"] {
             assert_eq!(lab.explain_output("h1", arguments).code(), Some(2), "{arguments}");
         }

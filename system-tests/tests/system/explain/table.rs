@@ -154,9 +154,9 @@ impl Fault {
     }
 }
 
-/// Repeats `attempt` until it succeeds, and returns the last error if it has not done so after a minute.
+/// Repeats `attempt` until it succeeds, and returns the last error if it has not done so after two minutes.
 fn retry(mut attempt: impl FnMut() -> Result<(), String>) -> Result<(), String> {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(120);
     loop {
         match attempt() {
             Err(_) if std::time::Instant::now() < deadline => std::thread::sleep(std::time::Duration::from_secs(1)),

@@ -122,6 +122,13 @@ pub(super) const SERVICES: &[Fault] = &[
         expect: fails("socket", "listen_queue_full").at("ov2"),
     },
     Fault {
+        name: "the source has no free port",
+        path: "ov1 ov2:80",
+        inject: &[Sh("ov1", "sysctl -w net.ipv4.ip_local_reserved_ports=1-65535")],
+        undo: &[Sh("ov1", "echo >/proc/sys/net/ipv4/ip_local_reserved_ports")],
+        expect: fails("socket", "source_ports_exhausted").at("ov1"),
+    },
+    Fault {
         name: "the destination ignores ping",
         path: "ov1 ov2",
         inject: &[Sh("ov2", "sysctl -w net.ipv4.icmp_echo_ignore_all=1")],

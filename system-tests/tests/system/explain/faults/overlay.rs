@@ -2,6 +2,15 @@
 
 use crate::explain::table::{Change::Sh, Fault, fails};
 
+/// The daemon restores a deleted entry within milliseconds, so this script deletes it again each time.
+const KEEP_DELETING_FDB_ENTRY: &str = r#"
+delete="fdb del $ov2_mac dev vxlan0 self"
+again="bridge monitor fdb | sed -un 's/^$ov2_mac.* self.*/$delete/p'"
+nice -n -20 timeout 300 sh -c "{ $again & while sleep 1; do echo $delete; done; } | bridge -force -batch -" \
+    >/dev/null 2>&1 &
+echo $! >/run/deleter.pid
+"#;
+
 pub(super) const PLAIN: &[Fault] = &[
     Fault {
         name: "the destination's host drops VXLAN",
@@ -76,15 +85,10 @@ pub(super) const PLAIN: &[Fault] = &[
         undo: &[Sh("ov2", "ip link set eth0 address $ov2_mac")],
         expect: fails("neighbor", "wrong_neighbor").at("ov2").showing(&["02:00:00:00:00:99"]),
     },
-    // The daemon restores a deleted entry, so a loop keeps deleting it.
     Fault {
         name: "the FDB entry is deleted",
         path: "ov1 ov2:80",
-        inject: &[Sh(
-            "h1/ov",
-            "timeout 300 sh -c \"while sleep 0.02; do bridge fdb del $ov2_mac dev vxlan0 self; done\" \
-             >/dev/null 2>&1 & echo $! >/run/deleter.pid",
-        )],
+        inject: &[Sh("h1/ov", KEEP_DELETING_FDB_ENTRY)],
         undo: &[Sh("h1", "kill $(cat /run/deleter.pid)")],
         expect: fails("fdb", "fdb_missing").at("h1").intermittently(),
     },
