@@ -13,8 +13,14 @@ const LABEL_WIDTH: usize = 13;
 pub(super) fn summary(status: &Status, problems: usize, silent: usize, width: usize) -> Vec<Line> {
     let mut fields = vec![("Version:", Tone::Plain, status.version.clone())];
     let is_reachable = matches!(status.store_state, StoreState::Reachable { .. });
-    let store = format!("{} ({})", status.store, store(&status.store_state));
-    fields.push(("Store:", if is_reachable { Tone::Plain } else { Tone::Bad }, store));
+    let (tone, state) = (if is_reachable { Tone::Plain } else { Tone::Bad }, store(&status.store_state));
+    let one_line = format!("{} ({state})", status.store);
+    if LABEL_WIDTH + style::width(&one_line) <= width {
+        fields.push(("Store:", tone, one_line));
+    } else {
+        // Starting a new line keeps a phrase such as "unreachable since" together for `grep`.
+        fields.extend([("Store:", tone, status.store.clone()), ("", tone, format!("({state})"))]);
+    }
     if let Some(StoreEpoch { number, restored: Some(restored), .. }) = &status.store_epoch {
         fields.push(("Restored:", Tone::Plain, format!("{restored} (epoch {number})")));
     }
