@@ -71,6 +71,8 @@ pub enum Cause {
     WrongListenAddress,
     /// The service listens, but does not accept its connections.
     ListenQueueFull,
+    /// The source has no free ephemeral port for a new connection.
+    SourcePortsExhausted,
     /// The destination is configured to ignore ICMP echo requests.
     EchoIgnored,
     /// A router or the destination responded with an ICMP error.
@@ -81,6 +83,8 @@ pub enum Cause {
     PacketLost,
     /// Inconclusive: nothing rejected the UDP datagram, but nothing replied.
     NoReply,
+    /// Inconclusive: small packets pass, but the destination ignores the pings that test the path MTU.
+    MtuUnverified,
     /// Inconclusive: a host or a device on the path could not be inspected.
     NotInspected,
     /// A code from a newer version.

@@ -30,12 +30,9 @@ struct Lookup<'a> {
 
 /// Resolves `name`, trying `families` in order. Returns `None` if the source cannot be inspected.
 pub(crate) fn resolve(case: &Case<'_>, source: &Side<'_>, name: &str, families: &[Family]) -> Option<Resolution> {
-    let site = source.site.as_ref()?;
-    let lookup = Lookup { case, source, site, name, config: config(case, site, name)? };
-    let in_hosts = |family: &Family| lookup.config.hosts.iter().find(|address| Family::of(**address) == *family);
-    if let Some(&address) = families.iter().find_map(in_hosts) {
-        let summary = format!("{name} is {address} according to /etc/hosts");
-        return Some(Resolution::Found(address, Step::ok(StepKind::Dns, case.place(site), summary)));
+    let lookup = Lookup::new(case, source, name)?;
+    if let Some(found) = lookup.in_hosts_file(families) {
+        return Some(found);
     }
     let mut failures = Vec::new();
     for &server in lookup.config.servers.iter().take(MAX_SERVERS) {
@@ -54,12 +51,43 @@ pub(crate) fn resolve(case: &Case<'_>, source: &Side<'_>, name: &str, families: 
     })
 }
 
+/// Looks up a container's name where the source can be expected to know it: in its hosts file, and at Trunkline's or
+/// Docker's DNS server. Returns `None` if the source uses neither.
+pub(crate) fn resolve_container(
+    case: &Case<'_>,
+    source: &Side<'_>,
+    name: &str,
+    families: &[Family],
+) -> Option<Resolution> {
+    let lookup = Lookup::new(case, source, name)?;
+    if let Some(found) = lookup.in_hosts_file(families) {
+        return Some(found);
+    }
+    let &server = lookup.config.servers.first().filter(|own| **own == DOCKER_RESOLVER || lookup.is_ours(**own))?;
+    Some(lookup.search(server, families)?.unwrap_or_else(|response| {
+        let summary = format!("DNS server {server} fails to resolve {name}: {response}");
+        Resolution::Failed(lookup.fail(Cause::DnsServerFailed, summary))
+    }))
+}
+
 fn config(case: &Case<'_>, site: &Site, name: &str) -> Option<ResolverConfig> {
     let Answer::Resolver(config) = case.act(site, Action::Resolver(name.into()))? else { return None };
     Some(config)
 }
 
-impl Lookup<'_> {
+impl<'a> Lookup<'a> {
+    fn new(case: &'a Case<'a>, source: &'a Side<'a>, name: &'a str) -> Option<Self> {
+        let site = source.site.as_ref()?;
+        Some(Self { case, source, site, name, config: config(case, site, name)? })
+    }
+
+    fn in_hosts_file(&self, families: &[Family]) -> Option<Resolution> {
+        let of_family = |family: &Family| self.config.hosts.iter().find(|address| Family::of(**address) == *family);
+        let &address = families.iter().find_map(of_family)?;
+        let summary = format!("{} is {address} according to /etc/hosts", self.name);
+        Some(Resolution::Found(address, Step::ok(StepKind::Dns, self.case.place(self.site), summary)))
+    }
+
     fn fail(&self, cause: Cause, summary: String) -> Step {
         Step::failed(StepKind::Dns, cause, self.case.place(self.site), summary)
     }

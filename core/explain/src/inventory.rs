@@ -115,6 +115,10 @@ impl Inventory {
             |e: &&EndpointView| name.strip_prefix(&e.name).and_then(|n| n.strip_prefix('.')) == Some(&e.network);
         let plain = |e: &&EndpointView| e.name == name || e.sandbox.as_deref() == Some(name);
         if let Some(side) = self.unique(name, self.endpoints().filter(plain).collect(), false)? {
+            if name == "host" || self.hosts.iter().any(|host| host.1 == name) {
+                let hint = "use NAME.NETWORK for the container, or the host's IP address";
+                return Err(Error::Invalid(format!("{name} is both a container and a host; hint: {hint}")));
+            }
             return Ok(Some(side));
         }
         if let Some(side) = self.unique(name, self.endpoints().filter(qualified).collect(), true)? {

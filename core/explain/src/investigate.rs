@@ -115,8 +115,11 @@ fn find_destination<'a>(
         let address = families.iter().find_map(|family| address_of(case, &side, &path.source, *family));
         let missing = || Error::Invalid(format!("{} has no {} address", side.name, families[0]));
         let address = address.ok_or_else(missing)?;
+        let step = check_name(case, &path.source, &side, &target.name, &families);
+        let is_wrong = step.as_ref().is_some_and(|step| step.status == Status::Failed);
+        steps.extend(step);
         path.destination = side;
-        return Ok(Some(address));
+        return Ok((!is_wrong).then_some(address));
     }
     if path.source.site.is_none() {
         return Err(Error::Invalid(format!(
@@ -138,6 +141,31 @@ fn find_destination<'a>(
         None => {}
     }
     Ok(None)
+}
+
+/// Checks that the source's own resolver agrees with the records about a container's name.
+fn check_name<'a>(
+    case: &Case<'a>,
+    source: &Side<'a>,
+    container: &Side<'a>,
+    name: &str,
+    families: &[Family],
+) -> Option<Step> {
+    let endpoint = container.endpoint().filter(|_| name.starts_with(&container.name) && !name.contains('/'))?;
+    let shares_network = container.endpoints.iter().any(|endpoint| source.is_on(&endpoint.network_id));
+    match dns::resolve_container(case, source, name, families)? {
+        Resolution::Found(address, step) if find_owner(case, address, source).site == container.site => Some(step),
+        Resolution::Found(_, step) => {
+            let id = endpoint.id.short();
+            let fix = format!("Correct or remove that entry. To test the container anyway, use its endpoint ID, {id}");
+            Some(wrong_address(step, Some(container)).with_fix(fix))
+        }
+        Resolution::Failed(step) | Resolution::Silent(_, step) => shares_network.then(|| {
+            let summary = format!("{name} does not resolve in {}, so its recorded address is used", source.name);
+            let fix = "To find out why, repeat the command with --dns";
+            Step::ok(StepKind::Dns, step.place, summary).with_status(Status::Unknown).note(step.summary).with_fix(fix)
+        }),
+    }
 }
 
 fn wrong_address(step: Step, intended: Option<&Side<'_>>) -> Step {
@@ -268,10 +296,15 @@ fn report(case: &Case<'_>, path: &Path<'_>, Tested { mut steps, verified }: Test
     let (verdict, summary) = match &deciding {
         Some(step) if step.status == Status::Failed => (Verdict::Unreachable, step.summary.clone()),
         Some(step) => (Verdict::Inconclusive, step.summary.clone()),
-        None => (Verdict::Reachable, format!("{} can reach {}", source.name, destination.name)),
+        None => {
+            let is_unresolved = steps.iter().any(|step| step.kind == StepKind::Dns && step.status == Status::Unknown);
+            let caveat = if is_unresolved { " by its address, but not by its name" } else { "" };
+            (Verdict::Reachable, format!("{} can reach {}{caveat}", source.name, destination.name))
+        }
     };
     let is_past = |step: &Step| step.kind == StepKind::Socket || step.direction == Direction::Reply;
-    if verdict == Verdict::Unreachable && !steps.iter().any(is_past) {
+    let is_inside = |step: &Step| step.place.container.is_some() && step.place.container == destination.place.container;
+    if verdict == Verdict::Unreachable && !steps.iter().any(|step| is_past(step) || is_inside(step)) {
         let step =
             Step::ok(StepKind::Socket, destination.place.clone(), format!("{} is not reached", destination.name));
         steps.push(step.with_status(Status::NotReached));

@@ -36,10 +36,13 @@ pub(crate) fn test(case: &Case<'_>, round: &Round, trail: &[Hop<'_>], destinatio
     let flow = case.flow(Protocol::Icmp, round.flow.source, (round.flow.destination.ip(), 0).into());
     let test = Test { case, sites: round.states.keys().cloned().collect(), source: first.at.site, destination, flow };
     let place = case.place_of(first.at);
-    let passes = |mtu| Step::ok(StepKind::Mtu, place.clone(), format!("Full-size packets of {mtu} bytes pass"));
+    let passes = |mtu| Step::ok(StepKind::Mtu, place.clone(), format!("Full-size pings of {mtu} bytes pass"));
     let untested = || {
-        let summary = "The path MTU was not tested, because ICMP echo requests get no reply";
-        Step::ok(StepKind::Mtu, place.clone(), summary).with_status(Status::Unknown)
+        let summary = "Small packets pass, but the path MTU cannot be verified";
+        Step::failed(StepKind::Mtu, Cause::MtuUnverified, place.clone(), summary)
+            .with_status(Status::Unknown)
+            .note("The test needs full-size pings, which the destination or a firewall ignores")
+            .with_fix("Test a large transfer with the service's own client, or allow ICMP echo requests")
     };
     let (mtu, answered) = test.echo(flow, vec![FULL], WAIT_MS)?;
     if answered.contains(&mtu) {

@@ -42,6 +42,9 @@ impl<'a> Path<'a> {
     /// Tests the path. Learns the source address, and the container behind a published port.
     pub(crate) fn test(&mut self, case: &'a Case<'a>) -> Tested {
         let Some((round, outcome, retried)) = self.observe(case) else { return Tested::default() };
+        if outcome == Outcome::NoFreePort {
+            return Tested { steps: no_free_port(case, &round, &self.source).into_iter().collect(), verified: false };
+        }
         let request = trail::of_class(&round, self.source.site.as_ref(), Class::Request);
         self.from = self.from.or(request.first().map(|hop| hop.seen.source.ip()));
         let leases = [&self.source, &self.destination].map(|side| address::lease_at_risk(case, &round, side));
@@ -227,6 +230,9 @@ fn lost(leg: &Leg<'_>) -> Vec<Step> {
         let route = leg.origin.and_then(|site| Handoff::predict(leg.case, leg.round, site, leg.flow, None));
         steps.extend(route.map(|handoff| narrate::route(leg.case, &handoff)));
     }
+    if step.cause == Some(Cause::WrongNeighbor) {
+        steps.retain(|earlier| earlier.kind != StepKind::Neighbor || earlier.place != step.place);
+    }
     steps.push(step);
     steps
 }
@@ -239,6 +245,17 @@ fn rewritten(case: &Case<'_>, round: &Round, request: &[Hop<'_>]) -> Option<Step
     let is_forwarded = replies && case.route_to(site, last.seen.destination.ip())? != Route::Local;
     let summary = "A NAT rule changes the source port, which hides the rest of the path";
     is_forwarded.then(|| Step::ok(StepKind::Nat, case.place(site), summary).with_status(Status::Unknown))
+}
+
+fn no_free_port(case: &Case<'_>, round: &Round, source: &Side<'_>) -> Option<Step> {
+    let (site, state) = round.states.get_key_value(source.site.as_ref()?)?;
+    let summary = format!("{} has no free ephemeral port for a new connection", source.name);
+    let inspect = case.run_in(site, &state.path, "ss -tuanp");
+    Some(
+        Step::failed(StepKind::Socket, Cause::SourcePortsExhausted, case.place(site), summary)
+            .note("All ports in net.ipv4.ip_local_port_range are in use or reserved")
+            .with_fix(format!("Widen that range, or find the process that holds the ports. {inspect}")),
+    )
 }
 
 fn lossy(case: &Case<'_>, round: &Round) -> Step {

@@ -149,6 +149,8 @@ pub enum Outcome {
     Silent,
     /// Nothing was sent, because another socket has the source port.
     PortInUse,
+    /// Nothing was sent, because an application would not get an ephemeral port either.
+    NoFreePort,
     /// The socket reported this error.
     Error(String),
 }

@@ -26,6 +26,9 @@ const DNS_QUERY: [u8; 17] = [0x74, 0x6c, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 
 
 /// Sends one probe and waits for its response.
 pub(crate) fn send(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
+    if flow.protocol != Protocol::Icmp && !has_free_port(flow)? {
+        return Ok(Outcome::NoFreePort);
+    }
     let (socket, deadline) = (open(flow)?, Instant::now() + limit);
     let result = connect(&socket, flow).and_then(|()| match flow.protocol {
         Protocol::Tcp => handshake(&socket, deadline),
@@ -65,11 +68,24 @@ fn open(flow: &Flow) -> io::Result<OwnedFd> {
     Ok(net::socket_with(family, kind, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, Some(protocol))?)
 }
 
+/// Returns whether the kernel would find a source port for an application. The probe chooses its own.
+fn has_free_port(flow: &Flow) -> io::Result<bool> {
+    let socket = open(flow)?;
+    if net::bind(&socket, &SocketAddr::new(unspecified(flow), 0)) != Err(Errno::ADDRINUSE) {
+        return Ok(true);
+    }
+    // Unlike `bind`, a TCP `connect` can share a port with connections to other destinations.
+    sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
+    Ok(!matches!(net::connect(&socket, &flow.destination), Err(Errno::ADDRNOTAVAIL | Errno::AGAIN)))
+}
+
+fn unspecified(flow: &Flow) -> IpAddr {
+    if flow.destination.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+}
+
 fn connect(socket: &OwnedFd, flow: &Flow) -> Result<(), Errno> {
-    let any: IpAddr =
-        if flow.destination.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     let port = if flow.protocol == Protocol::Icmp { 0 } else { flow.mark };
-    net::bind(socket, &SocketAddr::new(flow.source.unwrap_or(any), port))?;
+    net::bind(socket, &SocketAddr::new(flow.source.unwrap_or(unspecified(flow)), port))?;
     // Closing then resets the connection, so that no socket stays behind in the namespace.
     sockopt::set_socket_linger(socket, Some(Duration::ZERO))?;
     match net::connect(socket, &flow.destination) {

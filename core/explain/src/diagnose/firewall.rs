@@ -51,9 +51,10 @@ pub(super) fn counted(leg: &Leg<'_>, site: &Site) -> Option<Step> {
             format!("Raise the net.netfilter.nf_conntrack_max sysctl on {}", case.inventory.host_name(&site.host));
         return Some(Step::failed(StepKind::Firewall, Cause::ConntrackFull, place, summary).with_fix(fix));
     }
+    let policies = format!("Find the policy and delete it. {}", case.run_in(site, &state.path, "ip xfrm policy"));
     let first = state.drops.keys().next()?;
     let (reason, fix) = match first.as_str() {
-        name if name.starts_with("Xfrm") => ("an IPsec policy", "Review `ip xfrm policy`"),
+        name if name.starts_with("Xfrm") => ("an IPsec policy", policies.as_str()),
         name if name.contains("Csum") => ("a bad checksum", "Turn off the sender's checksum offload with `ethtool -K`"),
         name if name.contains("Hdr") => ("an invalid IP header or an expired TTL", "Check the sender's default TTL"),
         name if name.contains("Rcvbuf") => ("a full socket buffer", "Check that the service reads from its socket"),

@@ -66,7 +66,10 @@ pub(super) fn send(leg: &Leg<'_>, site: &Site, flow: Flow, input: Option<u32>) -
         Route::Via { .. } => {
             let handoff = Handoff::predict(case, leg.round, site, flow, input)?;
             let entries = case.entries(site, Action::Neighbors(handoff.next_hop()))?;
-            let is_unresolved = entries.iter().any(|entry| entry.link == handoff.at.link.index && entry.mac.is_none());
+            let entry = entries.iter().find(|entry| entry.link == handoff.at.link.index);
+            // The kernel may already have removed a failed entry.
+            let was_asked = || leg.round.hops_of(Class::Solicit(handoff.next_hop())).any(|hop| hop.at.is(handoff.at));
+            let is_unresolved = entry.map_or_else(was_asked, |entry| entry.mac.is_none());
             interface::chain(leg, handoff.at).or_else(|| is_unresolved.then(|| neighbor::unanswered(leg, &handoff)))
         }
         route => Some(no_route(leg, site, destination, &route)),
@@ -79,9 +82,9 @@ fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &Route) -> S
     let fail = |summary: String| Step::failed(StepKind::Route, Cause::NoRoute, case.place(site), summary);
     let ip = if destination.is_ipv4() { "ip" } else { "ip -6" };
     if let Route::Rejected(kind) = route {
-        let show = case.run_in(site, path, &format!("{ip} route show table all type {kind}"));
+        let show = case.run_in(site, path, &format!("{ip} rule && {ip} route show table all type {kind}"));
         return fail(format!("{name} has a route or rule of type {kind} for {destination}"))
-            .with_fix(format!("{show} and `{ip} rule`, and delete the entry"));
+            .with_fix(format!("Find the entry and delete it. {show}"));
     }
     let step = fail(format!("{name} has no route to {destination}"));
     let endpoints = if leg.from.site.as_ref() == Some(site) { &leg.from.endpoints[..] } else { &[] };

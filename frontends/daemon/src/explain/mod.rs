@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use explain::query::{Action, Answer, Query};
 use explain::{Error, Inventory, Observer, Request};
-use model::view::HostView;
+use model::view::{HostView, StoreState};
 use model::{ErrorCode, HostId, Timestamp};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
@@ -42,6 +42,11 @@ pub(crate) async fn handle(State(app): State<App>, payload: Payload) -> Result<R
     match explain::explain(&request, &inventory, &cluster) {
         Ok(report) => Ok(json(StatusCode::OK, &report)),
         Err(Error::Invalid(message)) => Err(ApiError::invalid(message)),
+        Err(Error::NotFound(_)) if matches!(app.engine.store_state(), StoreState::Unreachable { .. }) => {
+            let hint = "run the command on the source's host";
+            let message = format!("failed to find {:?} because the store is unreachable; hint: {hint}", request.source);
+            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).with_code(ErrorCode::StoreUnreachable))
+        }
         Err(Error::NotFound(message)) => {
             Err(ApiError::new(StatusCode::NOT_FOUND, message).with_code(ErrorCode::EndpointNotFound))
         }
