@@ -127,12 +127,31 @@ impl<'a> Case<'a> {
 
     /// Returns the instruction to run `command` in the namespace at `path`, which is empty for the host.
     pub(crate) fn run_in(&self, site: &Site, path: &str, command: &str) -> String {
-        let prefix = if path.is_empty() { String::new() } else { format!("nsenter --net={path} ") };
+        let prefix = if path.is_empty() { String::new() } else { format!("nsenter --net={} ", quote(path)) };
         let command = command.replace(" && ", &format!(" && {prefix}"));
         format!("On {}, run `{prefix}{command}`", self.inventory.host_name(&site.host))
     }
 
+    /// Like [`Self::run_in`], for a command that names the interface `at` and no other.
+    ///
+    /// A container can rename its interfaces, and root runs the command, so the name is quoted.
     pub(crate) fn run_at(&self, at: Interface<'_>, command: &str) -> String {
-        self.run_in(at.site, &at.state.path, command)
+        self.run_in(at.site, &at.state.path, &command.replace(&at.link.name, &quote(&at.link.name)))
+    }
+}
+
+/// Quotes `text` for a POSIX shell, unless it has no special characters.
+fn quote(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/'));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shell_syntax_in_names_is_quoted() {
+        assert_eq!(["eth0.10", "$(id>x)", "a';b"].map(quote), ["eth0.10", "'$(id>x)'", r"'a'\'';b'"]);
     }
 }
