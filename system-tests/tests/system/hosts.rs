@@ -280,7 +280,7 @@ fn serf_agent_joins_with_shared_keyring() {
     fs::write(&handler, script).unwrap();
     fs::set_permissions(&handler, fs::Permissions::from_mode(0o755)).unwrap();
     let handler = format!("-event-handler={}", handler.display());
-    let args = ["agent", "-node=agent", "-bind=192.168.56.11:7947", "-join=192.168.56.11:7946", &handler];
+    let args = ["agent", "-node=agent", "-bind=192.168.56.11:7956", "-join=192.168.56.11:7946", &handler];
     let mut agent = underlay.hosts[0].command("serf", args);
     agent.arg(format!("-keyring-file={keys}")).stdout(Stdio::null()).stderr(Stdio::null());
     let _agent = Agent(underlay.hosts[0].spawn(agent).unwrap());
@@ -288,7 +288,7 @@ fn serf_agent_joins_with_shared_keyring() {
         let members = underlay.hosts[0].output("serf", ["members"]).unwrap();
         members.stdout.lines().filter(|line| line.contains("alive")).count() == 3
     });
-    until!(ok(1, "status").contains("agent  192.168.56.11:7947 alive"));
+    until!(ok(1, "status").contains("agent  192.168.56.11:7956 alive"));
 
     let network = ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
     until!(daemons[1].cli(["network", "inspect", "net"]).unwrap().success());
