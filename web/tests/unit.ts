@@ -140,5 +140,8 @@ test("a path ends at the failing step", () => {
   const { x, y } = trace.markers.find((marker) => marker.deciding)!;
   assert.deepEqual(trace.traveled.at(-1), { x, y });
   assert.deepEqual(trace.remaining.at(-1), { x: layout.hosts[2]!.x, y: endpointY(layout.hosts[2]!, id) });
+  const report = generateReport(topology, "a", "b");
+  report.steps[0] = { ...report.steps[0]!, endpoint_id: "another endpoint of a" };
+  assert.equal(traceReport(layout, report).markers[0]?.x, layout.hosts[0]!.x);
   assert.equal(traceReport(layout, generateReport(topology, "a", "example.com")).outside.length, 1);
 });

@@ -41,7 +41,9 @@ export function decidingStep({ verdict, steps, summary }: Report): Step | undefi
 }
 
 function stopOf(step: Step, { source, destination }: Report): Stop {
-  const isInside = (party: Party) => step.endpoint_id !== null && step.endpoint_id === party.endpoint_id;
+  // A container on several networks has several endpoints, and a step can name any of them.
+  const isInside = ({ container, host_id }: Party) =>
+    step.container !== null && step.container === container && step.host_id === host_id;
   if (isInside(source)) return "source";
   if (isInside(destination)) return "destination";
   if (step.kind === "socket") return "destination";

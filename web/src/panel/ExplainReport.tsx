@@ -31,7 +31,8 @@ function Evidence({ lines }: { lines: string[] }) {
 
 /** Shows a fix. If it ends with a command, that gets its own line and a button that copies it. */
 function Fix({ text }: { text: string }) {
-  const [, lead = text, command] = text.match(/^(.*\b[Rr]un|.*:) `([^`]+)`$/s) ?? [];
+  // Any further backtick could come from a name that a container chose, so then there is no command to copy.
+  const [, lead = text, command] = text.match(/^([^`]*\b[Rr]un|[^`]*:) `([^`]+)`$/) ?? [];
   return (
     <div className="fix">
       <h4>

@@ -52,7 +52,8 @@ function chartOptions(element: HTMLElement, onHover: (time: number | undefined) 
     axes: [
       {
         ...axis,
-        size: 24,
+        size: 28,
+        gap: 11,
         space: 72,
         incrs: [15, 30, 60, 120, 300],
         grid: { show: false },
