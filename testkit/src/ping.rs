@@ -3,6 +3,7 @@
 use crate::{Error, Host};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
+    collections::BTreeSet,
     io::{BufRead, BufReader, ErrorKind, Read},
     process::{Child, ChildStdout, Command, Stdio},
 };
@@ -12,6 +13,8 @@ pub struct Ping {
     child: Child,
     lines: BufReader<ChildStdout>,
     replies: usize,
+    /// The sequence numbers of the replies read so far.
+    answered: BTreeSet<usize>,
 }
 
 impl Ping {
@@ -35,7 +38,7 @@ impl Ping {
         };
         let mut child = host.spawn(command)?;
         let output = child.stdout.take().ok_or_else(|| failed(ErrorKind::BrokenPipe.into()))?;
-        Ok(Self { child, lines: BufReader::new(output), replies: 0 })
+        Ok(Self { child, lines: BufReader::new(output), replies: 0, answered: BTreeSet::new() })
     }
 
     /// Returns the number of replies read so far.
@@ -52,22 +55,52 @@ impl Ping {
             if !matches!(self.lines.read_line(&mut line), Ok(length) if length > 0) {
                 return false;
             }
-            self.replies += usize::from(line.contains("bytes from"));
+            self.record(&line);
         }
         true
     }
 
-    /// Stops `ping` right after a reply, so that no request is in flight, and returns its statistics.
+    /// Stops `ping` after one more reply, and returns its statistics, which count requests in flight as lost.
     pub fn finish(mut self) -> String {
+        self.stop()
+    }
+
+    /// Stops `ping`, and returns its statistics as an error if a request was lost.
+    ///
+    /// The last requests may still be in flight. They do not count as lost unless there are more of them than were ever
+    /// outstanding when a reply arrived, which `ping` reports as `pipe`.
+    pub fn finish_without_loss(mut self) -> Result<(), String> {
+        let statistics = self.stop();
+        let (Some(first), Some(last)) = (self.answered.first(), self.answered.last()) else { return Err(statistics) };
+        let sent = number_after(&statistics, "---\n").unwrap_or(usize::MAX);
+        let in_flight = number_after(&statistics, "pipe ").unwrap_or(1);
+        let has_gaps = self.answered.len() != last - first + 1;
+        if has_gaps || sent.saturating_sub(self.answered.len()) > in_flight { Err(statistics) } else { Ok(()) }
+    }
+
+    fn record(&mut self, line: &str) {
+        if line.contains("bytes from") {
+            self.replies += 1;
+            self.answered.extend(number_after(line, "seq="));
+        }
+    }
+
+    fn stop(&mut self) -> String {
         self.wait_for(1);
         // The child has not been reaped, so its PID cannot have been reused.
         let _ = kill_process(Pid::from_child(&self.child), Signal::INT);
         let mut rest = String::new();
         let _ = self.lines.read_to_string(&mut rest);
         let _ = self.child.wait();
+        rest.lines().for_each(|line| self.record(line));
         let from = rest.find("---").unwrap_or_default();
         rest.split_off(from)
     }
+}
+
+/// Parses the decimal number that follows the first `prefix` in `text`.
+fn number_after(text: &str, prefix: &str) -> Option<usize> {
+    text.split_once(prefix)?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
 impl Drop for Ping {
