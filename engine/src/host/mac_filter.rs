@@ -51,7 +51,8 @@ pub(crate) fn test_mac_address(cx: &Context, source: &LanInterface, gateway: IpA
 fn filtered(parent: &LinkName, gateway: IpAddr) -> Problem {
     let problem = format!(
         "gateway {gateway} responds to this host's MAC address on {parent}, but not to container MAC addresses; hint: \
-         allow multiple MAC addresses on the switch port (in a VM, allow MAC address spoofing), or use the ipvlan driver"
+         allow multiple MAC addresses on the switch port (in a VM, allow MAC address spoofing), or use the ipvlan \
+         driver"
     );
     Problem::new(FindingCode::MacAddressFiltered, problem)
 }

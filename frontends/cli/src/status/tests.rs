@@ -20,7 +20,8 @@ fn status() -> Status {
 
 fn finding(code: &str, object: &str, name: &str, problem: &str, reporter: usize) -> Value {
     let hint = format!("fix {code}");
-    json!({"code": code, "object": object, "name": name, "problem": problem, "hint": hint, "reported_by": [id(reporter)]})
+    let reporters = [id(reporter)];
+    json!({"code": code, "object": object, "name": name, "problem": problem, "hint": hint, "reported_by": reporters})
 }
 
 fn interface(name: &str, vlan: Option<u16>) -> Value {
