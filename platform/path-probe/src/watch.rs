@@ -15,7 +15,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// The time after which a watch ends by itself, for example because the host that started it has died.
-const LIFETIME: Duration = Duration::from_secs(20);
+const LIFETIME: Duration = Duration::from_secs(45);
 /// The most distinct packets to report from one tap.
 const MAX_SIGHTINGS: usize = 256;
 /// The number of interfaces above which unrelated bridge ports are omitted.

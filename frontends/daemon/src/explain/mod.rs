@@ -21,6 +21,8 @@ static REQUESTS: Semaphore = Semaphore::const_new(8);
 
 /// The time that another host gets for a query, besides the time that the query waits for packets.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
+/// The extra time for tracing a firewall, which runs several programs in each namespace.
+const TRACE_TIME: Duration = Duration::from_secs(14);
 /// The time after which a request sends no more queries.
 const TIME_LIMIT: Duration = Duration::from_secs(45);
 
@@ -69,6 +71,8 @@ impl Observer for Cluster<'_> {
             Query::In(_, Action::Probe { .. } | Action::Simulate { .. } | Action::Echo { .. } | Action::Dns { .. }) => {
                 path_probe::MAX_WAIT
             }
+            Query::Watch { traced, .. } if !traced.is_empty() => TRACE_TIME,
+            Query::Collect(_) => TRACE_TIME,
             _ => Duration::ZERO,
         };
         let hosts = self.hosts.iter().filter(|known| known.id == *host).cloned().collect();

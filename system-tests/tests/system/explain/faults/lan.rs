@@ -27,7 +27,7 @@ pub(super) const INFRASTRUCTURE: &[Fault] = &[
     Fault {
         name: "the router has no route",
         path: "lan1 203.0.113.10:80",
-        inject: &[Sh("router", "ip route add unreachable 203.0.113.10")],
+        inject: &[Sh("router", "sysctl -w net.ipv4.icmp_ratemask=0; ip route add unreachable 203.0.113.10")],
         undo: &[Sh("router", "ip route del 203.0.113.10")],
         expect: fails("route", "icmp_error").showing(&["192.168.1.1"]),
     },
@@ -131,7 +131,7 @@ pub(super) const ADDRESSING: &[Fault] = &[
     Fault {
         name: "the destination drops ARP",
         path: "lan1 lan2:80",
-        inject: &[Sh("lan2", "drop arp input"), Sh("lan1", "ip neighbor flush all")],
+        inject: &[Sh("lan2", "drop arp input; ip neighbor flush all"), Sh("lan1", "ip neighbor flush all")],
         undo: &[Sh("lan2", "undrop arp")],
         expect: fails("firewall", "firewall_drop").at("lan2").showing(&["arp f c"]),
     },
