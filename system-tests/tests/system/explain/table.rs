@@ -27,7 +27,7 @@ pub(super) enum Change {
 /// A fault's effect on traffic.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
-    /// No traffic flows, so the first report must name the fault.
+    /// No traffic flows, so the first complete report must name the fault.
     Broken,
     /// Traffic flows only at times, so some report must name the fault, as a failure or a warning.
     Intermittent,
@@ -131,7 +131,12 @@ impl Fault {
         let faulty = match self.expect.effect {
             Effect::Broken => {
                 testkit::until(&format!("traffic stops ({name})"), || !flows(lab, path));
-                let result = diagnose();
+                let report = lab.explain("h1", path);
+                let result = match self.expect.compare(&report) {
+                    // A busy host can miss a query's deadline, which the report then states.
+                    Err(_) if report["partial"] == true => retry(diagnose),
+                    result => result,
+                };
                 assert!(!flows(lab, path), "{name}: the fault disappeared");
                 result
             }

@@ -138,7 +138,10 @@ pub(super) const ADDRESSING: &[Fault] = &[
     Fault {
         name: "the destination drops neighbor discovery",
         path: "-6 lan1 lan2:80",
-        inject: &[Sh("lan2", "ip6tables -I INPUT -p icmpv6 -j DROP"), Sh("lan1", "ip neighbor flush all")],
+        inject: &[
+            Sh("lan2", "ip6tables -I INPUT -p icmpv6 -j DROP; ip neighbor flush all"),
+            Sh("lan1", "ip neighbor flush all"),
+        ],
         undo: &[Sh("lan2", "ip6tables -D INPUT 1")],
         expect: fails("firewall", "firewall_drop").at("lan2").showing(&["rule 1 of the ip6tables INPUT chain"]),
     },
