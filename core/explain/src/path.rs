@@ -86,7 +86,7 @@ impl<'a> Path<'a> {
         let inventory = case.inventory;
         let mut sites: BTreeSet<Site> =
             [&self.source, &self.destination].iter().flat_map(|side| inventory.sites(side)).collect();
-        let (mut traced, mut rounds) = (Vec::new(), 1..MAX_ROUNDS);
+        let (mut traced, mut rounds, mut was_soliciting) = (Vec::new(), 1..MAX_ROUNDS, false);
         loop {
             let flow = case.flow(self.protocol, self.from, self.to);
             let wait_ms = if traced.is_empty() { FIRST_WAIT_MS } else { WAIT_MS };
@@ -98,6 +98,13 @@ impl<'a> Path<'a> {
             let Answer::Outcome(outcome) = answer.filter(|_| round.states.contains_key(site))? else { return None };
             if outcome == Outcome::PortInUse {
                 rounds.next()?;
+                continue;
+            }
+            // The kernel gives up on a neighbor one second after its last solicitation. A probe in that second fails
+            // without causing any packet, and the next one starts over.
+            let is_soliciting = round.hops().any(|hop| matches!(hop.seen.class, Class::Solicit(_)));
+            let sent_nothing = !is_soliciting && round.hops_of(Class::Request).next().is_none();
+            if std::mem::replace(&mut was_soliciting, is_soliciting) && sent_nothing && rounds.next().is_some() {
                 continue;
             }
             let known = sites.len();
