@@ -94,8 +94,9 @@ impl Layer {
 }
 
 /// The external crates that core crates may use: data types, derives, codecs and cryptography.
-const CORE_EXTERNAL: [&str; 15] = [
+const CORE_EXTERNAL: [&str; 16] = [
     "strsim",
+    "saphyr-parser",
     "serde",
     "schemars",
     "thiserror",

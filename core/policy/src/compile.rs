@@ -1,0 +1,125 @@
+//! Groups endpoints by the policies and selectors that match them, and computes what each group may do.
+
+use crate::disjoint::{Block, BlockBuilder};
+use crate::policy::{Direction, Peer, Policy, Rule, Subnets};
+use crate::selector::{Identity, Selector};
+use crate::services::{Services, union};
+use ipnet::IpNet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// All policies, prepared for computing [`Tables`](crate::Tables). The default value has no policies.
+#[derive(Debug, Default)]
+pub struct Compiled {
+    policies: Vec<Policy>,
+    subnets: Subnets,
+    /// The distinct selectors among the peers, each with a number.
+    selectors: BTreeMap<Selector, usize>,
+}
+
+/// The indexes of the policies whose rules apply to an isolated endpoint in one direction.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Profile {
+    pub(crate) direction: Direction,
+    policies: Vec<usize>,
+}
+
+/// The numbers of the peer selectors that match an endpoint. No rule can tell two endpoints of a class apart.
+pub(crate) type Class = BTreeSet<usize>;
+
+/// The services that a profile allows with the containers that match a selector, by the selector's number.
+pub(crate) type SelectorServices = BTreeMap<usize, Vec<Services>>;
+
+impl Compiled {
+    /// Prepares `policies`. A peer network that `subnets` lacks matches no address.
+    pub fn new(policies: Vec<Policy>, subnets: Subnets) -> Self {
+        let mut selectors = BTreeMap::new();
+        for peer in policies.iter().flat_map(Policy::peers) {
+            if let Peer::Containers(selector) = peer {
+                let number = selectors.len();
+                selectors.entry(selector.clone()).or_insert(number);
+            }
+        }
+        Self { policies, subnets, selectors }
+    }
+
+    /// Returns the policies.
+    pub fn policies(&self) -> &[Policy] {
+        &self.policies
+    }
+
+    /// Returns the subnets of the peer networks.
+    pub fn subnets(&self) -> &Subnets {
+        &self.subnets
+    }
+
+    /// Returns whether there are no policies.
+    pub fn is_empty(&self) -> bool {
+        self.policies.is_empty()
+    }
+
+    /// Returns whether any policy applies to the network with this name.
+    pub fn covers(&self, network: &str) -> bool {
+        self.policies.iter().any(|policy| policy.covers(network))
+    }
+
+    /// Returns whether any policy on `network` depends on the names, namespaces or labels of containers.
+    pub fn needs_identity(&self, network: &str) -> bool {
+        let is_selective = |peer: &Peer| matches!(peer, Peer::Containers(selector) if !selector.is_empty());
+        let mut policies = self.policies.iter().filter(|policy| policy.covers(network));
+        policies.any(|policy| !policy.selector.is_empty() || policy.peers().any(is_selective))
+    }
+
+    /// Returns whether the endpoint's connections in `direction` are dropped unless a rule allows them.
+    pub fn isolates(&self, identity: &Identity, direction: Direction) -> bool {
+        self.policies.iter().any(|policy| policy.rules(direction).is_some() && policy.may_select(identity))
+    }
+
+    /// Returns the rules that apply to an endpoint in `direction`, or `None` if it is not isolated.
+    pub fn rules(&self, identity: &Identity, direction: Direction) -> Option<Vec<&Rule>> {
+        Some(self.rules_of(&self.profile(identity, direction)?).collect())
+    }
+
+    /// Returns the profile of an endpoint, or `None` if it is not isolated.
+    pub(crate) fn profile(&self, identity: &Identity, direction: Direction) -> Option<Profile> {
+        let applies = |policy: &Policy| policy.rules(direction).is_some() && policy.selects(identity);
+        let policies = self.policies.iter().enumerate().filter(|(_, policy)| applies(policy)).map(|(index, _)| index);
+        self.isolates(identity, direction).then(|| Profile { direction, policies: policies.collect() })
+    }
+
+    pub(crate) fn class(&self, identity: &Identity) -> Class {
+        self.selectors.iter().filter(|(selector, _)| selector.matches(identity)).map(|(_, number)| *number).collect()
+    }
+
+    /// Returns what a profile allows by address, and what it allows by selector.
+    pub(crate) fn expand(&self, profile: &Profile) -> (Vec<Block>, SelectorServices) {
+        let (mut blocks, mut by_selector) = (BlockBuilder::default(), SelectorServices::new());
+        for Rule { peers, services } in self.rules_of(profile) {
+            for peer in peers {
+                let whole = match peer {
+                    Peer::Any => vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())],
+                    Peer::Network(name) => self.subnets.get(name).cloned().unwrap_or_default(),
+                    Peer::Addresses { cidr, except } => {
+                        blocks.add(*cidr, except, services);
+                        continue;
+                    }
+                    Peer::Containers(selector) => {
+                        // `new` numbered every selector.
+                        by_selector.entry(self.selectors[selector]).or_default().extend_from_slice(services);
+                        continue;
+                    }
+                };
+                whole.into_iter().for_each(|prefix| blocks.add(prefix, &[], services));
+            }
+        }
+        (blocks.build(), by_selector)
+    }
+
+    fn rules_of<'a>(&'a self, profile: &Profile) -> impl Iterator<Item = &'a Rule> {
+        profile.policies.iter().filter_map(|index| self.policies[*index].rules(profile.direction)).flatten()
+    }
+}
+
+/// Returns the services that a profile allows with the containers of `class`.
+pub(crate) fn class_services(profile: &SelectorServices, class: &Class) -> Vec<Services> {
+    union(class.iter().filter_map(|selector| profile.get(selector)).flatten())
+}

@@ -1,0 +1,97 @@
+//! Reads names and selectors.
+
+use crate::parse::yaml::{Fields, Node, ParseError};
+use crate::selector::{Key, Operator, Requirement, Selector};
+use std::collections::BTreeSet;
+
+/// The label that Kubernetes sets on every namespace to the namespace's name.
+const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
+
+/// Reads a name, with the rules for the names of networks and containers.
+pub(super) fn read_name<'a>(node: &'a Node, field: &str) -> Result<&'a str, ParseError> {
+    let name = node.text(field)?;
+    let is_valid = name.len() <= 128
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
+    let hint = "use up to 128 letters, digits, '_', '.' and '-', starting with a letter or a digit";
+    if is_valid { Ok(name) } else { Err(node.error(format!("invalid name {name:?} in {field}; hint: {hint}"))) }
+}
+
+/// Reads a list of names, or returns `None` if the field is absent. An empty list could mean all or none.
+pub(super) fn read_names(fields: &Fields<'_>, field: &str) -> Result<Option<BTreeSet<String>>, ParseError> {
+    let names = fields.list(field)?.iter().map(|node| read_name(node, field).map(str::to_owned));
+    let names = names.collect::<Result<BTreeSet<_>, _>>()?;
+    match fields.entry(field) {
+        Some((key, _)) if names.is_empty() => Err(key.error(format!("{field} is empty; hint: omit it to match all"))),
+        entry => Ok(entry.map(|_| names)),
+    }
+}
+
+/// Reads `containerSelector` or its synonym `podSelector`.
+pub(super) fn read_container_selector(fields: &Fields<'_>) -> Result<Option<Selector>, ParseError> {
+    let (name, node) = match (fields.get("containerSelector"), fields.get("podSelector")) {
+        (None, None) => return Ok(None),
+        (Some(node), None) => ("containerSelector", node),
+        (None, Some(node)) => ("podSelector", node),
+        _ => return Err(fields.error("podSelector", "podSelector and containerSelector are synonyms; hint: use one")),
+    };
+    let fields = node.fields(name, &["matchNames", "matchLabels", "matchExpressions"])?;
+    let names = read_names(&fields, "matchNames")?;
+    let mut requirements =
+        Vec::from_iter(names.map(|names| Requirement { key: Key::Name, operator: Operator::In(names) }));
+    requirements.extend(read_requirements(&fields, |node| match node.text("a label")? {
+        "" => Err(node.error("a label needs a name")),
+        label => Ok(Key::Label(label.to_owned())),
+    })?);
+    Ok(Some(Selector(requirements)))
+}
+
+/// Reads a `namespaceSelector`, which can refer only to the names of namespaces.
+pub(super) fn read_namespace_selector(node: &Node) -> Result<Vec<Requirement>, ParseError> {
+    let fields = node.fields("namespaceSelector", &["matchLabels", "matchExpressions"])?;
+    read_requirements(&fields, |node| match node.text("a label")? {
+        NAMESPACE_LABEL => Ok(Key::Namespace),
+        label => Err(node.error(format!(
+            "cannot select namespaces by label {label:?}, because runtimes do not report the labels of namespaces; \
+             hint: select them by name with {NAMESPACE_LABEL}"
+        ))),
+    })
+}
+
+fn read_requirements(
+    fields: &Fields<'_>,
+    read_key: fn(&Node) -> Result<Key, ParseError>,
+) -> Result<Vec<Requirement>, ParseError> {
+    let mut requirements = Vec::new();
+    for (label, key, value) in fields.get("matchLabels").map_or(Ok(Vec::new()), |node| node.entries("matchLabels"))? {
+        if value.is_null() {
+            return Err(key.error(format!("label {label:?} needs a value; hint: write \"\" for an empty one")));
+        }
+        requirements.push(Requirement::equals(read_key(key)?, value.text("a label's value")?));
+    }
+    for expression in fields.list("matchExpressions")? {
+        let fields = expression.fields("an expression", &["key", "operator", "values"])?;
+        requirements.push(Requirement { key: read_key(fields.required("key")?)?, operator: read_operator(&fields)? });
+    }
+    Ok(requirements)
+}
+
+fn read_operator(fields: &Fields<'_>) -> Result<Operator, ParseError> {
+    let values = fields.list("values")?.iter().map(|node| node.text("an item of values").map(str::to_owned));
+    let values = values.collect::<Result<BTreeSet<_>, _>>()?;
+    let operator = fields.required("operator")?.text("operator")?;
+    match (operator, values.is_empty()) {
+        ("In", false) => Ok(Operator::In(values)),
+        ("NotIn", false) => Ok(Operator::NotIn(values)),
+        ("Exists", true) => Ok(Operator::Exists),
+        ("DoesNotExist", true) => Ok(Operator::DoesNotExist),
+        ("In" | "NotIn", true) => Err(fields.error("operator", format!("operator {operator} needs values"))),
+        ("Exists" | "DoesNotExist", false) => {
+            Err(fields.error("values", format!("operator {operator} takes no values")))
+        }
+        _ => {
+            let message = format!("unknown operator {operator:?}; hint: use In, NotIn, Exists or DoesNotExist");
+            Err(fields.error("operator", message))
+        }
+    }
+}

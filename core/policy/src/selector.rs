@@ -1,0 +1,118 @@
+//! The identity of an endpoint, and the selectors that match it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// The properties of an endpoint that policies can select.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Identity {
+    /// The name of the endpoint's network.
+    pub network: String,
+    /// The endpoint's container, or `None` if its runtime has not described it yet.
+    ///
+    /// An unknown container is isolated by every policy that could select it, and gains nothing from a selector that
+    /// might not match it.
+    pub container: Option<Workload>,
+}
+
+/// A container, pod or job, as its runtime describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Workload {
+    /// The container's name.
+    pub name: String,
+    /// The Kubernetes or Nomad namespace, or [`Workload::DEFAULT_NAMESPACE`] under other runtimes.
+    pub namespace: String,
+    /// The container's labels.
+    pub labels: BTreeMap<String, String>,
+}
+
+impl Workload {
+    /// The namespace of containers whose runtime has no namespaces.
+    pub const DEFAULT_NAMESPACE: &str = "default";
+}
+
+/// A set of conditions that a container must all meet. The default selector matches every container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Selector(pub(crate) Vec<Requirement>);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Requirement {
+    pub(crate) key: Key,
+    pub(crate) operator: Operator,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Name,
+    Namespace,
+    Label(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Operator {
+    In(BTreeSet<String>),
+    /// Also matches a container that lacks the label, as in Kubernetes.
+    NotIn(BTreeSet<String>),
+    Exists,
+    DoesNotExist,
+}
+
+impl Selector {
+    /// Returns whether the selector matches every container.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether the selector is certain to match `identity`.
+    pub fn matches(&self, identity: &Identity) -> bool {
+        self.0.iter().all(|requirement| identity.container.as_ref().is_some_and(|known| requirement.is_met(known)))
+    }
+}
+
+impl Requirement {
+    pub(crate) fn equals(key: Key, value: &str) -> Self {
+        Self { key, operator: Operator::In(BTreeSet::from([value.to_owned()])) }
+    }
+
+    fn is_met(&self, container: &Workload) -> bool {
+        let value = match &self.key {
+            Key::Name => Some(&container.name),
+            Key::Namespace => Some(&container.namespace),
+            Key::Label(key) => container.labels.get(key),
+        };
+        match &self.operator {
+            Operator::In(values) => value.is_some_and(|value| values.contains(value)),
+            Operator::NotIn(values) => !value.is_some_and(|value| values.contains(value)),
+            Operator::Exists => value.is_some(),
+            Operator::DoesNotExist => value.is_none(),
+        }
+    }
+}
+
+impl fmt::Display for Selector {
+    /// Formats the selector in a syntax like that of `kubectl --selector`, such as `name db,tier in (a,b)`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_empty() {
+            return f.write_str("all containers");
+        }
+        f.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+    }
+}
+
+impl fmt::Display for Requirement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (key, equals) = match &self.key {
+            Key::Name => ("name", " "),
+            Key::Namespace => ("namespace", " "),
+            Key::Label(key) => (key.as_str(), "="),
+        };
+        let list = |values: &BTreeSet<String>| values.iter().map(String::as_str).collect::<Vec<_>>().join(",");
+        match &self.operator {
+            Operator::In(values) if values.len() == 1 => write!(f, "{key}{equals}{}", list(values)),
+            Operator::In(values) => write!(f, "{key} in ({})", list(values)),
+            Operator::NotIn(values) => write!(f, "{key} notin ({})", list(values)),
+            Operator::Exists => f.write_str(key),
+            Operator::DoesNotExist => write!(f, "!{key}"),
+        }
+    }
+}

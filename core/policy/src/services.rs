@@ -1,0 +1,77 @@
+//! Sets of IP protocols and destination ports.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+/// The protocols that have a name in policy files, with their IANA numbers. `ICMP` also stands for ICMPv6.
+pub(crate) const PROTOCOLS: [(&str, u8); 9] = [
+    ("TCP", 6),
+    ("UDP", 17),
+    ("SCTP", 132),
+    ("ICMP", ICMP),
+    ("ICMPv6", ICMPV6),
+    ("VRRP", 112),
+    ("GRE", 47),
+    ("ESP", 50),
+    ("AH", 51),
+];
+pub(crate) const ICMP: u8 = 1;
+pub(crate) const ICMPV6: u8 = 58;
+pub(crate) const ALL_PORTS: RangeInclusive<u16> = 0..=u16::MAX;
+
+/// Every combination of a range of IP protocols and a range of destination ports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Services {
+    /// One IP protocol number, or all of them.
+    pub protocols: RangeInclusive<u8>,
+    /// The destination ports. For a protocol without ports, this is the whole range.
+    pub ports: RangeInclusive<u16>,
+}
+
+impl Services {
+    /// All protocols and ports.
+    pub const ALL: Self = Self { protocols: 0..=u8::MAX, ports: ALL_PORTS };
+
+    /// Returns whether the set contains a packet's protocol and destination port.
+    pub fn contains(&self, protocol: u8, port: u16) -> bool {
+        self.protocols.contains(&protocol) && self.ports.contains(&port)
+    }
+
+    /// Returns the bounds, for use as a sort key.
+    pub(crate) fn bounds(&self) -> (u8, u8, u16, u16) {
+        (*self.protocols.start(), *self.protocols.end(), *self.ports.start(), *self.ports.end())
+    }
+}
+
+/// Returns the union of `services` as sorted sets that do not overlap.
+pub(crate) fn union<'a>(services: impl IntoIterator<Item = &'a Services>) -> Vec<Services> {
+    let mut sorted: Vec<&Services> = services.into_iter().collect();
+    if sorted.iter().any(|services| **services == Services::ALL) {
+        return vec![Services::ALL];
+    }
+    sorted.sort_by_key(|services| services.bounds());
+    let mut merged: Vec<Services> = Vec::new();
+    for next in sorted {
+        match merged.last_mut() {
+            Some(last) if last.protocols == next.protocols && next.ports.start() <= last.ports.end() => {
+                last.ports = *last.ports.start()..=*last.ports.end().max(next.ports.end());
+            }
+            _ => merged.push(next.clone()),
+        }
+    }
+    merged
+}
+
+impl fmt::Display for Services {
+    /// Formats the set as `TCP/80`, `UDP/5000-5010`, `VRRP` or `protocol 89`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (protocol, _, first, last) = self.bounds();
+        match PROTOCOLS.iter().find(|(_, number)| *number == protocol) {
+            _ if *self == Self::ALL => f.write_str("all ports"),
+            None => write!(f, "protocol {protocol}"),
+            Some((name, _)) if self.ports == ALL_PORTS => f.write_str(name),
+            Some((name, _)) if first == last => write!(f, "{name}/{first}"),
+            Some((name, _)) => write!(f, "{name}/{first}-{last}"),
+        }
+    }
+}
