@@ -22,7 +22,7 @@ use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, release_host, remove_host};
 use crate::ops::cluster::registration::set_address;
 use crate::ops::docker::endpoint::{
-    JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint,
+    JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint, sync_endpoint,
 };
 use crate::ops::docker::naming::name_network;
 use crate::ops::docker::network::{RuntimeNetwork, bind_network};
@@ -43,7 +43,7 @@ use crate::ops::reconcile::audit::gc;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::check_network::{check_network, collect_endpoints};
 use crate::ops::reconcile::repair::reconcile_network;
-use crate::ops::runtime_names::{BoundNetwork, endpoints_of, name_endpoint, networks_of};
+use crate::ops::runtime_names::{BoundContainer, BoundNetwork, endpoints_of, name_endpoint, networks_of};
 use crate::ops::sandbox::{create_sandbox, remove_sandbox, sandbox_exited};
 use crate::ops::status::status;
 use crate::ops::view::hosts::{host_views, list_hosts};
@@ -355,12 +355,12 @@ impl Engine {
     }
 
     /// Returns the containers of a runtime's endpoints on this host, by the runtime's endpoint ID.
-    pub fn endpoints_of(&self, runtime: Runtime) -> BTreeMap<String, Container> {
-        endpoints_of(&self.cx, runtime)
+    pub fn endpoints_of(&self, runtime: Runtime) -> BTreeMap<String, BoundContainer> {
+        endpoints_of(&self.cx, &self.managers, runtime)
     }
 
     /// Records the container and the DNS aliases of a runtime's endpoint. Ignores invalid aliases and unknown
-    /// endpoints.
+    /// endpoints. Passing the container's `labels` confirms its identity.
     ///
     /// # Errors
     ///
@@ -371,8 +371,9 @@ impl Engine {
         endpoint: &str,
         container: &Container,
         aliases: &[String],
+        labels: Option<&BTreeMap<String, String>>,
     ) -> Result<(), Error> {
-        name_endpoint(&self.cx, runtime, endpoint, container, aliases)
+        name_endpoint(&self.cx, &self.managers, runtime, endpoint, container, aliases, labels)
     }
 
     /// Lists a container runtime's networks on this host.
@@ -495,6 +496,12 @@ impl Engine {
     /// Fails if the endpoint does not exist or the interface cannot be created. The endpoint is left unchanged.
     pub fn join_endpoint(&self, runtime: Runtime, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
         join_endpoint(&self.cx, &self.managers, runtime, endpoint, sandbox)
+    }
+
+    /// Applies policies and limits to an interface that the container runtime may have moved into its sandbox. Ignores
+    /// unknown endpoints. A failure marks the endpoint as degraded.
+    pub fn sync_endpoint(&self, runtime: Runtime, endpoint: &str) {
+        sync_endpoint(&self.cx, &self.managers, runtime, endpoint);
     }
 
     /// Records that the container runtime is about to move an endpoint's interface back to the host. Ignores unknown

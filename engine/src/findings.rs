@@ -35,6 +35,8 @@ pub(crate) fn changes(ops: &[plan::Op]) -> String {
         plan::Op::PutNeighbour(neighbour) => format!("neighbor entry {} is missing", neighbour.address),
         plan::Op::DelNeighbour(neighbour) => format!("unexpected neighbor entry {}", neighbour.address),
         plan::Op::SetAlias(_) => "interface alias is missing".into(),
+        plan::Op::Hold => "interface is not blocked".into(),
+        plan::Op::Release(_) => "interface is blocked".into(),
         plan::Op::SetUp { .. } => "interface is down or has no alias".into(),
         plan::Op::AddAddress { address, .. } => format!("address {address} is missing"),
         plan::Op::DelAddress(address) => format!("unexpected address {address}"),

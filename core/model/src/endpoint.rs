@@ -1,8 +1,8 @@
 //! Endpoint records. An endpoint attaches a network namespace to a network.
 
 use crate::{
-    Container, EndpointId, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts, SandboxId,
-    SandboxProcess, Timestamp,
+    Container, EndpointId, HostId, Labels, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts,
+    Runtime, SandboxId, SandboxProcess, Timestamp,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
@@ -206,6 +206,12 @@ pub struct Endpoint {
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,
+    /// Labels by which network policies select the endpoint.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+    /// Whether Docker has confirmed the container's name and labels. See [`Self::is_identified`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub identified: bool,
     /// Whether the address is static. During a store outage, the host does not reuse it for dynamic allocation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,
@@ -229,6 +235,13 @@ impl Endpoint {
 
     /// The maximum number of DNS aliases per endpoint.
     pub const MAX_ALIASES: usize = 32;
+
+    /// Returns whether the container's name and labels are known, which is different from having none.
+    ///
+    /// Docker's requests carry neither, so they arrive later or never. Until then, the name is at best a guess.
+    pub fn is_identified(&self) -> bool {
+        self.identified || self.owner.as_ref().is_none_or(|owner| owner.engine != Runtime::Docker)
+    }
 
     /// Returns the name to show to users: the name of a runtime's container if it is known, or else the endpoint's.
     ///

@@ -5,6 +5,7 @@ use crate::{
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -53,6 +54,9 @@ pub struct EndpointSpec {
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,
+    /// Labels by which network policies select the endpoint.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
 impl EndpointSpec {

@@ -110,6 +110,12 @@ pub struct EndpointView {
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,
+    /// Labels by which network policies select the endpoint.
+    #[serde(default, skip_serializing_if = "crate::Labels::is_empty")]
+    pub labels: crate::Labels,
+    /// Whether Docker has yet to report the container's name and labels.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub identity_unknown: bool,
     /// Network ID.
     pub network_id: NetworkId,
     /// Network name.

@@ -300,6 +300,13 @@ pub enum Op {
     DelNeighbour(Neighbour),
     /// Sets the alias without bringing the link up. Docker brings it up after moving it into the container.
     SetAlias(String),
+    /// Keeps a macvlan link from sending and receiving, even after it is moved and brought up. Not for passthru mode.
+    ///
+    /// `IFLA_PROTO_DOWN` removes the carrier, which stops only sending. In source mode, the link receives nothing
+    /// because it has no source addresses (`macvlan_handle_frame` in drivers/net/macvlan.c).
+    Hold,
+    /// Undoes [`Op::Hold`], and gives the link this mode.
+    Release(MacvlanMode),
     /// Sets the alias and brings the link up.
     SetUp {
         /// The interface alias.

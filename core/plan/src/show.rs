@@ -21,6 +21,8 @@ pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
         Op::PutNeighbour(n) => format!("{ip} neigh replace {} lladdr {} dev {name}", n.address, n.mac),
         Op::DelNeighbour(n) => format!("{ip} neigh del {} dev {name}", n.address),
         Op::SetAlias(alias) => format!("{ip} link set {name} alias '{alias}'"),
+        Op::Hold => format!("{ip} link set {name} protodown on type macvlan mode source"),
+        Op::Release(mode) => format!("{ip} link set {name} protodown off type macvlan mode {mode}"),
         Op::SetUp { alias } => format!("{ip} link set {name} alias '{alias}' up"),
         Op::AddAddress { address, dad } => {
             let flags = if address.addr().is_ipv6() && !dad { " nodad" } else { "" };

@@ -77,6 +77,8 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         fixed: false,
         static_mac: false,
         fingerprint: 0,
+        labels: model::Labels::default(),
+        identified: false,
         created: Timestamp(0),
     }
 }

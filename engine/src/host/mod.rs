@@ -6,4 +6,5 @@ pub(crate) mod lan;
 pub(crate) mod links;
 pub(crate) mod mac_filter;
 pub(crate) mod namespaces;
+pub(crate) mod sandbox;
 pub(crate) mod test_link;

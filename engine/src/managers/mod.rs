@@ -17,10 +17,11 @@ pub(crate) mod wireguard;
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::sandbox::SandboxLinks;
 use crate::registry::Registry;
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
-use kernel::KernelEvent;
+use kernel::{KernelEvent, Netns};
 use model::view::{EndpointView, Finding, NetworkView};
 use model::{Attachment, Endpoint, EndpointId, Network, NetworkId};
 use std::sync::Arc;
@@ -29,6 +30,17 @@ use std::sync::Arc;
 pub(crate) enum Repair {
     Network(NetworkId),
     Endpoint(EndpointId),
+}
+
+/// The urgency of a manager's work in an endpoint's sandbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SandboxNeed {
+    /// The manager has no work there.
+    None,
+    /// [`Manager::configure_sandbox`] must run as early as possible.
+    Configure,
+    /// No packet may pass a macvlan or ipvlan interface until [`Manager::configure_sandbox`] has succeeded.
+    Hold,
 }
 
 /// The hooks of a feature. Each does nothing by default.
@@ -68,6 +80,43 @@ pub(crate) trait Manager: Send + Sync {
 
     /// Runs before the endpoint's interface exists, for every runtime. An error rejects the attach.
     fn setup(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Returns whether a Docker container's name and labels should be known before it starts on `network`.
+    fn needs_identity(&self, _cx: &Context, _network: &Network) -> bool {
+        false
+    }
+
+    /// Runs when Docker names the endpoint's sandbox, before the interface exists. An error rejects the container.
+    ///
+    /// `sandbox` is `None` if the namespace does not exist yet, as when Docker before version 28 starts a container.
+    fn on_join(
+        &self,
+        _cx: &Context,
+        _network: &Network,
+        _endpoint: &Endpoint,
+        _sandbox: Option<&Netns>,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Returns whether the endpoint needs [`Self::configure_sandbox`]. Must not do I/O.
+    fn sandbox_need(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> SandboxNeed {
+        SandboxNeed::None
+    }
+
+    /// Configures the interfaces in an endpoint's sandbox, under the endpoint's lock. Must be idempotent.
+    ///
+    /// Runs for every runtime once the interface has its final namespace and name, again when Docker adds its egress
+    /// interface, and in every reconciliation. An error rejects the attach, or marks the endpoint as degraded.
+    fn configure_sandbox(
+        &self,
+        _cx: &Context,
+        _network: &Network,
+        _endpoint: &Endpoint,
+        _links: &SandboxLinks,
+    ) -> Result<(), Error> {
         Ok(())
     }
 

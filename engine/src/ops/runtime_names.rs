@@ -1,7 +1,8 @@
-//! Records the names of Docker's containers and networks, which the plugin protocol does not carry.
+//! Records the names and labels of Docker's containers and the names of its networks, which the plugin protocol does not carry.
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::set::Managers;
 use crate::persist::rewrite_endpoint;
 use crate::registry::Registry;
 use crate::registry::address_space::originates_from;
@@ -30,6 +31,17 @@ pub struct BoundNetwork {
     pub has_previous_addresses: bool,
     /// The names of the containers that are attached.
     pub attached: Vec<Name>,
+}
+
+/// The container of one of a runtime's endpoints on this host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BoundContainer {
+    /// The container's ID and names, as far as they are known.
+    pub container: Container,
+    /// See [`Endpoint::is_identified`].
+    pub is_identified: bool,
+    /// Whether the endpoint's traffic depends on the name and labels, so they should be known before it starts.
+    pub needs_identity: bool,
 }
 
 /// Lists the runtime's networks on this host.
@@ -76,23 +88,36 @@ pub(crate) fn can_rename(registry: &Registry, runtime: Runtime, id: &str, networ
 }
 
 /// Returns the containers of the runtime's endpoints on this host, by the runtime's endpoint ID.
-pub(crate) fn endpoints_of(cx: &Context, runtime: Runtime) -> BTreeMap<String, Container> {
+pub(crate) fn endpoints_of(cx: &Context, managers: &Managers, runtime: Runtime) -> BTreeMap<String, BoundContainer> {
     let registry = cx.registry.lock();
-    let all = registry.runtimes.handoffs().keys().filter_map(|id| registry.endpoints.get(id));
-    let entry = |endpoint: &Endpoint| {
-        let owner = endpoint.owner.as_ref().filter(|owner| owner.engine == runtime)?;
-        Some((owner.container.clone(), endpoint.container.clone()))
-    };
-    all.filter_map(entry).collect()
+    let (mut all, mut unidentified) = (BTreeMap::new(), Vec::new());
+    for endpoint in registry.runtimes.handoffs().keys().filter_map(|id| registry.endpoints.get(id)) {
+        let Some(owner) = endpoint.owner.as_ref().filter(|owner| owner.engine == runtime) else { continue };
+        let (container, is_identified) = (endpoint.container.clone(), endpoint.is_identified());
+        all.insert(owner.container.clone(), BoundContainer { container, is_identified, needs_identity: false });
+        if !is_identified && let Some(network) = registry.networks.get(&endpoint.network) {
+            unidentified.push((owner.container.clone(), network.clone()));
+        }
+    }
+    drop(registry);
+    for (id, network) in unidentified {
+        let needs_identity = managers.iter().any(|manager| manager.needs_identity(cx, &network));
+        all.entry(id).and_modify(|bound| bound.needs_identity = needs_identity);
+    }
+    all
 }
 
 /// Records the container and the DNS aliases of a runtime's endpoint. Ignores invalid aliases and unknown endpoints.
+///
+/// Passing the container's `labels` confirms its identity.
 pub(crate) fn name_endpoint(
     cx: &Context,
+    managers: &Managers,
     runtime: Runtime,
     endpoint: &str,
     container: &Container,
     aliases: &[String],
+    labels: Option<&BTreeMap<String, String>>,
 ) -> Result<(), Error> {
     let mut others: Vec<Name> = aliases.iter().filter_map(|alias| Container::field(alias)).collect();
     others.sort();
@@ -105,11 +130,22 @@ pub(crate) fn name_endpoint(
     let _guard = cx.locks.endpoint(&id);
     // The endpoint may have been removed while this thread waited for the lock.
     let Some(current) = cx.registry.lock().endpoints.get(&id).cloned() else { return Ok(()) };
-    if current.aliases == aliases && current.container == *container {
+    let mut named = Endpoint { aliases, container: container.clone(), ..current.clone() };
+    match labels.map(|labels| current.labels.with_container_labels(labels)) {
+        Some(Ok(labels)) => (named.labels, named.identified) = (labels, true),
+        Some(Err(error)) => tracing::warn!(
+            endpoint = %named.display_name(), %error,
+            "failed to record the container's labels; network policies treat its identity as unknown"
+        ),
+        None => {}
+    }
+    if named == current {
         return Ok(());
     }
     if let Some(reason) = cx.records.outage() {
         return Err(Error::StoreUnreachable { network: current.network.short().into(), reason });
     }
-    rewrite_endpoint(cx, &Endpoint { aliases, container: container.clone(), ..current }, |txn| txn)
+    rewrite_endpoint(cx, &named, |txn| txn)?;
+    managers.deliver_changes(cx);
+    Ok(())
 }

@@ -20,6 +20,17 @@ enum Stored {
     Lost,
 }
 
+/// How far the sandbox of a Docker endpoint has been configured. After a restart, reconciliation fills this in again.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct HandoffProgress {
+    /// Whether the link was handed over blocked.
+    pub(crate) is_held: bool,
+    /// Whether the managers have configured the sandbox.
+    pub(crate) is_configured: bool,
+    /// The index of the port on `docker_gwbridge` that the sandbox had at that time.
+    pub(crate) egress_port: Option<u32>,
+}
+
 #[derive(Debug, Clone)]
 struct LocalEndpoint {
     endpoint: Endpoint,
@@ -29,6 +40,7 @@ struct LocalEndpoint {
     link: Option<LinkRef>,
     /// The endpoint's current problem, or `None` if it is healthy.
     problem: Option<Problem>,
+    handoff: HandoffProgress,
 }
 
 /// This host's endpoints, indexed by ID, network, namespace and [`Key`].
@@ -56,7 +68,8 @@ impl LocalEndpoints {
         self.by_network.entry(endpoint.network.clone()).or_default().insert(id.clone());
         self.by_namespace.entry(endpoint.attachment.namespace.clone()).or_default().insert(id.clone());
         self.unindex(&id);
-        let local = LocalEndpoint { endpoint, phase, stored: Stored::Unwritten, link: None, problem: None };
+        let (stored, handoff) = (Stored::Unwritten, HandoffProgress::default());
+        let local = LocalEndpoint { endpoint, phase, stored, link: None, problem: None, handoff };
         self.all.insert(id, local);
         self.reindex();
     }
@@ -95,7 +108,15 @@ impl LocalEndpoints {
         self.changes.publish(Change::LocalEndpoint(id.clone()));
     }
 
-    /// Updates an existing endpoint's addresses, routes and aliases.
+    pub(crate) fn handoff_progress(&self, id: &EndpointId) -> HandoffProgress {
+        self.all.get(id).map(|local| local.handoff).unwrap_or_default()
+    }
+
+    pub(crate) fn set_handoff_progress(&mut self, id: &EndpointId, progress: HandoffProgress) {
+        self.all.entry(id.clone()).and_modify(|local| local.handoff = progress);
+    }
+
+    /// Updates an existing endpoint's addresses, routes, aliases and identity.
     pub(crate) fn update(&mut self, endpoint: &Endpoint) {
         self.unindex(&endpoint.id);
         let Some(local) = self.all.get_mut(&endpoint.id) else { return };
@@ -103,6 +124,8 @@ impl LocalEndpoints {
         local.endpoint.routes.clone_from(&endpoint.routes);
         local.endpoint.aliases.clone_from(&endpoint.aliases);
         local.endpoint.container.clone_from(&endpoint.container);
+        local.endpoint.labels.clone_from(&endpoint.labels);
+        local.endpoint.identified = endpoint.identified;
         self.reindex();
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
     }

@@ -10,7 +10,7 @@ mod apply_hosts;
 pub(crate) mod change;
 mod contention;
 pub(crate) mod docker_assignments;
-mod endpoints;
+pub(crate) mod endpoints;
 pub(crate) mod excluded_addresses;
 pub(crate) mod hosts;
 pub(crate) mod in_use;

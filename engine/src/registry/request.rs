@@ -9,8 +9,8 @@ use crate::system::now;
 use crate::this_host::ThisHost;
 use model::request::EndpointSpec;
 use model::{
-    AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, LinkName,
-    MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
+    AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, Labels,
+    LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -33,6 +33,9 @@ pub(crate) struct EndpointRequest {
     pub(crate) publish: Vec<PublishedPorts>,
     pub(crate) aliases: Vec<Name>,
     pub(crate) container: Container,
+    pub(crate) labels: Labels,
+    /// See [`Endpoint::identified`].
+    pub(crate) identified: bool,
     /// The containers that Docker may be connecting. See [`crate::registry::docker_assignments`].
     pub(crate) candidates: Vec<Container>,
     /// See [`Endpoint::fingerprint`].
@@ -106,6 +109,7 @@ impl EndpointRequest {
             publish: spec.publish.clone(),
             aliases: parse_aliases(&spec.aliases)?,
             container: spec.container.clone(),
+            labels: Labels::new(spec.labels.clone())?,
             ..Self::default()
         };
         for text in &spec.secondary_ips {
@@ -156,6 +160,8 @@ impl EndpointRequest {
             published: self.publish,
             aliases: self.aliases,
             container: self.container,
+            labels: self.labels,
+            identified: self.identified,
             fixed: false,
             static_mac: false,
             fingerprint: self.fingerprint,

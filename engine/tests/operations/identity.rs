@@ -142,7 +142,7 @@ fn docker_container_gets_previous_address_of_its_candidates() {
             assert_eq!(address.to_string(), format!("192.0.2.{expected}/24"), "{name} in {row:?}");
             let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), ..RuntimeEndpoint::default() };
             engine.create_endpoint(Docker, "lan", name, &request).unwrap();
-            engine.name_endpoint(Docker, name, &container(name), &[]).unwrap();
+            engine.name_endpoint(Docker, name, &container(name), &[], None).unwrap();
             started.push((name, address.addr()));
         }
         for (name, address) in started {

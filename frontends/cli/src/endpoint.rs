@@ -24,12 +24,13 @@ pub(crate) struct Args {
 }
 
 impl Filtered for EndpointView {
-    const KEYS: &'static [&'static str] = &["name", "id", "ip", "network", "sandbox", "host"];
+    const KEYS: &'static [&'static str] = &["name", "id", "ip", "network", "sandbox", "host", "label"];
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
             "name" => self.name.contains(value) || self.aliases.iter().any(|alias| alias.contains(value)),
             "id" => self.id.as_str().starts_with(value),
+            "label" => crate::filter::has_label(&self.labels, value),
             "ip" => has_ip(self, value),
             "network" => self.network == value || self.network_id.as_str().starts_with(value),
             "host" => self.host_name.as_deref() == Some(value) || self.host.as_str().starts_with(value),

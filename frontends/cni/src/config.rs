@@ -198,6 +198,8 @@ pub struct CniArgs {
     pub ips: Option<Vec<String>>,
     /// The requested MAC address.
     pub mac: Option<String>,
+    /// The endpoint's labels. They are validated only by ADD, so that a mistake cannot block DEL.
+    pub labels: Option<Value>,
 }
 
 /// An attachment listed in a GC request.

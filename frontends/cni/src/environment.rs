@@ -1,6 +1,7 @@
 //! Parses the `CNI_*` environment variables (specification section "Parameters").
 
 use crate::Error;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -129,6 +130,8 @@ pub struct Arguments {
     pub job_group: Option<String>,
     /// The Nomad namespace from the `NOMAD_NAMESPACE` key.
     pub job_namespace: Option<String>,
+    /// Labels from the keys of the form `label.KEY`.
+    pub labels: BTreeMap<String, String>,
 }
 
 impl Arguments {
@@ -151,7 +154,10 @@ impl Arguments {
                 "NOMAD_JOB_ID" => read.job = Some(value.trim().to_owned()),
                 "NOMAD_GROUP_NAME" => read.job_group = Some(value.trim().to_owned()),
                 "NOMAD_NAMESPACE" => read.job_namespace = Some(value.trim().to_owned()),
-                _ => {}
+                _ => {
+                    let label = key.strip_prefix(model::Labels::OPTION_PREFIX);
+                    read.labels.extend(label.map(|key| (key.to_owned(), value.trim().to_owned())));
+                }
             }
         }
         Ok(read)

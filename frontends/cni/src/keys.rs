@@ -180,7 +180,8 @@ const RUNTIME_DNS: &Keys =
 /// Schema for `args`. The specification requires plugins to ignore unknown arguments.
 const ARGS: &Keys = &Keys { known: &[("cni", CNI_ARGS)], ignored: &[], allow_unknown: true };
 
-const CNI_ARGS: &Keys = &Keys { known: &[("ips", ANY), ("mac", ANY)], ignored: &[], allow_unknown: true };
+const CNI_ARGS: &Keys =
+    &Keys { known: &[("ips", ANY), ("mac", ANY), ("labels", ANY)], ignored: &[], allow_unknown: true };
 
 /// Rewrites field names to their canonical case and returns the paths of unknown fields.
 ///

@@ -8,12 +8,17 @@ use crate::subnets::range_sets;
 use crate::{Environment, Error};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
-use model::{Container, EndpointRoute, Name, Owner, RouteSettings, Runtime};
+use model::{Container, EndpointRoute, Labels, Name, Owner, RouteSettings, Runtime};
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// `RT_SCOPE_LINK` and `RT_TABLE_MAIN` in linux/rtnetlink.h.
 const LINK_SCOPE: u8 = 253;
 const MAIN_TABLE: u32 = 254;
+
+/// The label that holds the task group of a Nomad allocation.
+const GROUP_LABEL: &str = "nomad.group";
 
 /// Returns the owner key that identifies a CNI attachment.
 pub fn owner(container: &str, ifname: &str) -> Owner {
@@ -51,6 +56,7 @@ pub fn endpoint_spec(
         routes,
         metric: config.ipam.as_ref().and_then(|ipam| ipam.priority).filter(|metric| *metric > 0),
         aliases: aliases(&container, config),
+        labels: labels(&arguments, config, &container)?,
         container,
         ..EndpointSpec::default()
     };
@@ -91,6 +97,25 @@ fn name(container: &str, ifname: &str) -> String {
 fn aliases(container: &Container, config: &Config) -> Vec<String> {
     let runtime = config.runtime_config.as_ref().and_then(|r| r.aliases.as_ref());
     container.name.iter().map(Name::to_string).chain(runtime.into_iter().flatten().cloned()).collect()
+}
+
+/// Returns the labels from `CNI_ARGS` and `args.cni.labels`, which takes precedence.
+///
+/// CNI's conventions define the latter as a list of `{"key": K, "value": V}`. A plain object is accepted too.
+fn labels(arguments: &Arguments, config: &Config, container: &Container) -> Result<BTreeMap<String, String>, Error> {
+    let pair = |key: &str, value: &Value| Some((key.to_owned(), value.as_str()?.to_owned()));
+    let listed = |item: &Value| pair(item.get("key")?.as_str()?, item.get("value")?);
+    let configured: Option<Vec<_>> = match config.args.as_ref().and_then(|args| args.cni.as_ref()?.labels.as_ref()) {
+        None => Some(Vec::new()),
+        Some(Value::Array(items)) => items.iter().map(listed).collect(),
+        Some(Value::Object(object)) => object.iter().map(|(key, value)| pair(key, value)).collect(),
+        Some(_) => None,
+    };
+    let invalid =
+        || Error::Config(r#"args.cni.labels: expected strings, as in [{"key": "app", "value": "db"}]"#.into());
+    let group = container.group.iter().map(|group| (GROUP_LABEL.to_owned(), group.to_string()));
+    let group = group.filter(|(key, value)| Labels::check(key, value).is_ok());
+    Ok(arguments.labels.clone().into_iter().chain(configured.ok_or_else(invalid)?).chain(group).collect())
 }
 
 /// Returns the first MAC address found in `runtimeConfig`, `args.cni`, `CNI_ARGS` or the top-level `mac` field.
@@ -154,6 +179,21 @@ mod tests {
         let config = Config::read(format!(r#"{{"name": "n"{keys}}}"#).as_bytes())?;
         let request = request(arguments);
         endpoint_spec(&request, &config, &crate::address::requested(&request, &config)?, true)
+    }
+
+    #[test]
+    fn labels_come_from_arguments_and_configuration() {
+        let labels = |arguments, labels: &str| {
+            let spec = read(arguments, &format!(r#", "args": {{"cni": {{"labels": {labels}}}}}"#));
+            spec.map(|spec| spec.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
+        };
+        assert_eq!(labels("label.a=1;label.b=1", r#"[{"key": "b", "value": "2"}]"#).unwrap(), ["a=1", "b=2"]);
+        assert_eq!(labels("", r#"{"b": "2"}"#).unwrap(), ["b=2"]);
+        let nomad = "NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=web;label.nomad.group=db";
+        assert_eq!(labels(nomad, "null").unwrap(), ["nomad.group=web"]);
+        for invalid in [r#""b=2""#, r#"[{"key": "b"}]"#, r#"{"b": 2}"#] {
+            assert!(matches!(labels("", invalid), Err(Error::Config(_))), "{invalid}");
+        }
     }
 
     #[test]

@@ -249,6 +249,8 @@ pub(crate) mod tests {
             id: EndpointId::from_entropy([1; 32]),
             name: "c1".into(),
             aliases: Vec::new(),
+            labels: Default::default(),
+            identity_unknown: false,
             container: model::Container::default(),
             network_id: NetworkId::from_entropy([2; 32]),
             network: "n".into(),

@@ -173,6 +173,8 @@ impl Redact for EndpointView {
             name: self.name,
             aliases: self.aliases,
             container: model::Container { id: None, ..self.container },
+            labels: model::Labels::default(),
+            identity_unknown: self.identity_unknown,
             network_id: self.network_id,
             network: self.network,
             addresses: self.addresses,

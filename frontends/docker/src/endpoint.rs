@@ -3,13 +3,14 @@
 use crate::naming::named_networks;
 use crate::wire::{
     CreateEndpoint, EmptyResponse, EndpointResponse, Interface, InterfaceName, InterfaceResponse, Join, JoinResponse,
-    Reference, StaticRoute,
+    OperInfo, Reference, StaticRoute,
 };
 use crate::{Error, Lookup, Response, parsed, read, response};
 use engine::{Engine, JoinedLink, RuntimeEndpoint};
 use ipnet::IpNet;
-use model::{DriverKind, Runtime};
+use model::{DriverKind, Labels, Runtime};
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -42,6 +43,7 @@ pub(super) fn create_endpoint(
         Some(Value::String(mac)) => Some(parsed(MAC, mac, "MAC address")?),
         _ => None,
     };
+    let labels = labels(&request.options)?;
     let endpoint_request = endpoint_request(&interface)?;
     // Addresses are returned only if Docker assigned none; the two sources are never mixed.
     let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
@@ -52,6 +54,9 @@ pub(super) fn create_endpoint(
         mac: endpoint_request.mac.or(option_mac),
         candidates: lookup.map(identify).unwrap_or_default(),
         fingerprint: fingerprint(&request.options),
+        // Without Docker's API, nothing more will become known about the container.
+        identified: !labels.is_empty() && !lookup.is_some_and(Lookup::is_available),
+        labels,
         ..endpoint_request
     };
     let assigned = engine.create_endpoint(DOCKER, &request.network, &request.endpoint, &endpoint_request)?;
@@ -70,6 +75,15 @@ pub(super) fn create_endpoint(
             mac: unless_provided(&interface.mac, assigned.mac.map(|m| m.to_string())),
         },
     }))
+}
+
+/// Reads the driver options of the form `label.KEY=VALUE`.
+fn labels(options: &Map<String, Value>) -> Result<Labels, engine::Error> {
+    let label = |(option, value): (&String, &Value)| {
+        let key = option.strip_prefix(Labels::OPTION_PREFIX)?;
+        Some((key.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+    };
+    Ok(Labels::new(options.iter().filter_map(label))?)
 }
 
 /// Hashes the container's exposed ports with 32-bit FNV-1a, ignoring their order.
@@ -143,6 +157,14 @@ pub(super) fn join_response(link: JoinedLink) -> JoinResponse {
     let has_gateway = !response.gateway.is_empty() || !response.gateway_ipv6.is_empty();
     response.disable_gateway_service = !has_gateway && !link.allows_runtime_gateway;
     response
+}
+
+/// Handles `EndpointOperInfo`. Docker 28 and later call it between moving the interfaces and starting the process.
+pub(super) fn describe(engine: &Engine, body: &[u8]) -> Response {
+    if let Ok(request) = read::<Reference>(body) {
+        engine.sync_endpoint(DOCKER, &request.endpoint);
+    }
+    response(&OperInfo { value: BTreeMap::new() })
 }
 
 pub(super) fn leave(engine: &Engine, body: &[u8]) -> Result<Response, Error> {

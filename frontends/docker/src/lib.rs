@@ -80,7 +80,7 @@ pub trait Lookup {
     /// `decides_address` is set if the result selects a previous address, which is worth a longer wait.
     fn starting_containers(&self, networks: &[BoundNetwork], decides_address: bool) -> Vec<Container>;
 
-    /// Records the name of an endpoint's container if it is still unknown.
+    /// Records the name of an endpoint's container if it is still unknown, and its labels if policies need them.
     fn name_endpoint(&self, network: &str, endpoint: &str);
 }
 

@@ -2,7 +2,7 @@
 
 use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
 use crate::naming::expect_name;
-use crate::wire::{CreateNetwork, DriverCapabilities, EmptyResponse, IpamData, OperInfo, Reference};
+use crate::wire::{CreateNetwork, DriverCapabilities, EmptyResponse, IpamData, Reference};
 use crate::{Error, Lookup, Response, endpoint, parsed, read, response};
 use engine::{Engine, RuntimeNetwork};
 use ipnet::IpNet;
@@ -38,7 +38,7 @@ pub(crate) fn call(
         "CreateNetwork" => create_network(engine, lookup, kind, body),
         "DeleteNetwork" => delete_network(engine, body),
         "CreateEndpoint" => endpoint::create_endpoint(engine, lookup, kind, body),
-        "EndpointOperInfo" => Ok(response(&OperInfo { value: BTreeMap::new() })),
+        "EndpointOperInfo" => Ok(endpoint::describe(engine, body)),
         "DeleteEndpoint" => endpoint::delete_endpoint(engine, body),
         "Join" => endpoint::join(engine, lookup, kind, body),
         "Leave" => endpoint::leave(engine, body),

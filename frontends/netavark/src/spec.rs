@@ -231,8 +231,12 @@ pub fn owner(attachment: &Attachment) -> Owner {
 pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     let unsupported = |reason: String| Error::Unsupported { name: attachment.network.name.clone(), reason };
     let options = &attachment.network_options;
-    if let Some(key) = options.options.iter().flatten().map(|(key, _)| key).next() {
-        return Err(unsupported(format!("unsupported per-container network option {key:?}")));
+    let mut labels = BTreeMap::new();
+    for (option, value) in options.options.iter().flatten() {
+        let Some(key) = option.strip_prefix(model::Labels::OPTION_PREFIX) else {
+            return Err(unsupported(format!("unsupported per-container network option {option:?}")));
+        };
+        labels.insert(key.to_owned(), value.clone());
     }
     let own = Some(&attachment.container_name).filter(|name| !name.is_empty());
     // Skip the short container ID, which Podman adds as an alias.
@@ -246,6 +250,7 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
             group: None,
             hostname: attachment.container_hostname.as_deref().and_then(Container::field),
         },
+        labels,
         mac_address: options.static_mac.clone().filter(|mac| !mac.is_empty()),
         ifname: Some(options.interface_name.clone()),
         owner: Some(owner(attachment)),

@@ -67,6 +67,8 @@ fn endpoint() -> EndpointView {
         id: EndpointId::from_entropy([1; 32]),
         name: "c".into(),
         aliases: Vec::new(),
+        labels: Default::default(),
+        identity_unknown: false,
         container: model::Container::default(),
         network_id: NetworkId::from_entropy([2; 32]),
         network: "n".into(),

@@ -47,6 +47,8 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
         Op::PutNeighbour(n) => format!("neigh replace {} lladdr {} dev {name}", n.address, n.mac),
         Op::DelNeighbour(n) => format!("neigh del {} dev {name}", n.address),
         Op::SetAlias(alias) => format!("link set {name} alias '{alias}'"),
+        Op::Hold => format!("link set {name} protodown on"),
+        Op::Release(_) => format!("link set {name} protodown off"),
         Op::SetUp { .. } => format!("link set {name} up"),
         Op::AddAddress { address, .. } => format!("address add {address} dev {name}"),
         Op::DelAddress(address) => format!("address del {address} dev {name}"),

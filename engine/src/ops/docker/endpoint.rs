@@ -12,7 +12,7 @@ use crate::managers::set::Managers;
 use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
 use crate::ops::attach::{HandoffRequest, Workload};
-use crate::ops::docker::link::{has_dns_route, restore_dns_route, stage_link};
+use crate::ops::docker::link::{follow_handoff, has_dns_route, restore_dns_route, stage_link};
 use crate::ops::docker::naming::resolved_network;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::remove_endpoint_links;
@@ -22,8 +22,8 @@ use crate::registry::request::EndpointRequest;
 use crate::{Error, ObjectKind};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
-    Attachment, Container, Endpoint, EndpointId, EndpointInterface, ErrorCode, Handoff, LinkName, MacAddr, Name,
-    NameKind, Network, Owner, Runtime, Stage,
+    Attachment, Container, Endpoint, EndpointId, EndpointInterface, ErrorCode, Handoff, Labels, LinkName, MacAddr,
+    Name, NameKind, Network, Owner, Runtime, Stage,
 };
 use plan::Route;
 use std::path::Path;
@@ -41,6 +41,10 @@ pub struct RuntimeEndpoint {
     pub ifname: Option<LinkName>,
     /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
     pub candidates: Vec<Container>,
+    /// Labels from the endpoint's driver options.
+    pub labels: Labels,
+    /// Whether `labels` are all that will be known about the container.
+    pub identified: bool,
     /// See [`Endpoint::fingerprint`].
     pub fingerprint: u32,
 }
@@ -88,6 +92,8 @@ pub(crate) fn create_endpoint(
             aliases: container.name.iter().cloned().collect(),
             container,
             candidates: request.candidates.clone(),
+            labels: request.labels.clone(),
+            identified: request.identified,
             fingerprint: request.fingerprint,
             ..EndpointRequest::default()
         },
@@ -159,6 +165,13 @@ pub(crate) fn join_endpoint(
     routes.iter_mut().for_each(|route| add_next_hop(route, &network, &endpoint));
     let ifname = endpoint.ifname;
     Ok(JoinedLink { link, ifname, routes, allows_runtime_gateway: driver.is_overlay() && !network.settings.internal })
+}
+
+/// Configures the sandbox of an endpoint whose link the runtime may have moved. Ignores unknown endpoints.
+pub(crate) fn sync_endpoint(cx: &Context, managers: &Managers, runtime: Runtime, endpoint: &str) {
+    if let Some(endpoint) = find_by_owner(cx, &owner(runtime, endpoint)) {
+        follow_handoff(cx, managers, &endpoint.id);
+    }
 }
 
 /// Records that the runtime is about to move an endpoint's link back to the host. Ignores unknown endpoints.

@@ -9,20 +9,24 @@ use crate::findings::repair_failed;
 use crate::host::links::{
     apply_skipping_existing_routes, converge_port, staged_link, staged_link_name, watch_and_announce,
 };
+use crate::host::sandbox::{candidate_sandboxes, docker_bridge};
+use crate::managers::SandboxNeed;
 use crate::managers::overlay::links::{endpoint_plan, ensure_segment};
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::accept_ra::apply_accept_ra;
+use crate::ops::docker::hold::{UP_TIMEOUT, configure_moved_link, prepare_join};
 use crate::ops::endpoint::detach::detach;
-use crate::ops::endpoint::links::candidate_sandboxes;
 use crate::ops::endpoint::offline_ipam::is_stale;
+use crate::ops::endpoint::sandbox::sandbox_need;
 use crate::persist::{delete_handoff, find_handoff, handoff_stage, set_handoff};
 use kernel::{LinkRef, Netns, SandboxPath};
 use model::view::Finding;
 use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Problem, Stage};
-use plan::{LinkInfo, LinkNameSpec, LinkTag, Op};
+use plan::{LinkInfo, LinkNameSpec, LinkTag, ObservedKind, Op};
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 /// Creates the endpoint's link in the host's namespace if it does not exist, and returns its name.
 pub(super) fn stage_link(
@@ -34,6 +38,7 @@ pub(super) fn stage_link(
     let failed = || Error::kernel("attach to network", &network.name);
     let tag = LinkTag::of(endpoint.id.as_str());
     let segment = ensure_segment(&managers.overlay, cx, network)?;
+    let hold = prepare_join(cx, managers, network, endpoint)?;
     let name = match staged_link(cx, &endpoint.id).map_err(failed())? {
         Some(link) => link.name,
         None => {
@@ -47,6 +52,9 @@ pub(super) fn stage_link(
             created.map_or_else(|| staged_link_name(&endpoint.id), |link| link.name)
         }
     };
+    if let Some(op) = hold {
+        cx.kernel.apply(&Netns::Host, tag, &[op]).map_err(failed())?;
+    }
     if let Some(overlay_ns) = segment
         && let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu)
     {
@@ -94,6 +102,47 @@ pub(crate) fn reconcile_handoff(cx: &Context, managers: &Managers, id: &Endpoint
     }
 }
 
+/// Reconciles a handoff right after the runtime has changed its sandbox, if a manager is waiting for that. Returns
+/// whether it did.
+///
+/// Unlike other reconciliations, this one waits for the endpoint's lock, because the container is about to send.
+pub(crate) fn follow_handoff(cx: &Context, managers: &Managers, id: &EndpointId) -> bool {
+    let Some((network, endpoint, _)) = find_handoff(cx, id) else { return false };
+    let was_held = cx.registry.lock().endpoints.handoff_progress(id).is_held;
+    if !was_held && sandbox_need(cx, managers, &network, &endpoint) == SandboxNeed::None {
+        return false;
+    }
+    let _guard = cx.locks.endpoint(id);
+    if let Some(problem) = reconcile_handoff(cx, managers, id) {
+        tracing::warn!(endpoint = %endpoint.display_name(), ?problem, "failed to configure the sandbox; will retry");
+        cx.registry.lock().endpoints.set_problem(id, Some(problem));
+    }
+    true
+}
+
+/// Lets the managers configure a container's new interface, if its peer `port` has come up on `docker_gwbridge`.
+pub(crate) fn follow_docker_port(cx: &Context, managers: &Managers, port: &LinkInfo) {
+    if port.kind != ObservedKind::Veth || port.master.is_none() || !port.carrier {
+        return;
+    }
+    let configured: Vec<(EndpointId, Option<u32>)> = {
+        let registry = cx.registry.lock();
+        let entry = |id: &EndpointId| {
+            let progress = Some(registry.endpoints.handoff_progress(id)).filter(|progress| progress.is_configured)?;
+            let network = registry.networks.get(&registry.endpoints.get(id)?.network)?;
+            network.settings.driver.is_overlay().then(|| (id.clone(), progress.egress_port))
+        };
+        registry.runtimes.handoffs().keys().filter_map(entry).collect()
+    };
+    if configured.is_empty() || !docker_bridge(cx).is_ok_and(|bridge| bridge == port.master) {
+        return;
+    }
+    let exists = |index: &u32| cx.kernel.host_link_by_index(*index).is_ok_and(|link| link.is_some());
+    for (id, _) in configured.iter().filter(|(_, known)| !known.as_ref().is_some_and(exists)) {
+        follow_handoff(cx, managers, id);
+    }
+}
+
 /// Marks a staged handoff as live if the runtime has moved the link into its sandbox, then reconciles the endpoint.
 fn reconcile_staged(
     cx: &Context,
@@ -114,7 +163,10 @@ fn reconcile_staged(
         set_handoff(cx, Handoff { stage: Stage::Live, attachment: Some(attachment.clone()), ..handoff.clone() })?;
         cx.registry.lock().endpoints.move_to(&endpoint.id, attachment.clone());
         cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
-        announce_moved_link(cx, network, &Endpoint { attachment, ..endpoint.clone() }, &link.info);
+        let moved = Endpoint { attachment, ..endpoint.clone() };
+        announce_moved_link(cx, network, &moved, &link.info);
+        let configured = configure_moved_link(cx, managers, network, &moved, &link.info, UP_TIMEOUT);
+        return configured.and(managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint)));
     }
     managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint))
 }
@@ -136,7 +188,9 @@ fn reconcile_live(cx: &Context, managers: &Managers, network: &Network, endpoint
     match observed.into_iter().next() {
         Some(link) => {
             cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
-            managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint)).map_err(repair_failed)
+            let configured = configure_moved_link(cx, managers, network, endpoint, &link.info, Duration::ZERO);
+            let repaired = managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint));
+            configured.and(repaired).map_err(repair_failed)
         }
         None => Err(interface_missing(network)),
     }

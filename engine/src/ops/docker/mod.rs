@@ -8,6 +8,7 @@ mod address;
 pub(crate) mod binding;
 mod definition;
 pub(crate) mod endpoint;
+mod hold;
 pub(crate) mod link;
 pub(crate) mod naming;
 pub(crate) mod network;

@@ -3,28 +3,18 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::{ADDRESS_IN_USE, staged_link};
+use crate::host::sandbox::candidate_sandboxes;
 use crate::managers::overlay::links::{create_overlay_links, remove_overlay_links, remove_port};
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
+use crate::ops::endpoint::sandbox::{configure_sandbox, ops_before_configuration};
 use crate::persist::find_handoff;
-use kernel::{LinkRef, Netns, SandboxPath};
+use kernel::{LinkRef, Netns};
 use model::{Endpoint, Handoff, Network};
 use plan::{LinkTag, Op};
 use std::time::Duration;
 
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-
-/// Returns the sandboxes into which the runtime may have moved a handoff's link.
-pub(crate) fn candidate_sandboxes(cx: &Context, handoff: &Handoff) -> Vec<SandboxPath> {
-    let known = handoff.attachment.iter().map(|a| SandboxPath { path: a.path.clone(), id: a.namespace.clone() });
-    let named = handoff.sandbox.iter().filter_map(|path| {
-        let id = cx.kernel.namespace(path).ok().filter(|id| *id != cx.this_host.namespace)?;
-        Some(SandboxPath { path: path.clone(), id })
-    });
-    let mut all: Vec<_> = known.chain(named).collect();
-    all.dedup();
-    all
-}
 
 /// Deletes a handoff's link from the host and from every sandbox that may contain it.
 fn remove_handoff_links(
@@ -59,14 +49,16 @@ pub(crate) fn create_endpoint_links(
     await_claims: impl FnOnce() -> Result<(), Error>,
 ) -> Result<Option<LinkRef>, Error> {
     if network.settings.driver.is_overlay() {
-        return create_overlay_links(&managers.overlay, cx, network, endpoint, await_claims);
+        let link = create_overlay_links(&managers.overlay, cx, network, endpoint, await_claims)?;
+        return configure_sandbox(cx, managers, network, endpoint).map(|()| link);
     }
     await_claims()?;
-    create_link(cx, network, endpoint, max_attempts)
+    create_link(cx, managers, network, endpoint, max_attempts)
 }
 
 fn create_link(
     cx: &Context,
+    managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
     max_attempts: u32,
@@ -75,8 +67,15 @@ fn create_link(
     let (place, tag) = (netns_of(&endpoint.attachment), plan.link.tag);
     let ops = plan::delta(&plan, None);
     let failed = |error| Error::kernel("attach to network", &network.name)(error);
+    let pause = ops_before_configuration(cx, managers, network, endpoint, &ops);
+    let (first, rest) = ops.split_at(pause.unwrap_or(ops.len()));
     for attempt in 1.. {
-        match cx.kernel.apply(&place, tag, &ops) {
+        let mut result = cx.kernel.apply(&place, tag, first);
+        if result.is_ok() && !rest.is_empty() {
+            configure_sandbox(cx, managers, network, endpoint)?;
+            result = cx.kernel.apply(&place, tag, rest);
+        }
+        match result {
             Err(error) if error.errno() == Some(ADDRESS_IN_USE) && attempt < max_attempts => {
                 cx.kernel.apply(&place, tag, &[Op::DelLink]).map_err(failed)?;
                 std::thread::sleep(RETRY_DELAY);

@@ -8,6 +8,7 @@ pub(crate) mod offline_ipam;
 pub(crate) mod outbox;
 pub(crate) mod permission;
 pub(crate) mod reservations;
+pub(crate) mod sandbox;
 pub(crate) mod sticky;
 pub(crate) mod target;
 pub(crate) mod teardown;

@@ -13,6 +13,7 @@ use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::link::reconcile_handoff;
 use crate::ops::endpoint::detach::detach;
+use crate::ops::endpoint::sandbox::{configure_sandbox, ops_before_configuration};
 use crate::ops::network::parent::{parent_altname, track_parent_altname};
 use crate::ops::network::rollout::apply_pending_updates;
 use crate::ops::orphans::refresh_unknown_links;
@@ -160,7 +161,7 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
     }
     let reason = match endpoint_drift(cx, managers, network, endpoint, plan::restore) {
         Ok(None) => None,
-        Ok(Some(drift)) => repair_endpoint(cx, network, endpoint, &drift),
+        Ok(Some(drift)) => repair_endpoint(cx, managers, network, endpoint, &drift),
         Err(error) if error.is_namespace_gone() => {
             if let Err(error) = detach(cx, managers, &endpoint.id) {
                 tracing::error!(
@@ -173,7 +174,8 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
         Err(error) => Some(Problem::new(FindingCode::InspectionFailed, error)),
     };
     let reason = reason.or_else(|| {
-        managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint)).err().map(repair_failed)
+        let repaired = managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint));
+        repaired.and(configure_sandbox(cx, managers, network, endpoint)).err().map(repair_failed)
     });
     update_endpoint_health(cx, endpoint, reason);
 }
@@ -191,9 +193,24 @@ fn emit_health_event(cx: &Context, kinds: HealthEvents, id: &str, name: &str, re
     cx.events.emit(kind, id, name, &attributes);
 }
 
-fn repair_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, drift: &Drift) -> Option<Problem> {
+fn repair_endpoint(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    endpoint: &Endpoint,
+    drift: &Drift,
+) -> Option<Problem> {
     let recreated = drift.ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)));
-    match cx.kernel.apply(&netns_of(&endpoint.attachment), drift.plan.link.tag, &drift.ops) {
+    let apply = |ops: &[plan::Op]| {
+        cx.kernel.apply(&netns_of(&endpoint.attachment), drift.plan.link.tag, ops).map_err(repair_failed)
+    };
+    let applied = match ops_before_configuration(cx, managers, network, endpoint, &drift.ops) {
+        None => apply(&drift.ops),
+        Some(pause) => apply(&drift.ops[..pause])
+            .and_then(|_| configure_sandbox(cx, managers, network, endpoint).map_err(repair_failed))
+            .and_then(|()| apply(&drift.ops[pause..])),
+    };
+    match applied {
         Ok(link) => {
             if let Some(link) = link {
                 cx.registry.lock().endpoints.set_link(&endpoint.id, link.clone());
@@ -205,12 +222,12 @@ fn repair_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, drift: 
             cx.events.emit(EventKind::EndpointRepaired, endpoint.id.as_str(), &endpoint.display_name(), &[]);
             None
         }
-        Err(error) => {
+        Err(problem) => {
             if recreated {
                 // Delete the partly configured interface, so that it does not block the next repair.
                 let _ = cx.kernel.apply(&netns_of(&endpoint.attachment), drift.plan.link.tag, &[plan::Op::DelLink]);
             }
-            Some(repair_failed(error))
+            Some(problem)
         }
     }
 }

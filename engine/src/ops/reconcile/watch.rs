@@ -7,6 +7,7 @@ use crate::managers::Repair;
 use crate::managers::overlay::namespace::restore_lost_namespace;
 use crate::managers::probe::background::probe_after_outage;
 use crate::managers::set::Managers;
+use crate::ops::docker::link::{follow_docker_port, follow_handoff};
 use crate::ops::reconcile::audit::audit;
 use crate::ops::reconcile::recover::watch_sandboxes;
 use crate::ops::reconcile::repair::{reconcile_endpoint, reconcile_host, reconcile_network, track_parents};
@@ -30,7 +31,9 @@ fn link_left_host(cx: &Context, managers: &Managers, name: &str) {
         let staged = registry.runtimes.handoffs().values().filter(|h| h.stage == Stage::Staged);
         staged.map(|h| h.endpoint.clone()).find(|id| staged_link_name(id) == name)
     };
-    if let Some((network, endpoint, _)) = waiting.and_then(|id| find_handoff(cx, &id)) {
+    if let Some(id) = waiting.filter(|id| !follow_handoff(cx, managers, id))
+        && let Some((network, endpoint, _)) = find_handoff(cx, &id)
+    {
         reconcile_endpoint(cx, managers, &network, &endpoint);
     }
 }
@@ -140,6 +143,7 @@ fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
 fn link_changed(cx: &Context, managers: &Managers, link: &plan::LinkInfo) {
     // After a brief carrier loss, the kernel may report only the recovery (net/core/link_watch.c).
     let lan_closed = managers.probe.close_listeners(|lan| lan.is_outdated_by(link));
+    follow_docker_port(cx, managers, link);
     track_parents(cx);
     let affected: Vec<Network> = {
         let registry = cx.registry.lock();

@@ -211,6 +211,8 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         name: endpoint.display_name(),
         aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
         container: endpoint.container.clone(),
+        labels: endpoint.labels.clone(),
+        identity_unknown: !endpoint.is_identified(),
         network_id: network.id.clone(),
         network: network.name.to_string(),
         addresses: endpoint.ep_iface.addresses().collect(),

@@ -55,6 +55,8 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         fixed: false,
         static_mac: false,
         fingerprint: 0,
+        labels: model::Labels::default(),
+        identified: false,
         created: model::Timestamp(0),
     }
 }

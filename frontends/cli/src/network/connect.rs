@@ -26,6 +26,9 @@ pub(crate) struct ConnectArgs {
     /// Additional DNS name (requires a network with `-o dns=true`)
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
+    /// Set a label by which network policies can select the endpoint
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
     /// Interface name inside the namespace
     #[arg(long, value_name = "NAME")]
     ifname: Option<String>,
@@ -100,6 +103,7 @@ pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error
         ifname: non_empty(args.ifname.as_ref()),
         publish: args.publish.clone(),
         aliases: args.alias.clone(),
+        labels: crate::options::pairs("label", &args.label)?,
         ..EndpointSpec::default()
     };
     let endpoint = send(&mut session.daemon()?, &args.target, |target| {

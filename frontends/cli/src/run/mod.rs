@@ -63,6 +63,9 @@ pub(crate) struct Args {
     /// Additional DNS name (requires a network with `-o dns=true`)
     #[arg(long, value_name = "NAME")]
     network_alias: Vec<String>,
+    /// Set a label by which network policies can select the endpoints
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
     /// DNS server to list in the sandbox's `/etc/resolv.conf`
     #[arg(long, value_name = "IP")]
     dns: Vec<std::net::IpAddr>,
@@ -100,7 +103,12 @@ impl Args {
             return Err(Error::Value { what: "--network", text: "host".into(), expected });
         }
         let networks = self.network.iter().filter(|network| *network != "none");
-        let bare = |network: &String| EndpointSpec { network: network.clone(), ..EndpointSpec::default() };
+        let labels = crate::options::pairs("label", &self.label)?;
+        let bare = |network: &String| EndpointSpec {
+            network: network.clone(),
+            labels: labels.clone(),
+            ..EndpointSpec::default()
+        };
         let mut endpoints: Vec<EndpointSpec> = networks.map(bare).collect();
         let flags =
             [("--ip", self.ip.first()), ("--ip6", self.ip6.first()), ("--mac-address", self.mac_address.as_ref())];
@@ -114,9 +122,10 @@ impl Args {
                 first.aliases.clone_from(&self.network_alias);
             }
             None => {
+                let label = self.label.first().map(|label| ("--label", label.clone()));
                 let given_flags = flags.into_iter().find_map(|(flag, v)| non_empty(v).map(|v| (flag, v)));
                 if let Some((what, value)) =
-                    given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string())))
+                    given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string()))).or(label)
                 {
                     let expected = "no network specified; hint: add --network NAME".into();
                     return Err(Error::Value { what, text: value, expected });

@@ -1,4 +1,4 @@
-//! A read-only client for the parts of the Docker Engine API that reveal names.
+//! A read-only client for the parts of the Docker Engine API that reveal names and labels.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -31,6 +31,8 @@ pub(super) struct ContainerSummary {
     names: Vec<String>,
     pub(super) state: String,
     #[serde(deserialize_with = "or_empty")]
+    pub(super) labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_empty")]
     pub(super) network_settings: NetworkSettings,
 }
 
@@ -56,6 +58,8 @@ pub(super) struct ContainerDetails {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ContainerConfig {
     pub(super) hostname: String,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) labels: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -1,4 +1,4 @@
-//! Copies the names of containers and networks from Docker's API to the engine.
+//! Copies the names of containers and networks, and the labels of containers, from Docker's API to the engine.
 //!
 //! If Docker's API is absent or does not respond, containers start without their names, and [`super::watch`] adds them
 //! later. Only a network that may join another one needs its name first.
@@ -51,7 +51,7 @@ impl DockerNames {
         Ok(found.and_then(|found| Container::sanitized_field(&found.name)))
     }
 
-    /// Records the name, hostname and aliases of the container `id` in its endpoints. Waits until it has started.
+    /// Records the names and labels of the container `id` in its endpoints. Waits until it has started.
     pub(super) fn update_container(&self, id: &str) -> io::Result<()> {
         let Some(found) = unless_missing(self.client.container(id))? else { return Ok(()) };
         // Docker's default hostname is the short ID, which it also adds as an alias.
@@ -64,7 +64,10 @@ impl DockerNames {
         };
         for settings in found.network_settings.networks.values() {
             let aliases: Vec<String> = settings.aliases.iter().filter(|alias| !is_short_id(alias)).cloned().collect();
-            self.engine.name_endpoint(Docker, &settings.endpoint, &container, &aliases).map_err(io::Error::other)?;
+            let labels = Some(&found.config.labels);
+            self.engine
+                .name_endpoint(Docker, &settings.endpoint, &container, &aliases, labels)
+                .map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -78,11 +81,17 @@ impl DockerNames {
         if named.is_empty() { Ok(Vec::new()) } else { self.starting.find(&self.client, &named, decides_address) }
     }
 
-    fn name_from_network(&self, network: &str, endpoint: &str) -> io::Result<()> {
+    /// Finds an endpoint's container in listings, which Docker serves even while it has locked the container.
+    fn name_from_network(&self, network: &str, endpoint: &str, with_labels: bool) -> io::Result<()> {
         let listed = self.client.network(network)?.containers.into_values().find(|found| found.endpoint == endpoint);
         let Some(listed) = listed else { return Ok(()) };
-        let container = Container { name: Container::field(&listed.name), ..Container::default() };
-        self.engine.name_endpoint(Docker, endpoint, &container, &[]).map_err(io::Error::other)
+        let containers = if with_labels { self.client.containers(true)? } else { Vec::new() };
+        let found = containers.iter().find(|container| container.name() == Some(listed.name.as_str()));
+        let id = found.and_then(|found| Container::field(&found.id));
+        let container = Container { id, name: Container::field(&listed.name), ..Container::default() };
+        self.engine
+            .name_endpoint(Docker, endpoint, &container, &[], found.map(|found| &found.labels))
+            .map_err(io::Error::other)
     }
 
     /// Runs `lookup` for a plugin request, unless Docker has stopped responding.
@@ -112,8 +121,9 @@ impl docker::Lookup for DockerNames {
     }
 
     fn name_endpoint(&self, network: &str, endpoint: &str) {
-        if self.engine.endpoints_of(Docker).get(endpoint).is_some_and(|container| container.name.is_none()) {
-            self.try_lookup(|| self.name_from_network(network, endpoint));
+        let Some(bound) = self.engine.endpoints_of(Docker).remove(endpoint) else { return };
+        if bound.container.name.is_none() || bound.needs_identity {
+            self.try_lookup(|| self.name_from_network(network, endpoint, bound.needs_identity));
         }
     }
 }

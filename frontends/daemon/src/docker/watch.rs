@@ -5,6 +5,7 @@
 
 use crate::docker::client::{self, Event};
 use crate::docker::names::{DockerNames, Message};
+use engine::BoundContainer;
 use model::ErrorCode;
 use model::Runtime::Docker;
 use std::collections::VecDeque;
@@ -104,7 +105,8 @@ impl Work {
     fn update(&mut self) -> io::Result<()> {
         let names = Arc::clone(&self.names);
         if self.stream.is_none() {
-            let has_unnamed = || names.engine.endpoints_of(Docker).values().any(|container| container.id.is_none());
+            let is_unnamed = |bound: &BoundContainer| bound.container.id.is_none() || !bound.is_identified;
+            let has_unnamed = || names.engine.endpoints_of(Docker).values().any(is_unnamed);
             if std::mem::take(&mut self.should_connect) {
                 self.subscribe()?;
             } else if has_unnamed() {

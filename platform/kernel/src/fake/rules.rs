@@ -179,6 +179,8 @@ impl State {
                 bridge.into_iter().for_each(|bridge| there.refresh_mtu(bridge));
             }
             Op::SetAlias(alias) => link.info.alias = Some(alias.clone()),
+            Op::Hold => link.info.kind = ObservedKind::Macvlan(MacvlanMode::Source),
+            Op::Release(mode) => link.info.kind = ObservedKind::Macvlan(*mode),
             Op::SetUp { alias } => set_up(link, alias, lower.as_ref(), &siblings)?,
             Op::AddAddress { address, .. } => add_address(link, *address, &siblings)?,
             Op::DelAddress(address) => delete_address(link, *address),

@@ -11,7 +11,7 @@ use crate::{
     namespace::{Namespace, NamespaceGuard},
     sysctl,
 };
-use model::{LinkName, NamespaceId};
+use model::{LinkName, MacvlanMode, NamespaceId};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage;
 use plan::{LinkInfo, LinkKind, LinkTag, Neighbour, ObservedKind, Op};
@@ -152,6 +152,13 @@ impl<'a> LinkEditor<'a> {
                 return self.update_anti_spoof(|| anti_spoof::forbid(*neighbour));
             }
             Op::SetAlias(alias) => (links::set_alias(index, alias), 0),
+            Op::Hold | Op::Release(_) => {
+                // The carrier comes first. Any change to a link without one discards the packets that wait for ARP.
+                let result = self.socket()?.request(links::set_proto_down(index, *op == Op::Hold), 0);
+                result.map_err(|error| error.with_op(describe::op(op, &link.name)))?;
+                let mode = if let Op::Release(mode) = op { *mode } else { MacvlanMode::Source };
+                (links::set_macvlan_mode(index, mode), 0)
+            }
             Op::SetUp { alias } => {
                 let result = self.socket()?.request(links::set_alias(index, alias), 0);
                 result.map_err(|error| error.with_op(describe::op(op, &link.name)))?;

@@ -178,6 +178,19 @@ pub fn set_up(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message)
 }
 
+/// Builds a request to set `IFLA_PROTO_DOWN`, with which a macvlan link has no carrier.
+pub(crate) fn set_proto_down(index: u32, is_down: bool) -> RouteNetlinkMessage {
+    const IFLA_PROTO_DOWN: u16 = 39;
+    let attribute = LinkAttribute::Other(DefaultNla::new(IFLA_PROTO_DOWN, vec![u8::from(is_down)]));
+    RouteNetlinkMessage::SetLink(message(index, vec![attribute]))
+}
+
+/// Builds a request to change a macvlan link's mode. Only RTM_NEWLINK reaches the driver's `changelink` function.
+pub(crate) fn set_macvlan_mode(index: u32, mode: MacvlanMode) -> RouteNetlinkMessage {
+    let (kind, data) = kind_and_data(&LinkKind::Macvlan(mode), BroadcastQueue::default());
+    RouteNetlinkMessage::NewLink(message(index, vec![kinds::info(kind, data)]))
+}
+
 pub(crate) fn set_mtu(index: u32, mtu: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message(index, vec![LinkAttribute::Mtu(mtu)]))
 }

@@ -1,0 +1,171 @@
+//! The labels by which network policies select containers.
+
+use crate::Error;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+/// The maximum lengths in bytes, as in Kubernetes ("Labels and Selectors"), where a key is `[PREFIX/]NAME`.
+const MAX_KEY_BYTES: usize = 253 + 1 + 63;
+const MAX_VALUE_BYTES: usize = 63;
+
+/// Parts of a key that suggest that its value is a secret. Keys are compared in lowercase and without punctuation.
+const SECRET_WORDS: [&str; 7] = ["password", "passwd", "secret", "token", "credential", "apikey", "privatekey"];
+
+/// An endpoint's labels. Every host in a cluster can read them, so they are limited in size and exclude secrets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(try_from = "BTreeMap<String, String>")]
+pub struct Labels(BTreeMap<String, String>);
+
+impl Labels {
+    /// The maximum total length of an endpoint's keys and values, in bytes.
+    pub const MAX_BYTES: usize = 8192;
+
+    /// Stands for a value that is not recorded. It equals no valid value, so selectors can test only for its key.
+    pub const OMITTED: &str = "<omitted>";
+
+    /// The prefix of the attach options that set labels, as in `label.app=db`.
+    pub const OPTION_PREFIX: &str = "label.";
+
+    /// Validates the labels that a user specified for an endpoint.
+    ///
+    /// # Errors
+    /// Fails if a label fails [`Self::check`], or if the labels exceed [`Self::MAX_BYTES`].
+    pub fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, Error> {
+        let labels: BTreeMap<String, String> = pairs.into_iter().collect();
+        labels.iter().try_for_each(|(key, value)| Self::check(key, value))?;
+        labels.try_into()
+    }
+
+    /// Adds the labels of a container, which can be any text. Existing labels take precedence.
+    ///
+    /// Every valid selector matches the result as it would match the original: a key that no selector can name is
+    /// left out, and a value that no selector can name becomes [`Self::OMITTED`].
+    ///
+    /// # Errors
+    /// Fails if the result exceeds [`Self::MAX_BYTES`]. Dropping labels instead could hide a container from a policy.
+    pub fn with_container_labels(&self, container: &BTreeMap<String, String>) -> Result<Self, Error> {
+        let mut labels = self.0.clone();
+        for (key, value) in container.iter().filter(|(key, _)| Self::check_key(key).is_ok()) {
+            let value = if Self::check(key, value).is_ok() { value.as_str() } else { Self::OMITTED };
+            labels.entry(key.clone()).or_insert_with(|| value.to_owned());
+        }
+        labels.try_into()
+    }
+
+    /// Checks the syntax of a key.
+    ///
+    /// # Errors
+    /// Returns [`Error::Syntax`] if no endpoint can have the key.
+    pub fn check_key(key: &str) -> Result<(), Error> {
+        let is_valid = key.splitn(2, '/').all(is_word) && key.len() <= MAX_KEY_BYTES;
+        let expected = "expected NAME or PREFIX/NAME, with letters, digits, '-', '_' and '.'";
+        if is_valid { Ok(()) } else { Err(Error::Syntax { what: "label key", text: key.into(), expected }) }
+    }
+
+    /// Checks a key and its value, which may be empty. The error never contains the value.
+    ///
+    /// # Errors
+    /// Returns [`Error::Syntax`] if no endpoint can have the label.
+    pub fn check(key: &str, value: &str) -> Result<(), Error> {
+        check_syntax(key, value)?;
+        let letters = key.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "");
+        if SECRET_WORDS.iter().any(|word| letters.contains(word)) {
+            let expected = "the key suggests a secret, so its value is never recorded; hint: use another key";
+            return Err(Error::Syntax { what: "label", text: key.into(), expected });
+        }
+        Ok(())
+    }
+
+    /// Returns whether there are no labels.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+fn is_word(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
+}
+
+fn check_syntax(key: &str, value: &str) -> Result<(), Error> {
+    Labels::check_key(key)?;
+    if value.is_empty() || is_word(value) && value.len() <= MAX_VALUE_BYTES {
+        return Ok(());
+    }
+    let expected = "expected at most 63 letters, digits, '-', '_' and '.', starting with a letter or digit";
+    Err(Error::Syntax { what: "value of label", text: key.into(), expected })
+}
+
+/// Validates stored labels. Another version may have had other rules for secrets, so those are not applied.
+impl TryFrom<BTreeMap<String, String>> for Labels {
+    type Error = Error;
+
+    fn try_from(labels: BTreeMap<String, String>) -> Result<Self, Error> {
+        for (key, value) in &labels {
+            check_syntax(key, if value == Self::OMITTED { "" } else { value })?;
+        }
+        let bytes: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if bytes > Self::MAX_BYTES {
+            let expected = "the keys and values of an endpoint are limited to 8192 bytes in total";
+            return Err(Error::Syntax { what: "size of labels", text: format!("{bytes} bytes"), expected });
+        }
+        Ok(Self(labels))
+    }
+}
+
+impl Deref for Labels {
+    type Target = BTreeMap<String, String>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn attach_options_are_rejected_where_container_labels_are_omitted() {
+        let long = "x".repeat(MAX_VALUE_BYTES + 1);
+        for (key, value, recorded) in [
+            ("app", "db", Some("db")),
+            ("app.kubernetes.io/name", "", Some("")),
+            ("traefik.http.routers.a.rule", "Host(`a`)", Some(Labels::OMITTED)),
+            ("config-hash", &long, Some(Labels::OMITTED)),
+            ("DB_Password", "hunter2", Some(Labels::OMITTED)),
+            ("com.example.api-key", "abc", Some(Labels::OMITTED)),
+            ("app", "\u{1b}[2J", Some(Labels::OMITTED)),
+            ("a/b/c", "x", None),
+            ("domains[0]", "x", None),
+            ("", "x", None),
+        ] {
+            let given = map(&[(key, value)]);
+            let labels = Labels::default().with_container_labels(&given).unwrap();
+            assert_eq!(labels.get(key).map(String::as_str), recorded, "{key}");
+            assert_eq!(Labels::new(given).is_ok(), recorded == Some(value), "{key}");
+            assert_eq!(Labels::try_from((*labels).clone()).unwrap(), labels);
+        }
+    }
+
+    #[test]
+    fn attach_options_override_container_labels() {
+        let options = Labels::new(map(&[("app", "db")])).unwrap();
+        let labels = options.with_container_labels(&map(&[("app", "web"), ("tier", "back")])).unwrap();
+        assert_eq!(*labels, map(&[("app", "db"), ("tier", "back")]));
+    }
+
+    #[test]
+    fn oversized_and_malformed_labels_are_never_accepted_in_part() {
+        let many: BTreeMap<_, _> = (0..Labels::MAX_BYTES).map(|n| (format!("k{n}"), String::new())).collect();
+        assert!(Labels::default().with_container_labels(&many).is_err());
+        assert!(Labels::try_from(many).is_err());
+        assert!(Labels::try_from(map(&[("app", "a\nb")])).is_err());
+    }
+}

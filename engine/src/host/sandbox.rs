@@ -1,0 +1,111 @@
+//! Finds an endpoint's interfaces in its sandbox, under any runtime.
+
+use crate::Error;
+use crate::context::Context;
+use crate::netns::netns_of;
+use ipnet::IpNet;
+use kernel::{Netns, SandboxPath};
+use model::{Endpoint, Handoff};
+use plan::{LinkInfo, LinkTag, ObservedKind, ObservedLink};
+
+/// The bridge through which Docker gives egress to containers whose networks have no gateway.
+pub(crate) const DOCKER_BRIDGE: &str = "docker_gwbridge";
+
+/// The interfaces in an endpoint's sandbox.
+#[derive(Debug, Clone)]
+pub(crate) struct SandboxLinks {
+    pub(crate) netns: Netns,
+    /// The endpoint's interface.
+    pub(crate) link: LinkInfo,
+    /// The interface for traffic that leaves an overlay.
+    pub(crate) egress: Option<EgressLink>,
+    /// All other interfaces, except the loopback interface.
+    pub(crate) others: Vec<LinkInfo>,
+}
+
+/// A veth pair between a sandbox and the egress bridge or [`DOCKER_BRIDGE`].
+#[derive(Debug, Clone)]
+pub(crate) struct EgressLink {
+    /// The end in the sandbox.
+    pub(crate) inner: LinkInfo,
+    /// The end on the host.
+    pub(crate) port: LinkInfo,
+    /// The addresses of `inner`.
+    pub(crate) addresses: Vec<IpNet>,
+    /// Whether Docker created the pair. All overlays of a container then share it, and Docker removes or replaces it
+    /// when the container joins or leaves a network that has a gateway.
+    pub(crate) is_dockers: bool,
+}
+
+/// Reads the interfaces in an endpoint's sandbox. Returns `None` if the endpoint has no interface in a sandbox.
+pub(crate) fn observe_sandbox(cx: &Context, endpoint: &Endpoint) -> Result<Option<SandboxLinks>, Error> {
+    let netns = netns_of(&endpoint.attachment);
+    if netns == Netns::Host {
+        return Ok(None);
+    }
+    match observe_links(cx, endpoint, netns) {
+        Err(error) if error.is_namespace_gone() => Ok(None),
+        result => result.map_err(Error::kernel("inspect endpoint", endpoint.display_name())),
+    }
+}
+
+fn observe_links(cx: &Context, endpoint: &Endpoint, netns: Netns) -> Result<Option<SandboxLinks>, kernel::Error> {
+    let mut all = cx.kernel.observe(&netns, None)?;
+    all.retain(|link| link.info.kind != ObservedKind::Loopback);
+    let Some(link) = take_tagged(&mut all, LinkTag::of(endpoint.id.as_str())) else { return Ok(None) };
+    let egress = if !endpoint.egress.is_empty() {
+        let inner = take_tagged(&mut all, plan::overlay::egress_tag(endpoint));
+        inner.map(|inner| egress_link(cx, &inner, false)).transpose()?.flatten()
+    } else if link.info.kind == ObservedKind::Veth {
+        // Docker renames and addresses its interface before it brings it up.
+        find_docker_egress(cx, &all)?.filter(|egress| egress.inner.up)
+    } else {
+        None
+    };
+    let is_other = |link: &LinkInfo| egress.as_ref().is_none_or(|egress| egress.inner.index != link.index);
+    let others = all.into_iter().map(|link| link.info).filter(is_other).collect();
+    Ok(Some(SandboxLinks { netns, link: link.info, egress, others }))
+}
+
+/// Removes the link with `tag` from `links`. A container can copy the tag, but only to links of its own.
+fn take_tagged(links: &mut Vec<ObservedLink>, tag: LinkTag) -> Option<ObservedLink> {
+    let tagged = links.iter().enumerate().filter(|(_, link)| link.info.has_tag(tag));
+    let (position, _) = tagged.min_by_key(|(_, link)| (!link.info.lower_elsewhere, link.info.index))?;
+    Some(links.remove(position))
+}
+
+/// Returns the one of a sandbox's `links` that leads to [`DOCKER_BRIDGE`].
+pub(crate) fn find_docker_egress(cx: &Context, links: &[ObservedLink]) -> Result<Option<EgressLink>, kernel::Error> {
+    let Some(bridge) = docker_bridge(cx)? else { return Ok(None) };
+    for link in links.iter().filter(|link| link.info.kind == ObservedKind::Veth && link.info.lower_elsewhere) {
+        if let Some(egress) = egress_link(cx, link, true)?.filter(|egress| egress.port.master == Some(bridge)) {
+            return Ok(Some(egress));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the index of [`DOCKER_BRIDGE`], which Docker creates for the first container that needs it.
+pub(crate) fn docker_bridge(cx: &Context) -> Result<Option<u32>, kernel::Error> {
+    let Ok(name) = DOCKER_BRIDGE.parse() else { return Ok(None) };
+    Ok(cx.kernel.host_link(&name)?.map(|bridge| bridge.index))
+}
+
+/// Pairs `inner` with its peer, if that is on the host.
+fn egress_link(cx: &Context, inner: &ObservedLink, is_dockers: bool) -> Result<Option<EgressLink>, kernel::Error> {
+    let port = inner.info.lower.map(|peer| cx.kernel.host_link_by_index(peer)).transpose()?.flatten();
+    let port = port.filter(|port| port.lower == Some(inner.info.index));
+    Ok(port.map(|port| EgressLink { inner: inner.info.clone(), port, addresses: inner.addresses.clone(), is_dockers }))
+}
+
+/// Returns the sandboxes into which the runtime may have moved a handoff's link.
+pub(crate) fn candidate_sandboxes(cx: &Context, handoff: &Handoff) -> Vec<SandboxPath> {
+    let known = handoff.attachment.iter().map(|a| SandboxPath { path: a.path.clone(), id: a.namespace.clone() });
+    let named = handoff.sandbox.iter().filter_map(|path| {
+        let id = cx.kernel.namespace(path).ok().filter(|id| *id != cx.this_host.namespace)?;
+        Some(SandboxPath { path: path.clone(), id })
+    });
+    let mut all: Vec<_> = known.chain(named).collect();
+    all.dedup();
+    all
+}

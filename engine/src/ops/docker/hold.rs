@@ -1,0 +1,105 @@
+//! Keeps a Docker container's packets from passing until its sandbox is configured.
+//!
+//! Docker moves the link itself, which removes its queuing disciplines and netdev chains. Before version 28, the
+//! namespace does not even exist during `Join`, and no callback comes between the move and the start of the process.
+//! A macvlan link is therefore handed over blocked ([`Op::Hold`]), and released once the managers have run.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::links::{announce, staged_link_name};
+use crate::host::sandbox::{SandboxLinks, candidate_sandboxes, observe_sandbox};
+use crate::managers::SandboxNeed;
+use crate::managers::set::Managers;
+use crate::ops::endpoint::sandbox::{configure_links, sandbox_need};
+use crate::persist::find_handoff;
+use crate::registry::endpoints::HandoffProgress;
+use kernel::{LinkRef, Netns};
+use model::{Driver, Endpoint, ErrorCode, MacvlanMode, Network};
+use plan::{LinkInfo, LinkTag, ObservedKind, Op};
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
+/// How long Docker may take to bring up a link that it has moved. It typically takes 20 ms.
+pub(super) const UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the mode of the network's links, if they can be held.
+fn holdable_mode(network: &Network) -> Option<MacvlanMode> {
+    match network.settings.driver {
+        Driver::Macvlan { mode } if mode != MacvlanMode::Passthru => Some(mode),
+        _ => None,
+    }
+}
+
+/// Returns the operation that releases `link`, if it may be held.
+fn release_op(network: &Network, link: &LinkInfo) -> Option<Op> {
+    let is_held = |mode: &MacvlanMode| {
+        link.kind == ObservedKind::Macvlan(MacvlanMode::Source) && (*mode != MacvlanMode::Source || !link.carrier)
+    };
+    holdable_mode(network).filter(is_held).map(Op::Release)
+}
+
+/// Runs the managers for a handoff that was just staged, and returns the operation that holds its link, if needed.
+pub(super) fn prepare_join(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> Result<Option<Op>, Error> {
+    let need = sandbox_need(cx, managers, network, endpoint);
+    let handoff = find_handoff(cx, &endpoint.id).filter(|_| need != SandboxNeed::None);
+    let sandbox = handoff.and_then(|(_, _, handoff)| candidate_sandboxes(cx, &handoff).pop()).map(Netns::Sandbox);
+    let must_hold = need == SandboxNeed::Hold && !network.settings.driver.is_overlay();
+    let is_held = must_hold && holdable_mode(network).is_some();
+    if must_hold && !is_held && sandbox.is_none() {
+        let message = format!(
+            "cannot enforce network policy on network {} before the container's first packet, because Docker has not \
+             created its namespace and this type of interface cannot be blocked; hint: upgrade to Docker 28, or start \
+             the container first and then run `docker network connect`",
+            network.name
+        );
+        return Err(Error::Conflict(ErrorCode::Unsupported, message));
+    }
+    managers.iter().try_for_each(|manager| manager.on_join(cx, network, endpoint, sandbox.as_ref()))?;
+    let progress = HandoffProgress { is_held, ..HandoffProgress::default() };
+    cx.registry.lock().endpoints.set_handoff_progress(&endpoint.id, progress);
+    Ok(is_held.then_some(Op::Hold))
+}
+
+/// Configures the sandbox into which Docker has moved `link`, and then releases the link. Waits up to `timeout` for
+/// Docker to bring it up.
+pub(super) fn configure_moved_link(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    endpoint: &Endpoint,
+    link: &LinkInfo,
+    timeout: Duration,
+) -> Result<(), Error> {
+    let release = release_op(network, link);
+    if release.is_none() && sandbox_need(cx, managers, network, endpoint) == SandboxNeed::None {
+        return Ok(());
+    }
+    let Some(links) = await_final_name(cx, endpoint, timeout)? else { return Ok(()) };
+    let egress_port = links.egress.as_ref().map(|egress| egress.port.index);
+    let progress = HandoffProgress { is_held: release.is_some(), is_configured: true, egress_port };
+    cx.registry.lock().endpoints.set_handoff_progress(&endpoint.id, progress);
+    configure_links(cx, managers, network, endpoint, &links)?;
+    if let Some(release) = release {
+        let released = cx.kernel.apply(&links.netns, LinkTag::of(endpoint.id.as_str()), &[release]);
+        released.map_err(Error::kernel("unblock the interface of endpoint", endpoint.display_name()))?;
+        // The earlier announcements were dropped.
+        announce(cx, network, endpoint, &LinkRef::from(&links.link));
+    }
+    Ok(())
+}
+
+/// Reads the sandbox once Docker has renamed the link and brought it up. Recent kernels bind netdev chains to names.
+fn await_final_name(cx: &Context, endpoint: &Endpoint, timeout: Duration) -> Result<Option<SandboxLinks>, Error> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        match observe_sandbox(cx, endpoint)? {
+            Some(links) if !links.link.up && Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
+            links => return Ok(links.filter(|links| links.link.name != staged_link_name(&endpoint.id))),
+        }
+    }
+}
