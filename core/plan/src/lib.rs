@@ -10,6 +10,7 @@ pub mod dns;
 pub mod egress;
 mod endpoint;
 mod error;
+pub mod firewall;
 mod host;
 mod object;
 mod observed;

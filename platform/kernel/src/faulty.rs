@@ -5,13 +5,15 @@
 //! a crash, earlier changes persist and further calls fail until [`FaultyKernel::revive`].
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe,
+    Announcement, EgressStatus, Error, Events, Filter, Firewall, HostAddress, HostRoute, HostSettings, Kernel,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe,
 };
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp,
+    egress::EgressRules,
+    firewall::{Drops, Element},
     wireguard,
 };
 use std::{
@@ -373,6 +375,31 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
         self.alive()?;
         self.inner.has_filter(filter)
+    }
+
+    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.install_firewall(firewall, elements)
+    }
+
+    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.update_firewall(firewall, remove, add)
+    }
+
+    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error> {
+        self.alive()?;
+        self.inner.has_firewall(firewall, elements)
+    }
+
+    fn firewall_drops(&self, firewall: &Firewall) -> Result<Drops, Error> {
+        self.alive()?;
+        self.inner.firewall_drops(firewall)
+    }
+
+    fn delete_flows(&self, place: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.delete_flows(place, addresses)
     }
 
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {

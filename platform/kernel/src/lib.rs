@@ -34,8 +34,8 @@ pub use rtnl::Rtnl;
 pub use rtnl::fuzzing;
 pub use stream::{CloseGuard, Events};
 pub use traits::{
-    AddressOwner, Announcement, CountedLink, EgressStatus, Filter, HostAddress, HostRoute, HostSettings, Kernel,
-    LanInterface, LanProber, LanSocket, LinkRef, RouteTo, VxlanPolicy, VxlanSenders, WireguardLink,
+    AddressOwner, Announcement, CountedLink, EgressStatus, Filter, Firewall, HostAddress, HostRoute, HostSettings,
+    Kernel, LanInterface, LanProber, LanSocket, LinkRef, RouteTo, VxlanPolicy, VxlanSenders, WireguardLink,
 };
 
 /// Low-level rtnetlink access, for test networks and for baseline benchmarks.

@@ -4,7 +4,9 @@ use crate::{Error, Events, Netns, PortReservation, SandboxPath};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol, Vni};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route, egress::EgressRules,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route,
+    egress::EgressRules,
+    firewall::{self, Drops, Element},
     wireguard,
 };
 use std::{
@@ -197,6 +199,15 @@ pub enum Filter {
     Vxlan(VxlanPolicy),
 }
 
+/// A firewall that enforces network policies.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Firewall {
+    /// The namespace that contains the rules.
+    pub place: Netns,
+    /// The path whose packets are filtered.
+    pub site: firewall::Site,
+}
+
 /// The rules for the VXLAN packets of this host's overlays. Packets with other VNIs are left alone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VxlanPolicy {
@@ -345,6 +356,22 @@ pub trait Kernel: Send + Sync {
     /// Returns those of the UDP `ports` on which the host's firewall may reject untracked packets, for example because
     /// it accepts only `ct state new`. Runs `nft` and `iptables`.
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error>;
+
+    /// Makes `elements` the only contents of `firewall`, in one transaction, and restores its rules if they are missing.
+    /// Removes the firewall if there are no elements. Reads all installed elements.
+    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error>;
+
+    /// Changes the elements of an installed firewall in one transaction. Fails if an element to remove is missing.
+    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error>;
+
+    /// Returns whether [`Kernel::install_firewall`] would change nothing.
+    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error>;
+
+    /// Reads the counters of `firewall`, which are zero if it is not installed.
+    fn firewall_drops(&self, firewall: &Firewall) -> Result<Drops, Error>;
+
+    /// Deletes the connection tracking entries in `place` that involve one of `addresses`. Reads the whole table.
+    fn delete_flows(&self, place: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error>;
 
     /// Looks up the host's route to `address`. Returns `None` if it is unreachable.
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error>;

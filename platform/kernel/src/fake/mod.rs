@@ -11,9 +11,9 @@ mod tests;
 mod wireguard;
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent,
-    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, VxlanPolicy,
-    WireguardLink, stream::Publisher,
+    Announcement, EgressStatus, Error, Events, Filter, Firewall, HostAddress, HostRoute, HostSettings, Kernel,
+    KernelEvent, LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath,
+    VxlanPolicy, WireguardLink, stream::Publisher,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
@@ -22,6 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use plan::{
     Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route,
     egress::EgressRules,
+    firewall::{Drops, Element},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,6 +48,7 @@ struct State {
     answering: BTreeSet<IpAddr>,
     alternative_names: BTreeMap<String, LinkName>,
     masquerades: BTreeMap<LinkName, EgressRules>,
+    firewalls: BTreeMap<Firewall, BTreeSet<Element>>,
     vxlan_policy: VxlanPolicy,
     /// The routers of each overlay namespace that has a filter.
     routers: BTreeMap<u64, BTreeSet<MacAddr>>,
@@ -485,6 +487,38 @@ impl Kernel for FakeKernel {
             Filter::OverlaySources { overlay, routers } => state.routers.get(&state.sandbox(overlay)?) == Some(routers),
             Filter::Vxlan(policy) => state.vxlan_policy == *policy,
         })
+    }
+
+    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
+        let mut state = self.state();
+        state.place(&firewall.place)?;
+        state.counts.objects += elements.len() as u64;
+        state.firewalls.insert(firewall.clone(), elements.clone());
+        Ok(())
+    }
+
+    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
+        let mut state = self.state();
+        state.place(&firewall.place)?;
+        state.counts.objects += (remove.len() + add.len()) as u64;
+        let installed = state.firewalls.get_mut(firewall).filter(|installed| !installed.is_empty());
+        let installed = installed.filter(|installed| remove.iter().all(|element| installed.contains(element)));
+        let installed = installed.ok_or_else(|| Error::refused("update network policy rules", libc::ENOENT))?;
+        installed.retain(|element| !remove.contains(element));
+        installed.extend(add.iter().cloned());
+        Ok(())
+    }
+
+    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error> {
+        Ok(self.state().firewalls.get(firewall).map_or(elements.is_empty(), |installed| installed == elements))
+    }
+
+    fn firewall_drops(&self, _firewall: &Firewall) -> Result<Drops, Error> {
+        Ok(Drops::default())
+    }
+
+    fn delete_flows(&self, _place: &Netns, _addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        Ok(())
     }
 
     fn ports_needing_tracking(&self, _ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {

@@ -62,13 +62,13 @@ pub(super) fn pair_changes(message_type: MessageType, table: &str, pairs: &[Neig
 
 /// Builds an overlay's table, without the address pairs.
 pub(super) fn table(routers: &BTreeSet<MacAddr>) -> Table {
-    let set = |name, fields, keys| Set { name, fields, keys };
+    let set = |name, fields, keys| Set { keys, ..Set::new(name, fields) };
     // The bridge passes frames for the addresses that IEEE 802.1D reserves to the port's IP stack, without running the
     // prerouting hook or checking the port's lock (net/bridge/br_input.c, `br_handle_frame`).
     let reserved = [load(Base::LinkLayer, 0, 5, 0), compare(0, Equal, &[0x01, 0x80, 0xc2, 0, 0])];
     Table {
         family: Family::Bridge,
-        name: TABLE,
+        name: TABLE.into(),
         sets: vec![
             set(PAIRS4, &[Field::Mac, Field::Ipv4][..], Vec::new()),
             set(PAIRS6, &[Field::Ipv6, Field::Mac], Vec::new()),

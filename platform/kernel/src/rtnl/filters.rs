@@ -63,8 +63,8 @@ fn element_changes(table: &Table, policy: &VxlanPolicy, exists: bool) -> Result<
         let observed = if exists { table.installed_keys(set)? } else { BTreeSet::new() };
         let stale: Vec<_> = observed.difference(&desired).cloned().collect();
         let missing: Vec<_> = desired.difference(&observed).cloned().collect();
-        changes.extend(nft::set_elements(MessageType::DeleteElement, table.name, set, &stale));
-        changes.extend(nft::set_elements(MessageType::NewElement, table.name, set, &missing));
+        changes.extend(nft::set_elements(MessageType::DeleteElement, &table.name, set, &stale));
+        changes.extend(nft::set_elements(MessageType::NewElement, &table.name, set, &missing));
     }
     Ok(changes)
 }

@@ -14,6 +14,7 @@ mod counters;
 mod delete;
 mod editor;
 mod filters;
+mod firewall;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod host;
@@ -50,8 +51,8 @@ mod wireguard;
 mod wireguard_go;
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, Filter, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, hardware,
+    Announcement, EgressStatus, Error, Events, Filter, Firewall, HostAddress, HostRoute, HostSettings, Kernel,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, hardware,
     namespace::{self, Namespace},
     nat,
     workers::Workers,
@@ -63,7 +64,9 @@ use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::Mutex;
 use peers::OverlaySockets;
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, egress::EgressRules,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp,
+    egress::EgressRules,
+    firewall::{Drops, Element},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -353,6 +356,26 @@ impl Kernel for Rtnl {
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
         let _guard = self.context.host.enter()?;
         nat::tracking::ports_needing_tracking(ports)
+    }
+
+    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
+        firewall::install(self, firewall, elements)
+    }
+
+    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
+        firewall::update(self, firewall, remove, add)
+    }
+
+    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error> {
+        firewall::is_installed(self, firewall, elements)
+    }
+
+    fn firewall_drops(&self, firewall: &Firewall) -> Result<Drops, Error> {
+        firewall::drops(self, firewall)
+    }
+
+    fn delete_flows(&self, place: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        firewall::delete_flows(self, place, addresses)
     }
 
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {

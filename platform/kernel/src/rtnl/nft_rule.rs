@@ -1,6 +1,7 @@
 //! Encodes the expressions of nftables rules for netlink (linux/netfilter/nf_tables.h).
 
-use super::nfnetlink::Attributes;
+use super::{nfnetlink::Attributes, ports::find};
+use netlink_packet_core::NlasIterator;
 
 /// The packet header that a payload offset is relative to.
 #[derive(Debug, Clone, Copy)]
@@ -15,14 +16,39 @@ pub(super) enum Base {
 pub(super) enum Meta {
     /// The packet's EtherType.
     Protocol = 1,
+    /// The packet's traffic control class, in host byte order.
+    Priority = 2,
+    /// The packet's mark, in host byte order.
+    Mark = 3,
     /// The input interface's name, padded to 16 bytes.
     Device = 6,
+    /// The output interface's name, padded to 16 bytes.
+    OutputDevice = 7,
     /// The address family (NFPROTO_*).
     Family = 15,
     /// The layer 4 protocol number.
     Transport = 16,
+    /// The input interface's group, in host byte order.
+    InputGroup = 21,
+    /// The output interface's group, in host byte order.
+    OutputGroup = 22,
     /// The input interface's kind, such as `bridge`, padded to 16 bytes.
     DeviceKind = 26,
+}
+
+/// A property of a packet's connection (`nft_ct_keys`). Reading one turns on connection tracking in the namespace.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Connection {
+    /// A bit that stands for the packet's state, in host byte order.
+    State = 0,
+    /// One byte, which is 1 for a reply.
+    Direction = 1,
+    Mark = 3,
+    /// The addresses of the first packet, before any translation.
+    Source4 = 19,
+    Destination4 = 20,
+    Source6 = 21,
+    Destination6 = 22,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +77,31 @@ pub(super) fn meta(key: Meta, to: u32) -> Expression {
     ("meta", Attributes::default().number(1, register(to)).number(2, key as u32))
 }
 
+/// Builds an expression that copies a register to the packet's metadata.
+pub(super) fn set_meta(key: Meta, from: u32) -> Expression {
+    ("meta", Attributes::default().number(2, key as u32).number(3, register(from)))
+}
+
+/// Builds an expression that loads a constant.
+pub(super) fn immediate(value: &[u8], to: u32) -> Expression {
+    ("immediate", Attributes::default().number(1, register(to)).nest(2, Attributes::default().bytes(1, value)))
+}
+
+/// Builds an expression that loads a property of the packet's connection. Only the state exists for untracked packets.
+pub(super) fn connection(key: Connection, to: u32) -> Expression {
+    let attributes = Attributes::default().number(1, register(to)).number(2, key as u32);
+    match key {
+        Connection::State | Connection::Direction | Connection::Mark => ("ct", attributes),
+        // IP_CT_DIR_ORIGINAL is 0.
+        _ => ("ct", attributes.bytes(3, &[0])),
+    }
+}
+
+/// Builds an expression that copies a register to the connection's mark.
+pub(super) fn set_connection_mark(from: u32) -> Expression {
+    ("ct", Attributes::default().number(2, Connection::Mark as u32).number(4, register(from)))
+}
+
 pub(super) fn load(base: Base, offset: u32, length: u32, to: u32) -> Expression {
     let place = Attributes::default().number(1, register(to)).number(2, base as u32);
     ("payload", place.number(3, offset).number(4, length))
@@ -75,10 +126,29 @@ pub(super) fn lookup(set: &str, from: u32, is_in: bool) -> Expression {
     ("lookup", Attributes::default().text(1, set).number(2, register(from)).number(5, u32::from(!is_in)))
 }
 
+/// Builds an expression that replaces the key starting at register `at` with its value in `map`. A missing key ends the
+/// rule.
+pub(super) fn map(map: &str, at: u32) -> Expression {
+    ("lookup", Attributes::default().text(1, map).number(2, register(at)).number(3, register(at)))
+}
+
 pub(super) fn verdict(verdict: Verdict) -> Expression {
-    let code = Attributes::default().nest(2, Attributes::default().number(1, verdict as u32));
+    set_verdict(Attributes::default().number(1, verdict as u32))
+}
+
+/// Builds an expression that continues in `chain`, and returns if no rule there decides.
+pub(super) fn jump(chain: &str) -> Expression {
+    set_verdict(Attributes::default().number(1, libc::NFT_JUMP as u32).text(2, chain))
+}
+
+/// Builds an expression that continues in `chain`, and does not return.
+pub(super) fn goto(chain: &str) -> Expression {
+    set_verdict(Attributes::default().number(1, libc::NFT_GOTO as u32).text(2, chain))
+}
+
+fn set_verdict(verdict: Attributes) -> Expression {
     // Register 0 is NFT_REG_VERDICT.
-    ("immediate", Attributes::default().number(1, 0).nest(2, code))
+    ("immediate", Attributes::default().number(1, 0).nest(2, Attributes::default().nest(2, verdict)))
 }
 
 /// Builds an expression that looks up the type of the source address (RTN_*), as `fib saddr type` does.
@@ -113,4 +183,13 @@ pub(super) fn interface(key: Meta, text: &str) -> [Expression; 2] {
 pub(super) fn encode(rule: &[Expression]) -> Attributes {
     let one = |(name, data): &Expression| Attributes::default().text(1, name).nest(2, data.clone());
     rule.iter().fold(Attributes::default(), |all, expression| all.nest(1, one(expression)))
+}
+
+/// Sums the packets of all counters in the value of NFTA_RULE_EXPRESSIONS.
+pub(super) fn counted_packets(expressions: &[u8]) -> u64 {
+    let packets = |expression: &[u8]| {
+        let counter = find(expression, 2).filter(|_| find(expression, 1) == Some(&b"counter\0"[..]))?;
+        Some(u64::from_be_bytes(find(counter, 2)?.try_into().ok()?))
+    };
+    NlasIterator::new(expressions).map_while(Result::ok).filter_map(|expression| packets(expression.value())).sum()
 }

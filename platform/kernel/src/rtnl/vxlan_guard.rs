@@ -69,8 +69,8 @@ pub(super) fn table(ports: &BTreeSet<u16>) -> Table {
     };
     Table {
         family: Family::Inet,
-        name: "trunkline-vxlan",
-        sets: SETS.map(|(name, fields)| Set { name, fields, keys: Vec::new() }).into(),
+        name: "trunkline-vxlan".into(),
+        sets: SETS.map(|(name, fields)| Set::new(name, fields)).into(),
         chains: vec![
             chain("received", Hook::Prerouting, RAW_PRIORITY, received),
             chain("sent", Hook::Output, RAW_PRIORITY, sent),
