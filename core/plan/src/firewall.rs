@@ -14,7 +14,7 @@
 
 use crate::LinkTag;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
+use std::ops::{AddAssign, RangeInclusive};
 
 /// The profile of an interface that is not isolated in a direction, and the list of services that allows everything.
 pub const UNRESTRICTED: u32 = 1;
@@ -132,6 +132,13 @@ pub struct Drops {
     pub ingress: u64,
     /// Packets that no egress rule allowed.
     pub egress: u64,
+}
+
+impl AddAssign for Drops {
+    fn add_assign(&mut self, other: Self) {
+        self.ingress += other.ingress;
+        self.egress += other.egress;
+    }
 }
 
 #[cfg(test)]

@@ -68,6 +68,8 @@ fn select(side: Side) -> Vec<Rule> {
         return [rules, with_verdict(anonymous, &goto(DROP_EGRESS))].concat();
     }
     anonymous.extend([0, 1].map(|family| [LAYOUT.is_family(family), is_multicast(family)].concat()));
+    let is_broadcast = compare(0, Equal, &u32::from(libc::RTN_BROADCAST).to_ne_bytes());
+    anonymous.push(vec![destination_address_type(0), is_broadcast]);
     [rules, with_verdict(anonymous, &goto(DROP_INGRESS))].concat()
 }
 

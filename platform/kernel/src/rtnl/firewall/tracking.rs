@@ -74,16 +74,19 @@ pub(super) fn commit_and_start(mut batch: Batch, elements: &BTreeSet<Element>) -
     };
     let tables = [Family::Inet, Family::Bridge].map(table);
     batch.extend(deletions(&tables).map_err(failed)?);
-    batch.extend(creation(&tables[0]));
-    match commit(&[batch.clone(), creation(&tables[1])].concat()) {
+    let [routed, bridged] = tables.each_ref().map(creation);
+    let started = match commit(&[&batch[..], &routed, &bridged].concat()) {
         // The kernel lacks nf_conntrack_bridge (net/netfilter/nf_conntrack_proto.c, `nf_ct_netns_do_get`).
-        Err(error) if error.errno == libc::EPROTO => {}
-        result => return result.map_err(failed),
+        Err(error) if error.errno == libc::EPROTO => set_br_netfilter("1")
+            .map_err(|error| Error::io("track connections without nf_conntrack_bridge or br_netfilter", &error))
+            .and_then(|()| commit(&[&batch[..], &routed].concat()).map_err(failed)),
+        result => result.map_err(failed),
+    };
+    if started.is_err() {
+        // Fail closed. Without tracking, no packet counts as a reply, and every packet needs its own rule.
+        commit(&batch).map_err(failed)?;
     }
-    set_br_netfilter("1").map_err(|error| {
-        Error::io("enable connection tracking for bridges, which needs nf_conntrack_bridge or br_netfilter", &error)
-    })?;
-    commit(&batch).map_err(failed)
+    started
 }
 
 /// Commits `batch`, which removes a policy table, and stops tracking in the same transaction.
