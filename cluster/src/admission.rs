@@ -23,7 +23,10 @@ pub(crate) fn preview(node: &Node, application: &Application) -> Result<Preview>
     let (invitation, _) = tokens::read(node, &application.secret)?;
     let state = node.load_roster()?;
     let host = decide(&state, &invitation, application, now())?;
-    let (networks, _) = node.store.list(engine::transfer::NETWORKS)?;
+    let mut networks = Vec::new();
+    for prefix in engine::transfer::CHECKED {
+        networks.extend(node.store.list(prefix)?.0);
+    }
     Ok(Preview {
         networks: networks.into_iter().map(|entry| (entry.key, String::from_utf8_lossy(&entry.value).into())).collect(),
         voters: state.directory.voters().map(|voter| voter.address).collect(),

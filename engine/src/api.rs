@@ -14,6 +14,7 @@ use crate::managers::overlay::Counters;
 use crate::managers::overlay::gossip::{answer_peer_lookup, handle_gossip_event};
 use crate::managers::overlay::limits::vxlan_ports;
 use crate::managers::overlay::peer_view::list_peers;
+use crate::managers::policy::handle::Policies;
 use crate::managers::set::Managers;
 use crate::managers::stats::Traffic;
 use crate::managers::stats::sample::current_sample;
@@ -682,6 +683,11 @@ impl Engine {
     /// Returns a handle to the encryption settings and this host's WireGuard key.
     pub fn encryption(&self) -> Encryption<'_> {
         Encryption::new(&self.managers.wireguard, &self.cx)
+    }
+
+    /// Returns a handle to the network policies.
+    pub fn policies(&self) -> Policies<'_> {
+        Policies::new(&self.managers.policy, &self.cx)
     }
 
     /// Returns the UDP ports of the unencrypted overlays in ascending order, or the default if there are no overlays.

@@ -131,6 +131,9 @@ pub enum Error {
         /// Why the store cannot be used.
         reason: Outage,
     },
+    /// Policies cannot be changed because the shared store is unusable.
+    #[error("failed to change the policies: the store is {}: {}; hint: {}", .0.state(), .0, .0.hint())]
+    PoliciesOffline(Outage),
     /// No lease was obtained from a DHCP server.
     #[error("network {network}: {reason}")]
     NoLease {
@@ -203,9 +206,11 @@ impl Error {
                 ObjectKind::Sandbox => ErrorCode::SandboxNotFound,
                 ObjectKind::Process => ErrorCode::ProcessNotFound,
                 ObjectKind::Host => ErrorCode::HostNotFound,
+                ObjectKind::Policy => ErrorCode::PolicyNotFound,
             },
             Self::StoreUnreachable { reason, .. }
             | Self::NoOfflineAddress { reason, .. }
+            | Self::PoliciesOffline(reason)
             | Self::HostRemovalOffline { reason, .. } => reason.error_code(),
             Self::NoLease { .. } => ErrorCode::DhcpNoLease,
             Self::Forbidden(_) => ErrorCode::PermissionDenied,
@@ -234,7 +239,7 @@ impl Error {
             }
             Self::Kernel { .. } | Self::IsolatedNetwork { .. } | Self::NoLease { .. } => Kind::Unavailable,
             Self::Store { source, .. } if source.is_conflict() => Kind::Conflict,
-            Self::Store { .. } => Kind::Unavailable,
+            Self::Store { .. } | Self::PoliciesOffline(_) => Kind::Unavailable,
             Self::Record { .. } | Self::Intents { .. } | Self::Internal(_) => Kind::Internal,
             Self::NotFound { .. } | Self::Misspelled { .. } => Kind::NotFound,
             Self::Forbidden(_) => Kind::Forbidden,

@@ -51,6 +51,9 @@ pub(crate) enum EventKind {
     NetworkReady,
     NetworkAssert,
     NetworkRemove,
+    /// A policy was created or updated through this host.
+    PolicyApply,
+    PolicyRemove,
     SandboxStart,
     SandboxExit,
     SandboxRemove,
@@ -93,6 +96,8 @@ impl EventKind {
             Self::NetworkReady => ("network", "ready"),
             Self::NetworkAssert => ("network", "assert"),
             Self::NetworkRemove => ("network", "remove"),
+            Self::PolicyApply => ("policy", "apply"),
+            Self::PolicyRemove => ("policy", "remove"),
             Self::SandboxStart => ("sandbox", "start"),
             Self::SandboxExit => ("sandbox", "exit"),
             Self::SandboxRemove => ("sandbox", "remove"),

@@ -57,7 +57,7 @@ pub(crate) struct Application {
 /// The facts that a host checks before it uses its token.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Preview {
-    /// The keys and values of the cluster's network records.
+    /// The keys and values of the cluster's network and policy records.
     pub(crate) networks: Vec<(String, String)>,
     /// The addresses of the voters.
     pub(crate) voters: Vec<IpAddr>,

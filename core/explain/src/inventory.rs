@@ -6,6 +6,7 @@ use crate::{Error, Family, Place, Protocol};
 use model::view::{EndpointView, NetworkView};
 use model::{DriverKind, HostId, NetworkId, PortProtocol};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 /// The shortest prefix of an ID that identifies a container. Shorter ones would shadow names such as `db`.
 const MIN_ID_PREFIX: usize = 4;
@@ -19,6 +20,8 @@ pub struct Inventory {
     pub hosts: Vec<(HostId, String, Option<IpAddr>)>,
     /// The networks, with their endpoints on all hosts.
     pub networks: Vec<NetworkView>,
+    /// The network policies.
+    pub policies: Arc<policy::Compiled>,
 }
 
 /// A namespace in the cluster.

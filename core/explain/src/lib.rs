@@ -22,6 +22,7 @@ mod inventory;
 mod investigate;
 mod mtu;
 mod narrate;
+mod network_policy;
 pub mod observation;
 mod path;
 pub mod query;

@@ -1,14 +1,14 @@
 //! Tests whether full-size packets pass a path that small ones do.
 
 use crate::case::Case;
-use crate::diagnose::{counted_block, firewall_block};
+use crate::diagnose::{Leg, counted_block, firewall_block};
 use crate::inventory::Site;
 use crate::narrate::position;
 use crate::observation::{Class, Flow, Space};
 use crate::path::to_trace;
 use crate::query::{Action, Answer};
 use crate::round::{Hop, Round};
-use crate::{Cause, Place, Protocol, Status, Step, StepKind, trail};
+use crate::{Cause, Place, Protocol, Status, Step, StepKind, network_policy, trail};
 use std::collections::BTreeSet;
 
 /// A size that every link carries, in bytes.
@@ -27,15 +27,25 @@ struct Test<'a> {
     sites: BTreeSet<Site>,
     source: &'a Site,
     destination: Option<&'a Site>,
+    /// Whether a network policy drops the pings on the destination's host.
+    is_isolated: bool,
     flow: Flow,
 }
 
-/// Returns the MTU step for the working path of `round`, whose request took `trail`.
-pub(crate) fn test(case: &Case<'_>, round: &Round, trail: &[Hop<'_>], destination: Option<&Site>) -> Option<Step> {
+/// Returns the MTU step for the working path of a request.
+pub(crate) fn test(leg: &Leg<'_>) -> Option<Step> {
+    let (case, round, trail, destination) = (leg.case, leg.round, leg.trail, leg.to.site.as_ref());
     let first = trail.first().filter(|hop| hop.seen.outgoing && hop.at.link.kind != "loopback")?;
     let flow = case.flow(Protocol::Icmp, round.flow.source, (round.flow.destination.ip(), 0).into());
-    let test = Test { case, sites: round.states.keys().cloned().collect(), source: first.at.site, destination, flow };
-    let place = case.place_of(first.at);
+    let (place, isolated) = (case.place_of(first.at), network_policy::drops_pings(leg));
+    if isolated == Some(policy::Direction::Egress) {
+        // The step has no cause, because a deliberate policy must not make every report inconclusive.
+        let summary =
+            format!("The path MTU is not tested, because a policy keeps {} from sending pings", leg.from.name);
+        return Some(Step::ok(StepKind::Mtu, place, summary).with_status(Status::Unknown));
+    }
+    let sites = round.states.keys().cloned().collect();
+    let test = Test { case, sites, source: first.at.site, destination, is_isolated: isolated.is_some(), flow };
     let passes = |mtu| Step::ok(StepKind::Mtu, place.clone(), format!("Full-size pings of {mtu} bytes pass"));
     let untested = || {
         let summary = "Small packets pass, but the path MTU cannot be verified";
@@ -93,7 +103,11 @@ impl Test<'_> {
         let (round, result) = Round::run(self.case, &self.sites, flow, &[], || self.echo(flow, sizes, wait_ms));
         let (mtu, mut passed) = result?;
         if passed.is_empty() {
-            let arrivals = round.hops_of(Class::Request).filter(|hop| Some(hop.at.site) == self.destination);
+            let has_arrived = |hop: &Hop<'_>, to: &Site| {
+                hop.at.site == to || (self.is_isolated && hop.at.site.host == to.host && hop.seen.tunnel.is_none())
+            };
+            let arrivals =
+                round.hops_of(Class::Request).filter(|hop| self.destination.is_some_and(|to| has_arrived(hop, to)));
             passed = arrivals.filter(|hop| !hop.seen.outgoing).map(|hop| hop.seen.size).collect();
         }
         Some((round, mtu, passed))

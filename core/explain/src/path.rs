@@ -8,7 +8,7 @@ use crate::observation::{Class, Flow, Route, Space, Traced};
 use crate::query::{Action, Answer, Outcome, Query};
 use crate::round::{Hop, Round};
 use crate::trail::{self, Handoff};
-use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address, mtu};
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address, mtu, network_policy};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
@@ -70,7 +70,9 @@ impl<'a> Path<'a> {
             tested.steps.extend(steps);
             return tested;
         }
+        tested.steps.extend(network_policy::passed(&leg, policy::Direction::Egress));
         tested.steps.extend(narrate(case, &round, &request));
+        tested.steps.extend(network_policy::passed(&leg, policy::Direction::Ingress));
         let visible = if hidden.is_some() { &[] } else { &request[..] };
         tested.steps.extend(hidden.into_iter().chain(self.delivery(case, &round, visible)));
         tested.verified = self.follow_reply(&leg, &outcome, &mut tested.steps);
@@ -205,7 +207,7 @@ impl<'a> Path<'a> {
             .into_iter()
             .find_map(|side| address::duplicate(case, round, side))
             .or_else(|| address::contested(case, &unwatched?))
-            .or_else(|| mtu::test(case, round, leg.trail, self.destination.site.as_ref()));
+            .or_else(|| mtu::test(leg));
         // These concern the whole path, so they follow the reply.
         tested.steps.extend(found.map(|step| step.with_direction(Direction::Reply)));
         let Some(arrival) = leg.trail.last().filter(|hop| !hop.seen.outgoing && hop.at.site.space == Space::Host)

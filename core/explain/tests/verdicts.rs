@@ -74,7 +74,8 @@ fn address(index: u8) -> std::net::IpAddr {
 
 fn run(destination: &str, hosts: [Seen; 2], outcome: Outcome) -> Report {
     let known = [1, 2].map(|index| (host(index), format!("h{index}"), Some(address(index))));
-    let inventory = Inventory { this: host(1), hosts: known.into(), networks: Vec::new() };
+    let inventory =
+        Inventory { this: host(1), hosts: known.into(), networks: Vec::new(), policies: Default::default() };
     let script = Script { hosts, outcome, failed_calls: Cell::new(0) };
     let request = Request { source: "h1".into(), destination: destination.into(), ..Request::default() };
     let report = explain(&request, &inventory, &script).unwrap();

@@ -176,6 +176,7 @@ impl Network {
         Self::DEFAULT_PARENT,
         Self::BROADCAST_QUEUE,
         Self::UPDATE,
+        Self::POLICY,
         Self::ENCRYPTED,
         Self::FAILOVER,
     ];
@@ -200,6 +201,9 @@ impl Network {
 
     /// The feature name for updates. A host without support for them would keep using the old settings.
     pub const UPDATE: &str = "update";
+
+    /// The feature name for networks to which a policy applies. A host without it would not isolate its containers.
+    pub const POLICY: &str = "policy";
 
     /// Returns the required features that this version does not support.
     pub fn unsupported(&self) -> Vec<&str> {

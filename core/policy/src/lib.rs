@@ -26,6 +26,8 @@ mod disjoint;
 mod evaluate;
 mod parse;
 mod policy;
+#[cfg(any(test, feature = "random"))]
+pub mod random;
 mod selector;
 mod services;
 mod tables;

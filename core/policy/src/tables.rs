@@ -290,3 +290,6 @@ fn grants_by_profile(
 ) -> impl Iterator<Item = (ProfileId, Vec<Grant>)> {
     profiles.values().map(move |entry| (entry.id, entry.grants(class, id))).filter(|(_, grants)| !grants.is_empty())
 }
+
+#[cfg(test)]
+mod tests;

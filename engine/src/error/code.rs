@@ -16,6 +16,8 @@ pub enum ObjectKind {
     Process,
     /// A host in the cluster.
     Host,
+    /// A network policy.
+    Policy,
 }
 
 impl fmt::Display for ObjectKind {
@@ -26,6 +28,7 @@ impl fmt::Display for ObjectKind {
             Self::Sandbox => "sandbox",
             Self::Process => "process",
             Self::Host => "host",
+            Self::Policy => "policy",
         })
     }
 }

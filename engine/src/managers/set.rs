@@ -11,6 +11,8 @@ use crate::managers::egress::EgressManager;
 use crate::managers::egress::subnets::validate_prefixes;
 use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::overlay::OverlayManager;
+use crate::managers::policy::PolicyManager;
+use crate::managers::policy::record::validate_policy_record;
 use crate::managers::probe::ProbeManager;
 use crate::managers::routes::RouteManager;
 use crate::managers::stats::StatsManager;
@@ -32,6 +34,7 @@ pub(crate) struct Managers {
     pub(crate) egress: Arc<EgressManager>,
     pub(crate) wireguard: Arc<WireguardManager>,
     pub(crate) overlay: Arc<OverlayManager>,
+    pub(crate) policy: Arc<PolicyManager>,
     pub(crate) stats: Arc<StatsManager>,
     ordered: Vec<Arc<dyn Manager>>,
     /// Held while changes are delivered, to keep them in order. Taken before the managers' locks and the registry.
@@ -54,6 +57,8 @@ impl Managers {
             vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone(), egress.clone()];
         // An encrypted overlay needs the tunnel's namespace.
         ordered.extend::<[Arc<dyn Manager>; 3]>([wireguard.clone(), overlay.clone(), Arc::new(RouteManager)]);
+        let policy = Arc::new(PolicyManager::default());
+        ordered.push(policy.clone());
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);
@@ -66,6 +71,7 @@ impl Managers {
             egress,
             wireguard,
             overlay,
+            policy,
             stats,
             ordered,
             delivery: Mutex::default(),
@@ -121,5 +127,6 @@ impl Managers {
 pub(crate) fn validate_manager_record(key: &str, value: &[u8]) -> Result<(), Error> {
     validate_lease_record(key, value)?;
     validate_encryption_record(key, value)?;
+    validate_policy_record(key, value)?;
     validate_prefixes(key, value)
 }

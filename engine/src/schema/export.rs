@@ -19,6 +19,7 @@ pub fn is_shared_record(key: &str) -> bool {
         schema::CLAIMS,
         schema::VNIS,
         schema::ENCRYPTION,
+        schema::POLICY,
         schema::HOST_ACCESS,
         sticky::PREVIOUS_ASSIGNMENTS,
         schema::NETWORK_HOLDS,

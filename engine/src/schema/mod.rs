@@ -50,6 +50,8 @@ pub(crate) const VNIS: &str = "vni/";
 pub(crate) const ENCRYPTION: &str = "encryption/";
 /// Whether new overlays are encrypted by default.
 pub(crate) const ENCRYPTION_DEFAULT: &str = "encryption/default/";
+/// All network policies, in one record.
+pub(crate) const POLICY: &str = "policy/";
 pub(crate) const HOSTS: &str = "host/";
 pub(crate) const KNOWN_HOSTS: &str = "known-host/";
 pub(crate) const REMOVED_HOSTS: &str = "removed-host/";

@@ -12,6 +12,7 @@ use model::view::{
     PeerCheck, PeerView, Pruned, SandboxView, Status, VersionView,
 };
 use model::{NetworkSpec, Timestamp};
+use policy::view::{ApplyPolicies, PoliciesChanged, PolicyView, RemovePolicies};
 use serde::Serialize;
 use std::{fmt, marker::PhantomData};
 use ureq_proto::http::Method;
@@ -160,6 +161,21 @@ pub fn remove_host(reference: &str) -> Call<HostView> {
 /// Removes a host and releases its resources, even if only its daemon is down.
 pub fn force_remove_host(reference: &str) -> Call<HostView> {
     call(Method::DELETE, format!("{}?force=true", path::fill(path::HOST, reference)))
+}
+
+/// Lists the network policies.
+pub fn policies() -> Call<Vec<PolicyView>> {
+    call(Method::GET, path::POLICIES)
+}
+
+/// Creates or replaces the policies in a file, and waits for the hosts to enforce them.
+pub fn apply_policies(request: &ApplyPolicies) -> Call<PoliciesChanged> {
+    post(path::POLICIES, request)
+}
+
+/// Removes policies, and waits for the hosts to follow.
+pub fn remove_policies(request: &RemovePolicies) -> Call<PoliciesChanged> {
+    post(path::REMOVE_POLICIES, request)
 }
 
 /// Gets the encryption settings and this host's WireGuard tunnel.

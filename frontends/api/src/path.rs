@@ -34,6 +34,10 @@ pub const DISCONNECT: &str = "/v1/networks/{reference}/disconnect";
 pub const CHECK_NETWORK: &str = "/v1/networks/{reference}/check";
 /// GET lists an overlay's remote endpoints as [`model::view::PeerView`]s.
 pub const PEERS: &str = "/v1/networks/{reference}/peers";
+/// GET lists [`policy::view::PolicyView`]s. POST takes a [`policy::view::ApplyPolicies`].
+pub const POLICIES: &str = "/v1/policies";
+/// POST takes a [`policy::view::RemovePolicies`].
+pub const REMOVE_POLICIES: &str = "/v1/policies/remove";
 /// GET lists the hosts that share the store as [`model::view::HostView`]s.
 pub const HOSTS: &str = "/v1/hosts";
 /// DELETE releases a failed host's resources and returns its [`model::view::HostView`]. Use `?force=true` if only the

@@ -46,6 +46,12 @@ enum Command {
     /// Manage networks
     #[command(subcommand, arg_required_else_help = true)]
     Network(network::Command),
+    /// Manage network policies (firewall rules for containers)
+    ///
+    /// A policy selects containers by name, label or network, and lists the connections that they may accept and open.
+    /// Containers that no policy selects are not restricted. The file format follows Kubernetes NetworkPolicy.
+    #[command(subcommand, arg_required_else_help = true)]
+    Policy(crate::policy::Command),
     /// Run a command in a new network namespace
     ///
     /// The command and its namespace are called a sandbox. The command is a program on this host, not a container
@@ -176,6 +182,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Daemon(args) => daemon::run(&args, socket.as_deref()),
         Command::Dns(args) => dns::run(&args),
         Command::Network(command) => network::dispatch(command, &session),
+        Command::Policy(command) => crate::policy::dispatch(&command, &session),
         Command::Run(args) => run::run(&args, &session),
         Command::Ps(args) => ps::run(&args, &session),
         Command::Exec(args) => exec::run(&args, &session),

@@ -19,6 +19,11 @@ fn completer(list: fn(&mut Client) -> Names) -> ArgValueCompleter {
     })
 }
 
+/// Completes policy names.
+pub(crate) fn policies() -> ArgValueCompleter {
+    completer(|client| Ok(client.send(&call::policies())?.into_iter().map(|policy| policy.name).collect()))
+}
+
 /// Completes network names.
 pub(crate) fn networks() -> ArgValueCompleter {
     completer(|client| Ok(client.send(&call::networks())?.into_iter().map(|network| network.name).collect()))

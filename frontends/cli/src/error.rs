@@ -58,6 +58,18 @@ pub(crate) enum Error {
     /// An argument of `stats` matches nothing.
     #[error("container or network {name} not found; hint: list them with `trunkline endpoint ls`")]
     NoSuchTarget { name: String },
+    /// An argument of `policy inspect` matches nothing.
+    #[error("policy {name} not found; hint: list policies with `trunkline policy ls`")]
+    NoSuchPolicy { name: String },
+    /// A policy file is invalid.
+    #[error("{}: {source}", path.display())]
+    InvalidPolicy { path: PathBuf, source: policy::ParseError },
+    /// A change to the policies was stored, but some hosts did not confirm it.
+    #[error(
+        "the change is stored, but {failed} of {all} hosts did not confirm that it is in force; hint: a host enforces \
+         it once its daemon can reach the store, and `trunkline check` on that host shows any other problem"
+    )]
+    NotInForce { failed: usize, all: usize },
     /// The sandbox has no log file.
     #[error("sandbox {name} has no log because it was started without --detach")]
     NoLog { name: String },
@@ -127,6 +139,9 @@ impl Error {
                 ErrorCode::CommandFailed
             }
             Self::NoSuchTarget { .. } => ErrorCode::EndpointNotFound,
+            Self::NoSuchPolicy { .. } => ErrorCode::PolicyNotFound,
+            Self::InvalidPolicy { .. } => ErrorCode::InvalidPolicy,
+            Self::NotInForce { .. } => ErrorCode::PolicyUnconfirmed,
             Self::NotRunning { .. } => ErrorCode::SandboxNotRunning,
             Self::KillTimeout { .. } => ErrorCode::SandboxRunning,
             Self::Import { .. } => ErrorCode::StoreError,

@@ -31,6 +31,7 @@ mod options;
 mod output;
 mod parent;
 mod peers;
+mod policy;
 mod process;
 mod ps;
 #[cfg(test)]

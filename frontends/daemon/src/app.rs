@@ -67,6 +67,8 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::CHECK_NETWORK, post(check_network)),
         (path::CAPTURE, post(crate::capture::start)),
         (path::PEERS, get(peers)),
+        (path::POLICIES, get(crate::policies::list).post(crate::policies::apply)),
+        (path::REMOVE_POLICIES, post(crate::policies::remove)),
         (path::HOSTS, get(hosts)),
         (path::HOST, delete(remove_host)),
         (path::ENCRYPTION, get(encryption).put(set_encryption)),
@@ -110,7 +112,7 @@ impl App {
 
     /// Runs a privileged engine call and returns its result as JSON. The call blocks, and completes even if the client
     /// disconnects.
-    fn call<T: Serialize>(&self, call: impl FnOnce(&Engine) -> Result<T, ApiError>) -> ApiResult {
+    pub(crate) fn call<T: Serialize>(&self, call: impl FnOnce(&Engine) -> Result<T, ApiError>) -> ApiResult {
         self.call_with_status(StatusCode::OK, call)
     }
 

@@ -33,6 +33,7 @@ mod logs;
 mod metrics;
 mod openapi;
 mod peer_checks;
+mod policies;
 mod public;
 mod remote;
 mod response;

@@ -14,6 +14,7 @@ mod names;
 mod netavark;
 mod network;
 mod packet;
+mod policy;
 mod records;
 mod serf;
 mod store;
@@ -59,6 +60,7 @@ pub const ALL: &[Target] = &[
     target("dhcp-reply", dhcp::reply, dictionary::DHCP),
     target("dhcp-reply6", dhcp::reply6, dictionary::DHCP6),
     target("names-question", dns::query, dictionary::DNS),
+    target("policy-file", policy::file, policy::DICTIONARY),
     target("ipam-space", ipam::space, &[]),
     target("serf-datagram", serf::datagram, dictionary::GOSSIP),
     target("serf-encrypted", serf::encrypted, dictionary::GOSSIP),

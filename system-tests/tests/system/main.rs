@@ -42,6 +42,7 @@ mod overlay_document;
 mod overlay_faults;
 mod package;
 mod podman;
+mod policy_random;
 mod power_loss;
 mod probes;
 mod run;

@@ -11,6 +11,7 @@ const RUNTIMES: &str = "(package(trunkline-system-tests) & test(/^(docker|docker
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
+const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
 /// Tests that take several minutes each under emulation. Similar tests run on the host with other drivers.
@@ -101,6 +102,8 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>) -> Vec
         suite.with_env("TRUNKLINE_CHAOS_SEED", seed).with_env("TRUNKLINE_CHAOS_SECONDS", 240)
     };
     queues.push([2, 3, 4].map(chaos).into());
+    let policies = Suite::new("random policies", Kind::Host("extended"), RANDOM_POLICIES);
+    queues.push(vec![policies.with_env("TRUNKLINE_POLICY_SEED", 2).with_env("TRUNKLINE_POLICY_ROUNDS", 200)]);
     // Each emulated machine saturates a core, so they share one queue.
     queues.push(vec![
         upgrade(old_binary),

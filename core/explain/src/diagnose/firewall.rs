@@ -80,6 +80,10 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
     let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
     let fix = match &block.fix {
         Some(command) => case.run_in(site, &state.path, command),
+        None if block.location.contains("trunkline-policy") => {
+            let host = case.inventory.host_name(&site.host);
+            format!("The rule enforces network policy. Run `trunkline check` and `trunkline policy ls` on {host}")
+        }
         None if !block.is_ours => format!("Allow the traffic in the firewall of {}", case.name(site)),
         None => "The rule is part of Trunkline's isolation of networks. Put both sides on one network, or publish the \
                  port, and send only from assigned addresses"

@@ -17,7 +17,7 @@ use crate::inventory::{Side, Site};
 use crate::narrate::{self, position};
 use crate::observation::{Flow, Traced};
 use crate::round::{Hop, Round};
-use crate::{Cause, Direction, Step, StepKind, address};
+use crate::{Cause, Direction, Step, StepKind, address, network_policy};
 
 /// One direction of a flow, in which the packet was lost.
 #[derive(Clone, Copy)]
@@ -58,6 +58,7 @@ impl Leg<'_> {
         }
         let found = en_route(routing::separate_networks)
             .or_else(|| en_route(routing::redirected))
+            .or_else(|| network_policy::dropped(self))
             .or_else(|| {
                 firewall::traced(self, |traced, way| matches!(traced, Traced::Probe(_)) && way == self.direction)
             })

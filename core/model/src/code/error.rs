@@ -96,6 +96,18 @@ codes! {
         EndpointRemote = "endpoint_remote",
             "The endpoint is attached on another host.",
             "Run the command on that host.";
+        InvalidPolicy = "invalid_policy",
+            "A policy file is invalid, or the policies exceed a limit. Nothing was changed.",
+            "Correct the line that the message names.";
+        PolicyNotFound = "policy_not_found",
+            "The policy does not exist.",
+            "List policies with `trunkline policy ls`.";
+        PolicyUnconfirmed = "policy_unconfirmed",
+            "A change to the policies is stored, but a host did not confirm that it is in force.",
+            "Run `trunkline check` on that host. To ask the hosts again, repeat `trunkline policy apply`.";
+        PolicyUnenforceable = "policy_unenforceable",
+            "A policy could select a container whose host cannot enforce it.",
+            "Upgrade the host that the message names, or limit the policy to other networks.";
         SandboxNotFound = "sandbox_not_found",
             "The sandbox does not exist.",
             "List sandboxes with `trunkline ps -a`.";

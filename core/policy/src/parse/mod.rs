@@ -150,3 +150,6 @@ fn read_rules(
     }
     Ok(is_isolated.then_some(rules))
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,6 +2,7 @@
 
 use crate::parse::yaml::{Fields, Node, ParseError};
 use crate::selector::{Key, Operator, Requirement, Selector};
+use model::{Labels, Name, NameKind};
 use std::collections::BTreeSet;
 
 /// The label that Kubernetes sets on every namespace to the namespace's name.
@@ -10,11 +11,9 @@ const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 /// Reads a name, with the rules for the names of networks and containers.
 pub(super) fn read_name<'a>(node: &'a Node, field: &str) -> Result<&'a str, ParseError> {
     let name = node.text(field)?;
-    let is_valid = name.len() <= 128
-        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
     let hint = "use up to 128 letters, digits, '_', '.' and '-', starting with a letter or a digit";
-    if is_valid { Ok(name) } else { Err(node.error(format!("invalid name {name:?} in {field}; hint: {hint}"))) }
+    let invalid = |_| node.error(format!("invalid name {name:?} in {field}; hint: {hint}"));
+    Name::new(NameKind::Endpoint, name).map(|_| name).map_err(invalid)
 }
 
 /// Reads a list of names, or returns `None` if the field is absent. An empty list could mean all or none.
@@ -39,9 +38,9 @@ pub(super) fn read_container_selector(fields: &Fields<'_>) -> Result<Option<Sele
     let names = read_names(&fields, "matchNames")?;
     let mut requirements =
         Vec::from_iter(names.map(|names| Requirement { key: Key::Name, operator: Operator::In(names) }));
-    requirements.extend(read_requirements(&fields, |node| match node.text("a label")? {
-        "" => Err(node.error("a label needs a name")),
-        label => Ok(Key::Label(label.to_owned())),
+    requirements.extend(read_requirements(&fields, |node| {
+        let label = node.text("a label")?;
+        Labels::check_key(label).map(|()| Key::Label(label.to_owned())).map_err(|error| node.error(error.to_string()))
     })?);
     Ok(Some(Selector(requirements)))
 }
@@ -67,17 +66,27 @@ fn read_requirements(
         if value.is_null() {
             return Err(key.error(format!("label {label:?} needs a value; hint: write \"\" for an empty one")));
         }
-        requirements.push(Requirement::equals(read_key(key)?, value.text("a label's value")?));
+        let key = read_key(key)?;
+        let value = read_value(&key, value)?;
+        requirements.push(Requirement::equals(key, value));
     }
     for expression in fields.list("matchExpressions")? {
         let fields = expression.fields("an expression", &["key", "operator", "values"])?;
-        requirements.push(Requirement { key: read_key(fields.required("key")?)?, operator: read_operator(&fields)? });
+        let key = read_key(fields.required("key")?)?;
+        requirements.push(Requirement { operator: read_operator(&fields, &key)?, key });
     }
     Ok(requirements)
 }
 
-fn read_operator(fields: &Fields<'_>) -> Result<Operator, ParseError> {
-    let values = fields.list("values")?.iter().map(|node| node.text("an item of values").map(str::to_owned));
+/// Reads a value that an endpoint can have. A selector for any other value would leave its container unprotected.
+fn read_value<'a>(key: &Key, node: &'a Node) -> Result<&'a str, ParseError> {
+    let Key::Label(label) = key else { return read_name(node, "namespaceSelector") };
+    let value = node.text("a label's value")?;
+    Labels::check(label, value).map(|()| value).map_err(|error| node.error(error.to_string()))
+}
+
+fn read_operator(fields: &Fields<'_>, key: &Key) -> Result<Operator, ParseError> {
+    let values = fields.list("values")?.iter().map(|node| read_value(key, node).map(str::to_owned));
     let values = values.collect::<Result<BTreeSet<_>, _>>()?;
     let operator = fields.required("operator")?.text("operator")?;
     match (operator, values.is_empty()) {

@@ -2,6 +2,7 @@
 //!
 //! Both directions are idempotent and change nothing in the kernel. The next engine to start adopts the records.
 
+use crate::managers::policy::record::check_policies_survive_join;
 use crate::ops::docker::binding;
 use crate::records::cluster::local_copies::{COMPLETE, stored_endpoint};
 use crate::records::cluster::outbox;
@@ -15,8 +16,11 @@ use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
 
-/// The key prefix of the records that [`check`] needs.
-pub const NETWORKS: &str = schema::NETWORKS;
+/// The key prefixes of the records that [`check`] needs.
+pub const CHECKED: [&str; 2] = [schema::NETWORKS, schema::POLICY];
+
+/// The records that apply to a whole host or cluster.
+const SETTINGS: [&str; 2] = [schema::ENCRYPTION_DEFAULT, schema::POLICY];
 
 /// Maximum number of conflicts listed in an error message.
 const MAX_LISTED: usize = 10;
@@ -32,9 +36,11 @@ pub fn host_id(local: &dyn Store) -> Result<HostId, Error> {
 /// Checks that the records of a standalone host can be added to a cluster that has the records `shared`.
 ///
 /// # Errors
-/// Fails with a list of the conflicting names, VNIs, subnets and IP addresses.
+/// Fails with a list of the conflicting names, VNIs, subnets, IP addresses or policies.
 pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
-    check_records(&outgoing(local)?, shared)
+    let ours = outgoing(local)?;
+    check_records(&ours, shared)?;
+    check_policies_survive_join(&ours, shared)
 }
 
 /// Adds the records of a standalone host to a cluster's store.
@@ -44,6 +50,11 @@ pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
 pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
     let (ours, theirs) = (outgoing(local)?, list(shared)?);
     check_records(&ours, &theirs)?;
+    // The first host's settings become those of the cluster.
+    let is_first = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
+    if !is_first {
+        check_policies_survive_join(&ours, &theirs)?;
+    }
     let mut present: BTreeSet<String> = theirs.iter().map(|entry| entry.key.clone()).collect();
     let mut space = theirs.iter().find(|entry| entry.key == schema::ADDRESS_SPACE).map(|entry| entry.revision);
     // Other hosts are running, so each object is written in the same transaction as its name and claims.
@@ -62,9 +73,7 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
         let Some((network, _)) = networks.get(&endpoint.network) else { continue };
         create(&entry.key, schema::put_endpoint(network, &stored_endpoint(&endpoint), None))?;
     }
-    // The first host's settings become those of the cluster.
-    let is_first = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
-    let settings = is_first.then_some(schema::ENCRYPTION_DEFAULT);
+    let settings = SETTINGS.into_iter().filter(|_| is_first);
     for prefix in [schema::HOST_ACCESS, schema::CLAIMS, sticky::PREVIOUS_ASSIGNMENTS].into_iter().chain(settings) {
         for Entry { key, value, .. } in ours.iter().filter(|entry| entry.key.starts_with(prefix)) {
             create(key, Txn::new().absent(key.clone()).put(key.clone(), value.clone()))?;
@@ -92,7 +101,7 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
     let bindings = all.iter().filter(|entry| entry.key.starts_with(binding::PREFIX));
     let bound: BTreeSet<NetworkId> =
         bindings.filter_map(|entry| Some(schema::read::<Binding>(&entry.key, &entry.value).ok()?.network)).collect();
-    let settings = cached.iter().filter(|entry| entry.key == schema::ENCRYPTION_DEFAULT);
+    let settings = cached.iter().filter(|entry| SETTINGS.contains(&entry.key.as_str()));
     let mut desired: BTreeMap<_, _> = settings.map(|entry| (entry.key.clone(), entry.value.clone())).collect();
     for (id, (network, entry)) in networks(&cached) {
         let own: Vec<_> = own.iter().filter(|(endpoint, _)| endpoint.network == id).collect();

@@ -21,6 +21,7 @@ use store::{Change, Entry, Store, Txn};
 
 const IN_USE: &str = ": kept because containers may depend on it; hint: stop them, then run `trunkline gc` again";
 const HOST_DOWN: &str = ": kept because it may belong to an unreachable host; hint: start or remove that host first";
+const POLICIES: &str = ": kept because removing it would end all isolation; hint: run `trunkline policy apply`";
 const NEWER: &str = ": kept because a newer version wrote it; hint: upgrade Trunkline on this host";
 
 /// Rewrites each invalid record whose correct value is known, and removes the others unless they are in use.
@@ -42,6 +43,8 @@ pub(crate) fn collect_invalid(cx: &Context, managers: &Managers, dry_run: bool) 
         let txn = Txn::new().unchanged(key.clone(), *revision);
         let (txn, outcome) = if is_newer(&record.entry) {
             (None, NEWER)
+        } else if key == schema::POLICY {
+            (None, POLICIES)
         } else if let Some(value) = known.get(key).filter(|_| in_main_store) {
             (Some(txn.put(key.clone(), value.clone())), ": repaired")
         } else if let Some(reason) = reason_to_keep(cx, &record, &entries) {

@@ -9,6 +9,7 @@ use crate::managers::dhcp::subnet::subnet_from_offer;
 use crate::managers::host_access::link::{create_host_access_link, host_access_plan};
 use crate::managers::overlay::limits::current_mtu_warnings;
 use crate::managers::overlay::links::dry_run_commands;
+use crate::managers::policy::requires::mark_new_network;
 use crate::managers::probe::addresses::{reprobe_next, schedule_probes};
 use crate::managers::set::Managers;
 use crate::managers::wireguard::default::resolve_encryption;
@@ -151,6 +152,7 @@ pub(crate) fn draft_network(
 }
 
 fn apply_draft(cx: &Context, managers: &Managers, draft: &mut Draft) -> Result<(), Error> {
+    mark_new_network(&managers.policy, cx, &mut draft.network);
     cx.intents.write(&Intent::network(&draft.network, &draft.new_parents))?;
     let has_host_access = managers.host_access.allocates_at_creation(&draft.network);
     if has_host_access {

@@ -119,6 +119,7 @@ mod tests {
             registered: Timestamp(1),
             runs_in,
             credential: None,
+            features: Vec::new(),
         };
         let register = |host: &Host| {
             shared.commit(Txn::new().put(schema::host_key(&host.id), schema::json(host))).unwrap();

@@ -12,8 +12,8 @@ use model::{HostId, Network};
 use std::collections::{BTreeMap, BTreeSet};
 use store::{Batch, Entry, Event, EventKind, MAX_BYTES, MAX_OPERATIONS, Txn};
 
-/// Maximum total size of the keys and values in one snapshot transaction.
-const MAX_TXN_BYTES: usize = MAX_BYTES / 2;
+/// Maximum total size of the keys and values in one snapshot transaction, which leaves room for its revision.
+const MAX_TXN_BYTES: usize = MAX_BYTES - 1024;
 
 /// Replaces the cached snapshot with `entries`.
 pub(crate) fn save_snapshot(cluster: &ClusterRecords, entries: &[Entry], revision: u64) {

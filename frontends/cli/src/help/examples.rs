@@ -273,6 +273,16 @@ trunkline address ls 192.168.1.225
 # List the host access addresses of all hosts
 trunkline address ls --filter kind=host-access",
     ),
+    (
+        "policy apply",
+        r"
+# Show what a file would change, and then apply it
+trunkline policy apply --dry-run -f policy.yaml
+trunkline policy apply -f policy.yaml",
+    ),
+    ("policy ls", "trunkline policy ls --filter container=db"),
+    ("policy inspect", "trunkline policy inspect db > db.yaml"),
+    ("policy rm", "trunkline policy rm db web"),
     ("peers", "trunkline peers --check backend"),
     ("host ls", "trunkline host ls --filter status=failed"),
     ("host rm", "trunkline host rm host2"),

@@ -21,6 +21,8 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
         "address ls" => listing(filter_keys::<crate::address::Address>(
             "The `kind` is `container`, `host-access`, `gateway`, `auxiliary` or `dns`.",
         )),
+        "policy ls" => listing(filter_keys::<policy::view::PolicyView>("")),
+        "policy inspect" => vec![formatting()],
         "peers" => listing(filter_keys::<PeerView>("")),
         "host ls" => listing(filter_keys::<HostView>("")),
         "gc" => listing(filter_keys::<Finding>("Filters require `--dry-run`.")),

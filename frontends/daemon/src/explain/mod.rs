@@ -38,6 +38,7 @@ pub(crate) async fn handle(State(app): State<App>, payload: Payload) -> Result<R
         this: this.id.clone(),
         hosts: hosts.iter().map(|host| (host.id.clone(), host.name.clone(), host.vtep)).collect(),
         networks: app.engine.networks(),
+        policies: app.engine.policies().compiled(),
     };
     namespaces::remember(&inventory.networks, Some(&inventory.this));
     let cluster = Cluster { app: &app, hosts, deadline: Instant::now() + TIME_LIMIT };

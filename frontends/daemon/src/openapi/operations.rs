@@ -27,6 +27,7 @@ pub(super) fn describe(api: &mut Builder) {
     endpoints(api);
     sandboxes(api);
     hosts(api);
+    policies(api);
     encryption(api);
     cluster(api);
     maintenance(api);
@@ -195,6 +196,21 @@ fn hosts(api: &mut Builder) {
         .error(409, "The host is, or may be, still running.");
     api.operation("get", path::PARENTS, "listParents", "List parent interfaces")
         .response::<Vec<ParentView>>(200, "The interfaces on this host that can be used as a parent.");
+}
+
+fn policies(api: &mut Builder) {
+    use policy::view::{ApplyPolicies, PoliciesChanged, PolicyView, RemovePolicies};
+    const CHANGED: &str = "The changes, which are stored. `hosts` shows where they are in force.";
+    api.operation("get", path::POLICIES, "listPolicies", "List network policies")
+        .response::<Vec<PolicyView>>(200, "The policies, sorted by name.");
+    api.operation("post", path::POLICIES, "applyPolicies", "Create or replace network policies")
+        .body::<ApplyPolicies>()
+        .response::<PoliciesChanged>(200, CHANGED)
+        .error(409, "A policy could select a container whose host cannot enforce it.");
+    api.operation("post", path::REMOVE_POLICIES, "removePolicies", "Remove network policies")
+        .body::<RemovePolicies>()
+        .response::<PoliciesChanged>(200, CHANGED)
+        .error(404, "A policy does not exist, so none was removed.");
 }
 
 fn encryption(api: &mut Builder) {

@@ -5,6 +5,7 @@ mod egress;
 mod lan;
 mod names;
 mod overlay;
+mod policy;
 mod runtimes;
 
 use super::table::run;
@@ -38,6 +39,11 @@ fn encrypted_overlay_faults_are_named() {
 #[test]
 fn egress_and_published_port_faults_are_named() {
     run(Runtime::Run, &["ov1", "ov2"], &[egress::FAULTS, runtimes::ALL, runtimes::EGRESS_BRIDGE]);
+}
+
+#[test]
+fn policy_faults_are_named() {
+    run(Runtime::Run, &["ov1", "ov2", "lan1", "lan2"], &[policy::FAULTS]);
 }
 
 #[test]

@@ -1,0 +1,163 @@
+//! Names the network policy and the rule that decide on a request.
+//!
+//! The kernel's tables do not record which rule an entry came from, so the reference evaluator supplies the names. Its
+//! verdict is reported as a cause only if the packet also disappeared where that verdict is enforced.
+
+use crate::diagnose::Leg;
+use crate::inventory::{Side, addresses};
+use crate::observation::{Class, Space};
+use crate::round::Hop;
+use crate::step::list;
+use crate::{Cause, Direction as Way, Protocol, Status, Step, StepKind};
+use model::Name;
+use model::view::EndpointView;
+use policy::{Direction, Identity, Packet, Policy, Verdict, Workload, evaluate};
+use std::net::{IpAddr, SocketAddr};
+
+/// The most rules that a step lists as evidence.
+const MAX_LISTED: usize = 5;
+
+/// The verdict of the policies at one end of a request.
+struct Decision<'a> {
+    side: &'a Side<'a>,
+    subject: Identity,
+    direction: Direction,
+    /// The request as that end's rules see it, such as `TCP port 80 from 10.0.0.2`.
+    packet: String,
+    verdict: Verdict<'a>,
+}
+
+/// Returns the failing step if a policy drops the request where its trail ends.
+pub(crate) fn dropped(leg: &Leg<'_>) -> Option<Step> {
+    let is_inside = |hop: &Hop<'_>, side: &Side<'_>| Some(hop.at.site) == side.site.as_ref();
+    let is_on_host = |hop: &Hop<'_>, side: &Side<'_>| side.site.as_ref().is_some_and(|it| it.host == hop.at.site.host);
+    let has_left = |hop: &Hop<'_>| {
+        let is_sent_out = hop.seen.outgoing && hop.at.site.space == Space::Host;
+        is_sent_out || hop.seen.tunnel.is_some() || !is_on_host(hop, leg.from)
+    };
+    let is_response = |hop: Hop<'_>| matches!(hop.seen.class, Class::Reply | Class::Reset | Class::Error(_));
+    if leg.direction != Way::Request || leg.round.hops().any(|hop| is_inside(&hop, leg.to) && is_response(hop)) {
+        return None;
+    }
+    let is_at_source = !leg.trail.iter().any(|hop| has_left(hop) || is_inside(hop, leg.to));
+    let is_at_destination = leg.trail.last().is_some_and(|hop| hop.seen.tunnel.is_none() && is_on_host(hop, leg.to));
+    let ends = [(Direction::Egress, is_at_source), (Direction::Ingress, is_at_destination)];
+    let mut decisions = ends.into_iter().filter(|end| end.1).filter_map(|end| decide(leg, end.0, leg.flow.protocol));
+    decisions.find(|decision| !decision.verdict.is_allowed())?.step(leg)
+}
+
+/// Returns the step for the policies at one end of a request that was answered, or `None` if that end is not isolated.
+pub(crate) fn passed(leg: &Leg<'_>, direction: Direction) -> Option<Step> {
+    let decision = decide(leg, direction, leg.flow.protocol)?;
+    let step = decision.step(leg)?;
+    if decision.verdict.is_allowed() {
+        return Some(step);
+    }
+    let summary = format!("The policies of {} do not allow {}, but it passes", decision.side.name, decision.packet);
+    let fix = "Run `trunkline check` on its host to find unprotected interfaces and rules that are not in force";
+    Some(Step { summary, status: Status::Warning, cause: None, ..step }.with_fix(fix))
+}
+
+/// Returns the first end at which a policy drops pings between the two sides, if any.
+pub(crate) fn drops_pings(leg: &Leg<'_>) -> Option<Direction> {
+    let drops = |end: &Direction| decide(leg, *end, Protocol::Icmp).is_some_and(|it| !it.verdict.is_allowed());
+    [Direction::Egress, Direction::Ingress].into_iter().find(drops)
+}
+
+fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option<Decision<'a>> {
+    let inventory = leg.case.inventory;
+    if inventory.policies.is_empty() || leg.from.site == leg.to.site {
+        return None;
+    }
+    let (side, own, other, port) = match direction {
+        Direction::Egress => {
+            let source = leg.trail.first().map(|hop| hop.seen.source.ip()).or(leg.flow.source);
+            (leg.from, source, leg.flow.destination.ip(), leg.flow.destination.port())
+        }
+        Direction::Ingress => {
+            let (source, destination) = arrival(leg)?;
+            (leg.to, Some(destination.ip()), source, destination.port())
+        }
+    };
+    let has = |endpoint: &EndpointView, address| addresses(endpoint).any(|it| it == address);
+    let owner = side.endpoints.iter().copied().find(|endpoint| own.is_some_and(|own| has(endpoint, own)));
+    let endpoint = owner.or(side.endpoint())?;
+    if direction == Direction::Egress && port == plan::dns::PORT && endpoint.name_servers.contains(&other) {
+        return None;
+    }
+    // Selectors do not apply to the egress interface, which has other addresses.
+    let neighbors = inventory.network(&endpoint.network_id).filter(|_| owner.is_some() || own.is_none());
+    let peer = neighbors.and_then(|network| network.endpoints.iter().find(|peer| has(peer, other)));
+    let (number, port, service) = match protocol {
+        Protocol::Tcp => (6, port, format!("TCP port {port}")),
+        Protocol::Udp => (17, port, format!("UDP port {port}")),
+        Protocol::Icmp => (if other.is_ipv4() { 1 } else { 58 }, 0, "ICMP".to_owned()),
+    };
+    let name = peer.map_or_else(|| other.to_string(), |peer| format!("{} ({other})", peer.name));
+    let (subject, peer) = (identity(endpoint), peer.map(identity));
+    let packet = Packet { subject: &subject, direction, address: other, peer: peer.as_ref(), protocol: number, port };
+    let verdict = evaluate(inventory.policies.policies(), inventory.policies.subnets(), &packet);
+    Some(Decision {
+        side,
+        subject,
+        direction,
+        packet: format!("{service} {} {name}", direction.preposition()),
+        verdict,
+    })
+}
+
+/// Returns the addresses that ingress rules see, which is after a published port was translated.
+fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
+    let (last, host) = (leg.trail.last()?, &leg.to.site.as_ref()?.host);
+    let is_own = |endpoint: &&EndpointView| addresses(endpoint).any(|it| it == last.seen.destination.ip());
+    let is_on_host = last.at.site.space == Space::Host && !leg.to.endpoints.iter().any(is_own);
+    let published = leg.case.inventory.published(host, leg.flow.protocol, last.seen.destination).filter(|_| is_on_host);
+    // A host masquerades a request from its own egress bridge only after filtering it.
+    let entered = leg.trail.iter().find(|hop| hop.at.site.host == *host && hop.seen.tunnel.is_none()).unwrap_or(last);
+    Some((entered.seen.source.ip(), published.map_or(last.seen.destination, |(_, to)| to)))
+}
+
+fn identity(endpoint: &EndpointView) -> Identity {
+    let container = &endpoint.container;
+    let workload = || Workload {
+        name: endpoint.owner.as_ref().and(container.name.as_ref()).map_or(&*endpoint.name, Name::as_str).to_owned(),
+        namespace: container.namespace.as_ref().map_or(Workload::DEFAULT_NAMESPACE, Name::as_str).to_owned(),
+        labels: (*endpoint.labels).clone(),
+    };
+    Identity { network: endpoint.network.clone(), container: (!endpoint.identity_unknown).then(workload) }
+}
+
+impl Decision<'_> {
+    fn step(&self, leg: &Leg<'_>) -> Option<Step> {
+        let Self { side, direction, packet, .. } = self;
+        let (name, place) = (&side.name, leg.case.place(side.site.as_ref()?));
+        let isolating = match &self.verdict {
+            Verdict::NotIsolated => return None,
+            Verdict::Allowed { policy, rule } => {
+                let summary = format!("Policy {} allows {packet} by its {direction} rule {}", policy.name, rule + 1);
+                return Some(Step::ok(StepKind::Firewall, place, summary).notes(self.rules(policy).nth(*rule)));
+            }
+            Verdict::Dropped { isolated_by } => isolated_by,
+        };
+        let names = list(isolating.iter().map(|policy| &policy.name));
+        let subject = if isolating.len() == 1 { "Policy" } else { "Policies" };
+        let verb = if isolating.len() == 1 { "isolates" } else { "isolate" };
+        let summary = format!("{subject} {names} {verb} {name}, and no {direction} rule allows {packet}");
+        let mut rules: Vec<String> = isolating.iter().flat_map(|policy| self.rules(policy)).collect();
+        let omitted = rules.drain(rules.len().min(MAX_LISTED)..).count();
+        rules.extend((omitted > 0).then(|| format!("{omitted} more rules do not match either")));
+        let step = Step::failed(StepKind::Firewall, Cause::PolicyDrop, place, summary).notes(rules);
+        Some(match self.subject.container {
+            Some(_) => step.with_fix(format!("Add an {direction} rule for it, and run `trunkline policy apply`")),
+            None => step
+                .note(format!("The name and labels of {name} are not known yet, so it is treated as selected"))
+                .with_fix("Check that the daemon on its host can reach Docker's API"),
+        })
+    }
+
+    fn rules(&self, policy: &Policy) -> impl Iterator<Item = String> {
+        let (direction, name) = (self.direction, &policy.name);
+        let rules = policy.rules(direction).unwrap_or_default().iter().zip(1..);
+        rules.map(move |(rule, number)| format!("{name}, {direction} rule {number}: {}", rule.describe(direction)))
+    }
+}

@@ -1,0 +1,102 @@
+//! Generates random policy files, for tests that compare the reference evaluator with tables or with real packets.
+
+use ipnet::IpNet;
+use std::net::IpAddr;
+
+/// The label keys that generated selectors use.
+pub const LABEL_KEYS: [&str; 2] = ["app", "tier"];
+/// The label values that generated selectors use.
+pub const LABEL_VALUES: [&str; 2] = ["a", "b"];
+/// The ports that generated rules use. They are adjacent, so that ranges touch and overlap.
+pub const PORTS: [u16; 4] = [7000, 7001, 7002, 7003];
+
+/// The things that generated policies refer to. No list may be empty.
+pub struct Generator<'a> {
+    /// Returns a random number below its argument.
+    pub below: &'a mut dyn FnMut(usize) -> usize,
+    /// Network names.
+    pub networks: &'a [&'a str],
+    /// Container names.
+    pub names: &'a [&'a str],
+    /// The addresses around which prefixes are chosen.
+    pub addresses: &'a [IpAddr],
+}
+
+impl Generator<'_> {
+    /// Returns a valid file with `count` policies, which are named `p0`, `p1` and so on.
+    pub fn file(&mut self, count: usize) -> String {
+        (0..count).map(|index| self.policy(index)).collect::<Vec<_>>().join("---\n")
+    }
+
+    fn policy(&mut self, index: usize) -> String {
+        let version = self.pick(&["trunkline/v1", "trunkline/v1", "networking.k8s.io/v1"]);
+        let mut text = format!("apiVersion: {version}\nkind: NetworkPolicy\nmetadata: {{name: p{index}}}\nspec:\n");
+        if (self.below)(3) == 0 {
+            text += &format!("  networks: [{}]\n", self.pick(self.networks));
+        }
+        let types = self.pick(&["Ingress", "Ingress", "Egress", "Ingress, Egress"]);
+        text += &format!("  containerSelector: {}\n  policyTypes: [{types}]\n", self.selector());
+        for (kind, field, peers) in [("Ingress", "ingress", "from"), ("Egress", "egress", "to")] {
+            if types.contains(kind) {
+                let rule = |this: &mut Self| {
+                    format!("{{{peers}: [{}], ports: [{}]}}", this.list(3, Self::peer), this.list(3, Self::port))
+                };
+                text += &format!("  {field}: [{}]\n", self.list(3, rule));
+            }
+        }
+        text
+    }
+
+    fn selector(&mut self) -> String {
+        let (key, value) = (self.pick(&LABEL_KEYS), self.pick(&LABEL_VALUES));
+        let expression = |test: &str| format!("matchExpressions: [{{key: {key}, operator: {test}}}]");
+        let fields = match (self.below)(8) {
+            0 => String::new(),
+            1 => format!("matchNames: [{}, {}]", self.pick(self.names), self.pick(self.names)),
+            2 => expression(&format!("NotIn, values: [{value}]")),
+            3 => expression(self.pick(&["Exists", "DoesNotExist"])),
+            4 => format!("matchLabels: {{app: {value}}}, {}", expression("In, values: [a, b]")),
+            _ => format!("matchLabels: {{{key}: {value}}}"),
+        };
+        format!("{{{fields}}}")
+    }
+
+    fn peer(&mut self) -> String {
+        match (self.below)(8) {
+            0 => format!("{{network: {}}}", self.pick(self.networks)),
+            1 => format!("{{namespaceSelector: {{}}, podSelector: {}}}", self.selector()),
+            2..5 => format!("{{containerSelector: {}}}", self.selector()),
+            _ => {
+                let cidr = self.prefix(&[0, 1, 2, 8, 128]);
+                let parts: Vec<IpNet> = (0..6).map(|_| self.prefix(&[0, 0, 1, 2])).collect();
+                let except = parts.iter().filter(|part| cidr.contains(*part) && **part != cidr);
+                let except: Vec<String> = except.map(|part| format!("'{part}'")).collect();
+                format!("{{ipBlock: {{cidr: '{cidr}', except: [{}]}}}}", except.join(", "))
+            }
+        }
+    }
+
+    fn prefix(&mut self, host_bits: &[u8]) -> IpNet {
+        let whole = IpNet::from(self.pick(self.addresses));
+        let length = whole.prefix_len().saturating_sub(self.pick(host_bits));
+        IpNet::new(whole.addr(), length).unwrap_or(whole).trunc()
+    }
+
+    fn port(&mut self) -> String {
+        let (protocol, a, b) = (self.pick(&["TCP", "UDP"]), self.pick(&PORTS), self.pick(&PORTS));
+        match (self.below)(6) {
+            0 => format!("{{protocol: {}}}", self.pick(&["TCP", "UDP", "ICMPv6", "VRRP"])),
+            1 => "{protocol: ICMP}".to_owned(),
+            2 | 3 => format!("{{protocol: {protocol}, port: {}, endPort: {}}}", a.min(b), a.max(b)),
+            _ => format!("{{protocol: {protocol}, port: {a}}}"),
+        }
+    }
+
+    fn list(&mut self, most: usize, item: impl Fn(&mut Self) -> String) -> String {
+        (0..(self.below)(most + 1)).map(|_| item(self)).collect::<Vec<_>>().join(", ")
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[(self.below)(choices.len())]
+    }
+}

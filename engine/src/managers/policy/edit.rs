@@ -1,0 +1,134 @@
+//! Applies and removes policies.
+//!
+//! The record is replaced in one conditional transaction, so concurrent changes are serialized and a crash leaves
+//! either version.
+
+use crate::Error;
+use crate::context::Context;
+use crate::error::code::ObjectKind;
+use crate::events::EventKind;
+use crate::managers::policy::PolicyManager;
+use crate::managers::policy::impact::{Member, affected, can_enforce, check_enforceable, members, warnings};
+use crate::managers::policy::record::PolicyRecord;
+use crate::managers::policy::requires::{mark_networks, unmark_networks};
+use crate::schema::access::stored_endpoints;
+use policy::Policy;
+use policy::view::{PoliciesChanged, PolicyAction, PolicyChange};
+use std::collections::{BTreeMap, BTreeSet};
+use store::Entry;
+
+/// The maximum number of attempts when other clients change the policies concurrently.
+const MAX_ATTEMPTS: u32 = 64;
+
+/// The new version of each policy that a request names, or `None` to remove it.
+pub(super) type Edits = BTreeMap<String, Option<Policy>>;
+
+/// Changes the stored policies. With `dry_run`, only validates and reports the changes.
+pub(super) fn edit(
+    manager: &PolicyManager,
+    cx: &Context,
+    edits: &Edits,
+    dry_run: bool,
+) -> Result<PoliciesChanged, Error> {
+    if let Some(outage) = cx.records.outage() {
+        return Err(Error::PoliciesOffline(outage));
+    }
+    let mut result = try_edit(manager, cx, edits, dry_run);
+    for _ in 1..MAX_ATTEMPTS {
+        if result.as_ref().err().and_then(Error::conflicting_key).is_none() {
+            break;
+        }
+        result = try_edit(manager, cx, edits, dry_run);
+    }
+    // After an error, the commit may have succeeded although its response was lost.
+    if !dry_run
+        && (result.is_ok() || manager.source.refresh(cx).is_ok())
+        && !manager.source.is_invalid()
+        && let Err(error) = unmark_networks(cx, &manager.source.record().policies)
+    {
+        tracing::warn!(%error, "failed to reopen networks without policies to older versions");
+    }
+    result
+}
+
+fn try_edit(manager: &PolicyManager, cx: &Context, edits: &Edits, dry_run: bool) -> Result<PoliciesChanged, Error> {
+    let entry = manager.source.refresh(cx)?;
+    let (old, is_invalid) = (manager.source.record(), manager.source.is_invalid());
+    let find = |name: &str| old.policies.iter().find(|policy| policy.name == name);
+    let changes = edits.iter().map(|(name, new)| compare(name, find(name), new.as_ref()));
+    let changes = changes.collect::<Result<Vec<_>, _>>()?;
+    let kept = old.policies.iter().filter(|policy| !edits.contains_key(&policy.name));
+    let new = old.next(kept.chain(edits.values().flatten()).cloned().collect())?;
+    let applied: Vec<&Policy> = edits.values().flatten().collect();
+    let members = stored_members(cx)?;
+    check_enforceable(&applied, &members)?;
+    let mut warnings: Vec<String> = applied.iter().flat_map(|policy| warnings(cx, policy, &members)).collect();
+    if is_invalid {
+        warnings
+            .push("this replaces an invalid policy record; hint: check the result with `trunkline policy ls`".into());
+    }
+    warnings.extend(older_hosts(cx).filter(|_| !applied.is_empty()));
+    let endpoints = affected(&old.policies, &new.policies, &members);
+    if !dry_run && (is_invalid || new.policies != old.policies) {
+        commit(manager, cx, new, entry.as_ref(), &applied)?;
+        for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
+            let kind = if *action == PolicyAction::Removed { EventKind::PolicyRemove } else { EventKind::PolicyApply };
+            cx.events.emit(kind, "", name, &[]);
+        }
+    }
+    Ok(PoliciesChanged { policies: changes, endpoints, warnings, hosts: Vec::new() })
+}
+
+fn commit(
+    manager: &PolicyManager,
+    cx: &Context,
+    new: PolicyRecord,
+    current: Option<&Entry>,
+    applied: &[&Policy],
+) -> Result<(), Error> {
+    mark_networks(cx, &new.policies)?;
+    // The marks stop older hosts from attaching, but one of them may have done so since the first check.
+    if older_hosts(cx).is_some() {
+        check_enforceable(applied, &stored_members(cx)?)?;
+    }
+    let committed = cx.store.commit(new.replace(current)).inspect_err(|error| cx.records.report_failure(error));
+    committed.map_err(Error::store("write", "the policies"))?;
+    manager.source.adopt(new);
+    Ok(())
+}
+
+/// Lists the endpoints of all hosts. The store is read, because the registry has only the networks that this host uses.
+fn stored_members(cx: &Context) -> Result<Vec<Member>, Error> {
+    Ok(members(cx, stored_endpoints(&*cx.store)?))
+}
+
+/// Returns a warning about the hosts that cannot enforce policies, if there are any.
+fn older_hosts(cx: &Context) -> Option<String> {
+    let registry = cx.registry.lock();
+    let hosts = registry.hosts().values().map(|state| &state.host);
+    let older = hosts.filter(|host| host.id != cx.this_host.id && !can_enforce(host));
+    let names: Vec<&str> = older.map(|host| host.name.as_str()).collect();
+    let problem = "these hosts cannot enforce policies, and reject new containers on the networks that have any";
+    (!names.is_empty()).then(|| format!("{problem}: {}; hint: upgrade Trunkline there", names.join(", ")))
+}
+
+fn compare(name: &str, old: Option<&Policy>, new: Option<&Policy>) -> Result<PolicyChange, Error> {
+    let action = match (old, new) {
+        (None, None) => return Err(not_found(name)),
+        (None, Some(_)) => PolicyAction::Created,
+        (Some(_), None) => PolicyAction::Removed,
+        _ if old == new => PolicyAction::Unchanged,
+        _ => PolicyAction::Updated,
+    };
+    let [old, new] = [old, new].map(|policy| policy.map(Policy::summary).unwrap_or_default());
+    let without = |lines: &[String], other: &[String]| {
+        let other: BTreeSet<&String> = other.iter().collect();
+        lines.iter().filter(|line| !other.contains(line)).cloned().collect()
+    };
+    Ok(PolicyChange { name: name.to_owned(), action, removed: without(&old, &new), added: without(&new, &old) })
+}
+
+fn not_found(name: &str) -> Error {
+    let hint = "; hint: list policies with `trunkline policy ls`";
+    Error::NotFound { object: ObjectKind::Policy, name: name.escape_debug().to_string(), hint }
+}

@@ -1,0 +1,102 @@
+//! The public interface to network policy.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::policy::PolicyManager;
+use crate::managers::policy::edit::edit;
+use crate::managers::policy::impact::{can_enforce, describe, members};
+use crate::schema::access::commit_to;
+use crate::schema::{POLICY, SNAPSHOT};
+use model::{ErrorCode, HostId};
+use policy::Compiled;
+use policy::view::{ApplyPolicies, PoliciesChanged, PolicyView, RemovePolicies};
+use std::sync::Arc;
+use store::Txn;
+
+/// Reads and changes the network policies of the host or its cluster.
+pub struct Policies<'a> {
+    manager: &'a PolicyManager,
+    cx: &'a Context,
+}
+
+impl<'a> Policies<'a> {
+    pub(crate) fn new(manager: &'a PolicyManager, cx: &'a Context) -> Self {
+        Self { manager, cx }
+    }
+
+    /// Lists the policies by name. During a store outage, it lists the ones that this host last saw.
+    pub fn list(&self) -> Vec<PolicyView> {
+        let compiled = self.manager.source.compiled(self.cx);
+        if compiled.is_empty() {
+            return Vec::new();
+        }
+        let mut remote = self.cx.records.unwatched_endpoints();
+        remote.extend(self.cx.registry.lock().remote.values().cloned());
+        let members = members(self.cx, remote);
+        compiled.policies().iter().map(|policy| describe(policy, &members)).collect()
+    }
+
+    /// Creates or replaces the policies of a file, all in one transaction. Call [`Self::sync`] afterward.
+    ///
+    /// # Errors
+    ///
+    /// Fails and changes nothing if the file is invalid, if a host could not enforce it, or if the store is unusable.
+    pub fn apply(&self, request: &ApplyPolicies) -> Result<PoliciesChanged, Error> {
+        let parsed = policy::parse(&request.source);
+        let policies = parsed.map_err(|error| Error::Invalid(ErrorCode::InvalidPolicy, error.to_string()))?;
+        let edits = policies.into_iter().map(|policy| (policy.name.clone(), Some(policy))).collect();
+        edit(self.manager, self.cx, &edits, request.dry_run)
+    }
+
+    /// Removes policies, all in one transaction. Call [`Self::sync`] afterward.
+    ///
+    /// # Errors
+    ///
+    /// Fails and changes nothing if a policy does not exist, or if the store is unusable.
+    pub fn remove(&self, request: &RemovePolicies) -> Result<PoliciesChanged, Error> {
+        let edits = request.names.iter().map(|name| (name.clone(), None)).collect();
+        edit(self.manager, self.cx, &edits, request.dry_run)
+    }
+
+    /// Returns the policies that this host enforces.
+    pub fn compiled(&self) -> Arc<Compiled> {
+        self.manager.source.compiled(self.cx)
+    }
+
+    /// Returns the name of this host.
+    pub fn host_name(&self) -> &str {
+        &self.cx.this_host.name
+    }
+
+    /// Returns whether `host` runs a version that can enforce policies. An unknown host is assumed to.
+    pub fn is_enforced_by(&self, host: &HostId) -> bool {
+        self.cx.registry.lock().hosts().get(host).is_none_or(|state| can_enforce(&state.host))
+    }
+
+    /// Returns the version of the policies that this host knows. It increases with every change.
+    pub fn generation(&self) -> u64 {
+        self.manager.source.record().generation
+    }
+
+    /// Enforces the policies on this host, after reading them from the store if `generation` has not arrived yet.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the policies are not in force on this host.
+    pub fn sync(&self, generation: u64) -> Result<(), Error> {
+        let Self { manager, cx } = *self;
+        if self.generation() < generation {
+            manager.source.refresh(cx)?;
+        }
+        let record = manager.source.record();
+        if record.generation < generation {
+            return Err(Error::record(POLICY, "this host cannot read the latest policies"));
+        }
+        if cx.records.origin().is_some() && record.generation > 0 {
+            // The watch caches the record later, and a restart during an outage must not undo a confirmed change.
+            let txn = Txn::new().put(format!("{SNAPSHOT}{POLICY}"), record.to_json());
+            commit_to(&*cx.local, "cache", "the policies", txn)?;
+        }
+        Ok(())
+    }
+}

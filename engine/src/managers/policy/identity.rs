@@ -1,0 +1,15 @@
+//! Describes an endpoint in the terms by which policies select it.
+
+use model::{Endpoint, Name, Network};
+use policy::{Identity, Workload};
+
+/// Returns the identity of a local or remote endpoint.
+pub(crate) fn identity(network: &Network, endpoint: &Endpoint) -> Identity {
+    let container = &endpoint.container;
+    let workload = || Workload {
+        name: endpoint.owner.as_ref().and(container.name.as_ref()).unwrap_or(&endpoint.name).to_string(),
+        namespace: container.namespace.as_ref().map_or(Workload::DEFAULT_NAMESPACE, Name::as_str).to_owned(),
+        labels: (*endpoint.labels).clone(),
+    };
+    Identity { network: network.name.to_string(), container: endpoint.is_identified().then(workload) }
+}

@@ -1,0 +1,121 @@
+//! Determines which endpoints, on all hosts, a set of policies affects.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::policy::identity::identity;
+use crate::registry::in_use::host_name;
+use model::{Endpoint, ErrorCode, Host, Network};
+use policy::view::{AffectedEndpoint, PolicySubject, PolicyView};
+use policy::{Compiled, Direction, Identity, Peer, Policy, Rule};
+use std::collections::BTreeSet;
+
+/// The maximum number of endpoints that a message lists.
+const MAX_LISTED: usize = 5;
+
+/// An endpoint on any host.
+pub(super) struct Member {
+    subject: PolicySubject,
+    identity: Identity,
+    /// Whether the endpoint's host runs a version that enforces policies.
+    can_enforce: bool,
+}
+
+pub(super) fn can_enforce(host: &Host) -> bool {
+    host.features.iter().any(|feature| feature == Network::POLICY)
+}
+
+/// Describes the local endpoints and those of `others` that are on other hosts.
+pub(super) fn members(cx: &Context, others: Vec<Endpoint>) -> Vec<Member> {
+    let registry = cx.registry.lock();
+    let remote = others.iter().filter(|endpoint| endpoint.host != cx.this_host.id);
+    let member = |endpoint: &Endpoint| {
+        let network = registry.networks.get(&endpoint.network)?;
+        let is_local = endpoint.host == cx.this_host.id;
+        let can_enforce = is_local || registry.hosts().get(&endpoint.host).is_none_or(|it| can_enforce(&it.host));
+        let mut identity = identity(network, endpoint);
+        // An older version does not record labels.
+        identity.container = identity.container.filter(|_| can_enforce);
+        let host = if is_local { Some(cx.this_host.name.clone()) } else { host_name(&registry, &endpoint.host) };
+        let host = host.unwrap_or_else(|| endpoint.host.short().to_owned());
+        let subject = PolicySubject { container: endpoint.display_name(), network: network.name.to_string(), host };
+        Some(Member { subject, identity, can_enforce })
+    };
+    let mut members: Vec<Member> = registry.endpoints.values().chain(remote).filter_map(member).collect();
+    members.sort_by(|a, b| a.subject.cmp(&b.subject));
+    members
+}
+
+pub(super) fn describe(policy: &Policy, members: &[Member]) -> PolicyView {
+    let rules = |direction| Some(policy.rules(direction)?.iter().map(|rule| rule.describe(direction)).collect());
+    let selected = members.iter().filter(|member| policy.may_select(&member.identity));
+    PolicyView {
+        name: policy.name.clone(),
+        networks: policy.networks.as_ref().map(|networks| networks.iter().cloned().collect()),
+        selector: policy.selector.to_string(),
+        ingress: rules(Direction::Ingress),
+        egress: rules(Direction::Egress),
+        endpoints: selected.map(|member| member.subject.clone()).collect(),
+        source: policy.source.clone(),
+    }
+}
+
+/// Lists the endpoints whose rules differ between two sets of policies.
+pub(super) fn affected(old: &[Policy], new: &[Policy], members: &[Member]) -> Vec<AffectedEndpoint> {
+    let [old, new] = [old, new].map(|policies| Compiled::new(policies.to_vec(), Default::default()));
+    let change = |member: &Member, direction| {
+        let [before, after] = [&old, &new].map(|compiled| compiled.rules(&member.identity, direction));
+        let [rules_before, rules_after] = [&before, &after].map(|rules| rules.as_ref().map(Vec::<&Rule>::len));
+        let subject = member.subject.clone();
+        (before != after).then_some(AffectedEndpoint { subject, direction, rules_before, rules_after })
+    };
+    members.iter().flat_map(|member| Direction::BOTH.map(|direction| change(member, direction))).flatten().collect()
+}
+
+/// Fails if one of `policies` could select an endpoint whose host cannot enforce it.
+pub(super) fn check_enforceable(policies: &[&Policy], members: &[Member]) -> Result<(), Error> {
+    for policy in policies {
+        let exposed = members.iter().filter(|member| !member.can_enforce && policy.may_select(&member.identity));
+        if let Some(list) = list(exposed) {
+            let message = format!(
+                "policy {} could select containers on hosts whose version of Trunkline cannot enforce it: {list}; \
+                 hint: upgrade those hosts, stop the containers, or limit the policy with spec.networks",
+                policy.name
+            );
+            return Err(Error::Conflict(ErrorCode::PolicyUnenforceable, message));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the reasons why a policy might not do what its author expects.
+pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec<String> {
+    let name = &policy.name;
+    let named: BTreeSet<&String> = policy.networks.iter().flatten().chain(policy.peer_networks()).collect();
+    let missing = named.into_iter().filter(|network| cx.registry.lock().networks.named(network).is_none());
+    let mut warnings: Vec<String> =
+        missing.map(|network| format!("policy {name} refers to network {network}, which does not exist yet")).collect();
+    let selected: Vec<&Member> = members.iter().filter(|member| policy.may_select(&member.identity)).collect();
+    if let Some(list) = list(selected.iter().copied().filter(|member| !policy.selects(&member.identity))) {
+        warnings.push(format!("policy {name} isolates containers whose names and labels are not known yet: {list}"));
+    }
+    let networks: BTreeSet<&String> = selected.iter().map(|member| &member.identity.network).collect();
+    let selectors = policy.peers().filter_map(|peer| if let Peer::Containers(it) = peer { Some(it) } else { None });
+    for selector in selectors.collect::<BTreeSet<_>>().into_iter().filter(|_| !networks.is_empty()) {
+        let matches = || members.iter().filter(|member| selector.matches(&member.identity));
+        if let Some(list) = list(matches()).filter(|_| !matches().any(|it| networks.contains(&it.identity.network))) {
+            warnings.push(format!(
+                "in policy {name}, the peer {selector} matches only containers on other networks, which it does not \
+                 allow: {list}; hint: use a network or ipBlock peer"
+            ));
+        }
+    }
+    warnings
+}
+
+/// Names the first few `members`, or returns `None` if there are none.
+fn list<'a>(members: impl Iterator<Item = &'a Member>) -> Option<String> {
+    let mut names: Vec<String> = members.map(|it| format!("{} on {}", it.subject.container, it.subject.host)).collect();
+    let omitted = names.drain(names.len().min(MAX_LISTED)..).count();
+    names.extend((omitted > 0).then(|| format!("and {omitted} more")));
+    (!names.is_empty()).then(|| names.join(", "))
+}

@@ -1,0 +1,107 @@
+//! The store record that holds all policies.
+//!
+//! With a single record, any number of policies change in one transaction, and no host sees half of a change. The
+//! record keeps each policy as the user wrote it, so the same parser validates files and records.
+
+use crate::Error;
+use crate::schema::{self, POLICY};
+use crate::system::now;
+use model::ErrorCode;
+use policy::{MAX_COMBINATIONS, Policy};
+use serde::{Deserialize, Serialize};
+use store::{Entry, Txn};
+
+/// The maximum size of the record, in bytes. The rest of a transaction is left for keys and the store's epoch.
+const MAX_RECORD_BYTES: usize = store::MAX_BYTES - 16 * 1024;
+const SCHEMA: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    schema: u32,
+    generation: u64,
+    policies: Vec<String>,
+}
+
+/// One version of all policies. Removing the last policy leaves an empty record, so a missing record is a lost one.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct PolicyRecord {
+    /// Increases with every change. 0 means that policies were never applied.
+    pub(super) generation: u64,
+    /// The policies, sorted by name.
+    pub(super) policies: Vec<Policy>,
+}
+
+impl PolicyRecord {
+    pub(super) fn parse(value: &[u8]) -> Result<Self, Error> {
+        let invalid = |reason: &str| Error::record(POLICY, reason);
+        if value.len() > MAX_RECORD_BYTES {
+            return Err(invalid("it is too large"));
+        }
+        let Stored { generation, policies: sources, .. } = schema::read(POLICY, value)?;
+        let mut policies = Vec::new();
+        for source in sources {
+            policies.extend(policy::parse(&source).map_err(|error| invalid(&error.to_string()))?);
+        }
+        if !policies.is_sorted_by(|a, b| a.name < b.name) || combinations(&policies) > MAX_COMBINATIONS {
+            return Err(invalid("its policies are out of order, repeated or too complex"));
+        }
+        Ok(Self { generation, policies })
+    }
+
+    /// Returns the next version, or an error if `policies` exceed a limit.
+    pub(super) fn next(&self, mut policies: Vec<Policy>) -> Result<Self, Error> {
+        policies.sort_by(|a, b| a.name.cmp(&b.name));
+        // The time makes a change that follows a restore win over the version that a disconnected host still has.
+        let next = Self { generation: self.generation.saturating_add(1).max(now().0), policies };
+        let excess = if next.to_json().len() > MAX_RECORD_BYTES {
+            format!("take more than {} KiB", MAX_RECORD_BYTES / 1024)
+        } else if combinations(&next.policies) > MAX_COMBINATIONS {
+            format!("have more than {MAX_COMBINATIONS} combinations of a peer and a port")
+        } else {
+            return Ok(next);
+        };
+        let message = format!("all policies together would {excess}; hint: merge rules, or remove unused policies");
+        Err(Error::Invalid(ErrorCode::InvalidPolicy, message))
+    }
+
+    pub(super) fn to_json(&self) -> Vec<u8> {
+        let policies = self.policies.iter().map(|policy| policy.source.clone()).collect();
+        schema::json(&Stored { schema: SCHEMA, generation: self.generation, policies })
+    }
+
+    /// Returns the transaction that writes this record, unless the store no longer has `current`.
+    pub(super) fn replace(&self, current: Option<&Entry>) -> Txn {
+        let txn =
+            current.map_or_else(|| Txn::new().absent(POLICY), |entry| Txn::new().unchanged(POLICY, entry.revision));
+        txn.put(POLICY, self.to_json())
+    }
+}
+
+fn combinations(policies: &[Policy]) -> usize {
+    policies.iter().map(Policy::combinations).sum()
+}
+
+/// Validates the policy record. Accepts other keys.
+pub(crate) fn validate_policy_record(key: &str, value: &[u8]) -> Result<(), Error> {
+    if key == POLICY { PolicyRecord::parse(value).map(drop) } else { Ok(()) }
+}
+
+/// Fails if a host with the records `ours` would lose a policy by joining a cluster that has the records `theirs`.
+///
+/// The policies are not merged, because those of the joining host could isolate containers throughout the cluster.
+pub(crate) fn check_policies_survive_join(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
+    let read = |entries: &[Entry]| {
+        let entry = entries.iter().find(|entry| entry.key == POLICY);
+        entry.map_or_else(|| Ok(PolicyRecord::default()), |entry| PolicyRecord::parse(&entry.value))
+    };
+    let ours = read(ours)?.policies;
+    let theirs = if ours.is_empty() { Vec::new() } else { read(theirs)?.policies };
+    let is_kept = |policy: &Policy| theirs.iter().any(|it| it.name == policy.name && it.summary() == policy.summary());
+    let lost: Vec<&str> = ours.iter().filter(|policy| !is_kept(policy)).map(|policy| policy.name.as_str()).collect();
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let hint = "apply them in the cluster first, or remove them on this host with `trunkline policy rm`";
+    let message = format!("this host has policies that the cluster lacks: {}; hint: {hint}", lost.join(", "));
+    Err(Error::Conflict(ErrorCode::StoreConflict, message))
+}

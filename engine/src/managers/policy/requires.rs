@@ -1,0 +1,69 @@
+//! Keeps versions that cannot enforce policies off the networks that have them, through [`Network::requires`].
+
+use crate::context::Context;
+use crate::managers::policy::PolicyManager;
+use crate::schema::rewrite::rewritten;
+use crate::{Error, schema};
+use model::{Network, NetworkId};
+use policy::Policy;
+use store::Txn;
+
+/// The maximum number of attempts when other hosts write a network's record concurrently.
+const MAX_ATTEMPTS: usize = 16;
+
+pub(super) fn is_marked(network: &Network) -> bool {
+    network.requires.iter().any(|feature| feature == Network::POLICY)
+}
+
+pub(super) fn is_covered(policies: &[Policy], network: &Network) -> bool {
+    policies.iter().any(|policy| policy.covers(network.name.as_str()))
+}
+
+/// Marks a network that is about to be written to the store for the first time, if a policy applies to it.
+pub(crate) fn mark_new_network(manager: &PolicyManager, cx: &Context, network: &mut Network) {
+    if is_covered(&manager.source.record().policies, network) {
+        set_mark(network, true);
+        cx.registry.lock().networks.get_mut(&network.id).into_iter().for_each(|known| set_mark(known, true));
+    }
+}
+
+/// Marks the networks to which `policies` apply.
+pub(super) fn mark_networks(cx: &Context, policies: &[Policy]) -> Result<(), Error> {
+    if policies.is_empty() { Ok(()) } else { update_marks(cx, policies, true) }
+}
+
+/// Removes the mark from the networks to which `policies` do not apply.
+pub(super) fn unmark_networks(cx: &Context, policies: &[Policy]) -> Result<(), Error> {
+    update_marks(cx, policies, false)
+}
+
+fn update_marks(cx: &Context, policies: &[Policy], mark: bool) -> Result<(), Error> {
+    let is_due = |network: &&Network| is_marked(network) != mark && is_covered(policies, network) == mark;
+    let due: Vec<NetworkId> = cx.registry.lock().ready_networks().filter(is_due).map(|it| it.id.clone()).collect();
+    due.iter().try_for_each(|network| {
+        let mut attempts = (0..MAX_ATTEMPTS).map(|_| write_mark(cx, network, mark));
+        let result = attempts.find(|result| !result.as_ref().is_err_and(|error| error.conflicting_key().is_some()));
+        result.unwrap_or_else(|| write_mark(cx, network, mark))
+    })
+}
+
+fn write_mark(cx: &Context, id: &NetworkId, mark: bool) -> Result<(), Error> {
+    let failed = |error| {
+        cx.records.report_failure(&error);
+        Error::store("update network", id.short())(error)
+    };
+    let Some(entry) = cx.store.get(&schema::network_key(id)).map_err(failed)? else { return Ok(()) };
+    let mut network: Network = schema::read(&entry.key, &entry.value)?;
+    if is_marked(&network) != mark && !network.in_delete {
+        set_mark(&mut network, mark);
+        let txn = Txn::new().unchanged(entry.key.clone(), entry.revision);
+        cx.store.commit(txn.put(entry.key, rewritten(&entry.value, &network))).map_err(failed)?;
+    }
+    cx.registry.lock().networks.get_mut(id).into_iter().for_each(|known| set_mark(known, mark));
+    Ok(())
+}
+
+fn set_mark(network: &mut Network, mark: bool) {
+    network.requires.retain(|feature| feature != Network::POLICY);
+    network.requires.extend(mark.then(|| Network::POLICY.to_owned()));
+}

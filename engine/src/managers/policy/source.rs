@@ -1,0 +1,147 @@
+//! Tracks the current policies.
+//!
+//! A host never falls back to fewer rules by accident. It keeps the latest version that it has seen when the record is
+//! lost, older or invalid, and it isolates the networks that have policies if it has seen no valid version at all.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::policy::record::PolicyRecord;
+use crate::managers::policy::requires::is_marked;
+use crate::registry::change::Change;
+use crate::schema::POLICY;
+use crate::schema::keys::log_invalid_record;
+use parking_lot::Mutex;
+use policy::{Compiled, Policy, Subnets};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use store::{Entry, EventKind};
+
+/// The name under which `explain` and `status` show the substitute for an invalid record.
+const UNREADABLE: &str = "(invalid policy record)";
+
+/// The latest policies that this host knows. Its lock is taken after the registry's.
+#[derive(Default)]
+pub(super) struct PolicySource(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    record: Arc<PolicyRecord>,
+    /// The networks that the rules of `record` name as peers.
+    peer_networks: BTreeSet<String>,
+    compiled: Arc<Compiled>,
+    /// Whether `compiled` belongs to an earlier record.
+    is_outdated: bool,
+    /// Whether the store's record is invalid.
+    is_invalid: bool,
+    /// Whether the store may have lost `record`.
+    is_lost: bool,
+}
+
+impl State {
+    fn has_only_invalid_record(&self) -> bool {
+        self.is_invalid && self.record.generation == 0
+    }
+
+    fn compile(&mut self, subnets: Subnets) -> Arc<Compiled> {
+        if std::mem::take(&mut self.is_outdated) || *self.compiled.subnets() != subnets {
+            self.compiled = Arc::new(Compiled::new(self.record.policies.clone(), subnets));
+        }
+        Arc::clone(&self.compiled)
+    }
+}
+
+impl PolicySource {
+    /// Returns the policies to enforce. The result is the same `Arc` until they or their peer networks change.
+    ///
+    /// The caller must not hold the registry lock.
+    pub(super) fn compiled(&self, cx: &Context) -> Arc<Compiled> {
+        let mut state = self.0.lock();
+        if state.peer_networks.is_empty() && !state.has_only_invalid_record() {
+            return state.compile(Subnets::new());
+        }
+        drop(state);
+        let registry = cx.registry.lock();
+        let mut state = self.0.lock();
+        if state.has_only_invalid_record() {
+            let marked = registry.networks.values().filter(|network| is_marked(network));
+            let substitute = vec![Policy::deny_all(UNREADABLE, marked.map(|it| it.name.to_string()).collect())];
+            if state.compiled.policies() != substitute {
+                (state.compiled, state.is_outdated) = (Arc::new(Compiled::new(substitute, Subnets::new())), true);
+            }
+            return Arc::clone(&state.compiled);
+        }
+        let networks = state.peer_networks.iter().filter_map(|name| registry.networks.named(name));
+        let subnets = networks.map(|it| (it.name.to_string(), it.subnets.iter().map(|s| s.prefix).collect())).collect();
+        state.compile(subnets)
+    }
+
+    /// Returns the latest valid record. It may be called under the registry lock.
+    pub(super) fn record(&self) -> Arc<PolicyRecord> {
+        Arc::clone(&self.0.lock().record)
+    }
+
+    /// Returns whether the store's record is invalid.
+    pub(super) fn is_invalid(&self) -> bool {
+        self.0.lock().is_invalid
+    }
+
+    /// Reads the record of a single host at startup. In a cluster, the cached snapshot and the watch deliver it.
+    pub(super) fn load(&self, cx: &Context) -> Result<(), Error> {
+        if cx.records.origin().is_none() { self.refresh(cx).map(drop) } else { Ok(()) }
+    }
+
+    /// Reads the record from the store without waiting for the watch, and returns its entry.
+    pub(super) fn refresh(&self, cx: &Context) -> Result<Option<Entry>, Error> {
+        let entry = cx.store.get(POLICY).inspect_err(|error| cx.records.report_failure(error));
+        let entry = entry.map_err(Error::store("read", "the policies"))?;
+        self.observe(entry.as_ref().map(|entry| entry.value.as_slice()));
+        Ok(entry)
+    }
+
+    /// Follows one change of the shared store.
+    pub(super) fn track(&self, change: &Change) {
+        match change {
+            Change::Record(event) if event.key == POLICY => match &event.kind {
+                EventKind::Put(value) => self.observe(Some(value)),
+                EventKind::Delete => self.observe(None),
+            },
+            Change::Resync(listing) if listing.is_missing(POLICY) => self.observe(None),
+            _ => {}
+        }
+    }
+
+    /// Switches to `record`, unless a later one is known.
+    pub(super) fn adopt(&self, record: PolicyRecord) {
+        let mut state = self.0.lock();
+        (state.is_invalid, state.is_lost) = (false, record.generation < state.record.generation);
+        if !state.is_lost && *state.record != record {
+            state.peer_networks = record.policies.iter().flat_map(Policy::peer_networks).cloned().collect();
+            (state.record, state.is_outdated) = (Arc::new(record), true);
+        }
+    }
+
+    /// Writes the record again if the store has lost it, or was restored from an earlier backup.
+    pub(super) fn restore(&self, cx: &Context) -> Result<(), Error> {
+        let is_lost = || self.0.lock().is_lost;
+        if !is_lost() || cx.records.outage().is_some() {
+            return Ok(());
+        }
+        // A late watch event also looks like a loss, so read the record again.
+        let entry = self.refresh(cx)?;
+        match is_lost().then(|| cx.store.commit(self.record().replace(entry.as_ref()))) {
+            Some(Err(error)) if !error.is_conflict() => Err(Error::store("restore", "the policies")(error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn observe(&self, value: Option<&[u8]>) {
+        match value.map_or_else(|| Ok(PolicyRecord::default()), PolicyRecord::parse) {
+            Ok(record) => self.adopt(record),
+            Err(error) => {
+                log_invalid_record(&error);
+                let mut state = self.0.lock();
+                (state.is_invalid, state.is_lost) = (true, false);
+            }
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! `trunkline policy apply` and `trunkline policy rm`.
+
+use super::count;
+use crate::error::Error;
+use crate::session::Session;
+use crate::{cluster, listing, output};
+use api::{Call, call};
+use policy::view::{AffectedEndpoint, ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
+use policy::{MAX_FILE_BYTES, ParseError};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ApplyArgs {
+    /// YAML file with one or more policies, or `-` for standard input
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    common: Common,
+    /// Policy names
+    #[arg(required = true, value_name = "POLICY", add = crate::complete::policies())]
+    policies: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+struct Common {
+    /// Show the changed rules and the affected containers without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value = "text")]
+    format: Format,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
+
+pub(super) fn apply(args: &ApplyArgs, session: &Session) -> Result<u8, Error> {
+    let request = ApplyPolicies { source: read(&args.file)?, dry_run: args.common.dry_run };
+    send(&call::apply_policies(&request), &args.common, session)
+}
+
+pub(super) fn remove(args: &RemoveArgs, session: &Session) -> Result<u8, Error> {
+    let request = RemovePolicies { names: args.policies.clone(), dry_run: args.common.dry_run };
+    send(&call::remove_policies(&request), &args.common, session)
+}
+
+/// Reads and validates a policy file. The daemon validates it too, but does not know the file's name.
+fn read(path: &Path) -> Result<String, Error> {
+    let is_stdin = path == Path::new("-");
+    let path = if is_stdin { Path::new("standard input") } else { path };
+    let failed = |source| Error::File { operation: "read", path: path.to_owned(), source };
+    let invalid = |source| Error::InvalidPolicy { path: path.to_owned(), source };
+    let reader: Box<dyn Read> =
+        if is_stdin { Box::new(io::stdin()) } else { Box::new(File::open(path).map_err(failed)?) };
+    let mut bytes = Vec::new();
+    // Read past the limit by more than one character, so that the parser reports the size.
+    reader.take(MAX_FILE_BYTES as u64 + 8).read_to_end(&mut bytes).map_err(failed)?;
+    let text = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    if text.len() < bytes.len() && text.len() <= MAX_FILE_BYTES {
+        return Err(invalid(ParseError { line: 1 + text.matches('\n').count(), message: "invalid UTF-8".into() }));
+    }
+    policy::parse(text).map_err(invalid)?;
+    Ok(text.to_owned())
+}
+
+fn send(call: &Call<PoliciesChanged>, common: &Common, session: &Session) -> Result<u8, Error> {
+    let mut daemon = session.daemon()?;
+    let changed = cluster::with_progress("Waiting for the hosts", || daemon.send(call))?;
+    changed.warnings.iter().for_each(|warning| output::warn(warning));
+    let printed = match common.format {
+        Format::Json => output::line(&listing::json(&changed)?),
+        Format::Text => output::text(&render(&changed, common.dry_run)?),
+    };
+    let problems = changed.hosts.iter().filter_map(|host| Some(format!("{}: {}", host.host, host.problem.as_ref()?)));
+    match problems.inspect(|problem| output::warn(problem)).count() {
+        0 => printed.map(|()| 0),
+        failed => Err(Error::NotInForce { failed, all: changed.hosts.len() }),
+    }
+}
+
+fn render(changed: &PoliciesChanged, dry_run: bool) -> Result<String, Error> {
+    let mut lines = Vec::new();
+    for change in &changed.policies {
+        let action = match change.action {
+            PolicyAction::Created => "created",
+            PolicyAction::Updated => "updated",
+            PolicyAction::Unchanged => "unchanged",
+            PolicyAction::Removed => "removed",
+        };
+        lines.push(format!("policy {} {action}{}", change.name, if dry_run { " (dry run)" } else { "" }));
+        if dry_run {
+            lines.extend(change.removed.iter().map(|line| format!("  - {line}")));
+            lines.extend(change.added.iter().map(|line| format!("  + {line}")));
+        }
+    }
+    let mut subjects: Vec<_> = changed.endpoints.iter().map(|endpoint| &endpoint.subject).collect();
+    subjects.dedup();
+    let affected = format!("{} affected", count(subjects.len(), "endpoint"));
+    if !dry_run {
+        let confirmed = changed.hosts.iter().filter(|host| host.problem.is_none()).count();
+        let part = if confirmed < changed.hosts.len() { format!("{confirmed} of ") } else { String::new() };
+        lines.push(format!("in force on {part}{}, {affected}", count(changed.hosts.len(), "host")));
+    } else if subjects.is_empty() {
+        lines.push("no running container is affected".to_owned());
+    } else {
+        let rows: Vec<_> = changed.endpoints.iter().map(cells).collect();
+        let table = output::table(&["CONTAINER", "NETWORK", "HOST", "DIRECTION", "BEFORE", "AFTER"], &rows)?;
+        return Ok(format!("{}\n{table}", output::one_per_line(&lines)));
+    }
+    Ok(output::one_per_line(&lines))
+}
+
+fn cells(endpoint: &AffectedEndpoint) -> Vec<String> {
+    let state = |rules| match rules {
+        None => "allow all".to_owned(),
+        Some(0) => "deny all".to_owned(),
+        Some(rules) => count(rules, "rule"),
+    };
+    let (subject, direction) = (endpoint.subject.clone(), endpoint.direction.to_string());
+    vec![
+        subject.container,
+        subject.network,
+        subject.host,
+        direction,
+        state(endpoint.rules_before),
+        state(endpoint.rules_after),
+    ]
+}

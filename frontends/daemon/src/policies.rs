@@ -1,0 +1,68 @@
+//! The routes for network policy. A change returns once every host has reported whether it is in force.
+
+use crate::app::{self, App, Payload};
+use crate::body;
+use crate::remote::{self, Incoming, Query};
+use crate::response::ApiError;
+use axum::extract::State;
+use axum::response::Response;
+use policy::view::{ApplyPolicies, HostEnforcement, PoliciesChanged, RemovePolicies};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The time that another host gets to update the rules of all its containers.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Asks a host to enforce the policies, in a version that is at least `generation`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct EnforceQuery {
+    generation: u64,
+}
+
+impl Query for EnforceQuery {
+    const NAME: &'static str = "enforce-policies";
+    type Response = ();
+
+    fn handle(self, app: &App, _: &mut Incoming<'_>) -> Result<(), ApiError> {
+        Ok(app.engine.policies().sync(self.generation)?)
+    }
+}
+
+pub(crate) async fn list(State(app): State<App>) -> Result<Response, ApiError> {
+    app.call(|engine| Ok(engine.policies().list()))
+}
+
+pub(crate) async fn apply(State(app): State<App>, payload: Payload) -> Result<Response, ApiError> {
+    app.call(|engine| {
+        let request: ApplyPolicies = body::parse(&app::bytes(payload)?)?;
+        let changed = engine.policies().apply(&request)?;
+        Ok(if request.dry_run { changed } else { enforce(&app, changed) })
+    })
+}
+
+pub(crate) async fn remove(State(app): State<App>, payload: Payload) -> Result<Response, ApiError> {
+    app.call(|engine| {
+        let request: RemovePolicies = body::parse(&app::bytes(payload)?)?;
+        let changed = engine.policies().remove(&request)?;
+        Ok(if request.dry_run { changed } else { enforce(&app, changed) })
+    })
+}
+
+/// Has every host enforce the current policies, and adds the outcomes to `changed`.
+fn enforce(app: &App, changed: PoliciesChanged) -> PoliciesChanged {
+    let policies = app.engine.policies();
+    let query = EnforceQuery { generation: policies.generation() };
+    // This host is missing from the list until it has registered.
+    let local = policies.sync(query.generation).err().map(|error| error.to_string());
+    let mut hosts = vec![HostEnforcement { host: policies.host_name().to_owned(), problem: local }];
+    let others = app.engine.cached_hosts().into_iter().filter(|host| !host.this).collect();
+    for (host, result) in remote::call_each(app, others, &query, TIMEOUT) {
+        match result {
+            // An older version has no container that a policy could select, and the engine has warned about it.
+            _ if !policies.is_enforced_by(&host.id) => {}
+            result => hosts.push(HostEnforcement { host: host.name, problem: result.err().map(|error| error.message) }),
+        }
+    }
+    hosts.sort_by(|a, b| a.host.cmp(&b.host));
+    PoliciesChanged { hosts, ..changed }
+}
