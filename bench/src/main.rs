@@ -18,6 +18,7 @@ mod idle;
 mod overlay;
 mod peer;
 mod plugin;
+mod policy;
 mod pool;
 mod raw;
 mod scale;
@@ -58,6 +59,8 @@ enum Command {
     Density(density::Args),
     /// Compare overlay throughput and CPU usage with hand-built VXLAN, with and without WireGuard
     Throughput(throughput::Args),
+    /// Measure attach time and CPU time per packet with no network policy, 10 rules and 1,000 rules
+    Policy(policy::Args),
     /// Compare DNS throughput, latency and memory usage with dnsmasq
     #[command(alias = "names")]
     Dns(dns::Args),
@@ -77,6 +80,7 @@ fn main() -> ExitCode {
         Command::Idle(args) => idle::run(&args),
         Command::Density(args) => density::run(&args),
         Command::Throughput(args) => throughput::run(&args),
+        Command::Policy(args) => policy::run(&args),
         Command::Dns(args) => dns::run(&args),
         Command::Overlay(args) => overlay::run(&args),
         Command::Scale(args) => scale::run(&args),

@@ -34,6 +34,8 @@ enum Benchmark {
     Density,
     /// Overlay throughput, compared with hand-built VXLAN and WireGuard
     Throughput,
+    /// Attach time and CPU time per packet with no network policy, 10 rules and 1,000 rules
+    Policy,
     /// DNS throughput and memory use, compared with dnsmasq
     #[value(alias = "names")]
     Dns,

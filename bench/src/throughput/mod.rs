@@ -4,7 +4,7 @@
 //! turns, so that a change in the machine's load affects them alike.
 
 mod baseline;
-mod traffic;
+pub(crate) mod traffic;
 
 use crate::site::{Site, attach, create_network, start_daemon};
 use crate::table::{ms, render};
@@ -79,7 +79,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
 }
 
 /// Creates the overlay `bench{number}` with an endpoint on each host.
-fn overlay(daemons: &[TestDaemon<'_>; 2], number: u8, options: &[(&str, &str)]) -> Result<Pair, Error> {
+pub(crate) fn overlay(daemons: &[TestDaemon<'_>; 2], number: u8, options: &[(&str, &str)]) -> Result<Pair, Error> {
     let name = format!("bench{number}");
     create_network(&daemons[0], "overlay", &name, &format!("10.{number}.0.0/16"), options)?;
     testkit::until("the network reaches the second host", || daemons[1].ok(["network", "inspect", &name]).is_ok());

@@ -15,30 +15,30 @@ const DATAGRAM: usize = 64;
 const SILENCE: Duration = Duration::from_millis(50);
 
 /// Two sandboxes on different hosts.
-pub(super) struct Pair {
-    pub(super) sender: Sandbox,
-    pub(super) receiver: Sandbox,
+pub(crate) struct Pair {
+    pub(crate) sender: Sandbox,
+    pub(crate) receiver: Sandbox,
     /// The receiver's address.
-    pub(super) address: IpAddr,
+    pub(crate) address: IpAddr,
 }
 
 /// The rate of received bytes or packets, and the whole machine's CPU time for each.
 #[derive(Clone, Copy)]
-pub(super) struct Rate {
-    pub(super) per_second: f64,
-    pub(super) cpu_seconds_each: f64,
+pub(crate) struct Rate {
+    pub(crate) per_second: f64,
+    pub(crate) cpu_seconds_each: f64,
 }
 
 /// One measurement of a TCP stream, in bytes, and of a UDP stream, in packets.
 #[derive(Clone, Copy)]
-pub(super) struct Sample {
-    pub(super) tcp: Rate,
-    pub(super) udp: Rate,
+pub(crate) struct Sample {
+    pub(crate) tcp: Rate,
+    pub(crate) udp: Rate,
 }
 
 impl Pair {
     /// Sends each kind of traffic for `duration`.
-    pub(super) fn measure(&self, duration: Duration) -> Result<Sample, Error> {
+    pub(crate) fn measure(&self, duration: Duration) -> Result<Sample, Error> {
         let listener = self.receiver.enter(|| TcpListener::bind((self.address, 0)))?.map_err(Error::io("listen"))?;
         let connect = || TcpStream::connect_timeout(&listener.local_addr()?, Duration::from_secs(30));
         let mut stream = self.sender.enter(connect)?.map_err(Error::io("connect across the overlay"))?;

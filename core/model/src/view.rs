@@ -160,6 +160,9 @@ pub struct EndpointView {
     /// Egress interface, for traffic that leaves the overlay. Overlay networks only.
     #[serde(rename = "way_out", default, skip_serializing_if = "Option::is_none")]
     pub egress: Option<EgressView>,
+    /// Network policies that isolate the endpoint. Reported only by the endpoint's own host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<EndpointPolicy>,
     /// DHCPv4 lease. Reported only by the endpoint's own host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
@@ -173,6 +176,21 @@ pub struct EndpointView {
     pub health: Health,
     /// Creation time.
     pub created: Timestamp,
+}
+
+/// The effect of network policies on an endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct EndpointPolicy {
+    /// Names of the policies that select the endpoint.
+    pub policies: Vec<String>,
+    /// Whether connections to the endpoint need a rule.
+    pub ingress: bool,
+    /// Whether connections from the endpoint need a rule.
+    pub egress: bool,
+    /// Names of the container's interfaces that the policies do not cover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unprotected: Vec<String>,
 }
 
 /// The egress interface of an overlay endpoint, attached to the host's egress bridge.

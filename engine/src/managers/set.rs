@@ -52,13 +52,12 @@ impl Managers {
         let egress = Arc::new(EgressManager::default());
         let wireguard = Arc::new(WireguardManager::default());
         let overlay = Arc::new(OverlayManager::new(Box::new(WireguardUnderlay), Arc::clone(&egress)));
+        let policy = Arc::new(PolicyManager::new(Arc::clone(&overlay)));
         // Teardown runs in reverse, so a DHCP lease is released only after everything else has stopped using it.
-        let mut ordered: Vec<Arc<dyn Manager>> =
-            vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone(), egress.clone()];
-        // An encrypted overlay needs the tunnel's namespace.
-        ordered.extend::<[Arc<dyn Manager>; 3]>([wireguard.clone(), overlay.clone(), Arc::new(RouteManager)]);
-        let policy = Arc::new(PolicyManager::default());
-        ordered.push(policy.clone());
+        let mut ordered: Vec<Arc<dyn Manager>> = vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone()];
+        // An encrypted overlay needs the tunnel's namespace, and policies must be in force before a path is restored.
+        ordered.extend::<[Arc<dyn Manager>; 2]>([wireguard.clone(), policy.clone()]);
+        ordered.extend::<[Arc<dyn Manager>; 3]>([egress.clone(), overlay.clone(), Arc::new(RouteManager)]);
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);

@@ -28,6 +28,10 @@ pub struct Gauges {
     pub peers: usize,
     /// Number of detached endpoints whose removal has not been written to the shared store yet.
     pub held: usize,
+    /// Number of packets that ingress rules have dropped since the daemon started.
+    pub ingress_drops: u64,
+    /// Number of packets that egress rules have dropped since the daemon started.
+    pub egress_drops: u64,
     /// The address pools of the networks that this host uses, oldest network first.
     pub pools: Vec<PoolUsage>,
     /// The leases on those networks that use DHCP or DHCPv6, oldest network first.
@@ -69,6 +73,7 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
         Err(_) => vec![FindingCode::InspectionFailed],
     });
     let is_standalone = cx.records.watched_revision().is_none();
+    let drops = managers.policy.drops(cx);
     let peers = managers.overlay.peer_counts();
     let registry = cx.registry.lock();
     // A cluster member knows the allocations only of the networks that it uses.
@@ -83,6 +88,8 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
         findings,
         overlays: peers.len(),
         peers: peers.iter().sum(),
+        ingress_drops: drops.ingress,
+        egress_drops: drops.egress,
         held: registry.outbox.idle(),
         pools: used.iter().flat_map(|network| pool_usage(&registry, network)).collect(),
         leases: used.iter().filter_map(|network| lease_counts(managers, &registry, network)).collect(),

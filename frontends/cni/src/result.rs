@@ -277,6 +277,7 @@ pub(crate) mod tests {
             mtu: Some(1400),
             published: Vec::new(),
             egress: None,
+            policy: None,
             lease: None,
             advertised: Vec::new(),
             lease6: None,

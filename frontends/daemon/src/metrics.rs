@@ -108,6 +108,9 @@ impl Metrics {
                 (labels([("state", label)]), hosts.iter().filter(|host| host.status == state).count())
             });
         scrape.gauges("trunkline_hosts", "Number of hosts that share the store, by status.", by_state);
+        let drops = [("ingress", gauges.ingress_drops), ("egress", gauges.egress_drops)];
+        let drops = drops.map(|(direction, packets)| (labels([("direction", direction)]), packets));
+        scrape.counters("trunkline_policy_dropped_packets_total", "Packets that network policies dropped.", drops);
         let counters = engine.counters();
         let changes = "Overlay peer entries added to or deleted from the kernel.";
         scrape.counter("trunkline_peer_changes_total", changes, counters.peer_changes);

@@ -195,6 +195,7 @@ impl Redact for EndpointView {
             mtu: None,
             published: Vec::new(),
             egress: None,
+            policy: None,
             lease: None,
             advertised: self.advertised,
             lease6: None,

@@ -90,6 +90,7 @@ fn endpoint() -> EndpointView {
         mtu: Some(1500),
         published: Vec::new(),
         egress: None,
+        policy: None,
         lease: None,
         advertised: Vec::new(),
         lease6: None,

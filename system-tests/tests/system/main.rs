@@ -25,6 +25,7 @@ mod docker_overlay;
 mod docs;
 mod egress;
 mod encryption;
+mod enforcement;
 mod engine_faults;
 mod engine_lazy;
 mod explain;

@@ -98,6 +98,12 @@ codes! {
         OverlayFilterMissing = "overlay_filter_missing",
             "The nftables rules that protect an overlay from spoofing or interception are missing or were modified.",
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
+        PolicyNotEnforced = "policy_not_enforced",
+            "The nftables rules that enforce network policies are missing, were modified or could not be installed.",
+            "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
+        PolicyIdentityUnknown = "policy_identity_unknown",
+            "A container's name and labels are unknown, so the network policies that depend on them deny its traffic.",
+            "Check that the daemon can reach Docker's API.";
         PeerEntryMissing = "peer_entry_missing",
             "A neighbor or FDB entry for a remote endpoint is missing or incorrect.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";

@@ -4,6 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::edit::edit;
+use crate::managers::policy::enforce;
 use crate::managers::policy::impact::{can_enforce, describe, members};
 use crate::schema::access::commit_to;
 use crate::schema::{POLICY, SNAPSHOT};
@@ -92,6 +93,7 @@ impl<'a> Policies<'a> {
         if record.generation < generation {
             return Err(Error::record(POLICY, "this host cannot read the latest policies"));
         }
+        enforce::sync(manager, cx)?;
         if cx.records.origin().is_some() && record.generation > 0 {
             // The watch caches the record later, and a restart during an outage must not undo a confirmed change.
             let txn = Txn::new().put(format!("{SNAPSHOT}{POLICY}"), record.to_json());

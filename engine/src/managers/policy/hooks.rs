@@ -1,12 +1,17 @@
 //! Implements [`Manager`] for network policy.
 
 use crate::context::Context;
-use crate::managers::Manager;
 use crate::managers::policy::PolicyManager;
+use crate::managers::policy::enforce;
 use crate::managers::policy::requires::mark_networks;
+use crate::managers::policy::status::{check_egress, check_identities, check_overlay};
+use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
 use crate::{Error, schema};
+use kernel::KernelEvent;
+use model::view::{EndpointView, Finding};
+use model::{Endpoint, Network};
 
 impl Manager for PolicyManager {
     fn subscription(&self) -> Option<Subscription> {
@@ -17,16 +22,86 @@ impl Manager for PolicyManager {
         self.source.load(cx)
     }
 
-    fn on_changes(&self, _cx: &Context, changes: &[Change]) {
+    fn needs_identity(&self, cx: &Context, network: &Network) -> bool {
+        self.source.compiled(cx).needs_identity(network.name.as_str())
+    }
+
+    fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        enforce::enforce_endpoint(self, cx, network, endpoint)
+    }
+
+    fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        // A policy that arrived after `setup` found no namespace if this is the overlay's first endpoint.
+        enforce::enforce_endpoint(self, cx, network, endpoint)
+    }
+
+    fn on_join(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        _: Option<&kernel::Netns>,
+    ) -> Result<(), Error> {
+        enforce::enforce_endpoint(self, cx, network, endpoint)
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        enforce::release_endpoint(self, cx, network);
+        Ok(())
+    }
+
+    fn update_network(&self, cx: &Context, _previous: &Network, _network: &Network) -> Result<(), Error> {
+        enforce::reload(self, cx)
+    }
+
+    fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        enforce::release_network(self, cx, network);
+        Ok(())
+    }
+
+    fn on_changes(&self, cx: &Context, changes: &[Change]) {
         changes.iter().for_each(|change| self.source.track(change));
+        enforce::sync_or_log(self, cx);
     }
 
     fn after_sync(&self, cx: &Context) {
+        // A new network is not in the feed of changes, but rules may name it as a peer.
+        enforce::sync_or_log(self, cx);
         repair_records(self, cx);
     }
 
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        if *event == KernelEvent::RulesChanged {
+            enforce::repair_egress(self, cx);
+        }
+        Vec::new()
+    }
+
     fn reconcile(&self, cx: &Context) {
+        enforce::reconcile(self, cx);
         repair_records(self, cx);
+    }
+
+    fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
+        enforce::repair_overlay(self, cx, network)
+    }
+
+    fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        enforce::enforce_endpoint(self, cx, network, endpoint)
+    }
+
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::from_iter(check_egress(self, cx)))
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        let mut findings = check_identities(self, cx, network, endpoints);
+        findings.extend(check_overlay(self, cx, network));
+        Ok(findings)
+    }
+
+    fn describe_endpoint(&self, view: &mut EndpointView) {
+        view.policy = self.views.lock().get(&view.id).cloned();
     }
 }
 

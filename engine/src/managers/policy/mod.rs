@@ -3,18 +3,49 @@
 //! The `policy` crate defines what policies mean. All policies are in one store record, which every host watches.
 
 mod edit;
+mod elements;
+mod enforce;
+mod firewalls;
 pub(crate) mod handle;
 mod hooks;
 mod identity;
 mod impact;
+mod members;
 pub(crate) mod record;
 pub(crate) mod requires;
+mod ruleset;
 mod source;
+mod status;
 
+use crate::context::Context;
+use crate::managers::overlay::OverlayManager;
+use enforce::Enforcement;
+use model::EndpointId;
+use model::view::EndpointPolicy;
+use parking_lot::Mutex;
+use plan::firewall::Drops;
 use source::PolicySource;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-/// Follows the stored policies.
-#[derive(Default)]
+/// Follows the stored policies, and owns the firewalls that enforce them.
 pub(crate) struct PolicyManager {
     source: PolicySource,
+    overlay: Arc<OverlayManager>,
+    /// Held during kernel calls. Taken after object locks and change delivery, and before the registry lock.
+    enforcement: Mutex<Enforcement>,
+    /// The effect of the policies on each isolated endpoint of this host.
+    views: Mutex<BTreeMap<EndpointId, EndpointPolicy>>,
+}
+
+impl PolicyManager {
+    pub(crate) fn new(overlay: Arc<OverlayManager>) -> Self {
+        let (source, enforcement, views) = Default::default();
+        Self { source, overlay, enforcement, views }
+    }
+
+    /// Returns the numbers of packets that were dropped since the daemon started.
+    pub(crate) fn drops(&self, cx: &Context) -> Drops {
+        self.enforcement.lock().firewalls.drops(cx)
+    }
 }

@@ -233,6 +233,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         mtu: link.map(|l| l.mtu),
         published: endpoint.published.clone(),
         egress: egress_view(network, endpoint),
+        policy: None,
         lease: None,
         advertised: Vec::new(),
         lease6: None,

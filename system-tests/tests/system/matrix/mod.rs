@@ -9,6 +9,7 @@ mod interface;
 mod names;
 mod options;
 mod overlay;
+mod overlay_policy;
 mod routing;
 mod scene;
 mod traffic;
@@ -94,6 +95,7 @@ const FEATURES: &[Feature] = &[
         "vxlan_port",
     ]),
     feature("Encrypted overlay", overlay::encrypted).options(&["encrypted"]),
+    feature("Network policy on an overlay", overlay_policy::on_overlay),
     feature("Routers on an overlay", overlay::routers).options(&["routers"]),
     feature("Published ports on an overlay", overlay::published_ports),
     feature("Traffic statistics", traffic::statistics),

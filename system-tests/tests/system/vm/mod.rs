@@ -11,4 +11,5 @@ mod host_access;
 mod ipvlan;
 mod lab_fixtures;
 mod macvlan;
+mod policy;
 mod trunk;

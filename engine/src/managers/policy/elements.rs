@@ -1,0 +1,193 @@
+//! Translates the compiler's lookup tables into the elements of a firewall.
+//!
+//! The compiler describes ports and addresses as ranges. Searching ranges of several fields costs more with every rule,
+//! so ports are split into parts that can be hashed, and all address ranges are merged into one partition.
+
+use plan::firewall::{AddressRange, Element, FIRST_ID, Ports, UNRESTRICTED};
+use policy::{Block, ClassId, ProfileId, Services, Update};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// The number of IDs for the compiler's objects. The IDs of ranges and lists of services follow.
+const ID_SPACE: u32 = 1 << 30;
+
+/// Sorted ranges of ports, each with its protocol.
+type ServiceList = BTreeSet<(u8, u16, u16)>;
+
+/// The desired elements of a firewall, and their changes since [`Self::take_changes`].
+pub(super) struct Elements {
+    all: BTreeSet<Element>,
+    /// The changed elements, and whether each was added.
+    changes: BTreeMap<Element, bool>,
+    /// A random offset for all IDs, so that a packet cannot combine the elements of different policy versions.
+    salt: u32,
+    peers: BTreeMap<IpAddr, Element>,
+    profiles: BTreeMap<ProfileId, Profile>,
+    /// The elements that were derived from `profiles`, and whether those have changed since.
+    grants: BTreeSet<Element>,
+    has_stale_grants: bool,
+    ids: BTreeMap<Name, u32>,
+    last_id: u32,
+}
+
+struct Profile {
+    blocks: Vec<Block>,
+    classes: BTreeMap<ClassId, Vec<Services>>,
+}
+
+/// An object whose ID stays the same when the grants are derived again.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Name {
+    /// The range that starts at this address.
+    Range(IpAddr),
+    Services(ServiceList),
+}
+
+impl Elements {
+    pub(super) fn new() -> Self {
+        let (all, changes, peers, profiles, grants, ids) = Default::default();
+        let salt = RandomState::new().hash_one(0) as u32;
+        Self { all, changes, salt, peers, profiles, grants, has_stale_grants: false, ids, last_id: 0 }
+    }
+
+    pub(super) fn all(&self) -> &BTreeSet<Element> {
+        &self.all
+    }
+
+    /// Returns the firewall's ID for a profile or class of the compiler.
+    pub(super) fn id(&self, number: u32) -> u32 {
+        FIRST_ID + self.salt.wrapping_add(number) % ID_SPACE
+    }
+
+    pub(super) fn insert(&mut self, element: Element) {
+        if self.all.insert(element.clone()) && self.changes.remove(&element).is_none() {
+            self.changes.insert(element, true);
+        }
+    }
+
+    pub(super) fn remove(&mut self, element: &Element) {
+        if self.all.remove(element) && self.changes.remove(element).is_none() {
+            self.changes.insert(element.clone(), false);
+        }
+    }
+
+    /// Applies the compiler's updates, except those about subjects, whose keys only the caller knows.
+    pub(super) fn apply<K>(&mut self, updates: Vec<Update<K>>) {
+        for update in updates {
+            match update {
+                Update::Bind { .. } | Update::Unbind { .. } => continue,
+                Update::AddPeer { address, class } => {
+                    let element = Element::Peer { address, class: self.id(class.0) };
+                    self.peers.insert(address, element.clone());
+                    self.insert(element);
+                    continue;
+                }
+                Update::RemovePeer { address } => {
+                    self.peers.remove(&address).iter().for_each(|element| self.remove(element));
+                    continue;
+                }
+                Update::AddProfile { profile, blocks, .. } => {
+                    self.profiles.insert(profile, Profile { blocks, classes: BTreeMap::new() });
+                }
+                Update::RemoveProfile { profile } => _ = self.profiles.remove(&profile),
+                Update::AddGrants { profile, grants } => {
+                    let Some(Profile { classes, .. }) = self.profiles.get_mut(&profile) else { continue };
+                    grants.into_iter().for_each(|grant| classes.entry(grant.class).or_default().push(grant.services));
+                }
+                Update::RemoveGrants { profile, grants } => {
+                    let Some(Profile { classes, .. }) = self.profiles.get_mut(&profile) else { continue };
+                    for grant in grants {
+                        classes.entry(grant.class).or_default().retain(|services| *services != grant.services);
+                    }
+                    classes.retain(|_, services| !services.is_empty());
+                }
+            }
+            self.has_stale_grants = true;
+        }
+    }
+
+    /// Brings [`Self::all`] up to date, and returns the elements that were removed and added since the last call.
+    pub(super) fn take_changes(&mut self) -> (Vec<Element>, Vec<Element>) {
+        if std::mem::take(&mut self.has_stale_grants) {
+            let (old, new) = (std::mem::take(&mut self.grants), self.derive_grants());
+            old.difference(&new).for_each(|element| self.remove(element));
+            new.difference(&old).for_each(|element| self.insert(element.clone()));
+            self.grants = new;
+        }
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        for (element, is_added) in std::mem::take(&mut self.changes) {
+            if is_added { added.push(element) } else { removed.push(element) }
+        }
+        (removed, added)
+    }
+
+    /// Returns the ranges, grants and services of all profiles.
+    fn derive_grants(&mut self) -> BTreeSet<Element> {
+        let (profiles, previous) = (std::mem::take(&mut self.profiles), std::mem::take(&mut self.ids));
+        let partition = partition(profiles.values().flat_map(|profile| &profile.blocks));
+        let (mut ranges, mut elements) = (BTreeMap::new(), BTreeSet::new());
+        for (profile, Profile { blocks, classes }) in &profiles {
+            let mut allowed: BTreeMap<u32, Vec<&Services>> =
+                classes.iter().map(|(class, services)| (self.id(class.0), services.iter().collect())).collect();
+            for block in blocks {
+                for (&first, &last) in partition.range(block.addresses.clone()) {
+                    let class = self.intern(Name::Range(first), &previous);
+                    ranges.insert(first, AddressRange { first, last, class });
+                    allowed.entry(class).or_default().push(&block.services);
+                }
+            }
+            for (class, services) in allowed {
+                let services = match services.contains(&&Services::ALL) {
+                    true => UNRESTRICTED,
+                    false => self.intern(Name::Services(service_list(&services)), &previous),
+                };
+                elements.insert(Element::Grant { profile: self.id(profile.0), class, services });
+            }
+        }
+        for (name, &services) in &self.ids {
+            let Name::Services(list) = name else { continue };
+            for &(protocol, first, last) in list {
+                let parts = Ports::split(&(first..=last)).into_iter();
+                elements.extend(parts.map(|ports| Element::Service { services, protocol, ports }));
+            }
+        }
+        elements.extend((!ranges.is_empty()).then(|| Element::Ranges(ranges.into_values().collect())));
+        self.profiles = profiles;
+        elements
+    }
+
+    /// Returns the ID of `name`, which is new unless `previous` has one.
+    fn intern(&mut self, name: Name, previous: &BTreeMap<Name, u32>) -> u32 {
+        let id = self.ids.get(&name).or(previous.get(&name)).copied().unwrap_or_else(|| {
+            self.last_id = self.last_id.wrapping_add(1);
+            ID_SPACE + self.id(self.last_id)
+        });
+        self.ids.insert(name, id);
+        id
+    }
+}
+
+fn service_list(services: &[&Services]) -> ServiceList {
+    let protocols = services.iter().flat_map(|it| it.protocols.clone().map(move |protocol| (protocol, &it.ports)));
+    protocols.map(|(protocol, ports)| (protocol, *ports.start(), *ports.end())).collect()
+}
+
+/// Splits the address space wherever a block starts or ends. Returns the last address of each part by its first.
+fn partition<'a>(blocks: impl Iterator<Item = &'a Block>) -> BTreeMap<IpAddr, IpAddr> {
+    let edges = blocks.flat_map(|block| [Some(*block.addresses.start()), offset(*block.addresses.end(), 1)]);
+    let starts: Vec<IpAddr> = edges.flatten().collect::<BTreeSet<_>>().into_iter().collect();
+    let part = |(index, first): (usize, &IpAddr)| {
+        let next = starts.get(index + 1).filter(|next| next.is_ipv4() == first.is_ipv4());
+        let highest = if first.is_ipv4() { Ipv4Addr::BROADCAST.into() } else { Ipv6Addr::from_bits(u128::MAX).into() };
+        (*first, next.and_then(|next| offset(*next, -1)).unwrap_or(highest))
+    };
+    starts.iter().enumerate().map(part).collect()
+}
+
+fn offset(address: IpAddr, by: i8) -> Option<IpAddr> {
+    Some(match address {
+        IpAddr::V4(address) => Ipv4Addr::from_bits(address.to_bits().checked_add_signed(by.into())?).into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits().checked_add_signed(by.into())?).into(),
+    })
+}

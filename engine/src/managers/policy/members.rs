@@ -1,0 +1,70 @@
+//! Copies what enforcement needs to know about endpoints out of the registry, so that its lock is held only briefly.
+
+use crate::managers::policy::identity::identity;
+use crate::registry::Registry;
+use crate::registry::orphans::OrphanedLink;
+use model::{Endpoint, EndpointId, Network, NetworkId};
+use plan::LinkTag;
+use plan::firewall::Subject;
+use policy::Identity;
+use std::net::IpAddr;
+
+/// An overlay endpoint on any host.
+pub(super) struct Member {
+    pub(super) id: EndpointId,
+    pub(super) network: NetworkId,
+    pub(super) identity: Identity,
+    /// The addresses from which the endpoint sends on the overlay, including its link-local address.
+    pub(super) addresses: Vec<IpAddr>,
+    /// The endpoint's port on the overlay's bridge. Empty unless the endpoint is local.
+    pub(super) port: Vec<Subject>,
+    /// The addresses that the host routes to the endpoint's egress interface. Empty if this host has no such interface.
+    pub(super) egress: Vec<Subject>,
+}
+
+impl Member {
+    /// Looks up a local or remote endpoint. Returns `None` if it is gone or not on an overlay.
+    pub(super) fn find(registry: &Registry, id: &EndpointId) -> Option<Self> {
+        let local = registry.endpoints.get(id);
+        let endpoint = local.or_else(|| registry.remote.get(id))?;
+        let network = registry.networks.get(&endpoint.network).filter(|it| it.settings.driver.is_overlay())?;
+        Some(Self::new(network, endpoint, local.is_some()))
+    }
+
+    /// Returns all members of an overlay.
+    pub(super) fn all_on(registry: &Registry, network: &Network) -> Vec<Self> {
+        let orphans = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
+        let remote = registry.remote.on(&network.id).into_iter().map(|endpoint| Self::new(network, endpoint, false));
+        let local = registry.endpoints.on(&network.id).into_iter().map(|endpoint| Self::new(network, endpoint, true));
+        orphans.map(|link| Self::orphan(registry, network, link)).chain(remote).chain(local).collect()
+    }
+
+    fn new(network: &Network, endpoint: &Endpoint, is_local: bool) -> Self {
+        let routed = endpoint.egress.iter().copied().chain(endpoint.ep_iface.addresses());
+        let has_egress = is_local && !endpoint.egress.is_empty();
+        Self {
+            id: endpoint.id.clone(),
+            network: network.id.clone(),
+            identity: identity(network, endpoint),
+            addresses: plan::overlay::neighbours(endpoint).map(|entry| entry.address).collect(),
+            port: Vec::from_iter(is_local.then(|| Subject::Link(LinkTag::of(endpoint.id.as_str())))),
+            egress: routed.filter(|_| has_egress).map(|address| Subject::Address(address.addr())).collect(),
+        }
+    }
+
+    /// Describes an interface whose record is lost or invalid. Its container keeps running, with an unknown identity.
+    fn orphan(registry: &Registry, network: &Network, link: &OrphanedLink) -> Self {
+        let mut id = [0; 32];
+        id[..4].copy_from_slice(&link.tag.0.to_be_bytes());
+        let is_egress = !link.egress.is_empty();
+        let siblings = registry.orphans.links().iter().filter(|other| is_egress && other.endpoint == link.endpoint);
+        Self {
+            id: EndpointId::from_entropy(id),
+            network: network.id.clone(),
+            identity: Identity { network: network.name.to_string(), container: None },
+            addresses: Vec::new(),
+            port: Vec::from_iter((!is_egress).then_some(Subject::Link(link.tag))),
+            egress: siblings.flat_map(|link| &link.addresses).map(|address| Subject::Address(address.addr())).collect(),
+        }
+    }
+}

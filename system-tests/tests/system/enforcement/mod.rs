@@ -1,0 +1,6 @@
+//! Tests the enforcement of network policies on overlays and their egress, with real packets.
+
+mod bypasses;
+mod frames;
+pub(crate) mod lab;
+pub(crate) mod lifecycle;

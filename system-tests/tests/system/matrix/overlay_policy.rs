@@ -1,0 +1,41 @@
+//! The scenario for network policies on overlays.
+
+use super::scene::{ATTEMPT, Outcome, Scene, ensure};
+use crate::fixtures::testbed::INTERNET;
+
+const POLICY: &str = "
+apiVersion: trunkline/v1
+kind: NetworkPolicy
+metadata: {name: db}
+spec:
+  containerSelector: {matchNames: [db]}
+  ingress: [{from: [{containerSelector: {matchNames: [web]}}], ports: [{port: 9}]}]
+  egress: [{to: [{containerSelector: {matchNames: [other]}}]}]
+";
+
+pub(super) fn on_overlay(scene: &Scene<'_>) -> Outcome {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, POLICY).unwrap();
+    scene.trunkline(&format!("policy apply -f {}", file.path().display()))?;
+    let outcome = isolates_db(scene);
+    // The policy would otherwise apply to the next scenario.
+    _ = scene.trunkline("policy rm db");
+    outcome
+}
+
+fn isolates_db(scene: &Scene<'_>) -> Outcome {
+    scene.network("app", "overlay", "--subnet=10.9.0.0/24")?;
+    let (db, web) = (scene.start("db", "app", "")?, scene.start("web", "app", "")?);
+    let other = scene.start("other", "app", "")?;
+    web.assert_reaches(db.address());
+    db.assert_reaches(other.address());
+    other.assert_reaches(INTERNET[0]);
+    let denied = [(&other, db.address()), (&db, web.address()), (&db, INTERNET[0].parse().unwrap())];
+    for (from, to) in denied {
+        ensure!(!from.reaches(to, ATTEMPT / 4), "{} reaches {to}", from.address());
+    }
+    scene.check()?;
+    scene.trunkline("policy rm db")?;
+    denied.iter().for_each(|(from, to)| from.assert_reaches(to));
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! Tests network policies on a kernel that tracks bridged connections with nf_conntrack_bridge.
+
+use crate::enforcement::lab::Lab;
+use crate::enforcement::lifecycle::assert_rules_are_stateful;
+
+#[test]
+fn connections_last_as_long_as_their_rule() {
+    Lab::run(1, "--internal", |lab| assert_rules_are_stateful(lab, 0));
+}
