@@ -22,6 +22,9 @@ pub const UNRESTRICTED: u32 = 1;
 /// The lowest ID that has no special meaning.
 pub const FIRST_ID: u32 = 2;
 
+/// The bridge through which Docker gives egress to containers whose networks have no gateway.
+pub const DOCKER_BRIDGE: &str = "docker_gwbridge";
+
 /// The path on which a firewall filters packets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Site {
@@ -29,6 +32,28 @@ pub enum Site {
     Overlay,
     /// The host's egress bridge, whose containers are identified by [`Subject::Address`].
     Egress,
+    /// A macvlan or ipvlan interface in its sandbox, which is identified by [`Subject::Link`].
+    Sandbox {
+        /// The interface's tag.
+        tag: LinkTag,
+        /// The protection against raw and packet sockets, if the interface's egress is isolated.
+        seal: Option<Seal>,
+    },
+    /// The traffic of [`DOCKER_BRIDGE`], whose containers are identified by [`Subject::Address`].
+    DockerEgress,
+    /// The ports of [`DOCKER_BRIDGE`]. This firewall has only the elements from [`Element::Hold`] on.
+    DockerPorts,
+}
+
+/// Lets an interface transmit only ARP, DHCP requests and the packets that its firewall has allowed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Seal {
+    /// The interface's name.
+    pub interface: String,
+    /// The first half of a secret that identifies allowed packets.
+    pub mark: u32,
+    /// The second half of the secret.
+    pub priority: u32,
 }
 
 /// The key by which a firewall recognizes the packets of a container.
@@ -123,6 +148,19 @@ pub enum Element {
     },
     /// Lets every container send DNS queries to this address.
     Resolver(IpAddr),
+    /// Cuts the ports of [`DOCKER_BRIDGE`] off from the host, unless they are known.
+    Hold,
+    /// Exempts the port with this index from [`Self::Hold`].
+    KnownPort(u32),
+    /// Limits the port with this index to traffic between the host and the port's addresses.
+    GuardedPort(u32),
+    /// Lets a guarded port use an address.
+    PortAddress {
+        /// The port's index.
+        port: u32,
+        /// The address.
+        address: IpAddr,
+    },
 }
 
 /// The numbers of packets that a firewall has dropped since its rules were installed.

@@ -6,10 +6,8 @@ use crate::netns::netns_of;
 use ipnet::IpNet;
 use kernel::{Netns, SandboxPath};
 use model::{Endpoint, Handoff};
+use plan::firewall::DOCKER_BRIDGE;
 use plan::{LinkInfo, LinkTag, ObservedKind, ObservedLink};
-
-/// The bridge through which Docker gives egress to containers whose networks have no gateway.
-pub(crate) const DOCKER_BRIDGE: &str = "docker_gwbridge";
 
 /// The interfaces in an endpoint's sandbox.
 #[derive(Debug, Clone)]

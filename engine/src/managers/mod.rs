@@ -22,7 +22,7 @@ use crate::host::sandbox::SandboxLinks;
 use crate::registry::Registry;
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
-use kernel::{KernelEvent, Netns};
+use kernel::KernelEvent;
 use model::view::{EndpointView, Finding, NetworkView};
 use model::{Attachment, Endpoint, EndpointId, Network, NetworkId};
 use std::sync::Arc;
@@ -90,15 +90,7 @@ pub(crate) trait Manager: Send + Sync {
     }
 
     /// Runs when Docker names the endpoint's sandbox, before the interface exists. An error rejects the container.
-    ///
-    /// `sandbox` is `None` if the namespace does not exist yet, as when Docker before version 28 starts a container.
-    fn on_join(
-        &self,
-        _cx: &Context,
-        _network: &Network,
-        _endpoint: &Endpoint,
-        _sandbox: Option<&Netns>,
-    ) -> Result<(), Error> {
+    fn on_join(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Records the names and labels of Docker's containers and the names of its networks, which the plugin protocol does not carry.
+//! Records the names and labels of Docker's containers and networks, which the plugin protocol does not carry.
 
 use crate::Error;
 use crate::context::Context;

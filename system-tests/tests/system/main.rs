@@ -44,6 +44,7 @@ mod overlay_faults;
 mod package;
 mod podman;
 mod policy_random;
+mod policy_sandbox;
 mod power_loss;
 mod probes;
 mod run;

@@ -7,7 +7,8 @@ use crate::vm::KERNELS;
 const FULL_KERNEL: &str = "(package(trunkline-system-tests) & test(/^vm::/))";
 const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::/))";
 const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
-const RUNTIMES: &str = "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::/))";
+const RUNTIMES: &str =
+    "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::|^policy_sandbox::.*::docker_/))";
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";

@@ -104,6 +104,9 @@ codes! {
         PolicyIdentityUnknown = "policy_identity_unknown",
             "A container's name and labels are unknown, so the network policies that depend on them deny its traffic.",
             "Check that the daemon can reach Docker's API.";
+        InterfaceUnprotected = "interface_unprotected",
+            "A container that a network policy isolates has another interface, which Trunkline does not manage.",
+            "Disconnect the container from that interface's network.";
         PeerEntryMissing = "peer_entry_missing",
             "A neighbor or FDB entry for a remote endpoint is missing or incorrect.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";

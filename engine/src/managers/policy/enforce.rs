@@ -8,13 +8,12 @@ use crate::context::Context;
 use crate::managers::overlay::links::ensure_segment;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::firewalls::{Firewalls, overlay_firewall};
-use crate::managers::policy::identity::identity;
+use crate::managers::policy::identity::{identity, is_isolated};
 use crate::managers::policy::status::refresh_views;
 use crate::registry::change::Change;
 use kernel::Firewall;
 use model::{Endpoint, EndpointId, Network};
 use parking_lot::MutexGuard;
-use policy::Direction;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,7 @@ pub(super) struct Enforcement {
 }
 
 /// Locks the state, and updates it with the current policies and endpoints. Does not change the kernel.
-fn advance<'a>(manager: &'a PolicyManager, cx: &Context) -> MutexGuard<'a, Enforcement> {
+pub(super) fn advance<'a>(manager: &'a PolicyManager, cx: &Context) -> MutexGuard<'a, Enforcement> {
     let mut state = manager.enforcement.lock();
     let compiled = manager.source.compiled(cx);
     if !state.is_started || (compiled.is_empty() && state.firewalls.compiled().is_empty()) {
@@ -84,8 +83,7 @@ pub(super) fn enforce_endpoint(
     }
     // The caller's copy may predate the endpoint's identification.
     let current = identity(network, cx.registry.lock().endpoints.get(&endpoint.id).unwrap_or(endpoint));
-    let is_isolated = Direction::BOTH.into_iter().any(|direction| compiled.isolates(&current, direction));
-    let needs_rules = is_isolated && ensure_segment(&manager.overlay, cx, network)?.is_some();
+    let needs_rules = is_isolated(&compiled, &current) && ensure_segment(&manager.overlay, cx, network)?.is_some();
     let mut state = advance(manager, cx);
     let firewalls = &mut state.firewalls;
     firewalls.follow_namespace(cx, network);
@@ -138,18 +136,19 @@ pub(super) fn reconcile(manager: &PolicyManager, cx: &Context) {
     let mut state = manager.enforcement.lock();
     // Without the store and without a cached snapshot, the policies are unknown rather than absent.
     if !state.is_swept && !cx.registry.lock().sync.first_pending() {
-        let swept = sweep(&state.firewalls, cx);
+        let swept = sweep(&state.firewalls, cx, manager.source.record().generation > 0);
         state.is_swept = swept.is_ok();
         log_failure(swept);
     }
 }
 
-/// Restores the firewall of the egress bridge, which a reload of the host's firewall may have removed.
+/// Restores the firewalls of the egress bridge and Docker's, which a reload of the host's firewall may have removed.
 pub(super) fn repair_egress(manager: &PolicyManager, cx: &Context) {
     let firewalls = &mut advance(manager, cx).firewalls;
     if firewalls.egress.is_needed() {
         log_failure(firewalls.egress.repair(cx));
     }
+    log_failure(firewalls.docker.repair(cx));
     log_failure(firewalls.commit(cx));
 }
 
@@ -164,11 +163,14 @@ pub(super) fn repair_overlay(manager: &PolicyManager, cx: &Context, network: &Ne
 }
 
 /// Removes the firewalls whose policies or containers were removed while no daemon was running.
-fn sweep(firewalls: &Firewalls, cx: &Context) -> Result<(), Error> {
+fn sweep(firewalls: &Firewalls, cx: &Context, had_policies: bool) -> Result<(), Error> {
     let is_unneeded = |it: &Network| firewalls.overlays.get(&it.id).is_none_or(|known| !known.ruleset.is_needed());
     let networks: Vec<Network> = cx.registry.lock().networks.values().filter(|it| is_unneeded(it)).cloned().collect();
     let mut unneeded: Vec<Firewall> = networks.iter().filter_map(|network| overlay_firewall(cx, network)).collect();
     unneeded.extend((!firewalls.egress.is_needed()).then(|| firewalls.egress.firewall().clone()));
+    if had_policies {
+        unneeded.extend([firewalls.sandboxes.unneeded(cx), firewalls.docker.unneeded()].concat());
+    }
     let none = BTreeSet::new();
     // A kernel that cannot list nftables rules has none.
     unneeded.retain(|firewall| matches!(cx.kernel.has_firewall(firewall, &none), Ok(false)));
@@ -176,7 +178,7 @@ fn sweep(firewalls: &Firewalls, cx: &Context) -> Result<(), Error> {
     removed.map_err(Error::kernel("remove", "unused network policy rules"))
 }
 
-fn log_failure(result: Result<(), Error>) {
+pub(super) fn log_failure(result: Result<(), Error>) {
     if let Err(error) = result {
         tracing::error!(%error, "failed to update the network policy rules; will retry");
     }

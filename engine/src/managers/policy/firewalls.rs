@@ -1,10 +1,12 @@
-//! The firewalls of this host's overlays and of its egress bridge, which follow the registry.
+//! All firewalls of this host, which follow the registry.
 
 use crate::Error;
 use crate::context::Context;
 use crate::host::namespaces::namespace_path;
+use crate::managers::policy::docker_egress::DockerFirewalls;
 use crate::managers::policy::members::Member;
 use crate::managers::policy::ruleset::Ruleset;
+use crate::managers::policy::sandboxes::SandboxFirewalls;
 use kernel::{Firewall, Netns, SandboxPath};
 use model::{EndpointId, Network, NetworkId};
 use plan::firewall::{Drops, Site};
@@ -17,6 +19,8 @@ use std::sync::Arc;
 pub(super) struct Firewalls {
     pub(super) overlays: BTreeMap<NetworkId, Overlay>,
     pub(super) egress: Ruleset,
+    pub(super) docker: DockerFirewalls,
+    pub(super) sandboxes: SandboxFirewalls,
     /// Whether the rulesets may include interfaces that have no record.
     pub(super) has_orphans: bool,
     /// The packets that were dropped, as far as the counters have been read.
@@ -37,7 +41,8 @@ pub(super) struct Overlay {
 impl Default for Firewalls {
     fn default() -> Self {
         let egress = Ruleset::new(Firewall { place: Netns::Host, site: Site::Egress }, Arc::default());
-        Self { overlays: BTreeMap::new(), egress, has_orphans: false, drops: Drops::default() }
+        let (docker, sandboxes) = Default::default();
+        Self { overlays: BTreeMap::new(), egress, docker, sandboxes, has_orphans: false, drops: Drops::default() }
     }
 }
 
@@ -56,6 +61,8 @@ impl Firewalls {
     /// Computes all rulesets from the beginning.
     pub(super) fn rebuild(&mut self, cx: &Context, compiled: &Arc<Compiled>) {
         self.egress.recompile(Arc::clone(compiled));
+        self.docker.rebuild(cx, compiled);
+        self.sandboxes.rebuild(cx, compiled);
         for overlay in self.overlays.values_mut() {
             overlay.ruleset.recompile(Arc::clone(compiled));
             overlay.is_covered = false;
@@ -110,6 +117,8 @@ impl Firewalls {
 
     /// Follows the addition, change or removal of endpoints.
     pub(super) fn update(&mut self, cx: &Context, ids: BTreeSet<EndpointId>) {
+        self.docker.update(cx, &ids);
+        self.sandboxes.update(cx, &ids);
         let members: Vec<_> = {
             let registry = cx.registry.lock();
             ids.into_iter().map(|id| Member::find(&registry, &id).ok_or(id)).collect()
@@ -148,7 +157,8 @@ impl Firewalls {
         let obsolete: Vec<_> =
             self.overlays.iter().filter(|(_, it)| is_obsolete(it)).map(|(id, _)| id.clone()).collect();
         obsolete.iter().for_each(|network| self.forget(cx, network));
-        self.egress.commit(cx).and(results.into_iter().collect())
+        let runtimes = self.docker.commit(cx).and(self.sandboxes.commit(cx, self.egress.compiled()));
+        self.egress.commit(cx).and(runtimes).and(results.into_iter().collect())
     }
 
     /// Returns the numbers of packets that were dropped since the daemon started.
@@ -156,6 +166,8 @@ impl Firewalls {
         for ruleset in self.overlays.values_mut().map(|overlay| &mut overlay.ruleset).chain([&mut self.egress]) {
             self.drops += ruleset.take_drops(cx);
         }
+        self.drops += self.docker.ruleset.take_drops(cx);
+        self.drops += self.sandboxes.take_drops(cx);
         self.drops
     }
 }

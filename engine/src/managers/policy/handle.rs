@@ -6,6 +6,7 @@ use crate::managers::policy::PolicyManager;
 use crate::managers::policy::edit::edit;
 use crate::managers::policy::enforce;
 use crate::managers::policy::impact::{can_enforce, describe, members};
+use crate::managers::policy::sandbox_hooks::refresh_unprotected;
 use crate::schema::access::commit_to;
 use crate::schema::{POLICY, SNAPSHOT};
 use model::{ErrorCode, HostId};
@@ -94,6 +95,7 @@ impl<'a> Policies<'a> {
             return Err(Error::record(POLICY, "this host cannot read the latest policies"));
         }
         enforce::sync(manager, cx)?;
+        refresh_unprotected(manager, cx);
         if cx.records.origin().is_some() && record.generation > 0 {
             // The watch caches the record later, and a restart during an outage must not undo a confirmed change.
             let txn = Txn::new().put(format!("{SNAPSHOT}{POLICY}"), record.to_json());

@@ -1,11 +1,13 @@
 //! Implements [`Manager`] for network policy.
 
 use crate::context::Context;
+use crate::host::sandbox::SandboxLinks;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::enforce;
 use crate::managers::policy::requires::mark_networks;
+use crate::managers::policy::sandbox_hooks;
 use crate::managers::policy::status::{check_egress, check_identities, check_overlay};
-use crate::managers::{Manager, Repair};
+use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
 use crate::{Error, schema};
@@ -27,6 +29,7 @@ impl Manager for PolicyManager {
     }
 
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        sandbox_hooks::admit(self, cx, network, endpoint)?;
         enforce::enforce_endpoint(self, cx, network, endpoint)
     }
 
@@ -35,18 +38,31 @@ impl Manager for PolicyManager {
         enforce::enforce_endpoint(self, cx, network, endpoint)
     }
 
-    fn on_join(
+    fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        sandbox_hooks::on_attached(self, cx, network, endpoint);
+    }
+
+    fn on_join(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        sandbox_hooks::on_join(self, cx, network, endpoint)
+    }
+
+    fn sandbox_need(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
+        sandbox_hooks::need(self, cx, network, endpoint)
+    }
+
+    fn configure_sandbox(
         &self,
         cx: &Context,
         network: &Network,
         endpoint: &Endpoint,
-        _: Option<&kernel::Netns>,
+        links: &SandboxLinks,
     ) -> Result<(), Error> {
-        enforce::enforce_endpoint(self, cx, network, endpoint)
+        sandbox_hooks::configure(self, cx, network, endpoint, links)
     }
 
-    fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         enforce::release_endpoint(self, cx, network);
+        sandbox_hooks::release(self, cx, network, endpoint);
         Ok(())
     }
 
@@ -74,6 +90,7 @@ impl Manager for PolicyManager {
         if *event == KernelEvent::RulesChanged {
             enforce::repair_egress(self, cx);
         }
+        sandbox_hooks::on_link_event(self, cx, event);
         Vec::new()
     }
 
@@ -91,17 +108,21 @@ impl Manager for PolicyManager {
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        Ok(Vec::from_iter(check_egress(self, cx)))
+        Ok(check_egress(self, cx).into_iter().chain(sandbox_hooks::check_docker(self, cx)).collect())
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let mut findings = check_identities(self, cx, network, endpoints);
         findings.extend(check_overlay(self, cx, network));
+        findings.extend(sandbox_hooks::check_endpoints(self, cx, network, endpoints));
         Ok(findings)
     }
 
     fn describe_endpoint(&self, view: &mut EndpointView) {
         view.policy = self.views.lock().get(&view.id).cloned();
+        if let Some(policy) = &mut view.policy {
+            policy.unprotected = self.unprotected.lock().get(&view.id).cloned().unwrap_or_default();
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Describes an endpoint in the terms by which policies select it.
 
 use model::{Endpoint, Name, Network};
-use policy::{Identity, Workload};
+use policy::{Compiled, Direction, Identity, Workload};
 
 /// Returns the identity of a local or remote endpoint.
 pub(crate) fn identity(network: &Network, endpoint: &Endpoint) -> Identity {
@@ -12,4 +12,9 @@ pub(crate) fn identity(network: &Network, endpoint: &Endpoint) -> Identity {
         labels: (*endpoint.labels).clone(),
     };
     Identity { network: network.name.to_string(), container: endpoint.is_identified().then(workload) }
+}
+
+/// Returns whether the policies restrict an endpoint in either direction.
+pub(super) fn is_isolated(compiled: &Compiled, identity: &Identity) -> bool {
+    Direction::BOTH.into_iter().any(|direction| compiled.isolates(identity, direction))
 }

@@ -2,6 +2,7 @@
 //!
 //! The `policy` crate defines what policies mean. All policies are in one store record, which every host watches.
 
+mod docker_egress;
 mod edit;
 mod elements;
 mod enforce;
@@ -14,6 +15,8 @@ mod members;
 pub(crate) mod record;
 pub(crate) mod requires;
 mod ruleset;
+mod sandbox_hooks;
+mod sandboxes;
 mod source;
 mod status;
 
@@ -36,12 +39,14 @@ pub(crate) struct PolicyManager {
     enforcement: Mutex<Enforcement>,
     /// The effect of the policies on each isolated endpoint of this host.
     views: Mutex<BTreeMap<EndpointId, EndpointPolicy>>,
+    /// The names of the interfaces that no policy can cover, in the sandbox of each isolated endpoint.
+    unprotected: Mutex<BTreeMap<EndpointId, Vec<String>>>,
 }
 
 impl PolicyManager {
     pub(crate) fn new(overlay: Arc<OverlayManager>) -> Self {
-        let (source, enforcement, views) = Default::default();
-        Self { source, overlay, enforcement, views }
+        let (source, enforcement, views, unprotected) = Default::default();
+        Self { source, overlay, enforcement, views, unprotected }
     }
 
     /// Returns the numbers of packets that were dropped since the daemon started.

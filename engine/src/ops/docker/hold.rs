@@ -13,7 +13,7 @@ use crate::managers::set::Managers;
 use crate::ops::endpoint::sandbox::{configure_links, sandbox_need};
 use crate::persist::find_handoff;
 use crate::registry::endpoints::HandoffProgress;
-use kernel::{LinkRef, Netns};
+use kernel::LinkRef;
 use model::{Driver, Endpoint, ErrorCode, MacvlanMode, Network};
 use plan::{LinkInfo, LinkTag, ObservedKind, Op};
 use std::time::{Duration, Instant};
@@ -45,12 +45,11 @@ pub(super) fn prepare_join(
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<Option<Op>, Error> {
-    let need = sandbox_need(cx, managers, network, endpoint);
-    let handoff = find_handoff(cx, &endpoint.id).filter(|_| need != SandboxNeed::None);
-    let sandbox = handoff.and_then(|(_, _, handoff)| candidate_sandboxes(cx, &handoff).pop()).map(Netns::Sandbox);
-    let must_hold = need == SandboxNeed::Hold && !network.settings.driver.is_overlay();
+    let must_hold = sandbox_need(cx, managers, network, endpoint) == SandboxNeed::Hold;
     let is_held = must_hold && holdable_mode(network).is_some();
-    if must_hold && !is_held && sandbox.is_none() {
+    let has_sandbox =
+        || find_handoff(cx, &endpoint.id).is_some_and(|(_, _, it)| !candidate_sandboxes(cx, &it).is_empty());
+    if must_hold && !is_held && !has_sandbox() {
         let message = format!(
             "cannot enforce network policy on network {} before the container's first packet, because Docker has not \
              created its namespace and this type of interface cannot be blocked; hint: upgrade to Docker 28, or start \
@@ -59,7 +58,7 @@ pub(super) fn prepare_join(
         );
         return Err(Error::Conflict(ErrorCode::Unsupported, message));
     }
-    managers.iter().try_for_each(|manager| manager.on_join(cx, network, endpoint, sandbox.as_ref()))?;
+    managers.iter().try_for_each(|manager| manager.on_join(cx, network, endpoint))?;
     let progress = HandoffProgress { is_held, ..HandoffProgress::default() };
     cx.registry.lock().endpoints.set_handoff_progress(&endpoint.id, progress);
     Ok(is_held.then_some(Op::Hold))

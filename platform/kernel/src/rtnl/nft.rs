@@ -32,6 +32,7 @@ const NFTA_RULE_USERDATA: u16 = 7;
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Family {
     Inet = 1,
+    Netdev = 5,
     Bridge = 7,
 }
 
@@ -53,15 +54,18 @@ pub(super) enum MessageType {
 /// One step of a transaction.
 pub(super) type Change = (MessageType, Attributes);
 
-/// A netfilter hook. The numbers are the same in the inet and bridge families.
-#[derive(Debug, Clone, Copy, Hash)]
+/// A netfilter hook.
+#[derive(Debug, Clone, Hash)]
 pub(super) enum Hook {
-    Prerouting = 0,
-    Input = 1,
-    Output = 3,
-    Postrouting = 4,
+    Prerouting,
+    Input,
+    Forward,
+    Output,
+    Postrouting,
+    /// The netdev family's hook for the frames that the interface with this name transmits (Linux 5.16).
+    Egress(String),
     /// No hook, for a chain that other chains jump to.
-    None = -1,
+    None,
 }
 
 /// A regular chain, or a base chain of type `filter` that accepts by default.
@@ -82,10 +86,17 @@ impl Chain {
     /// Appends the attributes that define the chain (`nft_chain_attributes`).
     fn describe(&self, attributes: Attributes) -> Attributes {
         let attributes = attributes.text(3, self.name);
-        if matches!(self.hook, Hook::None) {
-            return attributes;
-        }
-        let hook = Attributes::default().number(1, self.hook as u32).number(2, self.priority as u32);
+        let numbered = |number| Attributes::default().number(1, number).number(2, self.priority as u32);
+        // The numbers are the same in the inet and bridge families.
+        let hook = match &self.hook {
+            Hook::Prerouting => numbered(0),
+            Hook::Input => numbered(1),
+            Hook::Forward => numbered(2),
+            Hook::Output => numbered(3),
+            Hook::Postrouting => numbered(4),
+            Hook::Egress(interface) => numbered(1).text(3, interface),
+            Hook::None => return attributes,
+        };
         attributes.nest(4, hook).number(5, Verdict::Accept as u32).text(7, "filter")
     }
 }

@@ -12,4 +12,5 @@ mod ipvlan;
 mod lab_fixtures;
 mod macvlan;
 mod policy;
+mod policy_ipvlan;
 mod trunk;

@@ -24,12 +24,12 @@ use crate::rtnl::{
 };
 use std::net::Ipv6Addr;
 
-const LAYOUT: Layout = Layout { family: Family::Inet, subjects: &[0, 1], has_nat: true, reply_mark: 0 };
+pub(super) const LAYOUT: Layout = Layout { family: Family::Inet, subjects: &[0, 1], has_nat: true, reply_mark: 0 };
 
 /// The priority that directly follows NF_IP_PRI_CONNTRACK.
-const AFTER_TRACKING: i32 = -199;
+pub(super) const AFTER_TRACKING: i32 = -199;
 /// A priority after NF_IP_PRI_NAT_SRC (100), whose rules often match marks.
-const AFTER_NAT: i32 = 250;
+pub(super) const AFTER_NAT: i32 = 250;
 
 /// The names of the chains for each [`Side`].
 const BRIDGE: [&str; 2] = ["from_bridge", "to_bridge"];
@@ -85,7 +85,7 @@ fn control(side: Side) -> Vec<Rule> {
     with_verdict([LAYOUT.group_management(), discovery].concat(), &verdict(Verdict::Accept))
 }
 
-fn guard(side: Side) -> Vec<Rule> {
+pub(super) fn guard(side: Side) -> Vec<Rule> {
     vec![
         [has_state(RELATED), vec![verdict(Verdict::Accept)]].concat(),
         [is_tracked_reply(), vec![decide(side, true)]].concat(),

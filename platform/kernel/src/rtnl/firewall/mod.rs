@@ -1,8 +1,10 @@
 //! Installs and verifies the nftables tables that enforce network policies. See [`plan::firewall`] for their contents.
 
+mod docker;
 mod egress;
 mod overlay;
 mod rules;
+mod sandbox;
 mod sets;
 mod tracking;
 
@@ -27,6 +29,9 @@ fn tables(site: &Site) -> Vec<Table> {
     match site {
         Site::Overlay => vec![overlay::table()],
         Site::Egress => vec![egress::table()],
+        Site::Sandbox { tag, seal } => sandbox::tables(*tag, seal.as_ref()),
+        Site::DockerEgress => vec![docker::policy_table()],
+        Site::DockerPorts => docker::port_tables(),
     }
 }
 
@@ -39,7 +44,8 @@ pub(super) fn install(rtnl: &Rtnl, firewall: &Firewall, elements: &BTreeSet<Elem
         }
         let mut batch = deletions(&tables).map_err(failed)?;
         if !elements.is_empty() {
-            batch.extend(tables.iter().flat_map(|table| in_family(table, table.creation())));
+            let needed = tables.iter().filter(|table| !table.chains.is_empty());
+            batch.extend(needed.flat_map(|table| in_family(table, table.creation())));
             batch.extend(element_changes(&tables, &sets::Entries::new(), &sets::entries(elements)));
         }
         match firewall.site {

@@ -1,7 +1,7 @@
 //! The sets of a policy table, and the encoding of their elements.
 
 use crate::rtnl::nft_set::{Entry, Field, Set, SetKind};
-use plan::firewall::{AddressRange, Element, Ports, Subject};
+use plan::firewall::{AddressRange, DOCKER_BRIDGE, Element, Ports, Subject};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -24,6 +24,12 @@ pub(super) const GRANTS: &str = "grants";
 pub(super) const PROTOCOLS: &str = "protocols";
 pub(super) const PORTS: &str = "ports";
 pub(super) const PORT_BLOCKS: &str = "port_blocks";
+
+/// The sets about the ports of Docker's bridge.
+pub(super) const HELD_BRIDGES: &str = "held_bridges";
+pub(super) const KNOWN_PORTS: &str = "known_ports";
+pub(super) const GUARDED_PORTS: &str = "guarded_ports";
+pub(super) const PORT_ADDRESSES: [&str; 2] = ["port_addresses4", "port_addresses6"];
 
 /// The elements of each set, by its name.
 pub(super) type Entries = BTreeMap<&'static str, BTreeSet<Entry>>;
@@ -85,6 +91,12 @@ fn encode(element: &Element) -> Vec<(&'static str, Entry)> {
             vec![(set, Entry::new(parts.chain(port.map(|[high, low]| [high, low, 0, 0])).flatten().collect()))]
         }
         Element::Resolver(address) => vec![(RESOLVERS[family(address)], Entry::new(octets(address)))],
+        Element::Hold => vec![(HELD_BRIDGES, Entry::new(format!("{DOCKER_BRIDGE:\0<16}").into_bytes()))],
+        Element::KnownPort(port) => vec![(KNOWN_PORTS, Entry::new(port.to_ne_bytes().to_vec()))],
+        Element::GuardedPort(port) => vec![(GUARDED_PORTS, Entry::new(port.to_ne_bytes().to_vec()))],
+        Element::PortAddress { port, address } => {
+            vec![(PORT_ADDRESSES[family(address)], Entry::new([port.to_ne_bytes().to_vec(), octets(address)].concat()))]
+        }
     }
 }
 

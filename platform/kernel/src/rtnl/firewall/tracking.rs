@@ -51,8 +51,8 @@ const REVERSED: u32 = 1;
 const FIRST_CLIENT_PORT: u16 = 32768;
 
 const TCP: u8 = 6;
-const SYN: u8 = 0x02;
-const ACK: u8 = 0x10;
+pub(super) const SYN: u8 = 0x02;
+pub(super) const ACK: u8 = 0x10;
 
 /// Returns whether all packets in the calling thread's namespace are tracked and marked.
 pub(super) fn is_running() -> Result<bool, NetlinkError> {
@@ -112,28 +112,35 @@ fn table(family: Family) -> Table {
     Table { family, name: TABLE.into(), sets: vec![adopting], chains }
 }
 
-fn rules() -> Vec<Rule> {
-    let flags = |bits: u8, value: u8| {
-        [protocol(TCP), vec![load(Base::Transport, 13, 1, 0), mask(0, &[bits]), compare(0, Equal, &[value])]].concat()
-    };
-    // Conntrack takes the sender of the first packet that it sees for the client. For a connection that was open before
-    // the first policy, that may be the server, so go by the ports instead.
-    let looks_like_reply = vec![
+/// Builds the expressions that match TCP segments whose flags `bits` have `value`.
+pub(super) fn tcp_flags(bits: u8, value: u8) -> Rule {
+    [protocol(TCP), vec![load(Base::Transport, 13, 1, 0), mask(0, &[bits]), compare(0, Equal, &[value])]].concat()
+}
+
+/// Builds the expressions that match a packet from a server's port to a client's.
+///
+/// Conntrack takes the sender of the first packet that it sees for the client. For a connection that was open before
+/// the first policy, that may be the server, so go by the ports instead.
+pub(super) fn looks_like_reply() -> Rule {
+    vec![
         load(Base::Transport, 0, 2, 0),
         compare(0, Less, &FIRST_CLIENT_PORT.to_be_bytes()),
         load(Base::Transport, 2, 2, 0),
         compare(0, Greater, &(FIRST_CLIENT_PORT - 1).to_be_bytes()),
-    ];
+    ]
+}
+
+fn rules() -> Vec<Rule> {
     let is_adopting = vec![meta(Meta::Transport, 0), lookup(ADOPTING, 0, true)];
     let reverse = vec![immediate(&REVERSED.to_ne_bytes(), 0), set_connection_mark(0)];
     let is_reversed = vec![connection(Connection::Mark, 0), compare(0, Equal, &REVERSED.to_ne_bytes())];
     vec![
-        [has_state(NEW), is_adopting, flags(SYN, 0), looks_like_reply, reverse].concat(),
+        [has_state(NEW), is_adopting, tcp_flags(SYN, 0), looks_like_reply(), reverse].concat(),
         [is_tracked_reply(), assign(Meta::Mark, REPLY)].concat(),
         [is_reversed.clone(), assign(Meta::Mark, REPLY)].concat(),
         [is_reversed, is_tracked_reply(), assign(Meta::Mark, 0)].concat(),
         // Opening a connection always needs a rule, even if conntrack has an entry in the opposite direction.
-        [flags(SYN | ACK, SYN), assign(Meta::Mark, 0)].concat(),
+        [tcp_flags(SYN | ACK, SYN), assign(Meta::Mark, 0)].concat(),
         [has_state(RELATED), assign(Meta::Mark, EXEMPT)].concat(),
     ]
 }

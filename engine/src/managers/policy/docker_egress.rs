@@ -1,0 +1,191 @@
+//! The firewalls for the interfaces on `docker_gwbridge`, which Docker gives to overlay containers for egress.
+//!
+//! Docker adds such an interface after `Join`, and again whenever a container leaves its last network with a gateway.
+//! It does not call the plugin in between. While an isolated container has no such interface, every new port of the
+//! bridge is therefore held until it has arrived in a sandbox, which shows whose it is.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::sandbox::{candidate_sandboxes, docker_bridge, find_docker_egress};
+use crate::managers::policy::identity::{identity, is_isolated};
+use crate::managers::policy::ruleset::Ruleset;
+use crate::persist::find_handoff;
+use kernel::{Firewall, KernelEvent, Netns};
+use model::{EndpointId, Stage};
+use plan::firewall::{Element, Site, Subject};
+use plan::{LinkInfo, ObservedKind};
+use policy::{Compiled, Identity};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const PORTS: Firewall = Firewall { place: Netns::Host, site: Site::DockerPorts };
+
+/// The isolated overlay endpoints of Docker's containers, and the rules for their egress.
+pub(super) struct DockerFirewalls {
+    pub(super) ruleset: Ruleset,
+    containers: BTreeMap<EndpointId, Container>,
+    /// The addresses of each guarded port. They are read only once, so that a container cannot choose others.
+    addresses: BTreeMap<u32, Vec<IpAddr>>,
+    /// The elements of [`PORTS`] after the last commit.
+    ports: BTreeSet<Element>,
+    /// Whether the containers or the ports may have changed since then.
+    is_stale: bool,
+}
+
+struct Container {
+    identity: Identity,
+    /// The index of the container's port, which its overlay endpoints share.
+    port: Option<u32>,
+}
+
+impl Default for DockerFirewalls {
+    fn default() -> Self {
+        let ruleset = Ruleset::new(Firewall { place: Netns::Host, site: Site::DockerEgress }, Arc::default());
+        let (containers, addresses, ports) = Default::default();
+        Self { ruleset, containers, addresses, ports, is_stale: false }
+    }
+}
+
+impl DockerFirewalls {
+    /// Returns whether the rules cover the port with this index.
+    pub(super) fn guards(&self, port: u32) -> bool {
+        self.ports.contains(&Element::GuardedPort(port))
+    }
+
+    pub(super) fn contains(&self, id: &EndpointId) -> bool {
+        self.containers.contains_key(id)
+    }
+
+    pub(super) fn is_needed(&self) -> bool {
+        !self.containers.is_empty()
+    }
+
+    /// Returns the firewalls that must not exist, although an earlier process may have installed them.
+    pub(super) fn unneeded(&self) -> Vec<Firewall> {
+        if self.is_needed() { Vec::new() } else { vec![self.ruleset.firewall().clone(), PORTS] }
+    }
+
+    /// Computes the rules from the beginning.
+    pub(super) fn rebuild(&mut self, cx: &Context, compiled: &Arc<Compiled>) {
+        self.ruleset.recompile(Arc::clone(compiled));
+        let handoffs: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs().keys().cloned().collect();
+        let ids: BTreeSet<EndpointId> = handoffs.into_iter().chain(self.containers.keys().cloned()).collect();
+        self.update(cx, &ids);
+    }
+
+    /// Follows the addition, change or removal of endpoints.
+    pub(super) fn update<'a>(&mut self, cx: &Context, ids: impl IntoIterator<Item = &'a EndpointId>) {
+        for id in ids {
+            let joined = find_handoff(cx, id).filter(|(network, _, handoff)| {
+                handoff.stage != Stage::Reserved && network.settings.driver.is_overlay() && !network.settings.internal
+            });
+            let identity = joined.map(|(network, endpoint, _)| identity(&network, &endpoint));
+            let previous = self.containers.remove(id);
+            match identity.filter(|identity| is_isolated(self.ruleset.compiled(), identity)) {
+                Some(identity) => {
+                    self.containers.insert(id.clone(), Container { identity, port: previous.and_then(|it| it.port) });
+                }
+                None if previous.is_some() => self.ruleset.remove(id),
+                None => continue,
+            }
+            self.is_stale = true;
+        }
+    }
+
+    /// Notes a change of the host's interfaces, and returns whether the rules may depend on it.
+    pub(super) fn observe(&mut self, event: &KernelEvent) -> bool {
+        self.is_stale |= match event {
+            KernelEvent::LinkChanged(link) if link.kind == ObservedKind::Veth && link.master.is_some() => {
+                let is_held =
+                    self.ports.contains(&Element::Hold) && !self.ports.contains(&Element::KnownPort(link.index));
+                is_held && link.lower_elsewhere || self.addresses.get(&link.index).is_some_and(Vec::is_empty)
+            }
+            KernelEvent::LinkGone { index, .. } => self.addresses.contains_key(index),
+            _ => false,
+        };
+        self.is_stale
+    }
+
+    /// Works like [`Self::commit`], but makes no assumptions about the kernel's state.
+    pub(super) fn repair(&mut self, cx: &Context) -> Result<(), Error> {
+        self.is_stale |= self.is_needed();
+        self.commit(cx)?;
+        if self.ruleset.is_needed() { self.ruleset.repair(cx) } else { Ok(()) }
+    }
+
+    /// Finds the containers' ports, and updates the kernel.
+    pub(super) fn commit(&mut self, cx: &Context) -> Result<(), Error> {
+        if !self.is_stale {
+            return self.ruleset.commit(cx);
+        }
+        let moved = self.find_ports(cx).map_err(Error::kernel("find", "Docker's egress interfaces"))?;
+        let mut claimed = BTreeSet::new();
+        for (id, Container { identity, port }) in &self.containers {
+            // An address has one profile, so a shared port follows the policies of one of its endpoints.
+            match port.filter(|port| claimed.insert(*port)).and_then(|port| self.addresses.get(&port)) {
+                Some(addresses) => {
+                    self.ruleset.set_subject(id, identity, addresses.iter().copied().map(Subject::Address).collect());
+                }
+                None => self.ruleset.remove(id),
+            }
+        }
+        let enforced = self.ruleset.commit(cx);
+        let mut ports: BTreeSet<Element> = claimed.into_iter().map(Element::GuardedPort).collect();
+        // A guarded port without addresses is cut off.
+        for (&port, addresses) in self.addresses.iter().filter(|_| enforced.is_ok()) {
+            ports.extend(addresses.iter().map(|&address| Element::PortAddress { port, address }));
+        }
+        if self.containers.values().any(|container| container.port.is_none()) {
+            ports.extend(moved.into_iter().map(Element::KnownPort).chain([Element::Hold]));
+        }
+        cx.kernel.install_firewall(&PORTS, &ports).map_err(Error::kernel("enforce", "the network policies"))?;
+        (self.ports, self.is_stale) = (ports, enforced.is_err());
+        enforced
+    }
+
+    /// Returns whether the kernel has the port rules of the last commit.
+    pub(super) fn has_port_rules(&self, cx: &Context) -> bool {
+        !self.is_needed() || matches!(cx.kernel.has_firewall(&PORTS, &self.ports), Ok(true))
+    }
+
+    /// Assigns ports to the containers, and returns all ports whose peers have left the host.
+    fn find_ports(&mut self, cx: &Context) -> Result<BTreeSet<u32>, kernel::Error> {
+        // The ports come first. Any that had moved by then is in its sandbox when the sandboxes are read.
+        let bridge = if self.is_needed() { docker_bridge(cx)? } else { None };
+        let links = if bridge.is_some() { cx.kernel.host_links()? } else { Vec::new() };
+        let is_moved =
+            |link: &&LinkInfo| link.master == bridge && (link.lower_elsewhere || link.kind != ObservedKind::Veth);
+        let moved: BTreeSet<u32> = links.iter().filter(is_moved).map(|link| link.index).collect();
+        self.addresses.retain(|port, _| moved.contains(port));
+        for (id, container) in &mut self.containers {
+            if container.port.and_then(|port| self.addresses.get(&port)).is_some_and(|known| !known.is_empty()) {
+                continue;
+            }
+            let found = read_port(cx, id)?;
+            container.port = found.as_ref().map(|(port, _)| *port);
+            let Some((port, mut addresses)) = found else { continue };
+            if self.addresses.get(&port).is_none_or(Vec::is_empty) {
+                addresses.retain(|address| !self.addresses.values().flatten().any(|taken| taken == address));
+                self.addresses.insert(port, addresses);
+            }
+        }
+        self.addresses.retain(|port, _| self.containers.values().any(|container| container.port == Some(*port)));
+        Ok(moved)
+    }
+}
+
+/// Returns the port of an endpoint's container, and its addresses once Docker has added them all.
+fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Vec<IpAddr>)>, kernel::Error> {
+    for sandbox in find_handoff(cx, id).iter().flat_map(|(_, _, handoff)| candidate_sandboxes(cx, handoff)) {
+        let links = match cx.kernel.observe(&Netns::Sandbox(sandbox), None) {
+            Err(error) if error.is_namespace_gone() => continue,
+            links => links?,
+        };
+        if let Some(egress) = find_docker_egress(cx, &links)? {
+            let addresses = egress.addresses.iter().filter(|_| egress.inner.up).map(|address| address.addr());
+            return Ok(Some((egress.port.index, addresses.collect())));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,225 @@
+//! The firewalls of macvlan and ipvlan endpoints, each of which is in its own sandbox.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::links::staged_link_name;
+use crate::host::sandbox::{candidate_sandboxes, observe_sandbox};
+use crate::managers::policy::identity::{identity, is_isolated};
+use crate::managers::policy::ruleset::Ruleset;
+use crate::netns::netns_of;
+use crate::persist::find_handoff;
+use crate::registry::Registry;
+use kernel::{Firewall, Netns};
+use model::{Driver, Endpoint, EndpointId, ErrorCode, IpvlanMode, MacvlanMode, Network, NetworkId, Stage};
+use plan::LinkTag;
+use plan::firewall::{Drops, Seal, Site, Subject};
+use policy::{Compiled, Direction, Identity};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// One ruleset for each isolated endpoint.
+#[derive(Default)]
+pub(super) struct SandboxFirewalls {
+    guarded: BTreeMap<EndpointId, (NetworkId, Ruleset)>,
+    /// The endpoints whose identity, policies or sandbox may have changed since the last commit.
+    stale: BTreeSet<EndpointId>,
+    /// The random key from which the secrets of the seals are derived.
+    secrets: RandomState,
+    /// The drops of rulesets that no longer exist.
+    drops: Drops,
+}
+
+/// An endpoint that selectors can match: its identity and its addresses.
+type Peer = (Identity, Vec<IpAddr>);
+
+fn peer(network: &Network, endpoint: &Endpoint) -> Peer {
+    let link_local = plan::overlay::neighbours(endpoint).map(|entry| entry.address);
+    (identity(network, endpoint), endpoint.ep_iface.addresses().map(|it| it.addr()).chain(link_local).collect())
+}
+
+fn lan_of<'a>(registry: &'a Registry, endpoint: &Endpoint) -> Option<&'a Network> {
+    registry.networks.get(&endpoint.network).filter(|network| !network.settings.driver.is_overlay())
+}
+
+/// Returns the firewall of an endpoint's sandbox, as far as that is needed to remove it.
+pub(super) fn unsealed_firewall(endpoint: &Endpoint) -> Option<Firewall> {
+    let site = Site::Sandbox { tag: LinkTag::of(endpoint.id.as_str()), seal: None };
+    Some(Firewall { place: netns_of(&endpoint.attachment), site }).filter(|firewall| firewall.place != Netns::Host)
+}
+
+/// Fails if the kernel does not pass the network's incoming packets to a firewall in the sandbox. In L3S mode, they
+/// pass the host's hooks instead (drivers/net/ipvlan/ipvlan_l3s.c).
+pub(super) fn check_driver(network: &Network) -> Result<(), Error> {
+    if !matches!(network.settings.driver, Driver::Ipvlan { mode: IpvlanMode::L3s, .. }) {
+        return Ok(());
+    }
+    let message = format!(
+        "cannot enforce network policy on network {}, because ipvlan's L3S mode skips the container's firewall; hint: \
+         use ipvlan_mode=l3, or leave the network out of the policy",
+        network.name
+    );
+    Err(Error::Conflict(ErrorCode::Unsupported, message))
+}
+
+impl SandboxFirewalls {
+    pub(super) fn get(&self, id: &EndpointId) -> Option<&Ruleset> {
+        self.guarded.get(id).map(|(_, ruleset)| ruleset)
+    }
+
+    /// Makes the next commit compute all rulesets from the beginning.
+    pub(super) fn rebuild(&mut self, cx: &Context, compiled: &Arc<Compiled>) {
+        self.guarded.values_mut().for_each(|(_, ruleset)| ruleset.recompile(Arc::clone(compiled)));
+        let registry = cx.registry.lock();
+        let is_covered = |it: &&Endpoint| lan_of(&registry, it).is_some_and(|lan| compiled.covers(lan.name.as_str()));
+        let covered = registry.endpoints.values().filter(is_covered).map(|endpoint| &endpoint.id);
+        self.stale.extend(covered.chain(self.guarded.keys()).cloned());
+    }
+
+    /// Follows the addition, change or removal of local and remote endpoints.
+    pub(super) fn update(&mut self, cx: &Context, ids: &BTreeSet<EndpointId>) {
+        for id in ids {
+            let registry = cx.registry.lock();
+            let local = registry.endpoints.get(id);
+            let endpoint = local.or_else(|| registry.remote.get(id));
+            let found = endpoint.and_then(|it| Some((it.network.clone(), peer(lan_of(&registry, it)?, it))));
+            if found.is_some() && local.is_some() || self.guarded.contains_key(id) {
+                self.stale.insert(id.clone());
+            }
+            drop(registry);
+            // A ruleset that is not needed is being rebuilt or removed.
+            for (network, ruleset) in self.guarded.values_mut().filter(|(_, ruleset)| ruleset.is_needed()) {
+                match &found {
+                    Some((on, (identity, addresses))) if on == network => ruleset.set_peer(id, identity, addresses),
+                    Some(_) => {}
+                    None => ruleset.remove(id),
+                }
+            }
+        }
+    }
+
+    /// Puts an endpoint's rules in force, and restores them if they were changed. `is_new` is set if its interface is
+    /// down, because the netdev chain of an earlier interface with the same name may no longer have a hook.
+    pub(super) fn repair(
+        &mut self,
+        cx: &Context,
+        compiled: &Arc<Compiled>,
+        id: &EndpointId,
+        is_new: bool,
+    ) -> Result<(), Error> {
+        if is_new {
+            self.remove(cx, id)?;
+        }
+        self.load(cx, compiled, id)?;
+        self.guarded.get_mut(id).map_or(Ok(()), |(_, ruleset)| ruleset.repair(cx))
+    }
+
+    /// Commits every ruleset, even after a failure, and returns the first error.
+    pub(super) fn commit(&mut self, cx: &Context, compiled: &Arc<Compiled>) -> Result<(), Error> {
+        let mut results: Vec<_> = self.stale.clone().iter().map(|id| self.load(cx, compiled, id)).collect();
+        // A ruleset that could not be loaded is incomplete, so the kernel keeps its previous rules.
+        let loaded = self.guarded.iter_mut().filter(|(id, _)| !self.stale.contains(*id));
+        results.extend(loaded.map(|(_, (_, ruleset))| commit_unless_gone(cx, ruleset)));
+        results.into_iter().collect()
+    }
+
+    /// Returns the numbers of packets that were dropped since the last call.
+    pub(super) fn take_drops(&mut self, cx: &Context) -> Drops {
+        self.guarded.values_mut().for_each(|(_, ruleset)| self.drops += ruleset.take_drops(cx));
+        std::mem::take(&mut self.drops)
+    }
+
+    /// Returns the firewalls that must not exist, although an earlier process may have installed them.
+    pub(super) fn unneeded(&self, cx: &Context) -> Vec<Firewall> {
+        let registry = cx.registry.lock();
+        let is_open = |it: &&Endpoint| !self.guarded.contains_key(&it.id) && !self.stale.contains(&it.id);
+        let open = registry.endpoints.values().filter(is_open).filter(|it| lan_of(&registry, it).is_some());
+        open.filter_map(unsealed_firewall).collect()
+    }
+
+    /// Computes an endpoint's ruleset, or removes its firewall if it needs none.
+    fn load(&mut self, cx: &Context, compiled: &Arc<Compiled>, id: &EndpointId) -> Result<(), Error> {
+        let found = cx.registry.lock().endpoint_with_network(id);
+        let found = found.filter(|(network, endpoint)| is_isolated(compiled, &identity(network, endpoint)));
+        let located = found.as_ref().map(|(network, endpoint)| self.locate(cx, compiled, network, endpoint));
+        let (Some((network, endpoint)), Some(firewall)) = (found, located.transpose()?.flatten()) else {
+            self.remove(cx, id)?;
+            self.stale.remove(id);
+            return Ok(());
+        };
+        if self.get(id).is_some_and(|known| known.firewall().place != firewall.place) {
+            self.remove(cx, id)?;
+        }
+        if self.get(id).is_none_or(|known| *known.firewall() != firewall) {
+            // The new ruleset replaces the tables of the old one in a single transaction.
+            let new = (network.id.clone(), Ruleset::new(firewall, Arc::clone(compiled)));
+            if let Some((_, mut old)) = self.guarded.insert(id.clone(), new) {
+                self.drops += old.take_drops(cx);
+            }
+        }
+        if let Some((_, ruleset)) = self.guarded.get_mut(id) {
+            if !ruleset.is_needed() {
+                add_peers(cx, &network, ruleset);
+            }
+            let link = Subject::Link(LinkTag::of(id.as_str()));
+            ruleset.set_subject(id, &identity(&network, &endpoint), vec![link]);
+        }
+        self.stale.remove(id);
+        Ok(())
+    }
+
+    /// Returns the firewall of an isolated endpoint, or `None` if it has no interface in a sandbox to protect.
+    fn locate(
+        &self,
+        cx: &Context,
+        compiled: &Compiled,
+        network: &Network,
+        endpoint: &Endpoint,
+    ) -> Result<Option<Firewall>, Error> {
+        let tag = LinkTag::of(endpoint.id.as_str());
+        let Some(links) = observe_sandbox(cx, endpoint)? else {
+            // The rules match the tag, so they can precede an interface that cannot be handed over blocked.
+            let is_held = matches!(network.settings.driver, Driver::Macvlan { mode } if mode != MacvlanMode::Passthru);
+            let staged = find_handoff(cx, &endpoint.id).filter(|(_, _, it)| it.stage == Stage::Staged && !is_held);
+            let sandbox = staged.and_then(|(_, _, handoff)| candidate_sandboxes(cx, &handoff).pop());
+            return Ok(
+                sandbox.map(|at| Firewall { place: Netns::Sandbox(at), site: Site::Sandbox { tag, seal: None } })
+            );
+        };
+        let has_final_name = links.link.name != staged_link_name(&endpoint.id);
+        let seal = (has_final_name && compiled.isolates(&identity(network, endpoint), Direction::Egress)).then(|| {
+            let secret = self.secrets.hash_one(endpoint.id.as_str());
+            Seal { interface: links.link.name, mark: (secret >> 32) as u32, priority: secret as u32 }
+        });
+        Ok(Some(Firewall { place: links.netns, site: Site::Sandbox { tag, seal } }))
+    }
+
+    fn remove(&mut self, cx: &Context, id: &EndpointId) -> Result<(), Error> {
+        let Some((_, ruleset)) = self.guarded.get_mut(id) else { return Ok(()) };
+        ruleset.remove(id);
+        ruleset.repair(cx)?;
+        self.drops += ruleset.take_drops(cx);
+        self.guarded.remove(id);
+        Ok(())
+    }
+}
+
+fn add_peers(cx: &Context, network: &Network, ruleset: &mut Ruleset) {
+    let peers: Vec<(EndpointId, Peer)> = {
+        let registry = cx.registry.lock();
+        let all = registry.remote.on(&network.id).into_iter().chain(registry.endpoints.on(&network.id));
+        all.map(|endpoint| (endpoint.id.clone(), peer(network, endpoint))).collect()
+    };
+    peers.iter().for_each(|(id, (identity, addresses))| ruleset.set_peer(id, identity, addresses));
+    ruleset.set_resolvers(plan::dns::servers(network));
+}
+
+/// Commits a ruleset. A sandbox that has just disappeared needs none, and its endpoint is about to be detached.
+fn commit_unless_gone(cx: &Context, ruleset: &mut Ruleset) -> Result<(), Error> {
+    ruleset.commit(cx).or_else(|error| {
+        let is_gone =
+            ruleset.firewall().place.namespace().is_some_and(|at| matches!(cx.kernel.sandbox_exists(at), Ok(false)));
+        if is_gone { Ok(()) } else { Err(error) }
+    })
+}

@@ -1,0 +1,108 @@
+//! Docker's labels, its egress interface on `docker_gwbridge`, and the interfaces of its other drivers.
+
+use super::{
+    ALLOWED, DENIED, LAN, OVERLAY, POLICY, apply, count_leaks, create_network, findings, is_answered, leaks, reaches,
+    run_in,
+};
+use crate::fixtures::testbed::{Container, HOST_ADDRESS, INTERNET, Runtime, Testbed};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+use testkit::until;
+
+fn start(bed: &Testbed<'_>, name: &str, network: &str, flags: &str) -> Container {
+    bed.runtime.start(name, network, &[flags.to_owned()]).unwrap();
+    bed.runtime.container(name)
+}
+
+fn view(bed: &Testbed<'_>, filter: &str) -> Value {
+    let listed = bed.trunkline(&format!("endpoint ls --format json --filter {filter}")).unwrap();
+    serde_json::from_str::<Value>(&listed).unwrap()[0].clone()
+}
+
+/// Returns the name and the address of the interface that has the default route.
+fn egress(container: &Container) -> (String, IpAddr) {
+    let route = container.ip(&format!("route get {}", INTERNET[0])).remove(0);
+    (route["dev"].as_str().unwrap().to_owned(), route["prefsrc"].as_str().unwrap().parse().unwrap())
+}
+
+fn assert_isolated(bed: &Testbed<'_>, container: &Container) {
+    until!(reaches(container, INTERNET[0], ALLOWED));
+    assert!(!reaches(container, INTERNET[0], DENIED));
+    assert_eq!(leaks(bed), 0);
+}
+
+#[test]
+fn docker_egress_interface_is_covered_from_outside() {
+    Testbed::run(Runtime::Docker, |bed| {
+        create_network(bed, "app", "overlay", OVERLAY);
+        let ports = format!("--publish={ALLOWED}:{ALLOWED} --publish={DENIED}:{DENIED}");
+        let db = start(bed, "db", "app", &format!("--label=app=db --label=db.password=hunter2 {ports}"));
+        let other = start(bed, "other", "app", "");
+        until!(view(bed, "name=db")["labels"] == json!({ "app": "db", "db.password": "<omitted>" }));
+        // Docker blocks traffic between the bridge's ports by default, but a user can allow it.
+        bed.host.run("iptables", ["-I", "FORWARD", "-i", "docker_gwbridge", "-j", "ACCEPT"]).unwrap();
+        let ((link, address), (_, other_address)) = (egress(&db), egress(&other));
+        let from_lan = |port| bed.router.enter(|| is_answered(HOST_ADDRESS, port)).unwrap();
+        let from_host = |port| bed.host.enter(|| is_answered(address, port)).unwrap();
+        let paths: [(&str, &dyn Fn() -> bool); 5] = [
+            ("published port", &|| from_lan(DENIED)),
+            ("from the host", &|| from_host(DENIED)),
+            ("from a neighbor", &|| reaches(&other, address, DENIED)),
+            ("to a neighbor", &|| reaches(&db, other_address, DENIED)),
+            ("to the host", &|| reaches(&db, HOST_ADDRESS, 9)),
+        ];
+        paths.iter().for_each(|(name, is_open)| testkit::until(name, is_open));
+
+        apply(bed, POLICY);
+        count_leaks(bed);
+        until!(from_lan(ALLOWED) && from_host(ALLOWED));
+        paths.iter().for_each(|(name, is_open)| assert!(!is_open(), "{name}"));
+        assert_isolated(bed, &db);
+        bed.trunkline("check").unwrap();
+
+        // CAP_NET_ADMIN helps neither by removing rules nor by changing the address.
+        let gateway = db.ip("route show default")[0]["gateway"].as_str().unwrap().to_owned();
+        let spare = format!("{}200", gateway.strip_suffix('1').unwrap());
+        run_in(
+            &db,
+            &format!("ip address add {spare}/16 dev {link}; ip route replace default via {gateway} src {spare}"),
+        );
+        assert!(!reaches(&db, INTERNET[0], DENIED) && leaks(bed) == 0);
+
+        // Docker replaces the interface while the container is on a network with a gateway.
+        bed.runtime.connect("db", "bridge").unwrap();
+        until!(findings(bed).contains("interface_unprotected"));
+        assert_eq!(view(bed, "name=db")["policy"]["unprotected"], json!([egress(&db).0]));
+        assert!(reaches(&other, INTERNET[0], ALLOWED) && reaches(&start(bed, "late", "app", ""), INTERNET[0], ALLOWED));
+        bed.runtime.disconnect("db", "bridge").unwrap();
+        assert_isolated(bed, &db);
+        bed.trunkline("check").unwrap();
+
+        bed.host.run("nft", ["delete table bridge trunkline-docker-ports"]).unwrap();
+        until!(bed.host.run("nft", ["list ruleset"]).unwrap().stdout.contains("bridge trunkline-docker-ports"));
+        bed.trunkline("policy rm db").unwrap();
+        until!(reaches(&db, INTERNET[0], DENIED));
+        assert!(!bed.host.run("nft", ["list tables"]).unwrap().stdout.contains("-docker"));
+    });
+}
+
+#[test]
+fn docker_container_is_cut_off_until_its_identity_is_known() {
+    Testbed::run(Runtime::Docker, |bed| {
+        create_network(bed, "lan", "macvlan", LAN);
+        count_leaks(bed);
+        apply(bed, POLICY);
+        let rename = |from: &str, to: &str| bed.host.run("mv", [from, to]).unwrap();
+        rename("/run/docker.sock", "/run/hidden.sock");
+        let web = start(bed, "web", "lan", "--label=app=web --ip=192.168.1.60");
+        assert_eq!(view(bed, "ip=192.168.1.60")["identity_unknown"], true);
+        assert!(findings(bed).contains("policy_identity_unknown"), "{}", findings(bed));
+        assert!(!reaches(&web, INTERNET[0], ALLOWED));
+        // Driver options take the place of Docker's API.
+        assert_isolated(bed, &start(bed, "db", "lan", "--network=name=lan,driver-opt=label.app=db"));
+
+        rename("/run/hidden.sock", "/run/docker.sock");
+        until!(reaches(&web, INTERNET[0], DENIED));
+        until!(bed.trunkline("check").is_ok());
+    });
+}
