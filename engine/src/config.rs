@@ -19,11 +19,16 @@ pub struct EngineConfig {
     pub store_servers: Vec<SocketAddr>,
     /// Ports that containers cannot reach on any host through the egress bridge, besides those of gossip and VXLAN.
     pub closed_ports: Vec<u16>,
+    /// This host's ports that stay closed to the containers of overlays with `host_access`, besides `closed_ports` and
+    /// those of `store_servers`.
+    pub closed_host_ports: Vec<u16>,
     /// The pool from which the egress bridge's subnet is allocated. If `None`, the default pools are used.
     pub egress_pool: Option<IpNet>,
     /// Subnets in which networks created by other hosts may enable `host_access`, even though this host has no address
     /// in them.
     pub host_access: Vec<IpNet>,
+    /// Whether this host also takes part in the `host_access` of other hosts' overlays if their subnets are private.
+    pub auto_host_access: bool,
     /// The cluster's shared store, or `None` on a standalone host.
     pub shared: Option<Arc<dyn Store>>,
     /// Proves which host published a WireGuard key. If `None`, any key in the shared store is trusted.
@@ -66,8 +71,10 @@ impl EngineConfig {
             store_name: "redb".into(),
             store_servers: Vec::new(),
             closed_ports: Vec::new(),
+            closed_host_ports: Vec::new(),
             egress_pool: None,
             host_access: Vec::new(),
+            auto_host_access: true,
             shared: None,
             signer: None,
             host: HostConfig { name: "localhost".into(), vtep: None, gossip: None },

@@ -99,6 +99,20 @@ impl Inventory {
         self.hosts.iter().find(|host| host.0 == *id)?.2
     }
 
+    /// Returns the addresses that `host` has on `network` through host access, as far as this host knows them.
+    pub(crate) fn host_addresses<'a>(&self, host: &HostId, network: &'a NetworkView) -> &'a [IpAddr] {
+        match *host == self.this {
+            true => &network.host_addresses,
+            false => network.remote_host_addresses.get(host).map_or(&[], Vec::as_slice),
+        }
+    }
+
+    /// Returns whether `side` is a host that has access to `network`.
+    pub(crate) fn has_host_access(&self, side: &Side<'_>, network: &NetworkId) -> bool {
+        let host = side.site.as_ref().filter(|site| site.space == Space::Host);
+        host.zip(self.network(network)).is_some_and(|(site, view)| !self.host_addresses(&site.host, view).is_empty())
+    }
+
     pub(crate) fn host(&self, id: &HostId) -> Side<'_> {
         Side { name: self.host_name(id), site: Some(Site::host(id)), ..Side::default() }
     }
@@ -165,7 +179,11 @@ impl Inventory {
         let by_egress = || self.endpoints().filter(is_near).find(|e| egress_addresses(e).any(|own| own == address));
         match owners.max_by_key(|e| peer.is_on(&e.network_id)).or_else(by_egress) {
             Some(endpoint) => Some(self.container(endpoint, true)),
-            None => self.hosts.iter().find(|host| host.2 == Some(address)).map(|host| self.host(&host.0)),
+            None => {
+                let has_address = |id| self.networks.iter().any(|n| self.host_addresses(id, n).contains(&address));
+                let mut hosts = self.hosts.iter();
+                hosts.find(|host| host.2 == Some(address) || has_address(&host.0)).map(|host| self.host(&host.0))
+            }
         }
     }
 
@@ -195,11 +213,16 @@ impl Inventory {
         })
     }
 
-    /// Returns the namespaces on its own host that the traffic of `side` can pass.
-    pub(crate) fn sites(&self, side: &Side<'_>) -> Vec<Site> {
+    /// Returns the namespaces on its own host that the traffic between `side` and `peer` can pass.
+    pub(crate) fn sites(&self, side: &Side<'_>, peer: &Side<'_>) -> Vec<Site> {
         let Some(site) = &side.site else { return Vec::new() };
         let mut spaces = vec![Space::Host, site.space.clone()];
-        for network in side.endpoints.iter().filter_map(|endpoint| self.network(&endpoint.network_id)) {
+        let accessed = |network: &&NetworkView| {
+            self.has_host_access(side, &network.id)
+                && (peer.is_on(&network.id) || self.has_host_access(peer, &network.id))
+        };
+        let attached = side.endpoints.iter().filter_map(|endpoint| self.network(&endpoint.network_id));
+        for network in attached.chain(self.networks.iter().filter(accessed)) {
             spaces.extend((network.driver == DriverKind::Overlay).then(|| Space::Overlay(network.id.clone())));
             spaces.extend(network.settings.encrypted.then_some(Space::Transit));
         }

@@ -208,9 +208,7 @@ fn address_of(case: &Case<'_>, side: &Side<'_>, peer: &Side<'_>, family: Family)
     }
     let site = side.site.as_ref()?;
     let networks = peer.endpoints.iter().filter_map(|endpoint| case.inventory.network(&endpoint.network_id));
-    let shim = networks
-        .filter(|_| site.host == case.inventory.this)
-        .flat_map(|network| network.host_addresses.iter().copied());
+    let shim = networks.flat_map(|network| case.inventory.host_addresses(&site.host, network).iter().copied());
     let primary = || match case.default_route(site, family == Family::Ipv6)? {
         Route::Via { source, .. } => source,
         _ => None,

@@ -86,8 +86,8 @@ impl<'a> Path<'a> {
     /// Probes until more observation would not help. Also returns whether an earlier probe failed.
     fn observe(&mut self, case: &'a Case<'a>) -> Option<(Round, Outcome, bool)> {
         let inventory = case.inventory;
-        let mut sites: BTreeSet<Site> =
-            [&self.source, &self.destination].iter().flat_map(|side| inventory.sites(side)).collect();
+        let mut sites = BTreeSet::<Site>::from_iter(inventory.sites(&self.source, &self.destination));
+        sites.extend(inventory.sites(&self.destination, &self.source));
         let (mut traced, mut rounds, mut was_soliciting) = (Vec::new(), 1..MAX_ROUNDS, false);
         loop {
             let flow = case.flow(self.protocol, self.from, self.to);
@@ -110,7 +110,8 @@ impl<'a> Path<'a> {
                 continue;
             }
             let known = sites.len();
-            sites.extend(self.discover(case, &round).iter().flat_map(|side| inventory.sites(side)));
+            let discovered = self.discover(case, &round);
+            sites.extend(discovered.iter().flat_map(|side| inventory.sites(side, &self.source)));
             let is_final = sites.len() == known && (outcome == Outcome::Completed || !traced.is_empty());
             if is_final || rounds.next().is_none() {
                 return Some((round, outcome, !traced.is_empty()));

@@ -103,6 +103,7 @@ impl Settings {
         let features = [
             (Network::DHCP, self.dhcp),
             (Network::FAILOVER, self.failover),
+            (Network::OVERLAY_HOST_ACCESS, self.host_access && self.driver.is_overlay()),
             (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
             (Network::DEFAULT_PARENT, self.default_parent),
             (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
@@ -174,6 +175,7 @@ impl Network {
         Self::DHCP,
         Self::DHCP_RESTRICTIONS,
         Self::DEFAULT_PARENT,
+        Self::OVERLAY_HOST_ACCESS,
         Self::BROADCAST_QUEUE,
         Self::UPDATE,
         Self::POLICY,
@@ -189,6 +191,9 @@ impl Network {
 
     /// The feature name for [`Settings::failover`]. A host without it would reuse an address that has moved.
     pub const FAILOVER: &str = "failover";
+
+    /// The feature name for [`Settings::host_access`] on an overlay. A host without it would not reply to other hosts.
+    pub const OVERLAY_HOST_ACCESS: &str = "overlay_host_access";
 
     /// The feature name for [`Settings::default_parent`]. A host without it would use another host's interface name.
     pub const DEFAULT_PARENT: &str = "default_parent";

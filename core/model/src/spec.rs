@@ -168,14 +168,14 @@ impl NetworkSpec {
             DriverKind::Overlay => overlay::driver(get)?,
         };
         let host_access = boolean("host_access", get("host_access"))?;
-        if host_access && driver != (Driver::Macvlan { mode: MacvlanMode::Bridge }) {
+        if host_access && !driver.is_overlay() && driver != (Driver::Macvlan { mode: MacvlanMode::Bridge }) {
             return Err(Error::Options(
                 "option host_access requires macvlan_mode=bridge because other modes block direct traffic between \
                  interfaces on the same parent"
                     .into(),
             ));
         }
-        if host_access && *parent == Parent::None {
+        if host_access && !driver.is_overlay() && *parent == Parent::None {
             return Err(Error::Options(
                 "option host_access requires a parent interface; hint: add -o parent=INTERFACE".into(),
             ));

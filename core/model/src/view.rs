@@ -85,6 +85,9 @@ pub struct NetworkView {
     pub options: BTreeMap<String, String>,
     /// This host's IP addresses on the network, if `host_access` is enabled.
     pub host_addresses: Vec<IpAddr>,
+    /// The other hosts' IP addresses on an overlay with `host_access`, by host ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub remote_host_addresses: BTreeMap<HostId, Vec<IpAddr>>,
     /// IP addresses of the Trunkline DNS server, if `dns` is enabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<IpAddr>,

@@ -31,6 +31,10 @@ pub struct EgressRules {
     pub closed_ports: BTreeSet<u16>,
     /// The store's server addresses, which containers must not reach.
     pub closed_servers: BTreeSet<SocketAddr>,
+    /// The MAC addresses of the containers that may connect to the host, because their network has host access.
+    pub host_clients: BTreeSet<MacAddr>,
+    /// The host's ports that stay closed to `host_clients`, in addition to `closed_ports`.
+    pub closed_host_ports: BTreeSet<u16>,
     /// Published ports. If two mappings overlap, the first takes precedence.
     pub published: Vec<Publication>,
     /// The source addresses that each container's MAC address may use.

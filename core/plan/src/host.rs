@@ -45,6 +45,19 @@ pub fn host_access_tag(network: &NetworkId) -> LinkTag {
     LinkTag::of(&network.as_str()[8..])
 }
 
+/// Returns the MAC address of a host-access interface that has `addresses`.
+///
+/// Endpoints cache the MAC address. Deriving it from the first IP address keeps it stable and unique on the network.
+pub fn host_access_mac(addresses: &[IpAddr]) -> Option<MacAddr> {
+    Some(match addresses.first()? {
+        IpAddr::V4(address) => MacAddr::from_ipv4(*address),
+        IpAddr::V6(address) => {
+            let [.., a, b, c, d] = address.octets();
+            MacAddr([0x06, 0x42, a, b, c, d])
+        }
+    })
+}
+
 /// Returns every tag that a network can use in the host namespace, for its host-access and parent interfaces.
 ///
 /// Tags are derived from the network ID, so the network's creator controls them.
@@ -75,14 +88,7 @@ pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr
             title: LinkNameSpec::Exact(name),
             kind: LinkKind::Macvlan(MacvlanMode::Bridge),
             lower: network.parent.clone(),
-            // Endpoints cache the MAC address. Deriving it from the IP address keeps it stable and unique on the LAN.
-            mac: addresses.first().map(|address| match address.addr() {
-                IpAddr::V4(local) => MacAddr::from_ipv4(local),
-                IpAddr::V6(local) => {
-                    let [.., a, b, c, d] = local.octets();
-                    MacAddr([0x06, 0x42, a, b, c, d])
-                }
-            }),
+            mac: host_access_mac(local),
             mtu: network.settings.mtu,
             broadcast_queue: None,
             origin: None,

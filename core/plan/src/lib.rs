@@ -15,6 +15,7 @@ mod host;
 mod object;
 mod observed;
 pub mod overlay;
+pub mod overlay_access;
 pub mod parent;
 mod peer;
 mod peer_table;
@@ -26,7 +27,7 @@ pub mod wireguard;
 pub use delta::{delta, restore};
 pub use endpoint::{endpoint, has_default_route, needs_route_priority, routes};
 pub use error::Error;
-pub use host::{host_access_link, host_access_name, host_access_tag, host_tags, provisioned};
+pub use host::{host_access_link, host_access_mac, host_access_name, host_access_tag, host_tags, provisioned};
 pub use object::{
     Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Op, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
 };

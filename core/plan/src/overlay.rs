@@ -175,10 +175,13 @@ pub fn port(network: &Network, endpoint: &Endpoint, mtu: u32) -> Option<LinkPlan
 pub fn neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
     let mac = endpoint.ep_iface.mac;
     let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
-    let local = mac.filter(|_| endpoint.ep_iface.addrv6.is_some()).map(|MacAddr([a, b, c, d, e, f])| {
-        IpAddr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
-    });
+    let local = mac.filter(|_| endpoint.ep_iface.addrv6.is_some()).map(link_local);
     assigned.chain(local).filter_map(move |address| Some(Neighbour { address, mac: mac? }))
+}
+
+/// Returns the EUI-64 link-local address of an interface.
+pub(crate) fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> IpAddr {
+    IpAddr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
 }
 
 /// Returns the MAC addresses of the endpoints that may send packets from any IP address (`-o routers`).
@@ -187,7 +190,7 @@ pub fn routers(network: &Network, endpoints: &[&Endpoint]) -> BTreeSet<MacAddr> 
     endpoints.iter().flat_map(|endpoint| neighbours(endpoint)).filter(is_router).map(|entry| entry.mac).collect()
 }
 
-fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
+pub(crate) fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
     LinkPlan {
         link: Link {
             title: LinkNameSpec::Numbered(PORT_PREFIX.into()),

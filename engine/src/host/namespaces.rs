@@ -45,7 +45,7 @@ pub(crate) fn unrecorded_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error>
             // Ownership is unknown until the shared store has been read.
             return Ok(Vec::new());
         }
-        let used = registry.networks.values().filter(|n| registry.endpoints.count_on(&n.id) > 0);
+        let used = registry.networks.values().filter(|n| registry.is_on(&n.id));
         // The transit namespace belongs to no network, and its manager removes it.
         used.map(|n| namespace_path(cx, n)).chain([transit_path(cx)]).collect()
     };

@@ -9,6 +9,7 @@ pub(crate) mod dns;
 pub(crate) mod egress;
 pub(crate) mod host_access;
 pub(crate) mod overlay;
+pub(crate) mod overlay_access;
 pub(crate) mod policy;
 pub(crate) mod probe;
 pub(crate) mod routes;

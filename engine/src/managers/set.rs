@@ -11,6 +11,7 @@ use crate::managers::egress::EgressManager;
 use crate::managers::egress::subnets::validate_prefixes;
 use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::overlay::OverlayManager;
+use crate::managers::overlay_access::OverlayAccessManager;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::record::validate_policy_record;
 use crate::managers::probe::ProbeManager;
@@ -34,6 +35,7 @@ pub(crate) struct Managers {
     pub(crate) egress: Arc<EgressManager>,
     pub(crate) wireguard: Arc<WireguardManager>,
     pub(crate) overlay: Arc<OverlayManager>,
+    pub(crate) overlay_access: Arc<OverlayAccessManager>,
     pub(crate) policy: Arc<PolicyManager>,
     pub(crate) stats: Arc<StatsManager>,
     ordered: Vec<Arc<dyn Manager>>,
@@ -58,6 +60,8 @@ impl Managers {
         // An encrypted overlay needs the tunnel's namespace, and policies must be in force before a path is restored.
         ordered.extend::<[Arc<dyn Manager>; 2]>([wireguard.clone(), policy.clone()]);
         ordered.extend::<[Arc<dyn Manager>; 3]>([egress.clone(), overlay.clone(), Arc::new(RouteManager)]);
+        let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));
+        ordered.push(overlay_access.clone());
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);
@@ -70,6 +74,7 @@ impl Managers {
             egress,
             wireguard,
             overlay,
+            overlay_access,
             policy,
             stats,
             ordered,

@@ -24,7 +24,9 @@ pub struct Gauges {
     pub findings: Vec<FindingCode>,
     /// Number of overlays that have a namespace on this host.
     pub overlays: usize,
-    /// Number of remote endpoints on the overlays that are active on this host.
+    /// Number of overlays on which this host has its own addresses.
+    pub host_access_overlays: usize,
+    /// Number of remote endpoints and hosts on the overlays that are active on this host.
     pub peers: usize,
     /// Number of detached endpoints whose removal has not been written to the shared store yet.
     pub held: usize,
@@ -77,7 +79,7 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
     let peers = managers.overlay.peer_counts();
     let registry = cx.registry.lock();
     // A cluster member knows the allocations only of the networks that it uses.
-    let is_used = |network: &&Network| is_standalone || registry.endpoints.count_on(&network.id) > 0;
+    let is_used = |network: &&Network| is_standalone || registry.is_on(&network.id);
     let mut used: Vec<&Network> = registry.networks.ready_by_name().filter(is_used).collect();
     used.sort_by_key(|network| network.created);
     Gauges {
@@ -87,6 +89,7 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
         sandboxes_running: registry.sandboxes.running().count(),
         findings,
         overlays: peers.len(),
+        host_access_overlays: used.iter().filter(|network| !registry.host_addresses(&network.id).is_empty()).count(),
         peers: peers.iter().sum(),
         ingress_drops: drops.ingress,
         egress_drops: drops.egress,

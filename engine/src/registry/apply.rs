@@ -19,7 +19,7 @@ use crate::registry::{Registry, network_record, reserved_addresses};
 use crate::schema;
 use crate::schema::keys::{endpoint_id, log_invalid_record, network_id};
 use crate::schema::sticky::PREVIOUS_ASSIGNMENTS;
-use crate::schema::{sticky, validate};
+use crate::schema::{host_addresses, sticky, validate};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,6 +70,7 @@ pub(crate) fn adopt(registry: &mut Registry, local_host: &HostId, listed: &Liste
     let claims = own().flat_map(|e| claims_of(registry, e));
     let remote_keys =
         registry.remote.values().map(schema::endpoint_key).chain(registry.addresses.remote_claims().cloned());
+    let remote_keys = remote_keys.chain(registry.overlay_hosts.keys());
     let hosts = registry.hosts.values().filter(|h| h.missing_since.is_none()).map(|h| schema::host_key(&h.host.id));
     let hosts = hosts.chain(registry.hosts.keys().map(schema::known_key));
 
@@ -149,6 +150,11 @@ pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Even
         put(PREVIOUS_ASSIGNMENTS).into_iter().map(|(event, value)| (event.key.as_str(), value.as_slice())),
     );
     for event in last.values().filter(|event| is_subscribed(&event.key)) {
+        if let Some((network, host)) = host_addresses::parse_key(&event.key).filter(|(_, host)| host != local_host)
+            && let Some(network) = registry.networks.get(&network).filter(|n| n.settings.driver.is_overlay())
+        {
+            registry.overlay_hosts.apply(network, host, event);
+        }
         registry.changes.publish(Change::Record((*event).clone()));
     }
     for (_, value) in put(schema::GOSSIP_KEY) {
@@ -274,6 +280,8 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
         return;
     }
     registry.networks.set_revision(&network.id, event.revision);
+    // Every host watches an overlay with host access.
+    changes.relist |= plan::overlay_access::is_enabled(&network);
 }
 
 /// Releases the claims of Docker's pending pools on the gateways and auxiliary addresses of another host's `network`.

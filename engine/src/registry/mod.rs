@@ -22,6 +22,7 @@ pub(crate) mod network_record;
 mod networks;
 pub(crate) mod orphans;
 pub(crate) mod outbox;
+pub(crate) mod overlay_hosts;
 pub(crate) mod pending_updates;
 pub(crate) mod phase;
 pub(crate) mod pools;
@@ -49,6 +50,7 @@ use crate::registry::index::Key;
 use crate::registry::networks::KnownNetworks;
 use crate::registry::orphans::OrphanedLinks;
 use crate::registry::outbox::Outbox;
+use crate::registry::overlay_hosts::OverlayHosts;
 use crate::registry::pending_updates::PendingUpdates;
 use crate::registry::phase::Phase;
 use crate::registry::previous_assignments::PreviousAssignments;
@@ -80,6 +82,7 @@ pub(crate) struct Registry {
     pub(crate) remote: RemoteEndpoints,
     /// The hosts in the cluster, including this one.
     hosts: BTreeMap<HostId, HostState>,
+    pub(crate) overlay_hosts: OverlayHosts,
     pub(crate) addresses: Addresses,
     pub(crate) contention: Contention,
     pub(crate) previous_assignments: PreviousAssignments,
@@ -153,6 +156,17 @@ impl Registry {
         self.endpoints.on(network).into_iter().filter(|e| !self.endpoints.is_changing(&e.id)).cloned().collect()
     }
 
+    /// Returns this host's addresses on a ready overlay with host access. They are empty for any other network.
+    pub(crate) fn host_addresses(&self, network: &NetworkId) -> &[IpAddr] {
+        let network = self.networks.get(network).filter(|_| self.networks.is_ready(network));
+        network.map_or(&[], |network| self.overlay_hosts.local(network))
+    }
+
+    /// Returns whether this host has an endpoint on `network`, or is itself attached to that overlay.
+    pub(crate) fn is_on(&self, network: &NetworkId) -> bool {
+        self.endpoints.count_on(network) > 0 || !self.host_addresses(network).is_empty()
+    }
+
     /// Excludes this host's addresses (with their interface names) and its gateways from allocation.
     pub(crate) fn set_host_addresses(&mut self, local: Vec<(String, IpAddr)>, routers: Vec<IpAddr>) {
         self.addresses.excluded_mut().set_host_addresses(local, routers);
@@ -203,6 +217,7 @@ impl Registry {
         let reserved: Vec<IpAddr> = reserved.map(|claim| claim.address).collect();
         reserved.into_iter().for_each(|address| self.addresses.release(network, address));
         self.remote.remove_network(&network.id);
+        self.overlay_hosts.remove_network(&network.id, &self.changes);
         self.previous_assignments.remove_network(&network.id);
         if let Err(error) = self.addresses.allocator_mut().remove_network(&network.name) {
             tracing::error!(network = %network.name, %error, "failed to remove the network's address pools");

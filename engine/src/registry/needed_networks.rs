@@ -5,10 +5,11 @@ use crate::registry::runtime_networks::label;
 use model::{HostId, Network, NetworkId, Runtime};
 use std::collections::BTreeSet;
 
-/// Returns whether Docker created `network` on this host. Docker claims addresses before it creates an endpoint.
-pub(crate) fn is_local_docker_network(network: &Network, local_host: &HostId) -> bool {
+/// Returns whether this host allocates addresses on `network` before it has an endpoint there. That is the case on an
+/// overlay with host access, and on a network that Docker created on this host.
+pub(crate) fn is_always_needed(network: &Network, local_host: &HostId) -> bool {
     let created_locally = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(local_host));
-    created_locally && network.labels.contains_key(&label(Runtime::Docker))
+    plan::overlay_access::is_enabled(network) || created_locally && network.labels.contains_key(&label(Runtime::Docker))
 }
 
 /// Returns the networks that this host uses or recently accessed, and must therefore watch.
@@ -17,12 +18,12 @@ pub(crate) fn needed_networks(registry: &Registry) -> BTreeSet<NetworkId> {
     let queued = registry.outbox.values().map(|entry| &entry.departed.network);
     let reserved = registry.addresses.reserved().values().map(|claim| &claim.network);
     let local_host = registry.this_host.as_ref().map(|(local_host, _)| local_host);
-    let docker = registry
+    let permanent = registry
         .networks
         .values()
-        .filter(|n| local_host.is_some_and(|local_host| is_local_docker_network(n, local_host)))
+        .filter(|n| local_host.is_some_and(|local_host| is_always_needed(n, local_host)))
         .map(|n| &n.id);
-    let runtimes = registry.runtimes.bindings().values().map(|binding| &binding.network).chain(docker);
+    let runtimes = registry.runtimes.bindings().values().map(|binding| &binding.network).chain(permanent);
     let needed = endpoints.chain(queued).chain(reserved).chain(registry.sync.pinned()).chain(runtimes);
     needed.chain(registry.sync.watched().recent()).cloned().collect()
 }

@@ -19,6 +19,11 @@ pub(crate) fn key(network: &NetworkId, host: &HostId) -> String {
     format!("{}{network}/{host}/", schema::HOST_ACCESS)
 }
 
+/// Returns the prefix of the records of all hosts on `network`.
+pub(crate) fn prefix(network: &NetworkId) -> String {
+    format!("{}{network}/", schema::HOST_ACCESS)
+}
+
 /// Parses the network and host IDs from a host-access key.
 pub(crate) fn parse_key(key: &str) -> Option<(NetworkId, HostId)> {
     let (network, host) = key.strip_prefix(schema::HOST_ACCESS)?.trim_end_matches('/').split_once('/')?;

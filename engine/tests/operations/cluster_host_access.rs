@@ -126,3 +126,55 @@ fn lost_host_access_records_are_restored() {
     assert_consistent(&cluster);
     assert_eq!(b.kernel.counts().links_deleted, deleted);
 }
+
+/// Returns a cluster whose hosts have all joined the overlay `lan`, and know each other's addresses.
+fn overlay_with_access(hosts: u8) -> Cluster {
+    let cluster = Cluster::new(hosts);
+    cluster.overlay("lan", &["10.9.0.0/24"], &[("host_access", "true")]);
+    await_host_peers(&cluster.hosts.iter().collect::<Vec<_>>());
+    cluster
+}
+
+/// Waits until each of `hosts` has an interface, and a neighbor and an FDB entry for each of the others.
+fn await_host_peers(hosts: &[&TestHost]) {
+    let is_joined =
+        |host: &&TestHost| has_link(host) && host.peers("lan").map(|p| p.len()) == Some(2 * hosts.len() - 2);
+    until("the hosts are each other's peers", || hosts.iter().all(is_joined));
+}
+
+#[test]
+fn overlay_access_survives_restarts_outages_and_lost_records() {
+    let cluster = overlay_with_access(3);
+    let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
+    let (before, deleted) = (host_addresses(b), b.kernel.counts().links_deleted);
+    b.disconnect_store();
+    b.restart();
+    await_host_peers(&[a, b, c]);
+    b.reconnect_store();
+    cluster.server.delete(&["shim/"]);
+    until("the records are restored", || cluster.server.keys().iter().filter(|k| k.starts_with("shim/")).count() == 3);
+    await_host_peers(&[a, b, c]);
+    assert_consistent(&cluster);
+    assert_eq!((host_addresses(b), b.kernel.counts().links_deleted), (before, deleted));
+
+    b.stop();
+    c.engine().remove_network("lan").unwrap();
+    b.start();
+    cluster.assert_no_leaks();
+    until("the rules are removed", || cluster.hosts.iter().all(|host| host.kernel.access_rules().links.is_empty()));
+}
+
+#[test]
+fn removed_host_is_no_longer_a_peer_of_an_overlay() {
+    let cluster = overlay_with_access(3);
+    let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
+    b.stop();
+    let is_alive = |h: &model::view::HostView| h.name == b.name && h.status == HostState::Alive;
+    until("b is missing", || !a.engine().hosts().iter().any(is_alive));
+    a.engine().force_remove_host(&b.name).unwrap();
+    await_host_peers(&[a, c]);
+    cluster.assert_claims();
+    b.start();
+    await_host_peers(&[a, b, c]);
+    assert_consistent(&cluster);
+}

@@ -37,6 +37,9 @@ pub const PUBLIC_SOCKET: &str = "public.sock";
 /// File name of the socket in the run directory on which the daemon sends updates to the DNS server.
 pub const NAMES_SOCKET: &str = "names.sock";
 
+/// Default TCP port of `trunkline web`.
+pub const WEB_PORT: u16 = 9680;
+
 /// Maximum size of a request body, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
 

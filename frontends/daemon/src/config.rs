@@ -59,6 +59,8 @@ pub struct Config {
     pub keyring: Option<PathBuf>,
     /// Additional subnets in which networks created by other hosts may assign this host a host access address.
     pub host_access: Vec<IpNet>,
+    /// Whether this host joins other hosts' overlays that have host access and private subnets.
+    pub auto_host_access: bool,
     /// Settings for encrypted overlays.
     pub wireguard: engine::WireguardConfig,
     /// Whether root on other hosts may capture the packets of this host's containers.
@@ -166,6 +168,7 @@ impl Config {
         let join = layers.get(|l| &l.join).map(join).transpose()?;
         let keyring = layers.get(|l| &l.keyring).map(|s| readable("keyring", s)).transpose()?;
         let host_access = layers.get(|l| &l.host_access).map(parse_host_access).transpose()?;
+        let auto_host_access = layers.get(|l| &l.auto_host_access).map(|s| s.parse("auto_host_access", boolean));
         let pool = layers.get(|l| &l.egress_pool).map(|s| s.parse("egress_pool", egress_pool)).transpose()?;
         let metrics = layers.get(|l| &l.metrics).map(|s| s.parse("metrics", address::listener)).transpose()?;
         let metrics_endpoints = layers.get(|l| &l.metrics_endpoints).map(|s| s.parse("metrics_endpoints", count));
@@ -202,6 +205,7 @@ impl Config {
             join: join.map(|s| s.value).unwrap_or_default(),
             keyring: keyring.map(|s| s.value),
             host_access: host_access.unwrap_or_default(),
+            auto_host_access: auto_host_access.transpose()?.is_none_or(|s| s.value),
             wireguard,
             remote_capture: remote_capture.is_some_and(|s| s.value),
             egress_pool: pool.map(|s| s.value),

@@ -100,6 +100,8 @@ impl Metrics {
         let findings = FindingCode::ALL.iter().map(|code| (labels([("code", code.as_str())]), count(code)));
         scrape.gauges("trunkline_findings", "Number of findings for this host, by code.", findings);
         scrape.gauge("trunkline_overlays", "Number of overlay networks active on this host.", gauges.overlays);
+        let help = "Number of overlay networks on which this host has its own address.";
+        scrape.gauge("trunkline_host_access_overlays", help, gauges.host_access_overlays);
         scrape.gauge("trunkline_peers", "Number of remote endpoints in this host's active overlays.", gauges.peers);
         scrape.gauge("trunkline_unsettled", "Endpoint deletions not yet written to the store.", gauges.held);
         let hosts = engine.cached_hosts();

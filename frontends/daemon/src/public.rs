@@ -158,6 +158,7 @@ impl Redact for NetworkView {
             labels: BTreeMap::new(),
             options: BTreeMap::new(),
             host_addresses: self.host_addresses,
+            remote_host_addresses: self.remote_host_addresses,
             name_servers: self.name_servers,
             endpoints: self.endpoints.redact(),
             health: self.health.redact(),

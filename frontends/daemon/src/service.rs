@@ -169,6 +169,13 @@ struct Resources {
     gossip: Option<SocketAddr>,
 }
 
+/// Returns the ports on which this host may serve Trunkline or its store, apart from those that the engine knows.
+fn closed_host_ports(config: &Config) -> Vec<u16> {
+    let metrics = config.metrics.iter().map(|metrics| metrics.value).filter(|address| !address.ip().is_loopback());
+    let own = [cluster::CLUSTER_PORT, cluster::STORE_PORT, cluster::PEER_PORT, api::WEB_PORT];
+    metrics.map(|address| address.port()).chain(own).chain(config.store.default_ports().iter().copied()).collect()
+}
+
 fn serve(
     config: &Config,
     resources: Resources,
@@ -181,6 +188,8 @@ fn serve(
     let mut settings = EngineConfig::new(&config.run_dir);
     settings.store_name = config.store.address.to_string();
     settings.host_access.clone_from(&config.host_access);
+    settings.auto_host_access = config.auto_host_access;
+    settings.closed_host_ports = closed_host_ports(config);
     settings.egress_pool = config.egress_pool;
     settings.wireguard.clone_from(&config.wireguard);
     settings.signer.clone_from(&resources.signer);

@@ -12,7 +12,7 @@ pub struct Flags {
         env = "TRUNKLINE_WEB_LISTEN",
         hide_env_values = true,
         value_name = "IP:PORT",
-        default_value = "127.0.0.1:9680"
+        default_value_t = SocketAddr::from(([127, 0, 0, 1], api::WEB_PORT))
     )]
     pub listen: SocketAddr,
     /// DNS names under which browsers reach the server, separated by commas. IP addresses, `localhost` and this host's

@@ -362,6 +362,20 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.update_egress_sources(bridge, add, remove)
     }
 
+    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error> {
+        self.alive()?;
+        self.inner.update_host_clients(bridge, add, remove)
+    }
+
+    fn restrict_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<(), Error> {
+        self.step("restrict host access", || self.inner.restrict_host_access(rules))
+    }
+
+    fn inspect_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<EgressStatus, Error> {
+        self.alive()?;
+        self.inner.inspect_host_access(rules)
+    }
+
     fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error> {
         self.alive()?;
         self.inner.delete_stale_flows(rules, active)

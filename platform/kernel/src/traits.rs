@@ -7,6 +7,7 @@ use plan::{
     Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route,
     egress::EgressRules,
     firewall::{self, Drops, Element},
+    overlay_access::AccessRules,
     wireguard,
 };
 use std::{
@@ -425,6 +426,17 @@ pub trait Kernel: Send + Sync {
     /// Changes [`EgressRules::sources`] in the installed rules, which is much faster than replacing them. Fails if the
     /// rules or a source to remove are missing.
     fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error>;
+
+    /// Works like [`Kernel::update_egress_sources`], but changes [`EgressRules::host_clients`].
+    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error>;
+
+    /// Installs the rules for the host's interfaces on overlays, replacing any earlier ones. Idempotent.
+    ///
+    /// Also adds accept rules to other firewalls, as [`Kernel::masquerade`] does. Runs `nft` and `iptables`.
+    fn restrict_host_access(&self, rules: &AccessRules) -> Result<(), Error>;
+
+    /// Reports missing [`Kernel::restrict_host_access`] rules and foreign rules that block forwarding. Changes nothing.
+    fn inspect_host_access(&self, rules: &AccessRules) -> Result<EgressStatus, Error>;
 
     /// Deletes the connection tracking entries that contradict the published ports in `rules`, and those of all
     /// containers on the bridge whose address is not in `active`. Reads the host's whole table.

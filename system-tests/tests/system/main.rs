@@ -31,6 +31,7 @@ mod engine_lazy;
 mod explain;
 mod fixtures;
 mod gossip;
+mod host_access;
 mod hostile;
 mod hosts;
 mod idle_cost;

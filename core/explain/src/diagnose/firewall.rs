@@ -85,6 +85,11 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
             format!("The rule enforces network policy. Run `trunkline check` and `trunkline policy ls` on {host}")
         }
         None if !block.is_ours => format!("Allow the traffic in the firewall of {}", case.name(site)),
+        None if block.location.contains("trunkline-host-access") => {
+            "Host access admits only traffic between the overlay and the host's address on it, and never to the ports \
+             of the store or of Trunkline"
+                .into()
+        }
         None => "The rule is part of Trunkline's isolation of networks. Put both sides on one network, or publish the \
                  port, and send only from assigned addresses"
             .into(),

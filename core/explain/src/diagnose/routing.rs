@@ -37,11 +37,19 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
     let is_own_host = site.space == Space::Host && site.host == endpoint.host && endpoint.egress.is_some();
     let is_addressed = endpoint.addresses.iter().any(|own| own.addr() == leg.flow.destination.ip());
     let enters = leg.trail.iter().any(|hop| hop.at.site.space == Space::Overlay(endpoint.network_id.clone()));
-    let is_separate = leg.case.inventory.is_overlay(&endpoint.network_id) && !leg.from.is_on(&endpoint.network_id);
+    let (inventory, id) = (leg.case.inventory, &endpoint.network_id);
+    let is_separate = inventory.is_overlay(id) && !leg.from.is_on(id) && !inventory.has_host_access(leg.from, id);
     (is_separate && is_addressed && !is_own_host && !enters).then(|| {
         let summary = format!("{from} is not connected to overlay {network}, which {to} is on");
-        Step::failed(StepKind::Route, Cause::Isolated, leg.case.place(site), summary)
-            .with_fix(format!("Connect both to one network, or publish the port of {to} and use its host's address"))
+        let publish = format!("publish the port of {to} and use its host's address");
+        let fix = match (&site.space, inventory.network(id).is_some_and(|view| view.settings.host_access)) {
+            (Space::Host, false) => {
+                format!("Run `trunkline network update {network} -o host_access=true`, or {publish}")
+            }
+            (Space::Host, true) => format!("Run `trunkline check` on {from}, and see its auto_host_access setting"),
+            _ => format!("Connect both to one network, or {publish}"),
+        };
+        Step::failed(StepKind::Route, Cause::Isolated, leg.case.place(site), summary).with_fix(fix)
     })
 }
 

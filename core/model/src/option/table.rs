@@ -83,11 +83,11 @@ pub const TABLE: &[DriverOption] = &[
     DriverOption {
         key: "host_access",
         alias: None,
-        drivers: MACVLAN,
+        drivers: &["macvlan", "overlay"],
         values: "true|false",
         default: Some("false"),
-        help: "Allow traffic between the host and its containers. The host uses an IP address from the network for \
-               this. Requires a parent and `macvlan_mode=bridge`, and cannot be combined with `dhcp`",
+        help: "Allow traffic between hosts and containers. Each host uses an IP address from the network for this. On \
+               macvlan, it requires a parent and `macvlan_mode=bridge`, and cannot be combined with `dhcp`",
     },
     DriverOption {
         key: "ipvlan_mode",

@@ -162,6 +162,8 @@ fn host_access_needs_bridge_mode_and_a_parent() {
         assert!(request.resolve().is_err());
     }
     assert!(spec("macvlan", &[("host_access", "true"), ("parent", "eth0")]).resolve().unwrap().settings.host_access);
+    let overlay = spec("overlay", &[("host_access", "true")]).resolve().unwrap();
+    assert_eq!(overlay.settings.required_features(), [crate::Network::OVERLAY_HOST_ACCESS]);
 }
 
 #[test]

@@ -100,6 +100,11 @@ pub(crate) fn refresh_egress_rules(manager: &EgressManager, cx: &Context) {
     }
 }
 
+/// Updates the routes and rules for local containers after this host joined or left their overlay.
+pub(crate) fn follow_host_access(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
+    if is_egress_needed(cx) { ensure_egress_bridge(manager, cx, true) } else { Ok(()) }
+}
+
 /// Returns the bridge's desired state and the operations to reach it, or `None` if it is up to date.
 fn bridge_delta(manager: &EgressManager, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
     let observed = observe_bridge(cx)?;
@@ -134,8 +139,11 @@ pub(super) fn bridge_drift(
 
 /// Returns the host routes to an endpoint's overlay addresses, which its published ports need.
 ///
-/// Skips addresses that are local to the host or on another directly connected network.
+/// Skips addresses that are local to the host or on another directly connected network, including the overlay itself.
 pub(super) fn inbound_routes(cx: &Context, endpoint: &Endpoint) -> Vec<Route> {
+    if !cx.registry.lock().host_addresses(&endpoint.network).is_empty() {
+        return Vec::new();
+    }
     let is_on_link = |route: &Route| {
         let existing = cx.kernel.route_to(route.destination.addr()).ok().flatten();
         existing.is_some_and(|existing| {

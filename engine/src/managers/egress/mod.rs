@@ -7,7 +7,7 @@ mod hooks;
 pub(crate) mod link;
 mod pool;
 pub(crate) mod published_ports;
-mod rules;
+pub(crate) mod rules;
 mod state;
 pub(crate) mod subnets;
 mod update;

@@ -7,7 +7,7 @@ use crate::managers::egress::state::SourcesByContainer;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 use ipnet::IpNet;
-use model::{Driver, MacAddr, NamespaceId, Network};
+use model::{Driver, Endpoint, MacAddr, NamespaceId, Network};
 use plan::egress::EgressRules;
 use plan::overlay::{gateway_neighbours, gateway_routes};
 use plan::{Neighbour, Route};
@@ -36,6 +36,8 @@ pub(super) fn desired_rules(
         prefixes,
         closed_ports: closed_ports(cx, registry),
         closed_servers: cx.this_host.store_servers.iter().flat_map(ports).collect(),
+        host_clients: host_clients(registry, &containers),
+        closed_host_ports: closed_host_ports(cx, registry),
         published: publications(registry),
         sources: containers.values().flatten().copied().collect(),
     };
@@ -44,10 +46,10 @@ pub(super) fn desired_rules(
 
 /// Returns the gossip port and the VXLAN or WireGuard port of every overlay, so that containers cannot inject frames
 /// into other hosts or take over a tunnel's flows. All hosts are assumed to use the same ports.
-pub(super) fn closed_ports(cx: &Context, registry: &Registry) -> BTreeSet<u16> {
+pub(crate) fn closed_ports(cx: &Context, registry: &Registry) -> BTreeSet<u16> {
     // Block a port below 1024 only if its overlay is in use locally. Otherwise a forged record could block a well-known
     // service.
-    let is_closed = |network: &Network, port: u16| port >= 1024 || registry.endpoints.count_on(&network.id) > 0;
+    let is_closed = |network: &Network, port: u16| port >= 1024 || registry.is_on(&network.id);
     let overlay = |network: &Network| match network.settings.driver {
         _ if network.settings.encrypted => Some(cx.this_host.wireguard.port),
         Driver::Overlay { port, .. } => Some(port).filter(|port| is_closed(network, *port)),
@@ -56,6 +58,26 @@ pub(super) fn closed_ports(cx: &Context, registry: &Registry) -> BTreeSet<u16> {
     let gossip = cx.this_host.address().gossip.map(|address| address.port());
     let fixed = cx.this_host.closed_ports.iter().copied().chain([VXLAN_PORT, GOSSIP_PORT]);
     registry.networks.values().filter_map(overlay).chain(gossip).chain(fixed).collect()
+}
+
+/// Returns the ports of this host that stay closed with host access, in addition to [`closed_ports`].
+pub(crate) fn closed_host_ports(cx: &Context, registry: &Registry) -> BTreeSet<u16> {
+    // Any host may run a server that its own daemon does not list. A well-known port of a remote store, such as 443,
+    // probably belongs to another service here.
+    let may_be_local = |server: &&SocketAddr| {
+        server.port() >= 1024 || server.ip().is_loopback() || registry.addresses.excluded().is_local(server.ip())
+    };
+    let store = cx.this_host.store_servers.iter().filter(may_be_local).map(SocketAddr::port);
+    store.chain(cx.this_host.closed_host_ports.iter().copied()).chain([cx.this_host.wireguard.port]).collect()
+}
+
+/// Returns the MAC addresses of the egress interfaces in those `containers` that have egress on an overlay with host
+/// access. A container on several overlays may reach the host through any of its interfaces.
+pub(super) fn host_clients(registry: &Registry, containers: &SourcesByContainer) -> BTreeSet<MacAddr> {
+    let has_access = |e: &&Endpoint| !e.egress.is_empty() && !registry.host_addresses(&e.network).is_empty();
+    let clients =
+        containers.iter().filter(|(namespace, _)| registry.endpoints.inside(namespace).iter().any(has_access));
+    clients.flat_map(|(_, sources)| sources).map(|source| source.mac).collect()
 }
 
 /// Returns the egress and overlay addresses that the egress interfaces in each of `namespaces` may send from.

@@ -6,14 +6,14 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::egress::published_ports::save_published_ports;
-use crate::managers::egress::rules::{closed_ports, desired_rules, sources};
+use crate::managers::egress::rules::{closed_ports, desired_rules, host_clients, sources};
 use crate::managers::egress::state::{FirewallState, User};
 use crate::registry::Registry;
 use crate::registry::index::Key;
 use crate::registry::mirror::Difference;
 use ipnet::IpNet;
 use kernel::Netns;
-use model::{Endpoint, LinkName};
+use model::{Endpoint, LinkName, MacAddr};
 use parking_lot::MutexGuard;
 use plan::egress::EgressRules;
 use plan::{Neighbour, Op, SysctlFamily};
@@ -80,6 +80,7 @@ fn update_sources(
 ) -> Result<bool, Error> {
     let desired =
         sources(&registry, changes.removed.values().chain(changes.added.values()).map(|user| &user.namespace));
+    let clients = host_clients(&registry, &desired);
     drop(registry);
     let Some(rules) = &mut firewall.rules else { return Ok(false) };
     let before: BTreeSet<Neighbour> = desired.keys().filter_map(|id| firewall.sources.remove(id)).flatten().collect();
@@ -95,13 +96,29 @@ fn update_sources(
     remove_entries(cx, changes)?;
     let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
     let is_updated = forwarded == families(rules)
-        && (before == after || cx.kernel.update_egress_sources(&bridge, &added, &removed).is_ok());
+        && (before == after || cx.kernel.update_egress_sources(&bridge, &added, &removed).is_ok())
+        && update_host_clients(cx, &bridge, rules, &before, &clients);
     if !changes.removed.is_empty() {
         addresses_of(changes.removed.values()).for_each(|address| _ = firewall.active.remove(&address));
         delete_stale_flows(cx, rules, &firewall.active);
     }
     firewall.active.extend(addresses_of(changes.added.values()));
     Ok(is_updated)
+}
+
+/// Lets only `clients` reach the host, among the containers that had the sources `before` or are new. Returns `false`
+/// if the rules must be replaced instead.
+fn update_host_clients(
+    cx: &Context,
+    bridge: &LinkName,
+    rules: &mut EgressRules,
+    before: &BTreeSet<Neighbour>,
+    clients: &BTreeSet<MacAddr>,
+) -> bool {
+    let former = before.iter().map(|source| source.mac).filter(|mac| !clients.contains(mac));
+    let removed: Vec<MacAddr> = former.filter(|mac| rules.host_clients.remove(mac)).collect();
+    let added: Vec<MacAddr> = clients.iter().copied().filter(|mac| rules.host_clients.insert(*mac)).collect();
+    added.is_empty() && removed.is_empty() || cx.kernel.update_host_clients(bridge, &added, &removed).is_ok()
 }
 
 /// Installs `rules`. `released` says whether an egress address may have lost its endpoint.

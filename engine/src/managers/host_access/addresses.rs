@@ -1,13 +1,14 @@
 //! Allocates and stores the addresses of host-access interfaces.
 //!
 //! On a single host, the addresses are part of the network record. With a shared store, each host writes a record
-//! (`shim/<nid>/<hid>/`) and claims when it attaches its first endpoint, and they are deleted with the network or by
-//! `host rm`. IPAM treats these claims as foreign: no local endpoint owns them, and the store watch releases them.
+//! (`shim/<nid>/<hid>/`) and claims when it attaches its first endpoint or joins an overlay, and they are deleted with
+//! the network or by `host rm`. IPAM treats these claims as foreign: no local endpoint owns them, and the store watch
+//! releases them.
 
 use crate::context::Context;
 use crate::locks::{Lock, LockGuard};
-use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::permission::{authorize_host_access, is_created_locally};
+use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use crate::managers::probe::addresses::reprobe_next;
 use crate::registry::Registry;
 use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
@@ -17,7 +18,7 @@ use crate::schema::rewrite::rewritten;
 use crate::schema::{SNAPSHOT, host_addresses};
 use crate::{Error, schema};
 use ipam::Family;
-use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
+use model::{ErrorCode, HostId, Network, NetworkId};
 use std::net::IpAddr;
 use store::{Entry, Txn};
 
@@ -38,20 +39,36 @@ pub(crate) fn cache_host_addresses(
     commit_to(&*cx.local, "save the host-access address of network", network.short(), txn)
 }
 
-/// Builds a transaction that writes a host-access record and its address claims.
-fn put(network: &Network, host: &HostId, addresses: &[IpAddr], endpoint: &Endpoint) -> Txn {
-    addresses.iter().fold(put_record(network, host, addresses, endpoint), |txn, address| {
+/// Extends `txn` to write a host-access record and its address claims.
+fn put(txn: Txn, network: &Network, host: &HostId, addresses: &[IpAddr]) -> Txn {
+    addresses.iter().fold(put_record(txn, network, host, addresses), |txn, address| {
         let key = schema::claim_key(network, *address);
         txn.absent(key.clone()).put(key, owner(&network.id, host))
     })
 }
 
-/// Builds a transaction that writes a host-access record without claims.
-///
-/// The transaction requires `endpoint` to exist, which guarantees that the network is not being removed.
-fn put_record(network: &Network, host: &HostId, addresses: &[IpAddr], endpoint: &Endpoint) -> Txn {
+/// Extends `txn` to write a host-access record without claims.
+fn put_record(txn: Txn, network: &Network, host: &HostId, addresses: &[IpAddr]) -> Txn {
     let key = key(&network.id, host);
-    Txn::new().exists(schema::endpoint_key(endpoint)).absent(key.clone()).put(key, record(addresses))
+    txn.absent(key.clone()).put(key, record(addresses))
+}
+
+/// Starts a transaction that fails if `network` is being removed. Returns `None` if this host needs no record on it, or
+/// while the store is not synchronized.
+fn unless_removed(cx: &Context, network: &Network) -> Result<Option<Txn>, store::Error> {
+    if cx.registry.lock().sync.first_pending() || cx.records.outage().is_some() {
+        return Ok(None);
+    }
+    if network.settings.driver.is_overlay() {
+        let entry = cx.store.get(&schema::network_key(&network.id));
+        let entry = entry.inspect_err(|error| cx.records.report_failure(error))?;
+        let is_live = |entry: &Entry| schema::read::<Network>(&entry.key, &entry.value).is_ok_and(|n| !n.in_delete);
+        return Ok(entry.filter(is_live).map(|entry| Txn::new().unchanged(entry.key, entry.revision)));
+    }
+    // A network that has an endpoint cannot be removed.
+    let registry = cx.registry.lock();
+    let recorded = registry.endpoints.on(&network.id).into_iter().find(|e| registry.endpoints.written(&e.id).is_some());
+    Ok(recorded.map(|endpoint| Txn::new().exists(schema::endpoint_key(endpoint))))
 }
 
 /// Chooses one address per enabled address family and reserves it in IPAM.
@@ -175,29 +192,29 @@ fn release_in_registry(registry: &mut Registry, network: &Network) {
 /// Takes the lock required to create, change or remove a network's host-access interface.
 ///
 /// Check whether the interface is needed only after locking.
-pub(super) fn lock_host_access<'a>(cx: &'a Context, network: &NetworkId) -> LockGuard<'a> {
+pub(crate) fn lock_host_access<'a>(cx: &'a Context, network: &NetworkId) -> LockGuard<'a> {
     cx.locks.take([Lock::HostAccessLink(network.clone())])
 }
 
 /// Allocates this host's addresses on `network` in the shared store, if it needs them and has none.
-pub(super) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+pub(crate) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if !manager.needs_record(network) {
         return Ok(());
     }
     for _ in 0..MAX_ATTEMPTS {
-        let endpoint = {
-            let registry = cx.registry.lock();
-            recorded_endpoint(cx, &registry, network).filter(|_| !manager.has_record(&network.id))
-        };
-        let Some(endpoint) = endpoint else { return Ok(()) };
+        if manager.has_record(&network.id) {
+            return Ok(());
+        }
+        let failed = || Error::store("allocate the host-access address of network", &network.name);
+        let Some(txn) = unless_removed(cx, network).map_err(failed())? else { return Ok(()) };
         // An update can enable host access after the checks that precede a network's first use.
-        if network.history.generation > 0 && !is_created_locally(cx, network)? {
+        if uses_macvlan(network) && network.history.generation > 0 && !is_created_locally(cx, network)? {
             authorize_host_access(&manager.probe, cx, network)?;
         } else {
             reprobe_next(&manager.probe, cx, network)?;
         }
         let addresses = choose(&mut cx.registry.lock(), network)?;
-        let committed = cx.store.commit(put(network, &cx.this_host.id, &addresses, &endpoint));
+        let committed = cx.store.commit(put(txn, network, &cx.this_host.id, &addresses));
         let Err(error) = committed else {
             // Save the addresses before creating the interface, so that it can be found after a restart.
             cache_host_addresses(cx, &network.id, Some(&addresses))?;
@@ -205,13 +222,13 @@ pub(super) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network
             return Ok(());
         };
         cx.records.report_failure(&error);
-        let error = Error::store("allocate the host-access address of network", &network.name)(error);
+        let error = failed()(error);
         let other = error.conflicting_key().map(str::to_owned);
         release_chosen(&mut cx.registry.lock(), network, &addresses, other.as_deref());
         match other {
             None => return Err(error),
-            // The address was claimed concurrently, so try the next one.
-            Some(key) if key.starts_with(schema::CLAIMS) => {}
+            // The address was claimed or the network was changed concurrently, so try again.
+            Some(key) if key.starts_with(schema::CLAIMS) || key.starts_with(schema::NETWORKS) => {}
             // A stale record exists, left by a crash or written by another host.
             Some(key) if key.starts_with(schema::HOST_ACCESS) => delete_stale_record(cx, network, &key)?,
             // The endpoint was removed, so host access is no longer needed.
@@ -253,10 +270,7 @@ pub(super) fn restore_record(
     cx: &Context,
     network: &Network,
 ) -> Result<bool, store::Error> {
-    let (addresses, endpoint) = {
-        let registry = cx.registry.lock();
-        (manager.addresses(network), recorded_endpoint(cx, &registry, network))
-    };
+    let addresses = manager.addresses(network);
     if addresses.is_empty() {
         return Ok(false);
     }
@@ -266,10 +280,10 @@ pub(super) fn restore_record(
     if stored.is_some_and(|entry| entry.value == record(&addresses)) {
         return Ok(true);
     }
-    // During an outage, no endpoint counts as recorded. The resync after it detects the missing record again.
-    let Some(endpoint) = endpoint else { return Ok(cx.records.outage().is_some()) };
+    // The resync after an outage detects the missing record again.
+    let Some(txn) = unless_removed(cx, network)? else { return Ok(cx.records.outage().is_some()) };
     let owner = owner(&network.id, &cx.this_host.id);
-    let mut txn = put_record(network, &cx.this_host.id, &addresses, &endpoint);
+    let mut txn = put_record(txn, network, &cx.this_host.id, &addresses);
     for address in &addresses {
         let key = schema::claim_key(network, *address);
         txn = match cx.store.get(&key)? {
@@ -287,13 +301,6 @@ pub(super) fn restore_record(
     }
 }
 
-/// Returns a local endpoint on `network` that is in the store. Returns `None` while the store is not synchronized.
-fn recorded_endpoint(cx: &Context, registry: &Registry, network: &Network) -> Option<Endpoint> {
-    let local = registry.endpoints.on(&network.id);
-    let recorded = local.into_iter().find(|e| registry.endpoints.written(&e.id).is_some()).cloned();
-    recorded.filter(|_| !registry.sync.first_pending() && cx.records.outage().is_none())
-}
-
 /// Releases the host-access addresses of all hosts on a network that is being removed.
 pub(crate) fn release_host_access_for_network(
     manager: &HostAccessManager,
@@ -304,7 +311,7 @@ pub(crate) fn release_host_access_for_network(
     if !manager.needs_record(network) && network.history.generation == 0 {
         return Ok(());
     }
-    let prefix = format!("{}{}/", schema::HOST_ACCESS, network.id);
+    let prefix = host_addresses::prefix(&network.id);
     let (entries, _) = cx.store.list(&prefix).map_err(Error::store("list", &prefix))?;
     delete_records(cx, &entries, std::slice::from_ref(network), None)
 }
@@ -346,8 +353,12 @@ pub(crate) fn missing_host_access_records(
     let held = manager.records();
     let missing = held.iter().filter(|(id, _)| !present.contains(key(id, &cx.this_host.id).as_str()));
     let txn = |(id, addresses): (&NetworkId, &Vec<IpAddr>)| {
-        let endpoint = (*registry.endpoints.on(id).first()?).clone();
-        Some(put(registry.networks.get(id)?, &cx.this_host.id, addresses, &endpoint))
+        let network = registry.networks.get(id)?;
+        let required = match network.settings.driver.is_overlay() {
+            true => schema::network_key(id),
+            false => schema::endpoint_key(registry.endpoints.on(id).first()?),
+        };
+        Some(put(Txn::new().exists(required), network, &cx.this_host.id, addresses))
     };
     missing.filter_map(txn).collect()
 }

@@ -3,12 +3,12 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::host_drift_problem;
-use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{clear_addresses, lock_host_access};
 use crate::managers::host_access::link::{
     host_access_drift, remove_link, repair_host_access_links, restore_host_access, update_host_access_routes,
 };
 use crate::managers::host_access::update::update_host_access;
+use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
@@ -20,15 +20,19 @@ use store::EventKind;
 
 impl Manager for HostAccessManager {
     fn subscription(&self) -> Option<Subscription> {
-        Some(|host, network| network.filter(|n| n.settings.host_access).map(|n| host_addresses::key(&n.id, host)))
+        // On an overlay, the other hosts are peers.
+        Some(|host, network| match network.filter(|network| network.settings.host_access)? {
+            network if network.settings.driver.is_overlay() => Some(host_addresses::prefix(&network.id)),
+            network => Some(host_addresses::key(&network.id, host)),
+        })
     }
 
     fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.host_access { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
+        if uses_macvlan(network) { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.host_access { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
+        if uses_macvlan(network) { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
     }
 
     fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
@@ -78,7 +82,7 @@ impl Manager for HostAccessManager {
             KernelEvent::LinkGone { name, .. } => plan::host_access_name(network) == *name,
             _ => false,
         };
-        if cx.registry.lock().ready_networks().any(|network| network.settings.host_access && is_affected(network)) {
+        if cx.registry.lock().ready_networks().any(|network| uses_macvlan(network) && is_affected(network)) {
             repair_host_access_links(self, cx);
         }
         Vec::new()
@@ -89,7 +93,7 @@ impl Manager for HostAccessManager {
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
-        let lacks_record = self.needs_record(network) && !self.has_record(&network.id);
+        let lacks_record = uses_macvlan(network) && self.needs_record(network) && !self.has_record(&network.id);
         if lacks_record && !cx.registry.lock().ready_endpoints(&network.id).is_empty() {
             restore_host_access(self, cx, &network.id);
         }

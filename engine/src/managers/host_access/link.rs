@@ -5,8 +5,8 @@ use crate::context::Context;
 use crate::host::drift::{Drift, drifts, host_drift, log_repair};
 use crate::host::links::{apply_skipping_existing_routes, entry_ops, remove_host_link};
 use crate::locks::Lock;
-use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{claim_addresses, clear_addresses, lock_host_access, restore_record};
+use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use kernel::Netns;
 use model::{Endpoint, Network, NetworkId};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
@@ -31,6 +31,9 @@ pub(crate) fn ensure_host_access_link(
     cx: &Context,
     network: &Network,
 ) -> Result<(), Error> {
+    if network.settings.driver.is_overlay() {
+        return Ok(());
+    }
     let _guard = lock_host_access(cx, &network.id);
     let failed = || Error::kernel("set up host access to network", &network.name);
     // The caller's copy may predate an update.
@@ -117,7 +120,7 @@ pub(super) fn restore_host_access(manager: &HostAccessManager, cx: &Context, net
     }
 }
 
-pub(super) fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> {
+pub(crate) fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> {
     remove_host_link(cx, plan::host_access_tag(&network.id), &plan::host_access_name(network))
 }
 
@@ -125,7 +128,7 @@ pub(super) fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> 
 pub(crate) fn host_access_plan(manager: &HostAccessManager, cx: &Context, network: &Network) -> Option<LinkPlan> {
     let registry = cx.registry.lock();
     let addresses = manager.addresses(network);
-    if !network.settings.host_access || addresses.is_empty() {
+    if !uses_macvlan(network) || addresses.is_empty() {
         return None;
     }
     let local = registry.endpoints.on(&network.id).into_iter().flat_map(|e| e.ep_iface.addresses());
@@ -149,8 +152,7 @@ pub(crate) fn create_host_access_link(
 
 /// Returns the host-access interfaces that differ from their desired state.
 pub(super) fn host_access_drift(manager: &HostAccessManager, cx: &Context) -> Result<Vec<(Network, Drift)>, Error> {
-    let networks: Vec<Network> =
-        cx.registry.lock().ready_networks().filter(|n| n.settings.host_access).cloned().collect();
+    let networks: Vec<Network> = cx.registry.lock().ready_networks().filter(|n| uses_macvlan(n)).cloned().collect();
     host_drift(
         cx,
         networks.into_iter().filter_map(|n| host_access_plan(manager, cx, &n).map(|plan| (n, plan))).collect(),

@@ -1,4 +1,6 @@
 //! Gives the host its own interface and addresses on networks with `host_access`, so that it can reach containers.
+//!
+//! On overlays, this manager only provides the addresses, and [`crate::managers::overlay_access`] connects the host.
 
 pub(crate) mod addresses;
 mod hooks;
@@ -55,6 +57,7 @@ impl HostAccessManager {
     /// Sets or clears the per-host addresses on `network`, which stays watched while it has any.
     pub(crate) fn set_addresses(&self, cx: &Context, network: &NetworkId, addresses: Option<Vec<IpAddr>>) {
         let mut registry = cx.registry.lock();
+        registry.overlay_hosts.set_local(network, addresses.clone());
         if let Some(addresses) = addresses {
             registry.sync.pin(network);
             self.addresses.lock().insert(network.clone(), addresses);
@@ -72,4 +75,9 @@ impl HostAccessManager {
     fn needs_record(&self, network: &Network) -> bool {
         network.settings.host_access && self.layout == AddressLayout::PerHost
     }
+}
+
+/// Returns whether the host reaches `network` through a macvlan interface on its parent.
+fn uses_macvlan(network: &Network) -> bool {
+    network.settings.host_access && !network.settings.driver.is_overlay()
 }

@@ -2,9 +2,9 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::host_access::HostAccessManager;
 use crate::managers::host_access::addresses::{allocate_in_network, lock_host_access, release_addresses};
 use crate::managers::host_access::link::{ensure_host_access_link, remove_link};
+use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use crate::schema::access::commit_to;
 use crate::schema::origin::delete_origin_marker;
 use model::Network;
@@ -28,7 +28,7 @@ pub(super) fn update_host_access(
         (true, true) => allocate_in_network(manager, cx, network.clone(), Vec::new())?,
         (true, false) if is_unused => return Ok(()),
         // Only a new interface inherits the parent's MTU.
-        (false, _) if previous.settings.mtu.is_some() && network.settings.mtu.is_none() => {
+        (false, _) if uses_macvlan(network) && previous.settings.mtu.is_some() && network.settings.mtu.is_none() => {
             let _guard = lock_host_access(cx, &network.id);
             remove_link(cx, network)?;
         }

@@ -24,7 +24,8 @@ pub(crate) fn check_overlay(
     // Skip reserved endpoints, which have no interface yet.
     let reserved = |e: &&Endpoint| handoff_stage(cx, &e.id) == Some(Stage::Reserved);
     let endpoints: Vec<&Endpoint> = endpoints.iter().filter(|e| !reserved(e)).collect();
-    if !network.settings.driver.is_overlay() || endpoints.is_empty() {
+    let is_unused = || endpoints.is_empty() && cx.registry.lock().host_addresses(&network.id).is_empty();
+    if !network.settings.driver.is_overlay() || is_unused() {
         return Ok(Vec::new());
     }
     let finding = |code, problem: String| {

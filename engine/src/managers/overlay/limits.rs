@@ -36,10 +36,10 @@ pub(crate) fn current_mtu_warnings(cx: &Context, network: &Network) -> Vec<Strin
     mtu_warnings(&cx.registry.lock(), &cx.this_host.id, network)
 }
 
-/// Returns the MTU findings of all overlays that have local endpoints.
+/// Returns the MTU findings of all overlays that this host is on.
 pub(crate) fn mtu_findings(cx: &Context) -> Vec<Finding> {
     let registry = cx.registry.lock();
-    let used = registry.networks.values().filter(|n| registry.endpoints.count_on(&n.id) > 0);
+    let used = registry.networks.values().filter(|n| registry.is_on(&n.id));
     used.flat_map(|n| {
         mtu_warnings(&registry, &cx.this_host.id, n)
             .into_iter()

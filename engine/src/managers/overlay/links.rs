@@ -66,9 +66,16 @@ pub(crate) fn dry_run_commands(
     let mut commands =
         vec!["# when the first endpoint is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
     commands.extend(segment_plans(manager, cx, network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
-    commands.push(format!("# for each endpoint (the first one is shown, in namespace {sandbox}):"));
     let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
     let overlay_ns = (PathBuf::from(&overlay), namespace);
+    if let Some([link, port]) =
+        plan::overlay_access::links(network, &network.host_access_addresses, overlay_ns.clone(), mtu)
+    {
+        commands.push("# for host access:".to_owned());
+        commands.extend(plan::commands(&plan::delta(&link, None), &link.link, None));
+        commands.extend(show(&port, &overlay));
+    }
+    commands.push(format!("# for each endpoint (the first one is shown, in namespace {sandbox}):"));
     commands.extend(show(&plan::overlay::endpoint(network, endpoint, Some(&overlay_ns), mtu), sandbox));
     commands.extend(plan::overlay::port(network, endpoint, mtu).iter().flat_map(|plan| show(plan, &overlay)));
     Ok(commands)

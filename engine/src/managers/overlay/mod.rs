@@ -5,6 +5,7 @@ mod conflicts;
 mod filters;
 pub(crate) mod gossip;
 mod hooks;
+mod host_peers;
 pub(crate) mod lazy;
 mod lazy_entries;
 pub(crate) mod limits;

@@ -1,4 +1,4 @@
-//! Creates an overlay's namespace for its first local endpoint, and removes it after the last one.
+//! Creates an overlay's namespace for its first local endpoint or for host access, and removes it once it is unused.
 
 use crate::Error;
 use crate::context::Context;
@@ -32,8 +32,10 @@ pub(super) fn segment_plans(
     let registry = cx.registry.lock();
     // The caller's copy may predate an update.
     let network = registry.networks.get(&network.id).unwrap_or(network);
-    plan::overlay::segment(network, source, origin, mtu, &registry.endpoints.on(&network.id))
-        .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))
+    let [mut bridge, vxlan] = plan::overlay::segment(network, source, origin, mtu, &registry.endpoints.on(&network.id))
+        .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))?;
+    bridge.neighbours.extend(plan::overlay_access::neighbours(registry.host_addresses(&network.id)));
+    Ok([bridge, vxlan])
 }
 
 /// Returns the overlay's namespace, creating it with its bridge, VXLAN interface and peers if needed.
@@ -165,7 +167,7 @@ pub(super) fn remove_entries(
 }
 
 /// Removes an overlay's namespace when no endpoint of this host needs it.
-pub(super) fn drop_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
+pub(crate) fn drop_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
     remove_idle_namespace(manager, cx, network).map(drop)
 }
@@ -180,7 +182,7 @@ fn remove_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Netwo
     {
         // Check and unregister atomically. A later attach then finds no namespace and waits for the lock to create one.
         let registry = cx.registry.lock();
-        if registry.endpoints.count_on(&network.id) > 0 {
+        if registry.is_on(&network.id) {
             return Ok(false);
         }
         manager.namespaces.lock().remove(&network.id);
@@ -194,13 +196,13 @@ fn remove_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Netwo
     Ok(true)
 }
 
-/// Repairs the namespace, bridge, VXLAN interface and peer entries of an overlay that has local endpoints.
+/// Repairs the namespace, bridge, VXLAN interface and peer entries of an overlay that this host is on.
 pub(crate) fn reconcile_overlay(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if !network.settings.driver.is_overlay() {
         return Ok(());
     }
     let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    if cx.registry.lock().endpoints.count_on(&network.id) == 0 {
+    if !cx.registry.lock().is_on(&network.id) {
         return Ok(());
     }
     let Some(overlay_ns) =

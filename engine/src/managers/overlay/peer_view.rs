@@ -4,6 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::peers::{is_lazy, overlay_namespace};
+use crate::registry::overlay_hosts::peer_id;
 use model::view::PeerView;
 use model::{ErrorCode, MacAddr, Network};
 use plan::PeerEntry;
@@ -37,10 +38,13 @@ fn peer_views(
     let expects = entries.is_some() && !is_lazy(network);
     let tables = manager.tables.lock();
     let registry = cx.registry.lock();
+    let hosts: BTreeMap<_, _> =
+        registry.overlay_hosts.on(&network.id).filter_map(|(id, _)| Some((peer_id(&network.id, id)?, id))).collect();
     let mut views = Vec::new();
     for (id, peer) in tables.peers(&network.id).into_iter().flat_map(plan::PeerTable::iter) {
         let endpoint = registry.remote.get(id);
-        let host = endpoint.and_then(|e| registry.hosts().get(&e.host)).map(|h| h.host.name.clone());
+        let host = endpoint.map(|endpoint| &endpoint.host).or(hosts.get(id).copied());
+        let host = host.and_then(|host| registry.hosts().get(host)).map(|state| state.host.name.clone());
         let fdb = observed.fdb.remove(&peer.mac);
         for address in &peer.addresses {
             let neighbour = observed.neighbours.remove(address);

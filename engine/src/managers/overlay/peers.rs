@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::overlay::host_peers::apply_host_change;
 use crate::managers::overlay::tables::{PeerSource, PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::registry::Registry;
@@ -182,6 +183,7 @@ pub(super) fn apply_peer_change(
     registry: &Registry,
     change: &Change,
 ) {
+    apply_host_change(manager, tables, registry, change);
     match change {
         Change::RemoteEndpoint { network, id, revision } => {
             match registry.remote.get(id).filter(|e| e.network == *network) {

@@ -82,8 +82,7 @@ fn update(manager: &OverlayManager, cx: &Context, verify: bool) {
 /// Returns a policy with the overlays that have a namespace or are about to get one.
 fn overlays_in_use(manager: &OverlayManager, cx: &Context, registry: &Registry) -> VxlanPolicy {
     let namespaces = manager.namespaces.lock();
-    let is_used =
-        |network: &&Network| namespaces.contains_key(&network.id) || registry.endpoints.count_on(&network.id) > 0;
+    let is_used = |network: &&Network| namespaces.contains_key(&network.id) || registry.is_on(&network.id);
     let mut policy = VxlanPolicy::default();
     for network in registry.networks.values().filter(|network| network.settings.driver.is_overlay()).filter(is_used) {
         let (Driver::Overlay { port, resolution, .. }, Some(vni)) = (network.settings.driver, network.vni) else {

@@ -39,6 +39,11 @@ impl Manager for WireguardManager {
         if network.settings.encrypted { release_tunnel(self, cx, network) } else { Ok(()) }
     }
 
+    fn update_network(&self, cx: &Context, _previous: &Network, network: &Network) -> Result<(), Error> {
+        // Enabling host access puts a host without endpoints on the overlay.
+        self.reconcile_network(cx, network, true)
+    }
+
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if network.settings.encrypted {
             log_cleanup(clean_up(self, cx, Some(&network.id)));

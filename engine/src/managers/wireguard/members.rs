@@ -10,7 +10,7 @@ use std::time::Instant;
 pub(super) struct Members {
     /// The interface, once it has a key and can take peers.
     pub(super) link: Option<WireguardLink>,
-    /// The encrypted overlays that have local endpoints.
+    /// The encrypted overlays that this host is on.
     pub(super) active: BTreeSet<NetworkId>,
     /// The records of all hosts, including this one.
     pub(super) records: BTreeMap<HostId, HostRecord>,
@@ -18,7 +18,7 @@ pub(super) struct Members {
     pub(super) moved: BTreeSet<HostId>,
     /// The hosts that the peers were last configured for, with the time at which each was added or changed its record.
     pub(super) configured: BTreeMap<HostId, Instant>,
-    /// The network and host of each remote endpoint on an encrypted overlay.
+    /// The network and host of each remote endpoint on an encrypted overlay, including hosts' own interfaces.
     endpoints: BTreeMap<EndpointId, (NetworkId, HostId)>,
     /// The number of those endpoints for each network and host.
     counts: BTreeMap<(NetworkId, HostId), usize>,

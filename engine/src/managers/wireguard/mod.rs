@@ -13,7 +13,7 @@ mod peers;
 mod publish;
 pub(crate) mod record;
 mod rotation;
-mod tunnel;
+pub(crate) mod tunnel;
 pub(crate) mod underlay;
 
 use crate::managers::wireguard::key::HostKey;

@@ -6,7 +6,9 @@ use crate::host::addresses::is_valid_peer_address;
 use crate::managers::wireguard::members::Members;
 use crate::managers::wireguard::record::{HostRecord, host_key, host_of, verify_record};
 use crate::registry::change::Change;
+use crate::registry::overlay_hosts::peer_id;
 use crate::schema::keys::log_invalid_record;
+use crate::schema::{self, host_addresses};
 use crate::system::now;
 use model::HostId;
 use plan::wireguard::{Device, PeerConfig, address, peer_changes};
@@ -22,6 +24,13 @@ pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change)
             let is_encrypted = registry.networks.get(network).is_some_and(|network| network.settings.encrypted);
             let endpoint = registry.remote.get(id).filter(|endpoint| is_encrypted && endpoint.network == *network);
             members.set_endpoint(id, endpoint.map(|endpoint| (network.clone(), endpoint.host.clone())))
+        }
+        Change::Record(event) if event.key.starts_with(schema::HOST_ACCESS) => {
+            let Some((network, host)) = host_addresses::parse_key(&event.key) else { return false };
+            let registry = cx.registry.lock();
+            let is_encrypted = registry.networks.get(&network).is_some_and(|network| network.settings.encrypted);
+            let is_member = is_encrypted && registry.overlay_hosts.get(&network, &host).is_some();
+            peer_id(&network, &host).is_some_and(|id| members.set_endpoint(&id, is_member.then_some((network, host))))
         }
         Change::Record(event) => host_of(&event.key).is_some_and(|host| {
             let record = match &event.kind {

@@ -61,11 +61,11 @@ pub(super) fn device_drift(cx: &Context, device: &Device, key: &HostKey) -> Vec<
     set_key.into_iter().chain((device.port != port).then_some(Change::SetPort(port))).collect()
 }
 
-/// Makes the tunnel carry `network`, if it has local endpoints. Does no I/O if it already does.
-pub(super) fn ensure_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Makes the tunnel carry `network`, if this host is on it. Does no I/O if it already does.
+pub(crate) fn ensure_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
     let mut state = manager.tunnel.lock();
     let mut members = manager.members.lock();
-    if state.is_ready && members.active.contains(&network.id) || !has_endpoints(cx, &network.id) {
+    if state.is_ready && members.active.contains(&network.id) || !is_used(cx, &network.id) {
         return Ok(());
     }
     members.active.insert(network.id.clone());
@@ -146,15 +146,15 @@ fn explain(cx: &Context, error: kernel::Error, otherwise: impl FnOnce(kernel::Er
     }
 }
 
-fn has_endpoints(cx: &Context, network: &NetworkId) -> bool {
-    cx.registry.lock().endpoints.count_on(network) > 0
+fn is_used(cx: &Context, network: &NetworkId) -> bool {
+    cx.registry.lock().is_on(network)
 }
 
-/// Returns the encrypted overlays that have local endpoints.
+/// Returns the encrypted overlays that this host is on.
 fn used_networks(cx: &Context) -> Vec<NetworkId> {
     let registry = cx.registry.lock();
     let encrypted = registry.networks.values().filter(|network| network.settings.encrypted);
-    encrypted.map(|network| network.id.clone()).filter(|id| registry.endpoints.count_on(id) > 0).collect()
+    encrypted.map(|network| network.id.clone()).filter(|id| registry.is_on(id)).collect()
 }
 
 /// Returns whether containers that are missing from the registry may be using the tunnel.
@@ -168,10 +168,10 @@ pub(super) fn is_unused(cx: &Context) -> bool {
     transit_namespace(cx).is_some() && used_networks(cx).is_empty() && !may_have_unknown_users(cx)
 }
 
-/// Removes the peers that only `network` needed if it has no local endpoints, or the tunnel if no network has any.
-pub(super) fn release_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Removes the peers that only `network` needed if this host is no longer on it, or the tunnel if it is unused.
+pub(crate) fn release_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
     let mut state = manager.tunnel.lock();
-    if has_endpoints(cx, &network.id) || remove_if_unused(manager, cx, &mut state)? || may_have_unknown_users(cx) {
+    if is_used(cx, &network.id) || remove_if_unused(manager, cx, &mut state)? || may_have_unknown_users(cx) {
         return Ok(());
     }
     let mut members = manager.members.lock();

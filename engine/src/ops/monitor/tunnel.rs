@@ -61,7 +61,11 @@ fn tunnels_to(cx: &Context, id: &HostId) -> Option<Tunnels> {
     let remote = registry.hosts().get(id).filter(|state| state.missing_since.is_none())?.host.clone();
     let local = registry.hosts().get(&cx.this_host.id)?.host.clone();
     let (mut vxlan, mut wireguard) = (BTreeMap::<u16, Demand>::new(), None);
-    let shared = registry.remote.networks_of(id).filter(|network| registry.endpoints.count_on(network) > 0);
+    let accessed =
+        registry.overlay_hosts.networks().filter(|network| registry.overlay_hosts.get(network, id).is_some());
+    // Two hosts that both lack containers are not checked, so that host access does not make every pair probe.
+    let accessed = accessed.filter(|network| registry.endpoints.count_on(network) > 0);
+    let shared = registry.remote.networks_of(id).filter(|network| registry.is_on(network)).chain(accessed);
     for network in shared.filter_map(|network| registry.networks.get(network)) {
         let (Driver::Overlay { port, .. }, true) =
             (network.settings.driver, network.settings.driver.has_stored_peers())

@@ -9,6 +9,7 @@ use crate::managers::dhcp::subnet::subnet_from_offer;
 use crate::managers::host_access::link::{create_host_access_link, host_access_plan};
 use crate::managers::overlay::limits::current_mtu_warnings;
 use crate::managers::overlay::links::dry_run_commands;
+use crate::managers::overlay_access::link::join_new_network;
 use crate::managers::policy::requires::mark_new_network;
 use crate::managers::probe::addresses::{reprobe_next, schedule_probes};
 use crate::managers::set::Managers;
@@ -95,7 +96,8 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
         [("driver", network.settings.driver.kind().to_string()), ("parent", display_or_empty(network.parent.as_ref()))];
     cx.events.emit(EventKind::NetworkCreate, network.id.as_str(), network.name.as_str(), &attributes);
     schedule_probes(&managers.probe, cx, network);
-    let warnings = [draft.warnings.clone(), current_mtu_warnings(cx, network)].concat();
+    let mut warnings = [draft.warnings.clone(), current_mtu_warnings(cx, network)].concat();
+    warnings.extend(join_new_network(&managers.overlay_access, cx, network));
     Ok(NetworkCreated { id: network.id.clone(), warnings })
 }
 

@@ -29,11 +29,11 @@ pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Netwo
     if is_untrusted && is_passthru(network) {
         check_parent_unused(cx, network)?;
     }
-    if is_untrusted && network.settings.host_access {
+    if is_untrusted && network.settings.host_access && !network.settings.driver.is_overlay() {
         check_subnets(cx, network)?;
     }
     ensure_parent(cx, network)?;
-    if is_untrusted && network.settings.host_access {
+    if is_untrusted && network.settings.host_access && !network.settings.driver.is_overlay() {
         probe_untrusted(&managers.probe, cx, network)?;
     }
     Ok(())

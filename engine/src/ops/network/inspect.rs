@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::host_prefixes;
+use crate::managers::overlay_access::participation::check_routes;
 use crate::ops::network::default_parent::default_route_interface;
 use crate::ops::network::draft::{HostFacts, ParentFacts};
 use crate::system::entropy;
@@ -70,7 +71,9 @@ pub(super) fn inspect_host(
     if lowest.is_some() || own_dummy {
         check_lower_link(cx, lowest.as_ref(), resolved)?;
     }
-    if resolved.settings.host_access {
+    if resolved.settings.host_access && driver.is_overlay() {
+        check_routes(cx, &id, &resolved.subnets)?;
+    } else if resolved.settings.host_access {
         check_bridge_overlap(cx, &resolved.subnets, lowest.as_ref())?;
     }
     let down = lowest.as_ref().filter(|link| !link.up).map(|link| link.name.clone());
@@ -96,7 +99,10 @@ pub(super) fn inspect_update(cx: &Context, old: &Network, new: &Network) -> Resu
         check_mtu(cx, parent.as_ref(), new.settings.mtu)?;
     }
     if new.settings.host_access && !old.settings.host_access {
-        check_bridge_overlap(cx, &new.subnets, parent.as_ref())?;
+        match new.settings.driver.is_overlay() {
+            true => check_routes(cx, &new.id, &new.subnets)?,
+            false => check_bridge_overlap(cx, &new.subnets, parent.as_ref())?,
+        }
     }
     Ok(())
 }

@@ -179,6 +179,7 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         labels: network.labels.clone(),
         options: model::option::from_stored(&network.options),
         host_addresses: Vec::new(),
+        remote_host_addresses: registry.overlay_hosts.on(&network.id).map(|(id, a)| (id.clone(), a.to_vec())).collect(),
         name_servers: plan::dns::servers(network),
         endpoints: ready.filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
         health: health(registry.networks.problem(&network.id)),

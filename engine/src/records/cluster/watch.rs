@@ -5,7 +5,7 @@ use crate::records::cluster::outage::{store_failed, store_outage};
 use crate::records::cluster::reachability::WatchScope;
 use crate::records::cluster::snapshot::update_snapshot;
 use crate::registry::apply::apply;
-use crate::registry::needed_networks::{is_local_docker_network, needed_networks};
+use crate::registry::needed_networks::{is_always_needed, needed_networks};
 use crate::registry::watch_scope::{Listed, WatchSet, cluster_prefixes, network_prefixes};
 use crate::schema::access::stored_endpoints;
 use crate::schema::validate;
@@ -59,9 +59,7 @@ pub(crate) fn list_watched(
     let needed = needed_networks(&cluster.registry.lock());
     let networks = listed.entries.iter().filter(|e| e.key.starts_with(schema::NETWORKS));
     let networks: Vec<Network> = networks.filter_map(|e| validate::network(&e.key, &e.value).ok()).collect();
-    for network in
-        networks.iter().filter(|n| needed.contains(&n.id) || is_local_docker_network(n, &cluster.this_host.id))
-    {
+    for network in networks.iter().filter(|n| needed.contains(&n.id) || is_always_needed(n, &cluster.this_host.id)) {
         for prefix in network_prefixes(network, &cluster.this_host.id, &cluster.subscriptions) {
             list(&mut listed, &prefix)?;
         }

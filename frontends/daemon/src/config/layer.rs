@@ -34,6 +34,11 @@ pub struct Flags {
     /// TRUNKLINE_HOST_ACCESS]
     #[arg(long, value_name = "CIDR", num_args = 1.., value_delimiter = ',', help_heading = "Cluster options")]
     pub host_access: Option<Vec<String>>,
+    /// Take an IP address on every overlay that has `-o host_access=true` and private subnets. If false, do so only on
+    /// overlays that this host created or that `--host-access` allows [env: TRUNKLINE_AUTO_HOST_ACCESS] [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = "Cluster options")]
+    pub auto_host_access: Option<String>,
     /// UDP port for the WireGuard tunnel of encrypted overlays [env: TRUNKLINE_WIREGUARD_PORT] [default: 4799]
     #[arg(long, value_name = "PORT", help_heading = "Cluster options")]
     pub wireguard_port: Option<String>,
@@ -162,6 +167,8 @@ pub(super) struct Layer {
     #[serde(deserialize_with = "list")]
     pub(super) host_access: Option<Vec<String>>,
     #[serde(deserialize_with = "scalar")]
+    pub(super) auto_host_access: Option<String>,
+    #[serde(deserialize_with = "scalar")]
     pub(super) wireguard_port: Option<String>,
     pub(super) wireguard_endpoint: Option<String>,
     #[serde(deserialize_with = "scalar")]
@@ -228,6 +235,7 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
         keyring: flags.keyring.clone(),
         host_name: flags.host_name.clone(),
         host_access: flags.host_access.clone(),
+        auto_host_access: flags.auto_host_access.clone(),
         wireguard_port: flags.wireguard_port.clone(),
         wireguard_endpoint: flags.wireguard_endpoint.clone(),
         wireguard_go: flags.wireguard_go.clone(),
@@ -267,6 +275,7 @@ pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Layer {
         keyring: path("KEYRING"),
         host_name: get("HOST_NAME"),
         host_access: get("HOST_ACCESS").map(|text| split(&text)),
+        auto_host_access: get("AUTO_HOST_ACCESS"),
         wireguard_port: get("WIREGUARD_PORT"),
         wireguard_endpoint: get("WIREGUARD_ENDPOINT"),
         wireguard_go: get("WIREGUARD_GO"),

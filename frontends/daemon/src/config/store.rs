@@ -50,6 +50,15 @@ impl StoreConfig {
         }
     }
 
+    /// Returns the ports that this kind of store uses by default, including those between its servers.
+    pub(crate) fn default_ports(&self) -> &'static [u16] {
+        match &self.address {
+            Address::Redb(_) => &[],
+            Address::Etcd(_) => &[2379, 2380],
+            Address::Consul(_) => &[8300, 8301, 8302, 8500, 8501, 8502, 8503],
+        }
+    }
+
     /// Opens the store. A shared store's servers do not have to be reachable yet.
     pub fn open(&self) -> Result<Arc<dyn Store>, Error> {
         Ok(store::open(&self.address, &self.options)?)

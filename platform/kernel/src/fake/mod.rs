@@ -48,6 +48,7 @@ struct State {
     answering: BTreeSet<IpAddr>,
     alternative_names: BTreeMap<String, LinkName>,
     masquerades: BTreeMap<LinkName, EgressRules>,
+    access_rules: plan::overlay_access::AccessRules,
     firewalls: BTreeMap<Firewall, BTreeSet<Element>>,
     vxlan_policy: VxlanPolicy,
     /// The routers of each overlay namespace that has a filter.
@@ -463,6 +464,24 @@ impl Kernel for FakeKernel {
         rules.sources.retain(|source| !remove.contains(source));
         rules.sources.extend(add);
         Ok(())
+    }
+
+    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error> {
+        let mut state = self.state();
+        let rules = state.masquerades.get_mut(bridge).ok_or_else(|| Error::refused("update clients", libc::ENOENT))?;
+        rules.host_clients.retain(|mac| !remove.contains(mac));
+        rules.host_clients.extend(add);
+        Ok(())
+    }
+
+    fn restrict_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<(), Error> {
+        self.state().access_rules.clone_from(rules);
+        Ok(())
+    }
+
+    fn inspect_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<EgressStatus, Error> {
+        let missing = (self.state().access_rules != *rules).then(|| "host access rules".to_owned());
+        Ok(EgressStatus { missing: Vec::from_iter(missing), blocked: Vec::new() })
     }
 
     fn delete_stale_flows(&self, _rules: &EgressRules, _active: &BTreeSet<IpAddr>) -> Result<(), Error> {

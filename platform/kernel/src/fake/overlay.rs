@@ -83,6 +83,11 @@ impl FakeKernel {
         self.state().vxlan_policy.clone()
     }
 
+    /// Returns the installed rules for the host's interfaces on overlays.
+    pub fn access_rules(&self) -> plan::overlay_access::AccessRules {
+        self.state().access_rules.clone()
+    }
+
     /// Returns the egress rules installed for each bridge.
     pub fn masquerades(&self) -> BTreeMap<LinkName, EgressRules> {
         self.state().masquerades.clone()

@@ -22,6 +22,8 @@ use serde::Serialize;
 pub(crate) const PAIRS4: &str = "pairs4";
 /// The set of allowed sources of type `ipv6_addr . ether_addr`.
 pub(crate) const PAIRS6: &str = "pairs6";
+/// The set of the MAC addresses that may connect to the host.
+pub(crate) const HOST_CLIENTS: &str = "host_clients";
 
 /// The inputs from which the chains are generated.
 pub(super) struct Policy<'a> {
@@ -39,7 +41,7 @@ pub(super) struct Chain {
     pub(super) rules: Vec<Rule>,
 }
 
-fn tcp_or_udp() -> Statement {
+pub(super) fn tcp_or_udp() -> Statement {
     one_of(meta(MetaKey::L4proto), &["tcp", "udp"])
 }
 
@@ -81,14 +83,18 @@ impl Policy<'_> {
                 ACCEPT,
             ],
             vec![tcp_or_udp(), eq(field("th", "dport"), port(53)), ACCEPT],
+            vec![eq(field("ether", "saddr"), set_named(HOST_CLIENTS)), jump("host_access")],
             vec![deny.clone()],
         ];
+        let closed = nonempty_set(self.rules.closed_ports.union(&self.rules.closed_host_ports).copied().map(port));
+        let closed = closed.map(|ports| vec![tcp_or_udp(), eq(field("th", "dport"), ports), RETURN]);
         // A frame for an address that IEEE 802.1D reserves bypasses the bridge and arrives on the port itself
         // (net/bridge/br_input.c, `br_handle_frame`).
         let from_port = vec![eq(meta(MetaKey::Iifname), value(format!("{GATEWAY_PORT_PREFIX}*"))), DROP];
         let mut chains = vec![
             regular("sender", anti_spoof()),
             regular("error", self.icmp_errors()),
+            regular("host_access", closed.into_iter().chain([vec![ACCEPT]]).collect()),
             regular("to_host", to_host),
             regular("outward", self.outbound(deny)),
             // Validate sources before a spoofed packet can join another container's fragments (priority -400) or flow.

@@ -2,7 +2,7 @@
 
 use super::forwarding;
 use crate::{HostAddress, HostRoute};
-use plan::{LinkInfo, ObservedKind};
+use plan::{LinkInfo, ObservedKind, overlay_access::ALIAS_PREFIX};
 
 /// The interfaces between which traffic is blocked while forwarding is enabled only for egress.
 pub(super) const UPLINKS: &str = "uplinks";
@@ -45,6 +45,8 @@ impl HostLinks {
             |index| self.links.iter().any(|other| other.index == index && other.kind == ObservedKind::Bridge);
         match link.kind {
             ObservedKind::Loopback => false,
+            // An interface on an overlay has its own forwarding rules.
+            ObservedKind::Veth if link.alias.as_deref().is_some_and(|alias| alias.starts_with(ALIAS_PREFIX)) => false,
             ObservedKind::Bridge => self.is_bridge_with(link, |port| !port.is_virtual()),
             _ => !link.master.is_some_and(is_bridge),
         }

@@ -10,6 +10,7 @@ mod firewalld;
 pub(crate) mod flows;
 pub(crate) mod foreign;
 mod forwarding;
+pub(crate) mod host_access;
 pub(crate) mod iptables;
 mod links;
 mod nft;
@@ -18,7 +19,7 @@ mod ruleset;
 pub(crate) mod tracking;
 mod translate;
 
-pub(crate) use chains::{PAIRS4, PAIRS6};
+pub(crate) use chains::{HOST_CLIENTS, PAIRS4, PAIRS6};
 pub(crate) use links::HostLinks;
 pub(crate) use ruleset::table;
 
@@ -45,12 +46,7 @@ pub(crate) fn masquerade(bridge: &LinkName, rules: &EgressRules, links: &HostLin
 /// Reports how the host differs from the state that [`masquerade`] configures. Changes nothing.
 pub(crate) fn examine(bridge: &LinkName, rules: &EgressRules, links: &HostLinks) -> Result<EgressStatus, Error> {
     let (op, prefixes) = (format!("inspect egress rules for {bridge}"), &rules.prefixes);
-    let (ruleset, table) = (ruleset(bridge, rules, links), ruleset::table(bridge));
-    let listed = match program::run("nft", &["-j", "list", "table", "inet", &table], "", &op) {
-        // The table does not exist.
-        Err(Error::Program { .. }) if program::exists("nft") => serde_json::Value::Null,
-        listed => serde_json::from_str(&listed?).unwrap_or_default(),
-    };
+    let (ruleset, listed) = (ruleset(bridge, rules, links), ruleset::list(&ruleset::table(bridge), &op)?);
     let mut missing: Vec<String> = forwarding::missing(rules).chain(ruleset.missing(&listed)).collect();
     missing.extend(iptables::missing(bridge, prefixes, &op)?);
     let (lacking, refused) = foreign::examine(bridge, prefixes, &op)?;

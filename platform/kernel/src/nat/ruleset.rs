@@ -1,13 +1,13 @@
 //! Loads and verifies the nftables table of an egress bridge.
 
 use super::{
-    chains::{Chain, PAIRS4, PAIRS6, Policy},
+    chains::{Chain, HOST_CLIENTS, PAIRS4, PAIRS6, Policy},
     links::HostLinks,
     nft::{self, Command, DROP, Expression, Statement, concat, value},
     program,
 };
 use crate::Error;
-use model::LinkName;
+use model::{LinkName, MacAddr};
 use nftables::{
     schema::{self, NfListObject as Object, SetType, SetTypeValue},
     stmt::{Reject, RejectType},
@@ -23,7 +23,7 @@ use std::{
 };
 
 /// Lets the sender fail immediately instead of timing out. Requires the `nft_reject_inet` kernel module.
-const REJECT: Statement =
+pub(super) const REJECT: Statement =
     Statement::Reject(Some(Reject { _type: Some(RejectType::ICMPX), expr: Some(RejectCode::AdminProhibited) }));
 
 /// Returns the table name for `bridge`. Bridge names that are not valid nft identifiers are hex-encoded.
@@ -76,30 +76,90 @@ fn sort_flags(json: &mut Value) {
     }
 }
 
+/// Returns a hash of the rules, which is stored as each rule's comment to detect stale and foreign rules. The elements
+/// of named sets are not hashed, because they change independently.
+pub(super) fn fingerprint(chains: &[Chain]) -> String {
+    let mut chains = serde_json::to_value(chains).unwrap_or_default();
+    sort_flags(&mut chains);
+    let mut hasher = DefaultHasher::new();
+    chains.to_string().hash(&mut hasher);
+    format!("rules {:016x}", hasher.finish())
+}
+
+/// Returns the output of `nft -j list table` for an inet table, or null if it does not exist.
+pub(super) fn list(table: &str, op: &str) -> Result<Value, Error> {
+    match program::run("nft", &["-j", "list", "table", "inet", table], "", op) {
+        Err(Error::Program { .. }) if program::exists("nft") => Ok(Value::Null),
+        listed => Ok(serde_json::from_str(&listed?).unwrap_or_default()),
+    }
+}
+
+/// Returns the objects of one kind, such as `rule`, in the result of [`list`].
+fn objects<'a>(listed: &'a Value, kind: &'static str) -> impl Iterator<Item = &'a Value> {
+    listed.get("nftables").and_then(Value::as_array).into_iter().flatten().filter_map(move |item| item.get(kind))
+}
+
+/// Returns the elements of a named set in the result of [`list`].
+pub(super) fn set_elements<'a>(listed: &'a Value, name: &'static str) -> impl Iterator<Item = &'a Value> {
+    objects(listed, "set")
+        .filter(move |set| set["name"] == name)
+        .filter_map(|set| set.get("elem")?.as_array())
+        .flatten()
+}
+
+/// Returns whether the result of [`list`] has exactly the rules of `chains`.
+pub(super) fn has_rules(listed: &Value, chains: &[Chain]) -> bool {
+    let comments: Vec<_> = objects(listed, "rule").map(|rule| rule["comment"].as_str()).collect();
+    comments == vec![Some(fingerprint(chains).as_str()); chains.iter().map(|chain| chain.rules.len()).sum()]
+}
+
+/// Builds a named set in an inet table.
+pub(super) fn named_set(
+    table: &str,
+    name: &'static str,
+    set_type: SetTypeValue<'static>,
+    elements: Vec<Expression>,
+) -> Object<'static> {
+    let (family, table) = (NfFamily::INet, table.to_owned().into());
+    let elem = Some(elements.into()).filter(|elem: &Cow<'_, [_]>| !elem.is_empty());
+    Object::Set(Box::new(schema::Set { family, table, name: name.into(), set_type, elem, ..Default::default() }))
+}
+
+/// Builds the chains and rules of an inet table. Each rule has `fingerprint` as its comment.
+pub(super) fn chain_objects(table: &str, chains: Vec<Chain>, fingerprint: &str) -> Vec<Object<'static>> {
+    let (family, mut objects) = (NfFamily::INet, Vec::new());
+    for Chain { name, base, rules } in chains {
+        objects.push(Object::Chain(schema::Chain {
+            family,
+            table: table.to_owned().into(),
+            name: name.into(),
+            _type: base.map(|(kind, ..)| kind),
+            hook: base.map(|(_, hook, _)| hook),
+            prio: base.map(|(.., priority)| priority),
+            policy: base.map(|_| NfChainPolicy::Accept),
+            ..Default::default()
+        }));
+        let (table, comment) = (table.to_owned().into(), Some(fingerprint.to_owned().into()));
+        let blank = schema::Rule { family, table, chain: name.into(), comment, ..Default::default() };
+        let rules = rules.into_iter().map(|rule| schema::Rule { expr: rule.into(), ..blank.clone() });
+        objects.extend(rules.map(Object::Rule));
+    }
+    objects
+}
+
 impl Ruleset<'_> {
-    /// Returns a hash of the rules, which is stored as each rule's comment to detect stale and foreign rules. The
-    /// elements of named sets are not hashed, because they change independently.
     fn fingerprint(&self) -> String {
-        let mut chains = serde_json::to_value(self.policy.chains(&REJECT)).unwrap_or_default();
-        sort_flags(&mut chains);
-        let mut hasher = DefaultHasher::new();
-        chains.to_string().hash(&mut hasher);
-        format!("rules {:016x}", hasher.finish())
+        fingerprint(&self.policy.chains(&REJECT))
     }
 
     /// Describes what the output of `nft -j list table` lacks, or returns `None` if the table is up to date.
     pub(super) fn missing(&self, listed: &Value) -> Option<String> {
-        let items = || listed.get("nftables").and_then(Value::as_array).into_iter().flatten();
-        let elements = |name: &'static str| {
-            let sets = items().filter_map(|item| item.get("set")).filter(move |set| set["name"] == name);
-            sets.filter_map(|set| set.get("elem")?.as_array()).flatten()
-        };
-        let (table, fingerprint) = (table(self.policy.bridge), self.fingerprint());
-        let comments: Vec<_> =
-            items().filter_map(|item| item.get("rule")).map(|rule| rule["comment"].as_str()).collect();
-        let count = self.policy.chains(&REJECT).iter().map(|chain| chain.rules.len()).sum();
+        let (table, rules) = (table(self.policy.bridge), self.policy.rules);
+        let elements = |name| set_elements(listed, name);
         let sources: BTreeSet<_> = elements(PAIRS4).chain(elements(PAIRS6)).filter_map(read_source).collect();
-        if comments != vec![Some(fingerprint.as_str()); count] || sources != self.policy.rules.sources {
+        let clients: BTreeSet<MacAddr> = elements(HOST_CLIENTS).filter_map(|mac| mac.as_str()?.parse().ok()).collect();
+        let has_elements = sources == rules.sources && clients == rules.host_clients;
+        if !has_rules(listed, &self.policy.chains(&REJECT)) || !has_elements {
             return Some(format!("nftables table inet {table}"));
         }
         self.host.sets(self.policy.bridge.as_str()).into_iter().find_map(|(set, links)| {
@@ -124,18 +184,7 @@ impl Ruleset<'_> {
 
     /// Builds the named sets of interfaces and source addresses.
     fn sets(&self) -> Vec<Object<'static>> {
-        let named = |name: &'static str, set_type, elements: Vec<Expression>| {
-            let (family, table, elem) = (NfFamily::INet, table(self.policy.bridge).into(), elements.into());
-            let elem = Some(elem).filter(|elem: &Cow<'_, [_]>| !elem.is_empty());
-            Object::Set(Box::new(schema::Set {
-                family,
-                table,
-                name: name.into(),
-                set_type,
-                elem,
-                ..Default::default()
-            }))
-        };
+        let named = |name, set_type, elements| named_set(&table(self.policy.bridge), name, set_type, elements);
         let links = self.host.sets(self.policy.bridge.as_str()).map(|(name, links)| {
             let names = links.iter().filter(|link| !nft::is_reserved(&link.name)).map(|link| nft::escape(&link.name));
             named(name, SetTypeValue::Single(SetType::Ifname), names.map(value).collect())
@@ -147,28 +196,14 @@ impl Ruleset<'_> {
         let mut sets = Vec::from(links);
         sets.push(named(PAIRS4, pair(SetType::EtherAddr, SetType::Ipv4Addr), v4));
         sets.push(named(PAIRS6, pair(SetType::Ipv6Addr, SetType::EtherAddr), v6));
+        let clients = self.policy.rules.host_clients.iter().map(value).collect();
+        sets.push(named(HOST_CLIENTS, SetTypeValue::Single(SetType::EtherAddr), clients));
         sets
     }
 
     fn commands(&self, deny: &Statement) -> Vec<Command> {
-        let (family, table, fingerprint) = (NfFamily::INet, table(self.policy.bridge), self.fingerprint());
-        let mut objects = [vec![table_object(self.policy.bridge, family)], self.sets()].concat();
-        for Chain { name, base, rules } in self.policy.chains(deny) {
-            objects.push(Object::Chain(schema::Chain {
-                family,
-                table: table.clone().into(),
-                name: name.into(),
-                _type: base.map(|(kind, ..)| kind),
-                hook: base.map(|(_, hook, _)| hook),
-                prio: base.map(|(.., priority)| priority),
-                policy: base.map(|_| NfChainPolicy::Accept),
-                ..Default::default()
-            }));
-            let (table, comment) = (table.clone().into(), Some(fingerprint.clone().into()));
-            let blank = schema::Rule { family, table, chain: name.into(), comment, ..Default::default() };
-            let rules = rules.into_iter().map(|rule| schema::Rule { expr: rule.into(), ..blank.clone() });
-            objects.extend(rules.map(Object::Rule));
-        }
+        let chains = chain_objects(&table(self.policy.bridge), self.policy.chains(deny), &self.fingerprint());
+        let objects = [vec![table_object(self.policy.bridge, NfFamily::INet)], self.sets(), chains].concat();
         delete_tables(self.policy.bridge).into_iter().chain(objects.into_iter().map(Command::Add)).collect()
     }
 }

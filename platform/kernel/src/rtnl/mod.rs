@@ -460,6 +460,27 @@ impl Kernel for Rtnl {
         result.map_err(|error| error.with_op(format!("update the source addresses of {bridge}")))
     }
 
+    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error> {
+        let _guard = self.context.host.enter()?;
+        let changes = |message_type, macs: &[MacAddr]| {
+            let keys: Vec<_> = macs.iter().map(|mac| mac.0.to_vec()).collect();
+            nft::set_elements(message_type, &nat::table(bridge), nat::HOST_CLIENTS, &keys)
+        };
+        let changes = [changes(nft::MessageType::DeleteElement, remove), changes(nft::MessageType::NewElement, add)];
+        let result = nft::commit(nft::Family::Inet, &changes.concat());
+        result.map_err(|error| error.with_op(format!("update the containers on {bridge} that may reach the host")))
+    }
+
+    fn restrict_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<(), Error> {
+        let _guard = self.context.host.enter()?;
+        nat::host_access::install(rules)
+    }
+
+    fn inspect_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<EgressStatus, Error> {
+        let _guard = self.context.host.enter()?;
+        nat::host_access::examine(rules)
+    }
+
     fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error> {
         let local = self.host_addresses(None)?.iter().map(|local| local.address.addr()).collect();
         let _guard = self.context.host.enter()?;

@@ -19,7 +19,7 @@ use std::path::Path;
 use testkit::{DnsServer, EtcdCluster, EtcdOptions, Host, Output, ServerLocation, TestDaemon, until};
 
 /// The name, driver, IPv4 flags and IPv6 flags of each network.
-const NETWORKS: [[&str; 4]; 4] = [
+const NETWORKS: [[&str; 4]; 5] = [
     [
         "lan",
         "macvlan",
@@ -28,6 +28,7 @@ const NETWORKS: [[&str; 4]; 4] = [
     ],
     ["ov", "overlay", "--subnet 10.9.0.0/24", "--subnet fd00:9::/64"],
     ["secure", "overlay", "--subnet 10.8.0.0/24 -o encrypted", ""],
+    ["reached", "overlay", "--subnet 10.7.0.0/24 -o host_access=true", ""],
     ["leased", "macvlan", "-o parent=eth0 -o dhcp", ""],
 ];
 

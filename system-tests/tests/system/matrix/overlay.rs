@@ -1,8 +1,8 @@
 //! Scenarios for overlays. Traffic between hosts does not depend on the runtime, and is covered by `runtimes::`.
 
 use super::scene::{ATTEMPT, Outcome, Scene, ensure};
-use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET};
-use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET, connects};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use testkit::{until, wait_for};
 
 const SUBNET: &str = "--subnet=10.9.0.0/24";
@@ -14,6 +14,22 @@ pub(super) fn egress(scene: &Scene<'_>) -> Outcome {
     web.assert_reaches(INTERNET[0]);
     let network = scene.trunkline("network inspect app")?;
     ensure!(network.contains(r#""peers": "lazy""#), "the network is {network}");
+    Ok(())
+}
+
+pub(super) fn host_access(scene: &Scene<'_>) -> Outcome {
+    scene.network("app", "overlay", &format!("{SUBNET} --opt=host_access=true"))?;
+    let web = scene.start("web", "app", "")?;
+    let (address, host) = (web.address(), scene.trunkline("network inspect app")?);
+    let host: serde_json::Value = serde_json::from_str(&host).unwrap();
+    until!(scene.host.enter(|| connects(address, ATTEMPT)).unwrap());
+    // Trunkline's web port stands for all closed ports.
+    let _listeners = scene.host.enter(|| [9679, 9680].map(|port| TcpListener::bind(("0.0.0.0", port)).unwrap()));
+    for host in [host[0]["host_addresses"][0].as_str().unwrap(), HOST_ADDRESS] {
+        let connect = |port| TcpStream::connect_timeout(&SocketAddr::new(host.parse().unwrap(), port), ATTEMPT).is_ok();
+        until!(web.netns.enter(|| connect(9679)).unwrap());
+        ensure!(!web.netns.enter(|| connect(9680)).unwrap(), "the web port is open on {host}");
+    }
     Ok(())
 }
 

@@ -157,7 +157,7 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
             "the parent interfaces of other hosts must support the new MTU; hint: run `trunkline check` on them",
         ),
         (
-            has_remote && after.host_access && !before.host_access,
+            has_remote && after.host_access && !before.host_access && !after.driver.is_overlay(),
             "other hosts allow host access only if they have an address in the subnet or a matching --host-access; \
              hint: run `trunkline check` on them",
         ),

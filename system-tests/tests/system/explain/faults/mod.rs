@@ -2,6 +2,7 @@
 
 mod container;
 mod egress;
+mod host_access;
 mod lan;
 mod names;
 mod overlay;
@@ -34,6 +35,11 @@ fn overlay_faults_are_named() {
 #[test]
 fn encrypted_overlay_faults_are_named() {
     run(Runtime::Run, &["secure1", "secure2"], &[overlay::ENCRYPTED]);
+}
+
+#[test]
+fn host_access_faults_are_named() {
+    run(Runtime::Run, &["reached2"], &[host_access::FAULTS]);
 }
 
 #[test]

@@ -1,0 +1,110 @@
+//! Link plans and firewall policy for a host's access to an overlay.
+//!
+//! The host joins the overlay like an endpoint: through a veth pair whose bridge port is locked to one MAC address and
+//! one IP address per family. It is not a gateway, so containers need no additional routes.
+
+use crate::endpoint::ipv6_sysctls;
+use crate::object::{
+    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Port, Route, Sysctl, SysctlFamily, VethPeer,
+};
+use crate::overlay::{BRIDGE, NetnsRef, link_local, port_plan};
+use crate::{host_access_mac, host_access_name, host_access_tag};
+use ipnet::IpNet;
+use model::{LinkName, Network};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// The name of the host's port on an overlay's bridge.
+pub const PORT: &str = "host0";
+
+/// The start of the alias of the host's interface on an overlay. The network's name follows.
+pub const ALIAS_PREFIX: &str = "trunkline host access to overlay ";
+
+/// Returns whether `network` is an overlay with host access.
+pub fn is_enabled(network: &Network) -> bool {
+    network.settings.host_access && network.settings.driver.is_overlay()
+}
+
+/// Returns the overlay bridge's neighbor entries for a host that has `addresses`, including its link-local address.
+pub fn neighbours(addresses: &[IpAddr]) -> impl Iterator<Item = Neighbour> {
+    let mac = host_access_mac(addresses);
+    let local = mac.filter(|_| addresses.iter().any(IpAddr::is_ipv6)).map(link_local);
+    addresses.iter().copied().chain(local).filter_map(move |address| Some(Neighbour { address, mac: mac? }))
+}
+
+/// Plans the two ends of the veth pair: the host's interface, and its port in the overlay's namespace `netns`.
+///
+/// `mtu` is the overlay's MTU in bytes. Returns `None` if the host has no `addresses`.
+pub fn links(network: &Network, addresses: &[IpAddr], netns: NetnsRef, mtu: u32) -> Option<[LinkPlan; 2]> {
+    let (mac, port_name) = (host_access_mac(addresses)?, LinkNameSpec::Exact(PORT.parse().ok()?));
+    // The bridge and the VXLAN device use the first two parts of the ID.
+    let port_tag = LinkTag::of(&network.id.as_str()[16..]);
+    let with_prefix = |address: &IpAddr| IpNet::new(*address, network.subnet_of(*address)?.prefix.prefix_len()).ok();
+    let link = LinkPlan {
+        link: Link {
+            title: LinkNameSpec::Exact(host_access_name(network).parse().ok()?),
+            kind: LinkKind::Veth(Some(VethPeer { place: Some(netns), title: port_name.clone(), tag: port_tag })),
+            lower: None,
+            mac: Some(mac),
+            mtu: Some(mtu),
+            broadcast_queue: None,
+            origin: None,
+            tag: host_access_tag(&network.id),
+            alias: format!("{ALIAS_PREFIX}{}", network.name),
+        },
+        master: None,
+        neighbours: Vec::new(),
+        sysctls: sysctls(addresses.iter().any(IpAddr::is_ipv6)),
+        addresses: addresses.iter().filter_map(with_prefix).collect(),
+        dad: false,
+        routes: routes(network, addresses),
+        exclusive: true,
+    };
+    let allowed = neighbours(addresses).map(|entry| entry.address).collect();
+    let port = Port { station: Some(mac), addresses: allowed, ..Port::open(BRIDGE.parse().ok()?) };
+    let mut port = port_plan(port_tag, port, Some(mtu), format!("trunkline host port of network {}", network.name));
+    port.link.title = port_name;
+    Some([link, port])
+}
+
+/// Returns on-link routes to the subnets in which the host has no address. One segment carries all subnets.
+fn routes(network: &Network, addresses: &[IpAddr]) -> Vec<Route> {
+    let route = |destination: IpNet| {
+        let source = addresses.iter().copied().find(|address| address.is_ipv6() == destination.addr().is_ipv6())?;
+        let route = Route { destination, via: None, source: Some(source), metric: None, settings: Default::default() };
+        (!destination.contains(&source)).then_some(route)
+    };
+    network.subnets.iter().filter_map(|subnet| route(subnet.prefix)).collect()
+}
+
+/// Returns sysctls that keep containers from changing the host's routes, and make ARP and NDP use only the addresses
+/// that the overlay's anti-spoofing rules accept.
+fn sysctls(ipv6: bool) -> Vec<Sysctl> {
+    let set = |family, (key, value): (&str, &str)| Sysctl { family, key: key.into(), value: value.into() };
+    let v4 = [("accept_redirects", "0"), ("arp_ignore", "1"), ("arp_announce", "2")];
+    let v6 = [("accept_redirects", "0"), ("addr_gen_mode", "0")].into_iter().filter(|_| ipv6);
+    let mut all = Vec::from(v4.map(|setting| set(SysctlFamily::Ipv4, setting)));
+    all.extend(v6.map(|setting| set(SysctlFamily::Ipv6, setting)));
+    all.extend(ipv6_sysctls(ipv6, false));
+    all
+}
+
+/// The inputs to the firewall rules for the host's interfaces on overlays. Without interfaces, there are no rules.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AccessRules {
+    /// The host's interfaces, by name.
+    pub links: BTreeMap<LinkName, AccessLink>,
+    /// The host's TCP and UDP ports that containers must not reach.
+    pub closed_ports: BTreeSet<u16>,
+}
+
+/// The host's interface on one overlay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AccessLink {
+    /// The host's addresses on the overlay, at most one of each family.
+    pub addresses: Vec<IpAddr>,
+    /// The overlay's subnets.
+    pub subnets: Vec<IpNet>,
+    /// Whether the overlay is internal, in which case the host forwards nothing from or to it.
+    pub internal: bool,
+}

@@ -1,0 +1,166 @@
+//! Implements [`Manager`] for host access to overlays.
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::host_drift_problem;
+use crate::host::drift::Drift;
+use crate::managers::overlay::links::segment_of;
+use crate::managers::overlay_access::OverlayAccessManager;
+use crate::managers::overlay_access::firewall::{check_rules, repair_rules, update_rules};
+use crate::managers::overlay_access::link::{converge, leave, link_drift};
+use crate::managers::overlay_access::participation::check_routes;
+use crate::managers::{Manager, Repair};
+use crate::registry::change::Change;
+use crate::schema::host_addresses;
+use kernel::KernelEvent;
+use model::view::Finding;
+use model::{Endpoint, FindingCode, Network};
+use plan::overlay_access::{ALIAS_PREFIX, is_enabled};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use store::EventKind;
+
+/// How long a check waits for a join, which may itself be waiting for the store.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Manager for OverlayAccessManager {
+    fn load(&self, cx: &Context) -> Result<(), Error> {
+        // The interface's network may have been lost, and its rules must not outlive it.
+        let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
+        if links.iter().any(|link| link.alias.as_deref().is_some_and(|alias| alias.starts_with(ALIAS_PREFIX))) {
+            self.firewall.lock().mark_dirty();
+        }
+        Ok(())
+    }
+
+    fn recover(&self, _cx: &Context) -> Result<(), Error> {
+        self.is_recovered.store(true, Ordering::SeqCst);
+        Ok(())
+    }
+
+    fn setup(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
+        // A new overlay may open another VXLAN port on this host.
+        if network.settings.driver.is_overlay()
+            && self.firewall.lock().lacks_port_of(network)
+            && let Err(error) = update_rules(self, cx, None)
+        {
+            tracing::warn!(%error, "failed to update the host access rules; will retry");
+        }
+        Ok(())
+    }
+
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        let result = converge(self, cx, if is_enabled(network) { network } else { previous });
+        // A host that cannot join has still applied the update, and reports a finding instead.
+        let is_outside = is_enabled(network) && cx.registry.lock().host_addresses(&network.id).is_empty();
+        if is_outside { Ok(()) } else { result }
+    }
+
+    fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        // The update that disabled host access may be incomplete.
+        if is_enabled(network) || network.settings.driver.is_overlay() && network.history.generation > 0 {
+            leave(self, cx, &mut self.joined.lock(), network)?;
+            self.failures.lock().remove(&network.id);
+        }
+        Ok(())
+    }
+
+    fn on_changes(&self, cx: &Context, changes: &[Change]) {
+        let matters = |change: &Change| match change {
+            // A new overlay with host access makes every host list the store.
+            Change::Resync(_) => true,
+            // Either this host lost its addresses, or it may have been waiting for free ones.
+            Change::Record(event) if event.kind == EventKind::Delete => host_addresses::parse_key(&event.key)
+                .is_some_and(|(id, host)| host == cx.this_host.id || self.failures.lock().contains_key(&id)),
+            _ => false,
+        };
+        if changes.iter().any(matters) {
+            self.is_outdated.store(true, Ordering::SeqCst);
+        }
+    }
+
+    fn after_sync(&self, cx: &Context) {
+        if !self.is_recovered.load(Ordering::SeqCst) || !self.is_outdated.swap(false, Ordering::SeqCst) {
+            return;
+        }
+        let outside: Vec<Network> = {
+            let registry = cx.registry.lock();
+            let is_outside =
+                |network: &&Network| is_enabled(network) && registry.host_addresses(&network.id).is_empty();
+            registry.ready_networks().filter(is_outside).cloned().collect()
+        };
+        for network in outside {
+            if let Err(error) = converge(self, cx, &network) {
+                tracing::warn!(network = %network.name, %error, "failed to set up host access; will retry");
+            }
+        }
+    }
+
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        let is_affected = |network: &Network| match event {
+            KernelEvent::LinkChanged(link) => {
+                link.has_tag(plan::host_access_tag(&network.id)) && !(link.up && link.carrier)
+            }
+            KernelEvent::LinkGone { name, .. } => plan::host_access_name(network) == *name,
+            // A conflict may have ended, or the interface may have lost an address.
+            _ if cx.registry.lock().host_addresses(&network.id).is_empty() => {
+                self.failures.lock().contains_key(&network.id)
+            }
+            _ => has_drift(self, cx, network),
+        };
+        match event {
+            KernelEvent::RulesChanged => repair_rules(self, cx, false),
+            KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. } | KernelEvent::AddressesChanged => {
+                let enabled: Vec<Network> =
+                    cx.registry.lock().ready_networks().filter(|n| is_enabled(n)).cloned().collect();
+                return enabled.into_iter().filter(is_affected).map(|network| Repair::Network(network.id)).collect();
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        repair_rules(self, cx, true);
+    }
+
+    fn reconcile_network(&self, cx: &Context, network: &Network, parent_ready: bool) -> Result<(), Error> {
+        // The network's containers work without host access, so a failure is only a finding.
+        if parent_ready && let Err(error) = converge(self, cx, network) {
+            tracing::warn!(network = %network.name, %error, "failed to set up host access; will retry");
+        }
+        Ok(())
+    }
+
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        Ok(check_rules(self, cx))
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, _endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        if !is_enabled(network) {
+            return Ok(Vec::new());
+        }
+        // A join in progress would look like drift.
+        let Some(_joined) = self.joined.try_lock_for(JOIN_TIMEOUT) else { return Ok(Vec::new()) };
+        let unavailable =
+            |problem| vec![Finding::new(FindingCode::HostAccessUnavailable, "network", &network.name, problem)];
+        if let Some(failure) = self.failures.lock().get(&network.id) {
+            return Ok(unavailable(failure.clone()));
+        }
+        let is_joined = !cx.registry.lock().host_addresses(&network.id).is_empty();
+        let Some(overlay) = segment_of(&self.overlay, network).filter(|_| is_joined) else { return Ok(Vec::new()) };
+        if let Err(conflict) = check_routes(cx, &network.id, &network.subnets) {
+            return Ok(unavailable(conflict.to_string()));
+        }
+        // The overlay's own check reports a missing namespace.
+        let drifts = link_drift(cx, network, &overlay).unwrap_or_default();
+        let finding =
+            |(_, drift): &(_, Drift)| host_drift_problem(&drift.ops).into_finding("link", &drift.plan.link.alias);
+        Ok(Vec::from_iter(drifts.first().map(finding)))
+    }
+}
+
+fn has_drift(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> bool {
+    let drifts = segment_of(&manager.overlay, network).and_then(|overlay| link_drift(cx, network, &overlay).ok());
+    drifts.is_some_and(|drifts| !drifts.is_empty())
+}

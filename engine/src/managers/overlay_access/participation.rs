@@ -1,0 +1,108 @@
+//! Decides whether this host joins an overlay with host access.
+//!
+//! Joining routes the overlay's subnets to containers. Anyone who can write to the shared store can forge a network, so
+//! a host joins by itself only if the subnets are private and it has no specific route into them.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::addresses::needed_addresses;
+use crate::managers::host_access::permission::is_created_locally;
+use ipnet::IpNet;
+use model::{ErrorCode, Network, NetworkId, Subnet};
+use plan::LinkInfo;
+use std::net::IpAddr;
+
+/// The ranges of RFC 1918, RFC 6598 and RFC 4193.
+const PRIVATE: [&str; 5] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"];
+
+/// Returns whether this host should take addresses on `network`. That is `false` if its configuration opts out, and an
+/// error if something prevents it.
+pub(super) fn should_join(cx: &Context, network: &Network) -> Result<bool, Error> {
+    let is_listed = |prefix: &IpNet| cx.this_host.host_access.iter().any(|allowed| allowed.contains(prefix));
+    let unlisted: Vec<IpNet> = network.subnets.iter().map(|s| s.prefix).filter(|prefix| !is_listed(prefix)).collect();
+    if !unlisted.is_empty() && !is_created_locally(cx, network)? {
+        if !cx.this_host.auto_host_access {
+            return Ok(false);
+        }
+        if let Some(public) = unlisted.iter().find(|prefix| !is_private(prefix)) {
+            return Err(Error::Conflict(
+                ErrorCode::PermissionDenied,
+                format!(
+                    "subnet {public} is not private, and another host enabled host_access; hint: to route this host's \
+                     traffic for it to containers, start the daemon with --host-access {public}"
+                ),
+            ));
+        }
+    }
+    check_routes(cx, &network.id, &network.subnets).map(|()| true)
+}
+
+fn is_private(prefix: &IpNet) -> bool {
+    PRIVATE.iter().filter_map(|range| range.parse::<IpNet>().ok()).any(|range| range.contains(prefix))
+}
+
+/// Fails if routing `subnets` to an overlay would conflict with this host's addresses, routes or services. A broader
+/// route, such as the default route, is no conflict.
+pub(crate) fn check_routes(cx: &Context, network: &NetworkId, subnets: &[Subnet]) -> Result<(), Error> {
+    let failed = || Error::kernel("inspect", "the host's routes");
+    let links = cx.kernel.host_links().map_err(failed())?;
+    let (addresses, routes) =
+        (cx.kernel.host_addresses(None).map_err(failed())?, cx.kernel.host_routes(None).map_err(failed())?);
+    // Interfaces are found by tag, so an unrelated one that has the network's tag could be modified or deleted.
+    let (tag, name) = (plan::host_access_tag(network), format!("tl-{}", network.short()));
+    if let Some(link) = links.iter().find(|link| link.has_tag(tag) != (link.name == name)) {
+        let message =
+            format!("host interface {} has this network's name or group; hint: recreate the network", link.name);
+        return Err(Error::Conflict(ErrorCode::InterfaceConflict, message));
+    }
+    let other = |index: u32| links.iter().find(|link| link.index == index && !link.has_tag(tag));
+    // The routes to local containers through the egress bridge are replaced.
+    let is_egress = |link: &LinkInfo| link.has_tag(plan::overlay::GATEWAY_TAG);
+    let needed: Vec<IpAddr> = needed_addresses(cx);
+    for subnet in subnets.iter().map(|subnet| subnet.prefix) {
+        let connected = addresses.iter().find_map(|own| {
+            let (prefix, link) = (own.address.trunc(), other(own.link)?);
+            (prefix.contains(&subnet) || subnet.contains(&prefix)).then(|| format!("{prefix} on {}", link.name))
+        });
+        let routed = || {
+            routes.iter().find_map(|host| {
+                let (route, link) = (&host.route, other(host.link).filter(|link| !is_egress(link))?);
+                let overlaps =
+                    subnet.contains(&route.destination) || route.via.is_some_and(|via| subnet.contains(&via));
+                overlaps.then(|| format!("the route to {} through {}", route.destination, link.name))
+            })
+        };
+        let service = || needed.iter().find(|a| subnet.contains(*a)).map(|a| format!("{a}, which this host needs"));
+        if let Some(conflict) = connected.or_else(routed).or_else(service) {
+            return Err(Error::Conflict(
+                ErrorCode::SubnetOverlap,
+                format!(
+                    "host_access cannot route subnet {subnet} to the overlay, because it overlaps {conflict}; hint: \
+                     use another subnet, or remove the conflicting address or route"
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_private;
+
+    #[test]
+    fn subnet_is_private_only_if_all_of_it_is() {
+        for (subnet, expected) in [
+            ("10.244.0.0/16", true),
+            ("172.31.0.0/16", true),
+            ("100.64.0.0/10", true),
+            ("fd00:9::/64", true),
+            ("10.0.0.0/7", false),
+            ("8.8.8.0/24", false),
+            ("169.254.0.0/16", false),
+            ("2001:db8::/64", false),
+        ] {
+            assert_eq!(is_private(&subnet.parse().unwrap()), expected, "{subnet}");
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Faults between a host without containers and a container on another host.
+
+use crate::explain::table::{Change::Sh, Fault, fails};
+
+pub(super) const FAULTS: &[Fault] = &[
+    Fault {
+        name: "a host with host access drops its own requests",
+        path: "h1 reached2:80",
+        inject: &[Sh("h1", "drop inet output tcp dport 80")],
+        undo: &[Sh("h1", "undrop inet")],
+        expect: fails("firewall", "firewall_drop").at("h1").showing(&["tcp dport 80 drop"]),
+    },
+    Fault {
+        name: "the overlay drops replies to a host",
+        path: "h1 reached2:80",
+        inject: &[Sh("h1/reached", "drop bridge forward tcp sport 80")],
+        undo: &[Sh("h1/reached", "undrop bridge")],
+        expect: fails("firewall", "firewall_drop").at("h1").on_reply().showing(&["bridge f c"]),
+    },
+    Fault {
+        name: "host access is disabled",
+        path: "h1 reached2:80",
+        inject: &[Sh("h1", "trunkline network update reached -o host_access=false")],
+        undo: &[Sh("h1", "trunkline network update reached -o host_access=true")],
+        expect: fails("route", "isolated").at("h1").showing(&["host_access=true"]),
+    },
+];
