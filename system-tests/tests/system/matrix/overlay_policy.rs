@@ -1,6 +1,6 @@
-//! The scenario for network policies on overlays.
+//! The scenarios for network policies.
 
-use super::scene::{ATTEMPT, Outcome, Scene, ensure};
+use super::scene::{ATTEMPT, LAN, Outcome, Scene, ensure};
 use crate::fixtures::testbed::INTERNET;
 
 const POLICY: &str = "
@@ -14,17 +14,24 @@ spec:
 ";
 
 pub(super) fn on_overlay(scene: &Scene<'_>) -> Outcome {
+    with_policy(scene, "overlay", "--subnet=10.9.0.0/24")
+}
+
+pub(super) fn on_macvlan(scene: &Scene<'_>) -> Outcome {
+    with_policy(scene, "macvlan", LAN)
+}
+
+fn with_policy(scene: &Scene<'_>, driver: &'static str, flags: &str) -> Outcome {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, POLICY).unwrap();
     scene.trunkline(&format!("policy apply -f {}", file.path().display()))?;
-    let outcome = isolates_db(scene);
+    let outcome = scene.network("app", driver, flags).and_then(|()| isolates_db(scene));
     // The policy would otherwise apply to the next scenario.
     _ = scene.trunkline("policy rm db");
     outcome
 }
 
 fn isolates_db(scene: &Scene<'_>) -> Outcome {
-    scene.network("app", "overlay", "--subnet=10.9.0.0/24")?;
     let (db, web) = (scene.start("db", "app", "")?, scene.start("web", "app", "")?);
     let other = scene.start("other", "app", "")?;
     web.assert_reaches(db.address());
