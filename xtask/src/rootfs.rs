@@ -51,6 +51,15 @@ const NEWEST: Rootfs = Rootfs {
     extra: ("experimental", &["podman", "netavark", "containernetworking-plugins"]),
 };
 
+/// A minimal system that replaces `debian:trixie-slim` when the tests build the container image, so that they need no
+/// registry. The tests locate it by name.
+const IMAGE_BASE: Rootfs = Rootfs { name: "image-base", suite: "trixie", packages: "apt", extra: ("trixie", &[]) };
+
+/// Creates the base of the container image unless it is cached.
+pub(crate) fn install_image_base() -> Result<(), Error> {
+    IMAGE_BASE.install().map(drop)
+}
+
 /// Creates the Debian stable root file system unless it is cached.
 pub(crate) fn install() -> Result<(), Error> {
     STABLE.install().map(drop)

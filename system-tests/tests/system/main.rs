@@ -43,6 +43,7 @@ mod overlay;
 mod overlay_document;
 mod overlay_faults;
 mod package;
+mod platforms;
 mod podman;
 mod policy_random;
 mod policy_sandbox;

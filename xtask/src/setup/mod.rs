@@ -1,6 +1,7 @@
 //! Checks prerequisites and installs the external programs that the demos, tests and benchmarks use.
 
 pub(crate) mod cargo_tools;
+mod conda;
 pub(crate) mod packages;
 mod unpacked;
 
@@ -14,6 +15,7 @@ pub(crate) fn everything() -> Result<(), Error> {
     require_root_on_debian("installs packages")?;
     packages::install(&[packages::BUILD, packages::WEB, packages::BENCHMARKS])?;
     for_tests()?;
+    for_platform_tests()?;
     rootfs::newest()?;
     [cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }
@@ -53,6 +55,17 @@ pub(crate) fn for_tests() -> Result<(), Error> {
     vm::install_programs()?;
     vm::download_kernels()?;
     cargo_tools::NEXTEST.install().map(drop)
+}
+
+/// Installs Nomad, Kubernetes and the base of the container image. Returns whether they are available on this machine.
+pub(crate) fn for_platform_tests() -> Result<bool, Error> {
+    if !conda::is_supported() {
+        eprintln!("warning: the Nomad and Kubernetes tests run only on x86-64");
+        return Ok(false);
+    }
+    packages::install(&[packages::PLATFORM_TESTS])?;
+    conda::install()?;
+    rootfs::install_image_base().map(|()| true)
 }
 
 /// Installs the programs that the benchmarks compare Trunkline with.

@@ -64,6 +64,10 @@ pub(crate) const TESTS: List = &[
     ("runc", "runc"),
 ];
 
+/// The tools that download and unpack conda packages.
+pub(crate) const PLATFORM_TESTS: List =
+    &[("/etc/ssl/certs/ca-certificates.crt", "ca-certificates"), ("unzip", "unzip"), ("zstd", "zstd")];
+
 pub(crate) const BENCHMARKS: List =
     &[("dhclient", "isc-dhcp-client"), ("wg", "wireguard-tools"), ("wireguard-go", "wireguard-go")];
 

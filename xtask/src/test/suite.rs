@@ -9,6 +9,7 @@ const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::
 const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
 const RUNTIMES: &str =
     "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::|^policy_sandbox::.*::docker_/))";
+const PLATFORMS: &str = "(package(trunkline-system-tests) & test(/^platforms::/))";
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
@@ -81,7 +82,7 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
     let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
-    let on_host = format!("not ({in_vm} | {POWER_LOSS} | {UPGRADE})");
+    let on_host = format!("not ({in_vm} | {POWER_LOSS} | {UPGRADE} | {PLATFORMS})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     let runtime_tests = format!("{RUNTIMES} | {DIFFERENTIAL} | {MATRIX}");
     let latest = Suite::new("latest runtimes", Kind::Host("default"), &runtime_tests);
@@ -92,7 +93,7 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -
 }
 
 /// Returns the extended suites as queues that run concurrently.
-pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>) -> Vec<Vec<Suite>> {
+pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_platforms: bool) -> Vec<Vec<Suite>> {
     let random = |seeds: &str| {
         let suite = Suite::new(&format!("seeds {seeds}"), Kind::Host("extended"), RANDOM_CLUSTER);
         vec![suite.with_env("TRUNKLINE_SEEDS", seeds)]
@@ -115,7 +116,9 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>) -> Vec
     let differential =
         |name| Suite::new(name, Kind::Host("extended"), DIFFERENTIAL).with_env("TRUNKLINE_COMBINATIONS", "all");
     let latest = latest_runtimes.map(|rootfs| differential("differential, latest").with_latest_runtimes(rootfs));
-    queues.push([differential("differential")].into_iter().chain(latest).collect());
+    // Nomad and Kubernetes give up on slow nodes, so they run last, when the random tests have finished.
+    let platforms = has_platforms.then(|| Suite::new("platforms", Kind::Host("default"), PLATFORMS));
+    queues.push([differential("differential")].into_iter().chain(latest).chain(platforms).collect());
     queues
 }
 

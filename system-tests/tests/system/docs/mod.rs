@@ -81,8 +81,10 @@ fn two_hosts_page_works() {
 
 #[test]
 fn every_page_and_example_has_a_test() {
-    let modules = ["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "vm/examples.rs"];
-    let tests = modules.map(|module| read(&format!("system-tests/tests/system/{module}"))).concat();
+    let platforms = ["platforms/kubernetes/mod.rs", "platforms/nomad/mod.rs", "platforms/nomad/cluster.rs"];
+    let modules =
+        [["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "vm/examples.rs"].as_slice(), &platforms].concat();
+    let tests: String = modules.iter().map(|module| read(&format!("system-tests/tests/system/{module}"))).collect();
     let index = read("examples/README.md");
     for file in [list_files("docs/getting-started"), list_files("examples")].concat() {
         assert!(tests.contains(&format!("\"{file}\"")), "{file} has no test; add one to one of {modules:?}");

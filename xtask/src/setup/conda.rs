@@ -1,0 +1,98 @@
+//! Nomad and Kubernetes, which Debian does not package. They are unpacked into the cache from conda-forge.
+//!
+//! The programs need only glibc, so no conda client or environment is required.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use tempfile::TempDir;
+
+use crate::error::Error;
+use crate::{apt, process, progress};
+
+const CHANNEL: &str = "https://conda.anaconda.org/conda-forge/linux-64";
+
+/// The directory in the cache that holds the programs. The tests locate it by name.
+const DIRECTORY: &str = "orchestrators";
+
+/// The file that lists the unpacked packages. A changed list triggers a new download.
+const LIST: &str = "packages";
+
+struct Package {
+    /// The file name without `.conda`, as `NAME-VERSION-BUILD`.
+    name: &'static str,
+    sha256: &'static str,
+    programs: &'static [&'static str],
+}
+
+const PACKAGES: [Package; 4] = [
+    Package {
+        name: "nomad-1.11.3-h7c397b8_0",
+        sha256: "c74ba7ce3b5a9c420276cadcc49cd996f628b513d950450cf798ddc1852f7dc1",
+        programs: &["nomad"],
+    },
+    Package {
+        name: "kubernetes-server-1.34.3-h6950dcc_0",
+        sha256: "631a0431adb3dde7c9599b4dc0f8b8b2c53d2c7bb3b1dc558f66adef0024c907",
+        programs: &["kube-apiserver", "kube-controller-manager", "kube-scheduler"],
+    },
+    Package {
+        name: "kubernetes-node-1.34.3-h6950dcc_0",
+        sha256: "d1f62e267993e810823d9feecd9937b0295115d285a703e345630a9df4131c16",
+        programs: &["kubelet"],
+    },
+    Package {
+        name: "kubernetes-client-1.34.3-h6950dcc_0",
+        sha256: "1d64241b9bc5bd6513094543b98e19ce80918b9df392cee6e001aebaafadcc8e",
+        programs: &["kubectl"],
+    },
+];
+
+/// Returns whether the pinned packages run on this machine.
+pub(super) fn is_supported() -> bool {
+    cfg!(target_arch = "x86_64")
+}
+
+/// Downloads and unpacks the packages unless they are cached.
+pub(super) fn install() -> Result<(), Error> {
+    let cache = apt::cache()?;
+    let destination = cache.join(DIRECTORY);
+    let lock = File::create(cache.join("lock")).map_err(Error::file("create", cache.join("lock")))?;
+    lock.lock().map_err(Error::file("lock", cache.join("lock")))?;
+    let list = PACKAGES.map(|package| package.name).join(" ");
+    if fs::read_to_string(destination.join(LIST)).is_ok_and(|cached| cached == list) {
+        return Ok(());
+    }
+    let scratch = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+    for package in &PACKAGES {
+        progress::phase(&format!("Downloading {}", package.name), || package.unpack(scratch.path()))?;
+    }
+    let programs = scratch.path().join("bin");
+    fs::write(programs.join(LIST), list).map_err(Error::file("write", programs.join(LIST)))?;
+    if destination.exists() {
+        fs::remove_dir_all(&destination).map_err(Error::file("remove", &destination))?;
+    }
+    fs::rename(programs, &destination).map_err(Error::file("create", &destination))
+}
+
+impl Package {
+    /// Downloads and verifies the package, and extracts its programs into `directory/bin`.
+    fn unpack(&self, directory: &Path) -> Result<(), Error> {
+        let run = |program, args: &[&str]| process::output(process::command(program).args(args).current_dir(directory));
+        let file = format!("{}.conda", self.name);
+        let url = format!("{CHANNEL}/{file}");
+        run("curl", &["--fail", "--silent", "--show-error", "--location", "--retry", "3", "--output", &file, &url])?;
+        let checksum = run("sha256sum", &[&file])?;
+        let found = checksum.split_whitespace().next().unwrap_or_default();
+        if found != self.sha256 {
+            let reason = format!("{url} has the checksum {found} instead of {}", self.sha256);
+            return Err(Error::UnexpectedOutput { program: "sha256sum", reason });
+        }
+        // A .conda file is a ZIP archive that holds the installed files in a tar archive.
+        let archive = format!("pkg-{}.tar.zst", self.name);
+        run("unzip", &["-q", &file, &archive])?;
+        let mut tar = process::command("tar");
+        tar.args(["--zstd", "--no-same-owner", "-xf", &archive]).current_dir(directory);
+        process::output(tar.args(self.programs.iter().map(|program| format!("bin/{program}")))).map(drop)
+    }
+}
