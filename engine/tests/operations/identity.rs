@@ -9,6 +9,8 @@ use model::view::EndpointView;
 use model::{Container, ErrorCode, Owner, Runtime};
 use serde_json::json;
 use std::sync::Mutex;
+use std::thread;
+use std::time::Duration;
 use store::{Store as _, Txn};
 use testkit::until;
 use trunkline_engine::{Engine, PoolId, RuntimeEndpoint, RuntimeNetwork};
@@ -68,6 +70,24 @@ fn recreated_containers_get_their_own_addresses_in_any_order() {
         after[5..].sort();
         assert_eq!(after, before, "{driver}, dhcp={dhcp}");
     }
+}
+
+#[test]
+fn nomad_replacement_that_overtakes_the_detach_gets_the_same_addresses() {
+    let (fixture, group) = (TestEngine::new(), (Cni, "shop/web/ui"));
+    fixture.create(&spec("macvlan", "n", &[SUBNET], LAN)).unwrap();
+    let old = start(&fixture, group, "old");
+    // A younger replica counts as starting together with the next one.
+    thread::sleep(Duration::from_secs(1));
+    let engine = &fixture.engine;
+    let new = thread::scope(|scope| {
+        scope.spawn(|| {
+            thread::sleep(Duration::from_millis(100));
+            engine.disconnect("n", &Target::Path(crate::fixture::path("old"))).unwrap();
+        });
+        start(&fixture, group, "new")
+    });
+    assert_eq!(addresses(&new), addresses(&old));
 }
 
 #[test]

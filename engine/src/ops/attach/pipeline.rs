@@ -14,6 +14,7 @@ use crate::ops::attach::retry::{AttachFailure, Retry, classify_failure};
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::outbox::{OutageRetry, flush_network_outbox};
 use crate::ops::endpoint::permission::authorize_target;
+use crate::ops::endpoint::sticky::await_replaced_replica;
 use crate::ops::endpoint::target::locate;
 use crate::ops::network::define::{ensure_network, labeled};
 use crate::ops::view::objects::endpoint_view;
@@ -71,6 +72,7 @@ pub(crate) fn attach(
     network: &str,
     workload: &Workload,
 ) -> Result<EndpointView, Error> {
+    await_replaced_replica(cx, network, &workload.request);
     let (mut priority, mut retries) = (0, 0);
     let (mut first_conflict, mut outage) = (None, OutageRetry::start());
     loop {

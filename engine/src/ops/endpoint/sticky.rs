@@ -4,16 +4,51 @@ use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
 use crate::managers::probe::addresses::{exclude_used_addresses, filter_unprobed};
 use crate::managers::set::Managers;
+use crate::registry::index::Key;
 use crate::registry::request::{EndpointRequest, mac_holder};
 use crate::registry::sticky::{is_leased, previous_assignment, previous_mac, restorable_assignment};
 use crate::schema::epoch::MAX_SHARED_OPERATIONS;
 use crate::schema::sticky;
 use crate::schema::sticky::{Holder, PREVIOUS_ASSIGNMENTS, PreviousAssignment};
+use crate::system::now;
 use crate::{Error, schema};
 use model::{Endpoint, MacAddr, Network, NetworkId};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 use store::{Entry, Txn};
+
+/// How long a Nomad allocation waits for the addresses of the one that it may be replacing.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The age below which a replica counts as starting together with the new one, instead of being replaced by it.
+const MIN_REPLACED_AGE_MILLIS: u64 = 1000;
+
+/// Waits briefly for a local replica of the same Nomad group to release its addresses, unless the group has free ones.
+///
+/// Nomad attaches a replacement as soon as the old allocation's tasks have exited, concurrently with its detach. It
+/// does not say whether an allocation is a replacement, so an additional replica waits for the whole timeout.
+pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &EndpointRequest) {
+    let (Some(job), Some(_)) = (&request.container.name, &request.container.group) else { return };
+    let holder = request.holder();
+    let network = {
+        let registry = cx.registry.lock();
+        let Ok(network) = registry.network(network) else { return };
+        let is_replaceable = |replica: &Endpoint| {
+            let age = now().0.saturating_sub(replica.created.0);
+            replica.network == network.id && age >= MIN_REPLACED_AGE_MILLIS && holder.is_same(&Holder::of(replica))
+        };
+        if !registry.endpoints.with(Key::Identity(job.clone())).any(is_replaceable) {
+            return;
+        }
+        network.clone()
+    };
+    let has_free_addresses = || restorable_assignment(&cx.registry.lock(), &network, request).is_some();
+    let started = Instant::now();
+    while !has_free_addresses() && started.elapsed() < REPLACEMENT_TIMEOUT {
+        std::thread::sleep(REPLACEMENT_POLL_INTERVAL);
+    }
+}
 
 /// Probes the LAN for an endpoint's previous addresses, and excludes those that another device now uses. A container
 /// that restarts immediately skips the probe.
