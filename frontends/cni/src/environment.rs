@@ -138,7 +138,7 @@ impl Arguments {
     /// Parses the value of `CNI_ARGS`.
     ///
     /// # Errors
-    /// Returns [`Error::Environment`] if an entry is not `KEY=VALUE`.
+    /// Returns [`Error::Environment`] if an entry is not `KEY=VALUE`, or if the Nomad namespace is ambiguous.
     pub fn read(text: &str) -> Result<Self, Error> {
         let mut read = Self::default();
         for pair in text.split(';').map(str::trim).filter(|pair| !pair.is_empty()) {
@@ -153,6 +153,10 @@ impl Arguments {
                 "K8S_POD_NAMESPACE" => read.pod_namespace = Some(value.trim().to_owned()),
                 "NOMAD_JOB_ID" => read.job = Some(value.trim().to_owned()),
                 "NOMAD_GROUP_NAME" => read.job_group = Some(value.trim().to_owned()),
+                // Nomad sets this key itself, in random order with those of the job, which could forge a second one.
+                "NOMAD_NAMESPACE" if read.job_namespace.is_some() => {
+                    return Err(Error::Environment("CNI_ARGS contains NOMAD_NAMESPACE twice".into()));
+                }
                 "NOMAD_NAMESPACE" => read.job_namespace = Some(value.trim().to_owned()),
                 _ => {
                     let label = key.strip_prefix(model::Labels::OPTION_PREFIX);
@@ -219,5 +223,6 @@ mod tests {
         assert_eq!(read.mac.as_deref(), Some("02:00:00:00:00:01"));
         assert_eq!(Arguments::read("").unwrap(), Arguments::default());
         assert_eq!(Arguments::read("IP").unwrap_err().code(), 4);
+        assert_eq!(Arguments::read("NOMAD_NAMESPACE=dev; NOMAD_NAMESPACE=prod").unwrap_err().code(), 4);
     }
 }

@@ -68,7 +68,8 @@ pub fn endpoint_spec(
 /// Describes the Kubernetes pod or the Nomad allocation. A pod name takes precedence, because a job can set one.
 fn container(id: &str, arguments: &Arguments) -> Container {
     let field = |value: &Option<String>| value.as_deref().and_then(Container::sanitized_field);
-    let namespace = field(&arguments.pod_namespace).or_else(|| field(&arguments.job_namespace));
+    // A job can set the pod namespace too, but must not be able to pose as a member of another namespace.
+    let namespace = field(&arguments.job_namespace).or_else(|| field(&arguments.pod_namespace));
     let (name, group) = match &arguments.pod {
         Some(pod) => (Container::field(pod), None),
         None => (field(&arguments.job), field(&arguments.job_group)),
@@ -254,6 +255,7 @@ mod tests {
             ("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0".to_owned(), [Some("shop"), Some("web-0"), None]),
             (nomad.to_owned(), [Some("prod"), Some("backup-periodic-17"), Some("main")]),
             (format!("{nomad};K8S_POD_NAME=db"), [Some("prod"), Some("db"), None]),
+            (format!("{nomad};K8S_POD_NAME=db;K8S_POD_NAMESPACE=bank"), [Some("prod"), Some("db"), None]),
         ] {
             let EndpointSpec { container: Container { namespace, name, group, .. }, aliases, .. } =
                 read(&arguments, "").unwrap();
