@@ -6,6 +6,9 @@ use model::dns::DnsEndpoint;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+/// The namespace that Kubernetes and Nomad use if none is specified.
+const DEFAULT_NAMESPACE: &str = "default";
+
 /// The client that sent a DNS query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Client<'a> {
@@ -96,8 +99,7 @@ impl<'a> Scope<'a> {
 
     fn find_absolute(&self, name: &str, domain: &Domain) -> Lookup {
         if let Some(address) = reverse::address(name) {
-            // Prefer the first alias, because container runtimes name their endpoints with opaque IDs.
-            let name = |e: &DnsEndpoint| format!("{}.{}.{domain}", e.aliases.first().unwrap_or(&e.name), e.network);
+            let name = |endpoint| self.full_name(endpoint, domain);
             let names: Vec<String> = self.table.with_address(address).filter(|e| self.sees(e)).map(name).collect();
             return if names.is_empty() { Lookup::Foreign } else { Lookup::Names(names) };
         }
@@ -135,17 +137,49 @@ impl<'a> Scope<'a> {
         find(name).or_else(|| find(name.strip_prefix("tasks.")?))
     }
 
-    /// Returns the addresses of the visible endpoints called `name`, optionally only on `network`. Restricted names
-    /// match only if the query was `fully_qualified`.
+    /// Returns the addresses of the visible endpoints called `name`, optionally only on `network`. Restricted names,
+    /// and names that end in a namespace, match only if the query was `fully_qualified`.
     fn endpoint_addresses(&self, name: &str, network: Option<&str>, fully_qualified: bool) -> Option<Lookup> {
-        let matches = |endpoint: &&DnsEndpoint| {
-            self.sees(endpoint)
-                && network.is_none_or(|network| endpoint.network.eq_ignore_ascii_case(network))
-                && (fully_qualified || !endpoint.restricted.iter().any(|other| other.eq_ignore_ascii_case(name)))
+        let called = |name: &str| -> Vec<&DnsEndpoint> {
+            let matches = |endpoint: &&DnsEndpoint| {
+                self.sees(endpoint)
+                    && network.is_none_or(|network| endpoint.network.eq_ignore_ascii_case(network))
+                    && (fully_qualified || !endpoint.restricted.iter().any(|other| other.eq_ignore_ascii_case(name)))
+            };
+            self.table.with_name(name).filter(matches).collect()
         };
-        let found: BTreeSet<IpAddr> =
-            self.table.with_name(name).filter(matches).flat_map(|e| e.addresses.iter().copied()).collect();
-        (!found.is_empty()).then(|| Lookup::Addresses(found.into_iter().collect()))
+        let all = called(name);
+        let in_own_namespace = collect_addresses(all.iter().copied().filter(|e| self.shares_namespace(e)));
+        let in_named_namespace = || {
+            let (name, namespace) = name.rsplit_once('.').filter(|_| fully_qualified)?;
+            collect_addresses(called(name).into_iter().filter(|endpoint| is_in_namespace(endpoint, namespace)))
+        };
+        // A pod or job never gets another namespace's service in place of its own, even while its own is down.
+        let in_only_namespace = || {
+            let is_unambiguous = all.windows(2).all(|pair| pair[0].namespace == pair[1].namespace);
+            collect_addresses(all.iter().copied()).filter(|_| is_unambiguous && self.namespace().is_none())
+        };
+        in_own_namespace.or_else(in_named_namespace).or_else(in_only_namespace)
+    }
+
+    /// Returns a name under which the client can resolve `endpoint`.
+    fn full_name(&self, endpoint: &DnsEndpoint, domain: &Domain) -> String {
+        // Prefer the first alias, because container runtimes name their endpoints with opaque IDs.
+        let (name, network) = (endpoint.aliases.first().unwrap_or(&endpoint.name), &endpoint.network);
+        match endpoint.namespace.as_ref().filter(|_| !self.shares_namespace(endpoint)) {
+            Some(namespace) => format!("{name}.{namespace}.{network}.{domain}"),
+            None => format!("{name}.{network}.{domain}"),
+        }
+    }
+
+    /// Returns the client's Kubernetes or Nomad namespace.
+    fn namespace(&self) -> Option<&str> {
+        self.own.first()?.namespace.as_deref()
+    }
+
+    /// Returns whether `endpoint` is in the client's namespace or in none. Other clients count as being in `default`.
+    fn shares_namespace(&self, endpoint: &DnsEndpoint) -> bool {
+        endpoint.namespace.as_ref().is_none_or(|other| other == self.namespace().unwrap_or(DEFAULT_NAMESPACE))
     }
 
     fn sees(&self, endpoint: &DnsEndpoint) -> bool {
@@ -170,6 +204,16 @@ impl<'a> Scope<'a> {
         };
         arrival.into_iter().chain(self.own.iter().map(|endpoint| endpoint.network.as_str()))
     }
+}
+
+fn is_in_namespace(endpoint: &DnsEndpoint, namespace: &str) -> bool {
+    endpoint.namespace.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(namespace))
+}
+
+/// Returns the addresses of `endpoints` without duplicates, or `None` if they have none.
+fn collect_addresses<'e>(endpoints: impl Iterator<Item = &'e DnsEndpoint>) -> Option<Lookup> {
+    let found: BTreeSet<IpAddr> = endpoints.flat_map(|endpoint| endpoint.addresses.iter().copied()).collect();
+    (!found.is_empty()).then(|| Lookup::Addresses(found.into_iter().collect()))
 }
 
 /// Returns every way to split `name` into two parts at a dot, from left to right.

@@ -134,6 +134,49 @@ fn client_resolves_only_names_on_its_networks() {
 }
 
 #[test]
+fn short_names_stay_within_a_namespace() {
+    let mut table = table();
+    for (number, namespace, name) in [
+        (10, "default", "shop"),
+        (11, "dev", "shop"),
+        (12, "prod", "shop"),
+        (13, "prod", "mail"),
+        (14, "dev", "cache"),
+        (15, "prod", "cache"),
+        (16, "dev", "mail.prod"),
+    ] {
+        let id = endpoint(number, &format!("id{number}"), "lan", &[&format!("10.0.0.{number}")]);
+        table.put(DnsEndpoint { aliases: vec![name.into()], namespace: Some(namespace.into()), ..id });
+    }
+    let (default, dev, prod) = (on_lan(10), on_lan(11), on_lan(12));
+    let resolve =
+        |client, name, kind| describe(reply(&table, &Domain::default(), &question(name, kind, None), client, false));
+    for (client, name, expected) in [
+        (dev, "shop", "10.0.0.11"),
+        (prod, "tasks.shop.lan.internal", "10.0.0.12"),
+        (dev, "shop.prod.lan.internal", "10.0.0.12"),
+        (dev, "shop.default.lan.internal", "10.0.0.10"),
+        // Containers without a namespace are visible from all of them.
+        (dev, "web", "10.0.0.2"),
+        // A name never falls back to another namespace.
+        (dev, "mail.lan.internal", "Forward or [NXDOMAIN]"),
+        (default, "mail", "Forward"),
+        // A namespace cannot shadow a top-level domain, and a dotted name cannot shadow another namespace.
+        (prod, "shop.dev", "Forward"),
+        (WEB, "mail.prod.lan.internal", "10.0.0.13"),
+        // Clients without a namespace get the default one, or else the only one that has the name.
+        (WEB, "shop", "10.0.0.10"),
+        (WEB, "mail", "10.0.0.13"),
+        (WEB, "cache", "Forward"),
+        (Client::External, "cache.dev.lan.internal", "10.0.0.14"),
+    ] {
+        assert_eq!(resolve(client, name, RecordType::A), expected, "{name} for {client:?}");
+    }
+    assert_eq!(resolve(prod, "13.0.0.10.in-addr.arpa", RecordType::PTR), "mail.lan.internal.");
+    assert_eq!(resolve(dev, "13.0.0.10.in-addr.arpa", RecordType::PTR), "mail.prod.lan.internal.");
+}
+
+#[test]
 fn dotted_names_do_not_shadow_public_names_or_other_networks() {
     for (name, expected) in [
         ("login.example.com", "Forward"),

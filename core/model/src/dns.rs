@@ -24,6 +24,9 @@ pub struct DnsEndpoint {
     /// Additional DNS names. Several endpoints can share an alias.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
+    /// The Kubernetes or Nomad namespace. Clients in other namespaces must add it to the name or alias.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// Network name.
     pub network: String,
     /// IP addresses.
@@ -50,7 +53,8 @@ impl DnsEndpoint {
     pub fn new(id: EndpointId, name: String, network: String, addresses: Vec<IpAddr>) -> Self {
         let (aliases, restricted) = (Vec::new(), Vec::new());
         let (internal, hidden) = (false, false);
-        Self { id, name, aliases, network, addresses, internal, sandbox: None, restricted, hidden, local: None }
+        let (namespace, sandbox, local) = (None, None, None);
+        Self { id, name, aliases, namespace, network, addresses, internal, sandbox, restricted, hidden, local }
     }
 }
 

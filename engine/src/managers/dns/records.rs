@@ -6,7 +6,7 @@ use crate::netns::netns_of;
 use crate::registry::Registry;
 use kernel::Netns;
 use model::dns::{DnsEndpoint, LocalDnsEndpoint};
-use model::{Endpoint, Name, Runtime};
+use model::{Container, Endpoint, Name, Runtime};
 use std::net::IpAddr;
 
 /// The IPv6 addresses that were last observed on an endpoint's interface.
@@ -40,6 +40,7 @@ pub(super) fn dns_endpoint(
         id: endpoint.id.clone(),
         name: endpoint.name.to_string(),
         aliases: aliases(endpoint),
+        namespace: endpoint.container.orchestrator_namespace().map(Name::to_string),
         network: network.name.to_string(),
         addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
         internal: is_internal(network),
@@ -50,21 +51,28 @@ pub(super) fn dns_endpoint(
     })
 }
 
-/// Returns an endpoint's aliases, followed by its container's hostname.
+/// Returns an endpoint's aliases, followed by its container's hostname and the name of its Nomad task group.
 fn aliases(endpoint: &Endpoint) -> Vec<String> {
     let is_new = |name: &&Name| **name != endpoint.name && !endpoint.aliases.contains(name);
     let hostname = endpoint.container.hostname.as_ref().filter(is_new);
     // The first alias is the answer to reverse lookups, which must not be the hostname.
     let first = (hostname.is_some() && endpoint.aliases.is_empty()).then_some(&endpoint.name);
-    first.into_iter().chain(&endpoint.aliases).chain(hostname).map(Name::to_string).collect()
+    let names = first.into_iter().chain(&endpoint.aliases).chain(hostname);
+    names.map(Name::to_string).chain(group_name(&endpoint.container)).collect()
 }
 
-/// Returns the dotted names that were not chosen as DNS names by someone who controls the host: pod names, which any
-/// tenant can choose, and hostnames. They could otherwise shadow public names.
+/// Returns `GROUP.JOB` for a Nomad allocation.
+fn group_name(container: &Container) -> Option<String> {
+    Some(format!("{}.{}", container.group.as_ref()?, container.name.as_ref()?))
+}
+
+/// Returns the dotted names that were not chosen as DNS names by someone who controls the host: the names of pods,
+/// jobs and groups, which any tenant can choose, and hostnames. They could otherwise shadow public names.
 fn restricted_names(endpoint: &Endpoint) -> Vec<String> {
     let container = &endpoint.container;
     let is_pod = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Cni);
     let pod_names = [Some(&endpoint.name), container.name.as_ref()].into_iter().flatten().filter(|_| is_pod);
     let hostname = container.hostname.iter().filter(|hostname| container.name.as_ref() != Some(hostname));
-    pod_names.chain(hostname).map(Name::to_string).filter(|name| name.contains('.')).collect()
+    let names = pod_names.chain(hostname).map(Name::to_string).chain(group_name(container));
+    names.filter(|name| name.contains('.')).collect()
 }
