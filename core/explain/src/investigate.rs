@@ -2,6 +2,7 @@
 
 use crate::case::Case;
 use crate::dns::{self, Resolution};
+use crate::floating::Floating;
 use crate::inventory::{Inventory, Side, Site, addresses};
 use crate::observation::{Route, Space};
 use crate::path::{Path, Tested};
@@ -28,6 +29,15 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     let mut tested = Tested::default();
     if let Some(address) = find_destination(case, request, &target, family, &mut path, &mut tested.steps)? {
         path.to.set_ip(validate(address, family)?);
+        if let Some(floating) = Floating::find(case, address, &path.source) {
+            let step = floating.step(case);
+            let is_unheld = step.status == Status::Failed;
+            tested.steps.push(step);
+            if is_unheld {
+                return Ok(report(case, &path, tested));
+            }
+            path.destination = floating.holder(case).unwrap_or(path.destination);
+        }
         select_endpoints(case, &mut path);
         let result = match path.source.site {
             Some(_) => path.test(case),
@@ -56,7 +66,9 @@ fn validate(address: IpAddr, family: Option<Family>) -> Result<IpAddr, Error> {
 fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAddr>), Error> {
     if let Ok(address) = name.parse::<IpAddr>() {
         let address = validate(address.to_canonical(), None)?;
-        return Ok((find_owner(case, address, &case.inventory.host(&case.inventory.this)), Some(address)));
+        let this = case.inventory.host(&case.inventory.this);
+        let holder = Floating::find(case, address, &this).and_then(|floating| floating.holder(case));
+        return Ok((holder.unwrap_or_else(|| find_owner(case, address, &this)), Some(address)));
     }
     let hint = "use a container from `trunkline endpoint ls`, a host name, `host` or an IP address";
     let side = case

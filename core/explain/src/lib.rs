@@ -18,6 +18,7 @@ mod case;
 mod cause;
 mod diagnose;
 mod dns;
+mod floating;
 mod inventory;
 mod investigate;
 mod mtu;

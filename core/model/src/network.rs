@@ -83,6 +83,9 @@ pub struct Settings {
     /// Whether an endpoint may take a requested IP or MAC address from an endpoint on a failed host. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failover: bool,
+    /// The IP addresses that are never allocated, and that any endpoint may claim. Empty if omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub floating_ips: Vec<std::net::IpAddr>,
     /// The addresses of the overlay endpoints that may send packets from any source address. Empty if omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routers: Vec<ipnet::IpNet>,
@@ -104,6 +107,7 @@ impl Settings {
             (Network::DHCP, self.dhcp),
             (Network::FAILOVER, self.failover),
             (Network::OVERLAY_HOST_ACCESS, self.host_access && self.driver.is_overlay()),
+            (Network::FLOATING_IPS, !self.floating_ips.is_empty()),
             (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
             (Network::DEFAULT_PARENT, self.default_parent),
             (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
@@ -174,6 +178,7 @@ impl Network {
     pub const SUPPORTED: &[&str] = &[
         Self::DHCP,
         Self::DHCP_RESTRICTIONS,
+        Self::FLOATING_IPS,
         Self::DEFAULT_PARENT,
         Self::OVERLAY_HOST_ACCESS,
         Self::BROADCAST_QUEUE,
@@ -194,6 +199,9 @@ impl Network {
 
     /// The feature name for [`Settings::host_access`] on an overlay. A host without it would not reply to other hosts.
     pub const OVERLAY_HOST_ACCESS: &str = "overlay_host_access";
+
+    /// The feature name for [`Settings::floating_ips`]. A host without it would allocate these addresses.
+    pub const FLOATING_IPS: &str = "floating_ips";
 
     /// The feature name for [`Settings::default_parent`]. A host without it would use another host's interface name.
     pub const DEFAULT_PARENT: &str = "default_parent";

@@ -88,6 +88,7 @@ impl NetworkSpec {
         let parent = Parent::parse(get("parent"), get("vlan"), get("vlan_protocol"), get("link"))?;
         reject_loopback(kind, &parent)?;
         let settings = self.settings(kind, &get, &parent)?;
+        floating::check(&settings, get("multicast"))?;
         if settings.default_parent {
             check_default_parent(&settings, &parent)?;
         }
@@ -134,6 +135,10 @@ impl NetworkSpec {
             );
         }
         check_dns(&settings, &parent, &subnets)?;
+        if !subnets.is_empty() {
+            // Otherwise, the engine checks them after it has chosen the subnets.
+            settings.check_floating_ips(&subnets)?;
+        }
         // A default subnet would not match an existing LAN, so only isolated networks get one.
         let isolated = parent == Parent::None || settings.driver.is_overlay();
         if self.no_subnet && (isolated || settings.dhcp || !subnets.is_empty()) {
@@ -207,6 +212,7 @@ impl NetworkSpec {
             dhcp_client: dhcp::settings(dhcp, get)?,
             names: get("dns").map_or(Ok(driver.has_stored_peers()), |text| boolean("dns", Some(text)))?,
             failover: boolean("failover", get("failover"))?,
+            floating_ips: floating::addresses(get("floating_ips"))?,
             routers: overlay::routers(get("routers"))?,
             default_parent: self.default_parent,
             broadcast_queue: broadcast_queue(get)?,
@@ -323,6 +329,7 @@ fn number<'a>(
 }
 
 mod dhcp;
+mod floating;
 mod overlay;
 #[cfg(test)]
 mod tests;

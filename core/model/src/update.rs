@@ -19,6 +19,7 @@ const LIVE_OPTIONS: &[&str] = &[
     "mtu",
     "dns",
     "failover",
+    "floating_ips",
     "host_access",
     "onlink",
     "probe",

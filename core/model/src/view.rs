@@ -125,6 +125,9 @@ pub struct EndpointView {
     pub network: String,
     /// IP addresses in CIDR notation, IPv4 first.
     pub addresses: Vec<IpNet>,
+    /// The network's floating IPs that the endpoint holds. Reported only by the endpoint's own host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub floating_ips: Vec<IpAddr>,
     /// MAC address assigned to the endpoint. Null if it shares the parent interface's address.
     pub mac: Option<MacAddr>,
     /// ID of the host that the endpoint is on.

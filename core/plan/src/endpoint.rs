@@ -57,7 +57,8 @@ pub(crate) fn ipv6_sysctls(ipv6: bool, accept_ra: bool) -> Vec<Sysctl> {
 /// Returns the routes through an endpoint's interface.
 pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let local: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
-    let chosen = base_routes(network, endpoint);
+    let mut chosen = base_routes(network, endpoint);
+    chosen.extend(crate::floating::routes(network, &local));
     add_next_hop_routes(chosen.into_iter().chain(crate::dns::routes(network, endpoint)).collect(), &local)
 }
 

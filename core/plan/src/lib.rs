@@ -11,6 +11,7 @@ pub mod egress;
 mod endpoint;
 mod error;
 pub mod firewall;
+pub mod floating;
 mod host;
 mod object;
 mod observed;

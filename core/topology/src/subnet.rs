@@ -43,9 +43,9 @@ pub struct Reserved {
     pub address: IpAddr,
     /// The address's purpose. An address with two purposes is listed twice.
     pub purpose: Purpose,
-    /// Name of an auxiliary address.
+    /// Name of an auxiliary address, or of the container that holds a floating IP.
     pub name: Option<String>,
-    /// The host that owns a host-access address.
+    /// The host that owns a host-access address, or whose container holds a floating IP.
     pub host: Option<HostId>,
 }
 
@@ -58,6 +58,8 @@ pub enum Purpose {
     Gateway,
     /// An address excluded with `--aux-address`.
     Auxiliary,
+    /// An address in the `floating_ips` option. It is listed once for each holder, or once if it has none.
+    Floating,
     /// A host's own address on a network with `host_access`.
     HostAccess,
     /// The Trunkline DNS server.
@@ -83,6 +85,12 @@ impl Subnet {
         let own = |address| Reserved { host: Some(observer.clone()), ..entry(address, Purpose::HostAccess) };
         let host_access = network.host_addresses.iter().map(own);
         gateway.chain(dns).chain(aux).chain(host_access).for_each(|reserved| subnet.reserve(reserved));
+        network.settings.floating_ips.iter().for_each(|address| subnet.reserve(entry(address, Purpose::Floating)));
+        for endpoint in &network.endpoints {
+            let (name, host) = (Some(&endpoint.name), Some(&endpoint.host));
+            let held = |ip| Reserved { name: name.cloned(), host: host.cloned(), ..entry(ip, Purpose::Floating) };
+            endpoint.floating_ips.iter().for_each(|address| subnet.reserve(held(address)));
+        }
         subnet
     }
 
@@ -92,12 +100,17 @@ impl Subnet {
         if other.in_use > self.in_use {
             (self.in_use, self.available) = (other.in_use, other.available);
         }
-        let host_access = other.reserved.iter().filter(|reserved| reserved.purpose == Purpose::HostAccess);
-        host_access.for_each(|reserved| self.reserve(reserved.clone()));
+        let per_host = other.reserved.iter().filter(|reserved| reserved.host.is_some());
+        per_host.for_each(|reserved| self.reserve(reserved.clone()));
     }
 
     /// Adds a reserved address, unless it is outside the subnet or already listed.
     fn reserve(&mut self, reserved: Reserved) {
+        if reserved.purpose == Purpose::Floating {
+            // A holder replaces the entry that has none.
+            let unheld = Reserved { name: None, host: None, ..reserved };
+            self.reserved.retain(|known| *known != unheld);
+        }
         if self.prefix.contains(&reserved.address)
             && let Err(position) = self.reserved.binary_search(&reserved)
         {

@@ -7,6 +7,7 @@ pub(crate) mod alarms;
 pub(crate) mod dhcp;
 pub(crate) mod dns;
 pub(crate) mod egress;
+pub(crate) mod floating;
 pub(crate) mod host_access;
 pub(crate) mod overlay;
 pub(crate) mod overlay_access;

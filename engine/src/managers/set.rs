@@ -9,6 +9,7 @@ use crate::managers::dhcp::keys::validate_lease_record;
 use crate::managers::dns::DnsManager;
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::subnets::validate_prefixes;
+use crate::managers::floating::FloatingManager;
 use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay_access::OverlayAccessManager;
@@ -31,6 +32,7 @@ pub(crate) struct Managers {
     pub(crate) dhcp: Arc<DhcpManager>,
     pub(crate) probe: Arc<ProbeManager>,
     pub(crate) dns: Arc<DnsManager>,
+    pub(crate) floating: Arc<FloatingManager>,
     pub(crate) host_access: Arc<HostAccessManager>,
     pub(crate) egress: Arc<EgressManager>,
     pub(crate) wireguard: Arc<WireguardManager>,
@@ -50,6 +52,7 @@ impl Managers {
         let alarms = Arc::new(AlarmManager::default());
         let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&alarms)));
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
+        let floating = Arc::new(FloatingManager::default());
         let host_access = Arc::new(HostAccessManager::new(layout, Arc::clone(&probe)));
         let egress = Arc::new(EgressManager::default());
         let wireguard = Arc::new(WireguardManager::default());
@@ -62,6 +65,7 @@ impl Managers {
         ordered.extend::<[Arc<dyn Manager>; 3]>([egress.clone(), overlay.clone(), Arc::new(RouteManager)]);
         let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));
         ordered.push(overlay_access.clone());
+        ordered.push(floating.clone());
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);
@@ -70,6 +74,7 @@ impl Managers {
             dhcp,
             probe,
             dns,
+            floating,
             host_access,
             egress,
             wireguard,

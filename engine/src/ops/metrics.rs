@@ -1,6 +1,7 @@
 //! Collects the engine's gauge metrics.
 
 use crate::context::Context;
+use crate::managers::floating::FloatingIpHolders;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::check::check_host_cached;
 use crate::registry::Registry;
@@ -36,6 +37,8 @@ pub struct Gauges {
     pub egress_drops: u64,
     /// The address pools of the networks that this host uses, oldest network first.
     pub pools: Vec<PoolUsage>,
+    /// The floating IPs of those networks, oldest network first.
+    pub floating_ips: Vec<FloatingIpHolders>,
     /// The leases on those networks that use DHCP or DHCPv6, oldest network first.
     pub leases: Vec<LeaseCounts>,
 }
@@ -77,6 +80,7 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
     let is_standalone = cx.records.watched_revision().is_none();
     let drops = managers.policy.drops(cx);
     let peers = managers.overlay.peer_counts();
+    let floating_ips = managers.floating.refresh(cx);
     let registry = cx.registry.lock();
     // A cluster member knows the allocations only of the networks that it uses.
     let is_used = |network: &&Network| is_standalone || registry.is_on(&network.id);
@@ -95,6 +99,7 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
         egress_drops: drops.egress,
         held: registry.outbox.idle(),
         pools: used.iter().flat_map(|network| pool_usage(&registry, network)).collect(),
+        floating_ips,
         leases: used.iter().filter_map(|network| lease_counts(managers, &registry, network)).collect(),
     }
 }

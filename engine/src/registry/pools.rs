@@ -115,7 +115,18 @@ pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
         excluded: s.aux.iter().filter(|(name, _)| is_excluded(name)).map(|(_, address)| *address).collect(),
         aux: s.aux.iter().filter(|(name, _)| !is_excluded(name)).map(|(name, a)| (name.clone(), *a)).collect(),
     };
-    network.subnets.iter().map(pool).collect()
+    network.subnets.iter().map(pool).map(|pool| with_floating_ips(pool, network)).collect()
+}
+
+/// Reserves the floating IPs that are in `pool`, unless it already reserves them under another name.
+fn with_floating_ips(mut pool: PoolSpec, network: &Network) -> PoolSpec {
+    for address in &network.settings.floating_ips {
+        let is_reserved = pool.gateway.iter().chain(pool.aux.values()).any(|reserved| reserved == address);
+        if pool.subnet.contains(address) && !is_reserved {
+            pool.aux.insert(format!("floating IP {address}"), *address);
+        }
+    }
+    pool
 }
 
 /// Builds a unique local /48 prefix in fd00::/8 from 40 random bits (RFC 4193 section 3.2).

@@ -129,8 +129,9 @@ fn origin_suffix(registry: &Registry, network: &Network) -> String {
     known.map_or_else(String::new, |known| format!(" on host {}", known.host.name))
 }
 
-/// Returns whether `address` is a gateway, auxiliary or host-access address of `network`.
+/// Returns whether `address` is a gateway, auxiliary, floating or host-access address of `network`.
 pub(crate) fn is_reserved(network: &Network, address: IpAddr) -> bool {
     let reserves = |s: &model::Subnet| s.gateway == Some(address) || s.aux.values().any(|a| *a == address);
-    network.subnets.iter().any(reserves) || network.host_access_addresses.contains(&address)
+    let mut others = network.host_access_addresses.iter().chain(&network.settings.floating_ips);
+    network.subnets.iter().any(reserves) || others.any(|other| *other == address)
 }

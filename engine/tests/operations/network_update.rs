@@ -260,6 +260,8 @@ fn docker_pool_outlives_a_range_update() {
     for request in ["range:10.1.0.64/26", "gateway:10.1.0.254", "aux:nas=10.1.0.5", "opt:host_access=true"] {
         assert_error(&update(&fixture.engine, request).unwrap_err(), ErrorCode::UpdateRejected, &["--ipam-driver"]);
     }
+    let floating = update(&fixture.engine, "opt:floating_ips=10.1.0.5");
+    assert_error(&floating.unwrap_err(), ErrorCode::UpdateRejected, &["--ipam-driver"]);
     update(&fixture.engine, "opt:mtu=1400").unwrap();
 }
 

@@ -316,6 +316,25 @@ fn docker_network_with_parent_cannot_use_a_default_pool() {
 }
 
 #[test]
+fn docker_ipam_must_reserve_floating_ips() {
+    use trunkline_engine::{DOCKER_IPAM_LABEL, RuntimeNetwork};
+    // Docker's network creates a network, joins one by name, or selects one with `-o network`.
+    for (exists, existing) in [(false, None), (true, None), (true, Some("n".to_owned()))] {
+        let fixture = TestEngine::new();
+        let mut spec = spec("macvlan", "n", &["10.1.0.0/24"], &[("parent", "eth0"), ("floating_ips", "10.1.0.9")]);
+        if exists {
+            fixture.create(&spec).unwrap();
+        }
+        spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
+        let mut request = RuntimeNetwork { id: "d".repeat(64), existing, spec };
+        let error = fixture.engine.bind_network(model::Runtime::Docker, &request).unwrap_err();
+        assert!(error.to_string().contains("--aux-address"), "{error}");
+        request.spec.aux_addresses.insert("vip".into(), "10.1.0.9".into());
+        fixture.engine.bind_network(model::Runtime::Docker, &request).unwrap();
+    }
+}
+
+#[test]
 fn network_follows_its_parents_alternative_name() {
     for altname in ["uplink", "uplink-to-the-core-switch"] {
         let mut fixture = TestEngine::new();

@@ -15,8 +15,8 @@ use topology::{Purpose, Topology};
 pub(crate) enum Command {
     /// List the IP addresses in use on all hosts, with their owners
     ///
-    /// Besides the addresses of containers, the list has host access addresses, gateways, auxiliary addresses and the
-    /// addresses of the DNS server.
+    /// Besides the addresses of containers, the list has host access addresses, gateways, auxiliary addresses,
+    /// floating IPs with their current holders, and the addresses of the DNS server.
     #[command(visible_alias = "list")]
     Ls(Args),
 }
@@ -37,7 +37,7 @@ pub(crate) struct Address {
     #[serde(skip)]
     ip: IpAddr,
     network: String,
-    /// `container`, `host-access`, `gateway`, `auxiliary` or `dns`.
+    /// `container`, `host-access`, `gateway`, `auxiliary`, `floating` or `dns`.
     kind: &'static str,
     /// Name of the container or the auxiliary address.
     name: Option<String>,
@@ -86,6 +86,7 @@ fn addresses(topology: &Topology) -> Vec<Address> {
             let kind = match reserved.purpose {
                 Purpose::Gateway => "gateway",
                 Purpose::Auxiliary => "auxiliary",
+                Purpose::Floating => "floating",
                 Purpose::HostAccess => "host-access",
                 Purpose::Dns => "dns",
             };

@@ -255,6 +255,7 @@ pub(crate) mod tests {
             network_id: NetworkId::from_entropy([2; 32]),
             network: "n".into(),
             addresses: vec!["10.0.0.5/24".parse().unwrap(), "fd00::5/64".parse().unwrap()],
+            floating_ips: Vec::new(),
             mac: Some("02:42:0a:00:00:05".parse().unwrap()),
             host: HostId::from_entropy([3; 32]),
             host_name: None,

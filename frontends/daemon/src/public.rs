@@ -179,6 +179,7 @@ impl Redact for EndpointView {
             network_id: self.network_id,
             network: self.network,
             addresses: self.addresses,
+            floating_ips: self.floating_ips,
             mac: None,
             host: self.host,
             host_name: self.host_name,

@@ -73,6 +73,7 @@ fn endpoint() -> EndpointView {
         network_id: NetworkId::from_entropy([2; 32]),
         network: "n".into(),
         addresses: ["10.0.0.5/24", "fd00::5/64"].iter().filter_map(|text| text.parse::<IpNet>().ok()).collect(),
+        floating_ips: Vec::new(),
         mac: None,
         host: HostId::from_entropy([3; 32]),
         host_name: None,

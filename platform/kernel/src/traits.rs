@@ -195,6 +195,8 @@ pub enum Filter {
         overlay: SandboxPath,
         /// The endpoints that may send IP packets from any address.
         routers: BTreeSet<MacAddr>,
+        /// The addresses that every endpoint may use.
+        floating: plan::floating::FloatingIps,
     },
     /// Protects the host's VXLAN ports. A policy without ports removes the filter.
     Vxlan(VxlanPolicy),

@@ -111,7 +111,7 @@ impl Decoder {
             mss: None,
             tunnel,
         };
-        if kind == ethertype::ARP && self.select == Select::Neighbors {
+        if matches!(kind, ethertype::ARP | plan::floating::TUNNELED_ARP) && self.select == Select::Neighbors {
             let (sender, target) = (array::<4>(payload, 14)?.into(), array::<4>(payload, 24)?.into());
             let class = if half(payload, 6)? == 1 { Class::Solicit(target) } else { Class::Advert(sender) };
             return Some(sighting(class, SocketAddr::new(sender, 0), SocketAddr::new(target, 0), 0));

@@ -79,7 +79,7 @@ impl Program {
     /// Examines the network header at `X`, whose EtherType is in the accumulator.
     fn network(&mut self, select: Select, is_inner: bool) {
         if select == Select::Neighbors {
-            self.accept(&[0x0806]);
+            self.accept(&[0x0806, plan::floating::TUNNELED_ARP.into()]);
         }
         let ipv4 = |p: &mut Self| {
             p.op(LOAD_BYTE_AT_X, 9).op(SAVE, 0);

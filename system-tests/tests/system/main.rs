@@ -30,6 +30,7 @@ mod engine_faults;
 mod engine_lazy;
 mod explain;
 mod fixtures;
+mod floating;
 mod gossip;
 mod host_access;
 mod hostile;

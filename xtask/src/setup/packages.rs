@@ -44,6 +44,8 @@ pub(crate) const TESTS: List = &[
     ("iptables-nft", "iptables"),
     ("kea-dhcp4", "kea-dhcp4-server"),
     ("kea-dhcp6", "kea-dhcp6-server"),
+    // Its service does not start without a configuration file.
+    ("keepalived", "keepalived"),
     ("openssl", "openssl"),
     ("radvd", "radvd"),
     ("sysctl", "procps"),

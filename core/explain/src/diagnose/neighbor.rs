@@ -169,7 +169,8 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
         return bridge::forward_to(&request, *arrival, target?.link.mac?)
             .or_else(|| firewall::counted(leg, last.at.site));
     }
-    if !case.inventory.network(network)?.settings.driver.has_stored_peers() {
+    let settings = &case.inventory.network(network)?.settings;
+    if !settings.driver.has_stored_peers() || settings.floating_ips.contains(&next_hop) {
         return request.after(last);
     }
     // The VXLAN device answers for the endpoints on other hosts from its own neighbor table.

@@ -81,6 +81,9 @@ codes! {
         MacAddressChanged = "mac_address_changed",
             "An overlay endpoint's MAC address was changed, so its traffic is dropped.",
             "Restore the original MAC address inside the container.";
+        FloatingIpConflict = "floating_ip_conflict",
+            "Several containers on this host hold the same floating IP.",
+            "Check that their keepalived instances use the same virtual router ID, and do not set `use_vmac`.";
         PublishedPortInUse = "published_port_in_use",
             "Another process is listening on a published port.",
             "Find the process with `ss -lntup` and stop it, or publish a different port.";

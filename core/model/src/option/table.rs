@@ -208,6 +208,15 @@ pub const TABLE: &[DriverOption] = &[
                start on such a network while the shared store is unreachable",
     },
     DriverOption {
+        key: "floating_ips",
+        alias: None,
+        drivers: ALL,
+        values: "IP[,IP...]",
+        default: None,
+        help: "Addresses that are never assigned to a container, and that any container may claim, for example with \
+               keepalived. On an overlay, this also enables `multicast`",
+    },
+    DriverOption {
         key: "dad",
         alias: None,
         drivers: LAN,

@@ -135,6 +135,7 @@ pub(crate) fn host_access_plan(manager: &HostAccessManager, cx: &Context, networ
     // Include running containers whose records were lost.
     let unknown = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
     let reached = local.chain(unknown.flat_map(|link| link.addresses.iter().copied())).map(|a| a.addr());
+    let reached = reached.chain(plan::floating::host_destinations(network));
     plan::host_access_link(network, &addresses, &reached.collect::<Vec<_>>())
 }
 

@@ -9,6 +9,7 @@ use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use kernel::Filter;
 use model::view::Finding;
 use model::{FindingCode, Network};
+use plan::floating::FloatingIps;
 use std::sync::atomic::Ordering;
 
 /// Installs or repairs the overlay's anti-spoofing rules. The caller must hold the namespace's lock.
@@ -41,6 +42,9 @@ pub(super) fn install(manager: &OverlayManager, cx: &Context, filter: &Filter) -
 }
 
 fn source_filter(cx: &Context, network: &Network, overlay: &OverlayNamespace) -> Filter {
-    let routers = plan::overlay::routers(network, &cx.registry.lock().endpoints.on(&network.id));
-    Filter::OverlaySources { overlay: overlay.namespace.clone(), routers }
+    let registry = cx.registry.lock();
+    // The caller's copy may predate an update.
+    let network = registry.networks.get(&network.id).unwrap_or(network);
+    let routers = plan::overlay::routers(network, &registry.endpoints.on(&network.id));
+    Filter::OverlaySources { overlay: overlay.namespace.clone(), routers, floating: FloatingIps::of(network) }
 }

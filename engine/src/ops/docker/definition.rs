@@ -71,6 +71,7 @@ impl Definition {
     /// that it leaves open.
     pub(super) fn check_join(&self, cx: &Context, network: &Network) -> Result<NetworkSpec, Error> {
         self.check_ipam(network)?;
+        self.check_floating_ips(&network.settings.floating_ips)?;
         let mut spec = NetworkSpec { name: network.name.to_string(), ..self.spec.clone() };
         let is_open = spec.subnets.is_empty() && network.settings.driver.is_overlay();
         let mut open = network.subnets.iter().filter(|subnet| is_open && !subnet.is_ipv6()).collect::<Vec<_>>();
@@ -88,6 +89,24 @@ impl Definition {
         spec.ip_ranges.retain(|_| !self.uses_docker_ipam());
         spec.ip_ranges.extend(open.iter().flat_map(|subnet| &subnet.ranges).map(ToString::to_string));
         check_joinable(cx, network, &spec).map(|()| spec)
+    }
+
+    /// Rejects a floating IP that Docker's own IPAM driver could choose. The container would fail to start, and that
+    /// driver would choose the same address for the next one. It does not reveal its ranges.
+    pub(super) fn check_floating_ips(&self, floating_ips: &[IpAddr]) -> Result<(), Error> {
+        let reserved = || self.spec.aux_addresses.values().chain(&self.spec.gateways);
+        let is_allocatable = |address: &&IpAddr| {
+            self.subnets().any(|subnet| subnet.contains(*address))
+                && !reserved().any(|text| text.parse::<IpAddr>().is_ok_and(|other| other == **address))
+        };
+        let Some(address) = floating_ips.iter().find(is_allocatable).filter(|_| self.uses_docker_ipam()) else {
+            return Ok(());
+        };
+        let message = format!(
+            "Docker's default IPAM driver could assign the floating IP {address} to a container; hint: use \
+             --ipam-driver trunkline, or add --aux-address NAME={address}"
+        );
+        Err(Error::Invalid(ErrorCode::InvalidOption, message))
     }
 
     /// Rejects an overlay whose addresses Docker's own IPAM driver would assign from a subnet of its choice.
@@ -123,6 +142,7 @@ impl Definition {
             return Err(ipam_driver_error(name));
         }
         check_options(network, &self.spec)?;
+        self.check_floating_ips(&network.settings.floating_ips)?;
         let is_available = |subnet: &IpNet| {
             let fits = |s: &Subnet| self.chosen.contains(subnet) && s.is_ipv6() == subnet.addr().is_ipv6();
             network.subnets.iter().any(|s| s.prefix == *subnet || fits(s))

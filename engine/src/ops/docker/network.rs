@@ -124,8 +124,12 @@ fn join(cx: &Context, request: &Request<'_>, network: &Network, state: BindingSt
 
 fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> Attempt {
     let spec = new_spec(cx, request)?;
-    if !spec.subnets.is_empty() && spec.resolve()?.settings.dhcp {
-        return Err(ipam_driver_error(&spec.name));
+    if !spec.subnets.is_empty() {
+        let settings = spec.resolve()?.settings;
+        if settings.dhcp {
+            return Err(ipam_driver_error(&spec.name));
+        }
+        request.definition.check_floating_ips(&settings.floating_ips)?;
     }
     let named = || cx.registry.lock().networks.named(&spec.name).cloned();
     if let Some(network) = named() {

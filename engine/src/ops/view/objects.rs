@@ -40,6 +40,7 @@ fn refresh_link_names(cx: &Context) {
 pub(crate) fn list_networks(cx: &Context, managers: &Managers) -> Vec<NetworkView> {
     let unwatched = cx.records.unwatched_endpoints();
     refresh_link_names(cx);
+    managers.floating.refresh(cx);
     let registry = cx.registry.lock();
     registry.networks.ready_by_name().map(|n| full_network_view(cx, managers, &registry, n, &unwatched)).collect()
 }
@@ -47,6 +48,7 @@ pub(crate) fn list_networks(cx: &Context, managers: &Managers) -> Vec<NetworkVie
 /// Lists all networks, sorted by name, without the endpoints of other hosts.
 pub(crate) fn list_networks_with_local_endpoints(cx: &Context, managers: &Managers) -> Vec<NetworkView> {
     refresh_link_names(cx);
+    managers.floating.refresh(cx);
     let registry = cx.registry.lock();
     registry.networks.ready_by_name().map(|network| local_network_view(cx, managers, &registry, network)).collect()
 }
@@ -56,6 +58,7 @@ pub(crate) fn get_network(cx: &Context, managers: &Managers, reference: &str) ->
     refresh_slaac_addresses(&managers.dhcp, cx);
     let unwatched = cx.records.unwatched_endpoints();
     refresh_link_names(cx);
+    managers.floating.refresh(cx);
     let registry = cx.registry.lock();
     Ok(full_network_view(cx, managers, &registry, registry.network(reference)?, &unwatched))
 }
@@ -97,6 +100,7 @@ pub(crate) fn list_endpoints(cx: &Context, managers: &Managers) -> Vec<EndpointV
     refresh_slaac_addresses(&managers.dhcp, cx);
     let unwatched = cx.records.unwatched_endpoints();
     refresh_link_names(cx);
+    managers.floating.refresh(cx);
     let registry = cx.registry.lock();
     let mut all: Vec<&Endpoint> = registry.endpoints.values().chain(registry.remote.values()).collect();
     // Skip duplicates, because this host may have started watching a network since the store was read.
@@ -217,6 +221,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         network_id: network.id.clone(),
         network: network.name.to_string(),
         addresses: endpoint.ep_iface.addresses().collect(),
+        floating_ips: Vec::new(),
         mac: endpoint.ep_iface.mac,
         host: endpoint.host.clone(),
         host_name: host_name(registry, &endpoint.host),

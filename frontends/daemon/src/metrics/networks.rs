@@ -3,7 +3,7 @@
 //! Every such list passes through [`Limiter`], which bounds the size of a scrape.
 
 use super::scrape::{Labels, Scrape, labels};
-use engine::{Gauges, LeaseCounts, PoolUsage, Traffic};
+use engine::{FloatingIpHolders, Gauges, LeaseCounts, PoolUsage, Traffic};
 use std::collections::BTreeSet;
 use traffic::{Counters, EndpointTraffic, Flow};
 
@@ -44,6 +44,9 @@ pub(super) fn collect(scrape: &mut Scrape, traffic: &Traffic, gauges: &Gauges, m
         add_endpoints(scrape, limiter.limit("endpoint", &sample.endpoints, max_endpoints));
     }
     add_pools(scrape, limiter.limit("pool", &gauges.pools, MAX_OBJECTS));
+    if !gauges.floating_ips.is_empty() {
+        add_floating_ips(scrape, limiter.limit("floating_ip", &gauges.floating_ips, MAX_OBJECTS));
+    }
     add_leases(scrape, limiter.limit("dhcp_network", &gauges.leases, MAX_OBJECTS));
     scrape.gauges("trunkline_metrics_omitted", "Number of objects that have no series because of a limit.", limiter.0);
 }
@@ -91,6 +94,13 @@ fn add_pools(scrape: &mut Scrape, pools: &[PoolUsage]) {
     scrape.gauges("trunkline_pool_size_addresses", help, samples(|pool| pool.size));
     let help = "Number of IP addresses that can still be allocated.";
     scrape.gauges("trunkline_pool_available_addresses", help, samples(|pool| pool.available));
+}
+
+fn add_floating_ips(scrape: &mut Scrape, all: &[FloatingIpHolders]) {
+    let sample =
+        |ip: &FloatingIpHolders| (labels([("network", &ip.network), ("address", &ip.address.to_string())]), ip.count);
+    let help = "Number of containers on this host that hold a floating IP.";
+    scrape.gauges("trunkline_floating_ip_holders", help, all.iter().map(sample));
 }
 
 fn add_leases(scrape: &mut Scrape, networks: &[LeaseCounts]) {
@@ -147,7 +157,7 @@ mod tests {
     #[test]
     fn series_are_bounded_and_omissions_are_reported() {
         let series = series(1000, 0);
-        // The guide promises fewer than 10,000 series, of which the fixed ones take up to 490.
+        // The guide promises about 10,000 series, of which the fixed ones take up to 490.
         assert_eq!(series.len(), 9505);
         assert!(series.contains(&"trunkline_metrics_omitted{kind=\"network\"} 750".to_owned()));
     }

@@ -51,8 +51,8 @@ struct State {
     access_rules: plan::overlay_access::AccessRules,
     firewalls: BTreeMap<Firewall, BTreeSet<Element>>,
     vxlan_policy: VxlanPolicy,
-    /// The routers of each overlay namespace that has a filter.
-    routers: BTreeMap<u64, BTreeSet<MacAddr>>,
+    /// The anti-spoofing filter of each overlay namespace that has one.
+    source_filters: BTreeMap<u64, Filter>,
     /// The simulated devices that reply to address probes.
     neighbours: neighbors::Neighbors,
     machines: lan::Machines,
@@ -491,9 +491,9 @@ impl Kernel for FakeKernel {
     fn install_filter(&self, filter: &Filter) -> Result<(), Error> {
         let mut state = self.state();
         match filter {
-            Filter::OverlaySources { overlay, routers } => {
+            Filter::OverlaySources { overlay, .. } => {
                 let key = state.sandbox(overlay)?;
-                state.routers.insert(key, routers.clone());
+                state.source_filters.insert(key, filter.clone());
             }
             Filter::Vxlan(policy) => state.vxlan_policy.clone_from(policy),
         }
@@ -503,7 +503,9 @@ impl Kernel for FakeKernel {
     fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
         let state = self.state();
         Ok(match filter {
-            Filter::OverlaySources { overlay, routers } => state.routers.get(&state.sandbox(overlay)?) == Some(routers),
+            Filter::OverlaySources { overlay, .. } => {
+                state.source_filters.get(&state.sandbox(overlay)?) == Some(filter)
+            }
             Filter::Vxlan(policy) => state.vxlan_policy == *policy,
         })
     }

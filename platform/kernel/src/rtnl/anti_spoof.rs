@@ -2,9 +2,11 @@
 //!
 //! A bridge-family nftables table in the overlay's namespace accepts IP packets and ARP and NDP messages from a port
 //! only if their IP and MAC address pair belongs to a local endpoint, and drops redirects. Each port is locked to its
-//! MAC address. Frames from the VXLAN device were checked by the host that sent them.
+//! MAC address. Frames from the VXLAN device were checked by the host that sent them. Any port may also use the
+//! network's [`floating`] IPs.
 
 use super::{
+    floating,
     nft::{self, Chain, Change, Family, Hook, MessageType, Table},
     nft_rule::{
         Base,
@@ -16,7 +18,7 @@ use super::{
 };
 use crate::nat::{PAIRS4, PAIRS6};
 use model::MacAddr;
-use plan::{Neighbour, overlay::VXLAN};
+use plan::{Neighbour, floating::FloatingIps, overlay::VXLAN};
 use std::{collections::BTreeSet, net::IpAddr};
 
 const TABLE: &str = "trunkline";
@@ -61,12 +63,12 @@ pub(super) fn pair_changes(message_type: MessageType, table: &str, pairs: &[Neig
 }
 
 /// Builds an overlay's table, without the address pairs.
-pub(super) fn table(routers: &BTreeSet<MacAddr>) -> Table {
+pub(super) fn table(routers: &BTreeSet<MacAddr>, floating: &FloatingIps) -> Table {
     let set = |name, fields, keys| Set { keys, ..Set::new(name, fields) };
     // The bridge passes frames for the addresses that IEEE 802.1D reserves to the port's IP stack, without running the
     // prerouting hook or checking the port's lock (net/bridge/br_input.c, `br_handle_frame`).
     let reserved = [load(Base::LinkLayer, 0, 5, 0), compare(0, Equal, &[0x01, 0x80, 0xc2, 0, 0])];
-    Table {
+    let mut table = Table {
         family: Family::Bridge,
         name: TABLE.into(),
         sets: vec![
@@ -75,7 +77,7 @@ pub(super) fn table(routers: &BTreeSet<MacAddr>) -> Table {
             set(ROUTERS, &[Field::Mac], routers.iter().map(|mac| mac.0.to_vec()).collect()),
         ],
         chains: vec![
-            Chain { name: "claims", hook: Hook::Prerouting, priority: PRIORITY, rules: rules() },
+            Chain { name: "claims", hook: Hook::Prerouting, priority: PRIORITY, rules: rules(floating) },
             Chain {
                 name: "input",
                 hook: Hook::Input,
@@ -83,7 +85,10 @@ pub(super) fn table(routers: &BTreeSet<MacAddr>) -> Table {
                 rules: vec![rule(&[&reserved], Verdict::Drop)],
             },
         ],
-    }
+    };
+    table.sets.extend(floating::sets(floating));
+    table.chains.extend(floating::chains(floating));
+    table
 }
 
 fn rule(parts: &[&[Expression]], then: Verdict) -> Vec<Expression> {
@@ -95,7 +100,7 @@ fn ether_type(kind: u16) -> [Expression; 2] {
 }
 
 /// Builds the prerouting chain's rules in order. Each register holds 4 bytes.
-fn rules() -> Vec<Vec<Expression>> {
+fn rules(floating: &FloatingIps) -> Vec<Vec<Expression>> {
     let first = vec![
         rule(&[&interface(Meta::Device, VXLAN)], Verdict::Accept),
         // The kernel has already stripped the first VLAN tag. The receiver also strips further tags with VID 0
@@ -103,17 +108,19 @@ fn rules() -> Vec<Vec<Expression>> {
         rule(&[&ether_type(0x8100)], Verdict::Drop),
         rule(&[&ether_type(0x88a8)], Verdict::Drop),
     ];
-    [first, source_rules(), neighbor_rules()].concat()
+    [first, source_rules(floating), floating::claim_rules(floating), neighbor_rules()].concat()
 }
 
 /// Builds the rules that drop IP packets whose source address does not belong to the sender.
-fn source_rules() -> Vec<Vec<Expression>> {
+fn source_rules(floating: &FloatingIps) -> Vec<Vec<Expression>> {
     let sender = |to| load(Base::LinkLayer, 6, 6, to);
     let source4 = |to| load(Base::Network, 12, 4, to);
     let source6 = |to| load(Base::Network, 8, 16, to);
     let not_router = [sender(0), lookup(ROUTERS, 0, false)];
     let foreign4 = [&ether_type(0x0800)[..], &[sender(0), source4(2), lookup(PAIRS4, 0, false)], &not_router].concat();
     let foreign6 = [&ether_type(0x86dd)[..], &[source6(0), sender(4), lookup(PAIRS6, 0, false)], &not_router].concat();
+    let [other4, other6] = floating::other_sources(floating);
+    let (foreign4, foreign6) = ([foreign4, other4].concat(), [foreign6, other6].concat());
     // DHCP, duplicate address detection and MLD send from the unspecified address to broadcast or multicast addresses.
     vec![
         rule(&[&foreign4, &[source4(0), compare(0, NotEqual, &[0; 4])]], Verdict::Drop),

@@ -72,10 +72,10 @@ fn element_changes(table: &Table, policy: &VxlanPolicy, exists: bool) -> Result<
 /// Runs `work` with the filter's table, in the namespace that the table belongs to.
 fn in_namespace<T>(rtnl: &Rtnl, filter: &Filter, work: impl FnOnce(&Table) -> Result<T, Error>) -> Result<T, Error> {
     match filter {
-        Filter::OverlaySources { overlay, routers } => {
+        Filter::OverlaySources { overlay, routers, floating } => {
             let namespace = rtnl.context.sandbox(overlay)?;
             let _guard = namespace.enter()?;
-            work(&anti_spoof::table(routers))
+            work(&anti_spoof::table(routers, floating))
         }
         Filter::Vxlan(policy) => {
             let _guard = rtnl.context.host.enter()?;

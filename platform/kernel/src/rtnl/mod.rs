@@ -15,6 +15,7 @@ mod delete;
 mod editor;
 mod filters;
 mod firewall;
+mod floating;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod host;

@@ -111,6 +111,13 @@ pub(super) fn load(base: Base, offset: u32, length: u32, to: u32) -> Expression 
     ("payload", place.number(3, offset).number(4, length))
 }
 
+/// Builds the expressions that write `value` into the packet, using register 0. They update no checksum.
+pub(super) fn overwrite(base: Base, offset: u32, value: &[u8]) -> [Expression; 2] {
+    let place = Attributes::default().number(2, base as u32).number(3, offset).number(4, value.len() as u32);
+    // NFTA_PAYLOAD_SREG is 5.
+    [immediate(value, 0), ("payload", place.number(5, register(0)))]
+}
+
 pub(super) fn compare(from: u32, how: Comparison, with: &[u8]) -> Expression {
     let value = Attributes::default().bytes(1, with);
     ("cmp", Attributes::default().number(1, register(from)).number(2, how as u32).nest(3, value))

@@ -19,7 +19,7 @@ use std::path::Path;
 use testkit::{DnsServer, EtcdCluster, EtcdOptions, Host, Output, ServerLocation, TestDaemon, until};
 
 /// The name, driver, IPv4 flags and IPv6 flags of each network.
-const NETWORKS: [[&str; 4]; 5] = [
+const NETWORKS: [[&str; 4]; 6] = [
     [
         "lan",
         "macvlan",
@@ -29,6 +29,7 @@ const NETWORKS: [[&str; 4]; 5] = [
     ["ov", "overlay", "--subnet 10.9.0.0/24", "--subnet fd00:9::/64"],
     ["secure", "overlay", "--subnet 10.8.0.0/24 -o encrypted", ""],
     ["reached", "overlay", "--subnet 10.7.0.0/24 -o host_access=true", ""],
+    ["float", "overlay", "--subnet 10.5.0.0/24 -o floating_ips=10.5.0.100", ""],
     ["leased", "macvlan", "-o parent=eth0 -o dhcp", ""],
 ];
 

@@ -73,6 +73,24 @@ pub(super) fn conflict_detection(scene: &Scene<'_>) -> Outcome {
     Ok(())
 }
 
+/// The floating IP is the first address that would otherwise be allocated.
+pub(super) fn floating(scene: &Scene<'_>) -> Outcome {
+    let on_lan = format!("{LAN} --ip-range=192.168.1.128/25");
+    for (driver, flags, floating) in
+        [("overlay", "--subnet=10.9.0.0/24", "10.9.0.2"), ("macvlan", on_lan.as_str(), "192.168.1.129")]
+    {
+        scene.network("app", driver, &format!("{flags} --opt=floating_ips={floating}"))?;
+        let (web, db) = (scene.start("web", "app", "")?, scene.start("db", "app", "")?);
+        ensure!([&web, &db].iter().all(|c| c.address().to_string() != floating), "{floating} was allocated");
+        db.ip(&format!("address add {floating}/32 dev eth0"));
+        web.assert_reaches(floating);
+        until!(scene.trunkline(&format!("address ls {floating}")).is_ok_and(|listed| listed.contains("db")));
+        ensure!(scene.start("x", "app", &format!("--ip={floating}")).is_err(), "{floating} was assigned on request");
+        scene.reset();
+    }
+    Ok(())
+}
+
 pub(super) fn survive_restart(scene: &Scene<'_>) -> Outcome {
     survive(scene, || Ok(scene.runtime.restart("web")?))
 }

@@ -58,6 +58,7 @@ const FEATURES: &[Feature] = &[
         .except(&[(Docker, Impossible("addresses are"))]),
     feature("Reserved addresses", addresses::reserved).except(&[(Podman, Rejected("--aux-address"))]),
     feature("Address conflict detection", addresses::conflict_detection).options(&["probe"]),
+    feature("Floating IPs", addresses::floating).options(&["floating_ips"]),
     feature("Same addresses after a restart", addresses::survive_restart),
     feature("Same addresses after recreation", addresses::survive_recreation),
     feature("DHCP", addresses::dhcp).options(&["dhcp"]),

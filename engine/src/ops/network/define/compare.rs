@@ -67,7 +67,8 @@ fn primary_parent(cx: &Context, network: &Network, definition: &Resolved) -> Opt
 /// `definition` does not mention, because they do not conflict with it.
 pub(super) fn implied_definition(network: &Network, definition: &Definition) -> Definition {
     let mut implied = Definition::new(&network.subnets, &network.labels, &network.options);
-    let reserved: Vec<_> = network.subnets.iter().flat_map(|s| s.aux.values().chain(&s.gateway)).collect();
+    let in_subnets = network.subnets.iter().flat_map(|s| s.aux.values().chain(&s.gateway));
+    let reserved: Vec<_> = in_subnets.chain(&network.settings.floating_ips).collect();
     implied.aux = definition.aux.clone();
     implied.aux.retain(|_, address| reserved.contains(&&*address));
     // This option only permits a gateway, which is compared separately.

@@ -27,7 +27,7 @@ pub(super) fn list_endpoints(cx: &Context, network: &Network) -> Result<Vec<Endp
     Ok(all.into_values().collect())
 }
 
-/// Returns the gateways and auxiliary addresses that only `new` keeps from being assigned to endpoints.
+/// Returns the gateways, auxiliary addresses and floating IPs that only `new` keeps from being assigned to endpoints.
 pub(super) fn newly_reserved(old: &Network, new: &Network) -> BTreeSet<IpAddr> {
     let reserved = |network: &Network| -> BTreeSet<IpAddr> {
         let all = pools(network).into_iter().flat_map(|pool| pool.aux.into_values().chain(pool.gateway));
@@ -40,7 +40,8 @@ pub(super) fn newly_reserved(old: &Network, new: &Network) -> BTreeSet<IpAddr> {
 pub(super) fn check_docker(old: &Network, new: &Network) -> Option<String> {
     // Docker would also give the host-access address to its next container.
     let adds_host_address = new.settings.host_access && !old.settings.host_access;
-    (uses_docker_ipam(old) && (old.subnets != new.subnets || adds_host_address)).then(|| {
+    let changes_pools = old.subnets != new.subnets || !newly_reserved(old, new).is_empty();
+    (uses_docker_ipam(old) && (changes_pools || adds_host_address)).then(|| {
         "Docker's own IPAM driver assigns its addresses and cannot be given a new range, gateway, reserved address or \
          host-access address; hint: recreate the Docker network with --ipam-driver trunkline"
             .into()

@@ -2,6 +2,7 @@
 
 mod container;
 mod egress;
+mod floating;
 mod host_access;
 mod lan;
 mod names;
@@ -40,6 +41,11 @@ fn encrypted_overlay_faults_are_named() {
 #[test]
 fn host_access_faults_are_named() {
     run(Runtime::Run, &["reached2"], &[host_access::FAULTS]);
+}
+
+#[test]
+fn floating_ip_faults_are_named() {
+    run(Runtime::Run, &["float1", "float2"], &[floating::FAULTS]);
 }
 
 #[test]

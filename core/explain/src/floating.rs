@@ -1,0 +1,77 @@
+//! Finds the container that holds a floating IP. No record names it, so the network's hosts are asked.
+
+use crate::case::Case;
+use crate::inventory::Side;
+use crate::observation::Space;
+use crate::query::{Answer, Query};
+use crate::{Cause, Place, Status, Step, StepKind};
+use model::HostId;
+use model::view::{EndpointView, NetworkView};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// A floating IP and the containers that have it.
+pub(crate) struct Floating<'a> {
+    address: IpAddr,
+    network: &'a NetworkView,
+    /// At most one endpoint per host.
+    holders: Vec<&'a EndpointView>,
+    /// Whether the hosts of all possible holders answered.
+    is_complete: bool,
+}
+
+impl<'a> Floating<'a> {
+    /// Returns `None` unless `address` is a floating IP. If networks overlap, those of `peer` take precedence.
+    pub(crate) fn find(case: &Case<'a>, address: IpAddr, peer: &Side<'_>) -> Option<Self> {
+        let networks = || case.inventory.networks.iter();
+        let has_subnet = |network: &&NetworkView| network.subnets.iter().any(|s| s.subnet.prefix.contains(&address));
+        let declares = |network: &&NetworkView| network.settings.floating_ips.contains(&address);
+        let network =
+            networks().filter(has_subnet).max_by_key(|n| (peer.is_on(&n.id), declares(n))).filter(declares)?;
+        let hosts: BTreeSet<&HostId> = network.endpoints.iter().map(|endpoint| &endpoint.host).collect();
+        let holder = |host: &&HostId| {
+            let Answer::Owner(Some(Space::Container(id))) = case.ask(host, &Query::Locate(address))? else {
+                return None;
+            };
+            let container = case.inventory.container(case.inventory.endpoints().find(|e| e.id == id)?, false);
+            container.endpoints.into_iter().find(|endpoint| endpoint.network_id == network.id)
+        };
+        let holders = hosts.iter().filter_map(holder).collect();
+        // Machines outside the cluster can hold the address on a LAN, and on an overlay with static peers.
+        let is_complete =
+            network.settings.driver.has_stored_peers() && hosts.iter().all(|host| case.is_inspected(host));
+        Some(Self { address, network, holders, is_complete })
+    }
+
+    /// Returns the holder, if there is exactly one.
+    pub(crate) fn holder(&self, case: &Case<'a>) -> Option<Side<'a>> {
+        let [endpoint] = self.holders[..] else { return None };
+        Some(case.inventory.container(endpoint, true))
+    }
+
+    /// Describes who holds the address.
+    pub(crate) fn step(&self, case: &Case<'a>) -> Step {
+        let (address, network) = (self.address, self.network);
+        let describe = |e: &&EndpointView| format!("{} on {}", e.name, case.inventory.host_name(&e.host));
+        let names = self.holders.iter().map(describe).collect::<Vec<_>>().join(" and ");
+        let place =
+            Place { network: Some(network.name.clone()), network_id: Some(network.id.clone()), ..Place::default() };
+        match self.holders.len() {
+            0 if self.is_complete => {
+                let summary = format!("No container holds the floating IP {address}");
+                Step::failed(StepKind::Address, Cause::AddressMissing, place, summary)
+                    .with_fix(format!("Check that keepalived runs in a container on network {}", network.name))
+            }
+            0 => Step::ok(StepKind::Address, place, format!("The holder of the floating IP {address} was not found")),
+            1 => Step::ok(StepKind::Address, place, format!("The floating IP {address} is held by {names}")),
+            // This is no fault if all but one do not answer ARP, like the servers behind a direct routing balancer.
+            _ => {
+                let summary = format!("The floating IP {address} is held by {names}");
+                Step::failed(StepKind::Address, Cause::DuplicateAddress, place, summary)
+                    .with_status(Status::Warning)
+                    .note("Clients send their packets to whichever announced it last")
+                    .with_fix("Check that these containers receive each other's VRRP advertisements")
+            }
+        }
+    }
+}

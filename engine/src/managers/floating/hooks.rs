@@ -1,0 +1,35 @@
+//! Implements [`Manager`] for floating IPs.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::Manager;
+use crate::managers::floating::{FloatingManager, held_by};
+use model::view::{EndpointView, Finding};
+use model::{Endpoint, FindingCode, Network};
+use std::net::IpAddr;
+
+impl Manager for FloatingManager {
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        if network.settings.floating_ips.is_empty() {
+            return Ok(Vec::new());
+        }
+        let held: Vec<_> = endpoints.iter().map(|endpoint| (endpoint, held_by(cx, network, endpoint))).collect();
+        let conflict = |address: &IpAddr| {
+            let holders = held.iter().filter(|(_, own)| own.contains(address));
+            let names: Vec<String> = holders.map(|(endpoint, _)| endpoint.display_name()).collect();
+            (names.len() > 1).then(|| {
+                let problem = format!(
+                    "floating IP {address} is held by {}; hint: check that they receive each other's VRRP \
+                     advertisements",
+                    names.join(" and ")
+                );
+                Finding::new(FindingCode::FloatingIpConflict, "network", &network.name, problem)
+            })
+        };
+        Ok(network.settings.floating_ips.iter().filter_map(conflict).collect())
+    }
+
+    fn describe_endpoint(&self, view: &mut EndpointView) {
+        view.floating_ips = self.held.lock().get(&view.id).cloned().unwrap_or_default();
+    }
+}
