@@ -7,7 +7,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 use testkit::{Host, until};
 
-const FLOATING: [&str; 2] = ["10.9.0.100", "fd09::100"];
+pub(crate) const FLOATING: [&str; 2] = ["10.9.0.100", "fd09::100"];
 const OPTION: &str = "-o floating_ips=10.9.0.100,fd09::100";
 const CREATE: &str = "network create -d overlay --internal --subnet 10.9.0.0/24 --subnet 10.8.0.0/24 \
                       --subnet fd09::/64 --subnet fd08::/64";
@@ -37,18 +37,18 @@ fn reaches(container: &Host, address: &str) -> bool {
     container.enter(|| connects(address.parse().unwrap(), ATTEMPT)).unwrap()
 }
 
-fn holds(container: &Host, address: &str) -> bool {
+pub(crate) fn holds(container: &Host, address: &str) -> bool {
     container.enter(|| UdpSocket::bind((address.parse::<IpAddr>().unwrap(), 0)).is_ok()).unwrap()
 }
 
 /// A running keepalived. Dropping it stops the main process, upon which its VRRP process resigns.
-struct Keepalived {
+pub(crate) struct Keepalived {
     _process: Process,
     _directory: tempfile::TempDir,
 }
 
 impl Keepalived {
-    fn start(container: &Host, priority: u8) -> Self {
+    pub(crate) fn start(container: &Host, priority: u8) -> Self {
         let instance = |(id, address): (u8, &str)| {
             format!(
                 "vrrp_instance i{id} {{\ninterface eth0\nvirtual_router_id {id}\npriority {priority}\n\

@@ -4,3 +4,4 @@ mod bypasses;
 mod frames;
 pub(crate) mod lab;
 pub(crate) mod lifecycle;
+mod multicast;
