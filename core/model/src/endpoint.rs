@@ -197,6 +197,9 @@ pub struct Endpoint {
     /// MTU from the DHCP lease, in bytes. Used only if the network does not set an MTU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
+    /// Bandwidth limits that override the network's defaults.
+    #[serde(default, skip_serializing_if = "crate::Bandwidth::is_empty")]
+    pub bandwidth: crate::Bandwidth,
     /// Ports published on the host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bandwidth;
 pub mod cluster;
 mod code;
 mod container;
@@ -42,6 +43,7 @@ pub mod view;
 mod vlan;
 mod vni;
 
+pub use bandwidth::{Bandwidth, Limit};
 pub use code::{ErrorCode, FindingCode, join_hint, split_hint};
 pub use container::Container;
 pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacvlanMode};

@@ -95,6 +95,9 @@ pub struct Settings {
     /// Broadcast queue settings of a macvlan network. If omitted, the kernel's defaults apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broadcast_queue: Option<BroadcastQueue>,
+    /// The default bandwidth limits of each endpoint. Unlimited if omitted.
+    #[serde(default, skip_serializing_if = "crate::Bandwidth::is_empty")]
+    pub bandwidth: crate::Bandwidth,
     /// Whether overlay traffic between hosts is encrypted with WireGuard. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
@@ -111,6 +114,7 @@ impl Settings {
             (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
             (Network::DEFAULT_PARENT, self.default_parent),
             (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
+            (Network::BANDWIDTH, !self.bandwidth.is_empty()),
             (Network::ENCRYPTED, self.encrypted),
         ];
         features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.to_owned()).collect()
@@ -182,6 +186,7 @@ impl Network {
         Self::DEFAULT_PARENT,
         Self::OVERLAY_HOST_ACCESS,
         Self::BROADCAST_QUEUE,
+        Self::BANDWIDTH,
         Self::UPDATE,
         Self::POLICY,
         Self::ENCRYPTED,
@@ -211,6 +216,9 @@ impl Network {
 
     /// The feature name for [`Settings::broadcast_queue`].
     pub const BROADCAST_QUEUE: &str = "broadcast_queue";
+
+    /// The feature name for [`Settings::bandwidth`]. A host without it would attach endpoints without limits.
+    pub const BANDWIDTH: &str = "bandwidth";
 
     /// The feature name for updates. A host without support for them would keep using the old settings.
     pub const UPDATE: &str = "update";

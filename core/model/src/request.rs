@@ -45,6 +45,9 @@ pub struct EndpointSpec {
     /// attached earlier take priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
+    /// Bandwidth limits that override the network's defaults.
+    #[serde(default, skip_serializing_if = "crate::Bandwidth::is_empty")]
+    pub bandwidth: crate::Bandwidth,
     /// Ports to publish on the host. Overlay networks only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub publish: Vec<PublishedPorts>,

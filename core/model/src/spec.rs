@@ -1,5 +1,6 @@
 //! Parsing and validation of user-supplied network definitions.
 
+use crate::bandwidth::Bandwidth;
 use crate::network::{Advertise, BroadcastQueue, Settings};
 use crate::{
     Driver, DriverKind, Error, IpvlanFlag, MacPolicy, MacvlanMode, Name, NameKind, Parent, Subnet, Vni, option, subnet,
@@ -216,9 +217,15 @@ impl NetworkSpec {
             routers: overlay::routers(get("routers"))?,
             default_parent: self.default_parent,
             broadcast_queue: broadcast_queue(get)?,
+            bandwidth: bandwidth(driver, get)?,
             encrypted: get(option::ENCRYPTED).is_some_and(option::enables_encryption),
         })
     }
+}
+
+fn bandwidth<'a>(driver: Driver, get: &impl Fn(&str) -> Option<&'a str>) -> Result<Bandwidth, Error> {
+    let limits = Bandwidth::from_options(get)?.effective(Bandwidth::default());
+    limits.check(driver).map(|()| limits)
 }
 
 fn broadcast_queue<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Option<BroadcastQueue>, Error> {

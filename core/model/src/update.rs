@@ -17,6 +17,8 @@ const FIXED_OPTIONS: &[&str] = &["parent", "link", "vlan", "vlan_protocol", "vxl
 /// The options that running endpoints follow, or that matter only while an endpoint is being attached.
 const LIVE_OPTIONS: &[&str] = &[
     "mtu",
+    "ingress_rate",
+    "egress_rate",
     "dns",
     "failover",
     "floating_ips",

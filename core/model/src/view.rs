@@ -160,6 +160,9 @@ pub struct EndpointView {
     pub link_mac: Option<MacAddr>,
     /// Last observed MTU of the interface, in bytes.
     pub mtu: Option<u32>,
+    /// Bandwidth limits, including those inherited from the network.
+    #[serde(default, skip_serializing_if = "crate::Bandwidth::is_empty")]
+    pub bandwidth: crate::Bandwidth,
     /// Ports published on the host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,

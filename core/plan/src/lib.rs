@@ -21,6 +21,7 @@ pub mod parent;
 mod peer;
 mod peer_table;
 mod readdress;
+pub mod shaping;
 mod show;
 mod test_link;
 pub mod wireguard;

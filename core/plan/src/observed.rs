@@ -74,6 +74,11 @@ impl LinkInfo {
         self.kind == ObservedKind::Veth || matches!(&self.kind, ObservedKind::Other(kind) if kind == "tun")
     }
 
+    /// Returns whether the link is an ifb device, which only queues the packets of other links.
+    pub fn is_ifb(&self) -> bool {
+        matches!(&self.kind, ObservedKind::Other(kind) if kind == crate::shaping::DEVICE_KIND)
+    }
+
     /// Returns whether the link's group matches `tag`.
     pub fn has_tag(&self, tag: LinkTag) -> bool {
         self.group == tag.0

@@ -70,6 +70,7 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         namespace_routes: Vec::new(),
         route_priority: 0,
         route_metric: None,
+        bandwidth: model::Bandwidth::default(),
         mtu: None,
         published: Vec::new(),
         aliases: Vec::new(),

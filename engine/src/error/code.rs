@@ -91,7 +91,7 @@ pub(super) fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
     match error {
         Step { error, .. } => kernel_error_code(error),
         Rejected { .. } if error.is_limit() => ErrorCode::LimitExceeded,
-        MissingModule { .. } => ErrorCode::KernelModuleMissing,
+        MissingModule { .. } | MissingTrafficControl { .. } => ErrorCode::KernelModuleMissing,
         NoIpv6 { .. } => ErrorCode::Unsupported,
         NamespaceGone { .. } | NotANamespace { .. } => ErrorCode::NamespaceNotFound,
         NoLink { .. } => ErrorCode::InterfaceNotFound,

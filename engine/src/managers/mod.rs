@@ -4,6 +4,7 @@
 //! Unless a field says otherwise, a manager's mutexes are innermost: no other lock is taken while one is held.
 
 pub(crate) mod alarms;
+pub(crate) mod bandwidth;
 pub(crate) mod dhcp;
 pub(crate) mod dns;
 pub(crate) mod egress;

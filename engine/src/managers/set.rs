@@ -4,6 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::alarms::AlarmManager;
+use crate::managers::bandwidth::BandwidthManager;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::keys::validate_lease_record;
 use crate::managers::dns::DnsManager;
@@ -66,6 +67,7 @@ impl Managers {
         let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));
         ordered.push(overlay_access.clone());
         ordered.push(floating.clone());
+        ordered.push(Arc::new(BandwidthManager::new(Arc::clone(&overlay))));
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);

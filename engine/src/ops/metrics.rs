@@ -17,6 +17,8 @@ pub struct Gauges {
     pub networks: usize,
     /// Number of endpoints on this host.
     pub endpoints: usize,
+    /// The bandwidth limits of this host's endpoints that have any.
+    pub limits: std::collections::BTreeMap<model::EndpointId, model::Bandwidth>,
     /// Number of remote endpoints on the networks that this host uses.
     pub remote_endpoints: usize,
     /// Number of running sandboxes.
@@ -89,6 +91,7 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
     Gauges {
         networks: registry.networks.len(),
         endpoints: registry.endpoints.len(),
+        limits: crate::managers::bandwidth::local_limits(&registry),
         remote_endpoints: registry.remote.len(),
         sandboxes_running: registry.sandboxes.running().count(),
         findings,

@@ -167,10 +167,26 @@ pub struct RuntimeConfig {
     pub mac: Option<String>,
     /// Range sets, which are placed before those in the `ipam` section.
     pub ip_ranges: Option<Vec<Vec<Range>>>,
+    /// Bandwidth limits.
+    pub bandwidth: Option<RuntimeBandwidth>,
     /// DNS settings, which override those in the configuration.
     pub dns: Option<RuntimeDns>,
     /// Additional DNS names for the container.
     pub aliases: Option<Vec<String>>,
+}
+
+/// The arguments of the `bandwidth` capability. Zero means that a value is not set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RuntimeBandwidth {
+    /// The rate of traffic to the container, in bits per second.
+    pub ingress_rate: u64,
+    /// The burst of traffic to the container, in bits.
+    pub ingress_burst: u64,
+    /// The rate of traffic from the container, in bits per second.
+    pub egress_rate: u64,
+    /// The burst of traffic from the container, in bits.
+    pub egress_burst: u64,
 }
 
 /// The arguments of the `dns` capability.

@@ -120,6 +120,8 @@ pub struct Arguments {
     pub gateways: Vec<String>,
     /// The static MAC address from the `MAC` key.
     pub mac: Option<String>,
+    /// Bandwidth limits from the `INGRESS_RATE` and `EGRESS_RATE` keys, such as `20mbit`.
+    pub bandwidth: model::Bandwidth,
     /// The Kubernetes pod name from the `K8S_POD_NAME` key.
     pub pod: Option<String>,
     /// The Kubernetes namespace from the `K8S_POD_NAMESPACE` key.
@@ -149,6 +151,8 @@ impl Arguments {
                 "IP" => read.ips = list(),
                 "GATEWAY" => read.gateways = list(),
                 "MAC" => read.mac = Some(value.trim().to_owned()).filter(|mac| !mac.is_empty()),
+                "INGRESS_RATE" => read.bandwidth.ingress = crate::bandwidth::argument(key, value)?,
+                "EGRESS_RATE" => read.bandwidth.egress = crate::bandwidth::argument(key, value)?,
                 "K8S_POD_NAME" => read.pod = Some(value.trim().to_owned()).filter(|pod| !pod.is_empty()),
                 "K8S_POD_NAMESPACE" => read.pod_namespace = Some(value.trim().to_owned()),
                 "NOMAD_JOB_ID" => read.job = Some(value.trim().to_owned()),

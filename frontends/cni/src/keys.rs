@@ -169,9 +169,22 @@ const DNS: &Keys = &Keys {
 
 /// Schema for `runtimeConfig`, which can also contain fields for other plugins in the chain.
 const RUNTIME: &Keys = &Keys {
-    known: &[("ips", ANY), ("mac", ANY), ("ipRanges", RANGE), ("dns", RUNTIME_DNS), ("aliases", ANY)],
+    known: &[
+        ("ips", ANY),
+        ("mac", ANY),
+        ("ipRanges", RANGE),
+        ("bandwidth", BANDWIDTH),
+        ("dns", RUNTIME_DNS),
+        ("aliases", ANY),
+    ],
     ignored: &[],
     allow_unknown: true,
+};
+
+const BANDWIDTH: &Keys = &Keys {
+    known: &[("ingressRate", ANY), ("ingressBurst", ANY), ("egressRate", ANY), ("egressBurst", ANY)],
+    ignored: &[],
+    allow_unknown: false,
 };
 
 const RUNTIME_DNS: &Keys =

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+mod bandwidth;
 pub mod call;
 pub mod comparison;
 pub mod config;

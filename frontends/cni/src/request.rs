@@ -51,6 +51,7 @@ pub fn endpoint_spec(
         network: config.network_name()?.to_owned(),
         name: name(&request.container, &request.ifname),
         mac_address: mac(&arguments, config),
+        bandwidth: crate::bandwidth::requested(arguments.bandwidth, config)?,
         ifname: Some(request.ifname.clone()),
         owner: Some(owner(&request.container, &request.ifname)),
         routes,

@@ -276,6 +276,7 @@ pub(crate) mod tests {
             link: Some("eth0".into()),
             link_mac: Some("02:42:0a:00:00:05".parse().unwrap()),
             mtu: Some(1400),
+            bandwidth: model::Bandwidth::default(),
             published: Vec::new(),
             egress: None,
             policy: None,

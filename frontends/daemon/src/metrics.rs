@@ -85,6 +85,12 @@ impl Metrics {
     fn collect_state(&self, engine: &Engine, gauges: &Gauges, scrape: &mut Scrape) {
         scrape.gauge("trunkline_networks", "Number of networks.", gauges.networks);
         scrape.gauge("trunkline_endpoints", "Number of endpoints on this host.", gauges.endpoints);
+        let limited = [
+            ("in", gauges.limits.values().filter(|limits| limits.ingress.is_some()).count()),
+            ("out", gauges.limits.values().filter(|limits| limits.egress.is_some()).count()),
+        ];
+        let limited = limited.map(|(direction, count)| (labels([("direction", direction)]), count));
+        scrape.gauges("trunkline_limited_endpoints", "Number of endpoints with a bandwidth limit.", limited);
         scrape.gauge("trunkline_remote_endpoints", "Number of endpoints on other hosts.", gauges.remote_endpoints);
         scrape.gauge(
             "trunkline_sandboxes_running",

@@ -195,6 +195,7 @@ impl Redact for EndpointView {
             link: None,
             link_mac: None,
             mtu: None,
+            bandwidth: self.bandwidth,
             published: Vec::new(),
             egress: None,
             policy: None,

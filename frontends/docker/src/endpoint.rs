@@ -44,6 +44,8 @@ pub(super) fn create_endpoint(
         _ => None,
     };
     let labels = labels(&request.options)?;
+    let bandwidth = model::Bandwidth::from_options(|key| request.options.get(key)?.as_str());
+    let bandwidth = bandwidth.map_err(engine::Error::from)?;
     let endpoint_request = endpoint_request(&interface)?;
     // Addresses are returned only if Docker assigned none; the two sources are never mixed.
     let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
@@ -51,6 +53,7 @@ pub(super) fn create_endpoint(
     let identify = |lookup: &dyn Lookup| lookup.starting_containers(&networks, driver_assigned);
     let endpoint_request = RuntimeEndpoint {
         ifname,
+        bandwidth,
         mac: endpoint_request.mac.or(option_mac),
         candidates: lookup.map(identify).unwrap_or_default(),
         fingerprint: fingerprint(&request.options),

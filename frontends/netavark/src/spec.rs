@@ -232,7 +232,7 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     let unsupported = |reason: String| Error::Unsupported { name: attachment.network.name.clone(), reason };
     let options = &attachment.network_options;
     let mut labels = BTreeMap::new();
-    for (option, value) in options.options.iter().flatten() {
+    for (option, value) in options.options.iter().flatten().filter(|(key, _)| !model::Bandwidth::is_option(key)) {
         let Some(key) = option.strip_prefix(model::Labels::OPTION_PREFIX) else {
             return Err(unsupported(format!("unsupported per-container network option {option:?}")));
         };
@@ -257,6 +257,8 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
         publish: if publishes(&attachment.network) { published(attachment).map_err(unsupported)? } else { Vec::new() },
         ..EndpointSpec::default()
     };
+    let bandwidth = model::Bandwidth::from_options(|key| Some(options.options.as_ref()?.get(key)?.as_str()));
+    spec.bandwidth = bandwidth.map_err(|error| unsupported(error.to_string()))?;
     routes::add(&mut spec, attachment).map_err(unsupported)?;
     spec.add_static_addresses(options.static_ips.iter().flatten().copied());
     spec.set_range_sets(&range_sets(&attachment.network));

@@ -89,6 +89,7 @@ fn endpoint() -> EndpointView {
         link: Some("eth0".into()),
         link_mac: None,
         mtu: Some(1500),
+        bandwidth: model::Bandwidth::default(),
         published: Vec::new(),
         egress: None,
         policy: None,

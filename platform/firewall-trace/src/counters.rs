@@ -7,6 +7,9 @@ use crate::{
 };
 use std::{collections::HashMap, fs, io};
 
+/// The handle of the qdiscs that enforce Trunkline's bandwidth limits (`plan::shaping::QDISC_HANDLE`).
+const LIMIT_HANDLE: &str = "746c:";
+
 /// The drop counters of a namespace at one moment.
 pub(crate) struct Counters(Vec<Counter>);
 
@@ -114,7 +117,9 @@ fn parse_qdiscs(listing: &str) -> Vec<Counter> {
         let (header, statistics) = entry.split_once('\n')?;
         let packets = statistics.split_once("(dropped ")?.1.split(',').next()?.parse().ok()?;
         let [kind, handle, "dev", device, parent, ..] = header.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let is_limit = kind == "tbf" && handle == LIMIT_HANDLE;
         let (location, fix) = match kind {
+            _ if is_limit => (format!("the bandwidth limit on {device}"), String::new()),
             "ingress" | "clsact" => (format!("a tc filter on {device}"), format!("tc qdisc del dev {device} {kind}")),
             // The kernel's default qdiscs have no handle, and drop only under load.
             _ if parent == "root" && handle != "0:" => {
@@ -127,9 +132,9 @@ fn parse_qdiscs(listing: &str) -> Vec<Counter> {
             action: Action::Drop,
             location: printable(&location),
             rule: printable(&format!("qdisc {header}")),
-            owner: Owner::Other,
+            owner: if is_limit { Owner::Trunkline } else { Owner::Other },
             hook: None,
-            fix: is_plain(device).then_some(fix),
+            fix: (is_plain(device) && !is_limit).then_some(fix),
         };
         Some(Counter { packets, block, is_ipv4: None })
     };

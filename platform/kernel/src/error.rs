@@ -28,6 +28,14 @@ pub enum Error {
         /// The kernel module that provides the link kind.
         module: String,
     },
+    /// The kernel lacks a qdisc, classifier or action.
+    #[error("{op}: the kernel does not support this; hint: load the modules with `modprobe -a {modules}`")]
+    MissingTrafficControl {
+        /// The failed operation.
+        op: String,
+        /// The kernel modules that the operation needs, separated by spaces.
+        modules: &'static str,
+    },
     /// IPv6 was disabled at boot for all namespaces.
     #[error(
         "{op}: IPv6 is disabled on the kernel command line (ipv6.disable=1); hint: use a network without IPv6 subnets"

@@ -243,6 +243,16 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.observe_port(place, plan)
     }
 
+    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
+        self.alive()?;
+        self.inner.observe_shaper(place, shaper)
+    }
+
+    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
+        let shape = |change| self.step("shape", || self.inner.shape(place, std::slice::from_ref(change)));
+        changes.iter().try_for_each(shape)
+    }
+
     fn announce(&self, announcement: Announcement) {
         // `announce` cannot return an error, so a fault only drops the announcement.
         let _ = self.step("announce", || {

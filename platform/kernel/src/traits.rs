@@ -280,6 +280,7 @@ pub trait Kernel: Send + Sync {
     fn hardware(&self, name: &LinkName) -> Hardware;
 
     /// Checks that the kernel supports a link kind by creating one in a temporary namespace. This may load a module.
+    /// For `ifb`, the check includes the qdiscs and filters that [`Kernel::shape`] uses.
     fn supports(&self, kind: &str) -> Result<(), Error>;
 
     /// Returns the links in `place` with their addresses, routes and bridge state. If `tags` is given, returns only
@@ -303,6 +304,12 @@ pub trait Kernel: Send + Sync {
     /// `DelLink` returns on the RTM_DELLINK notification instead of waiting 20 ms for the RCU grace period. A missing
     /// link or namespace counts as deleted. If the namespace outlives its path, the link is still deleted by tag.
     fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error>;
+
+    /// Reads the qdiscs and filters of the links that `shaper` names, and its devices. Takes constant time per link.
+    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error>;
+
+    /// Applies traffic control `changes` in order. Stops at the first error.
+    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error>;
 
     /// Sends gratuitous ARP (RFC 5227 section 2.3) and unsolicited neighbor advertisements (RFC 9131) from the sandbox
     /// in the background, on a best-effort basis.

@@ -130,7 +130,9 @@ impl Subject {
     }
 
     fn collect(&self, space: &Space, namespace: &Namespace, recording: Recording) -> io::Result<State> {
-        let sightings: Vec<Sighting> = recording.taps.iter().flat_map(|tap| distinct(tap.read())).collect();
+        let mut sightings: Vec<Sighting> = recording.taps.iter().flat_map(|tap| distinct(tap.read())).collect();
+        // An ifb device queues the packets of other interfaces and returns them, so it is not a step of the path.
+        sightings.retain(|seen| !recording.links.iter().any(|link| link.index == seen.link && link.kind == "ifb"));
         let mut drops = procfs::drop_counters();
         drops.retain(|name, value| {
             *value = value.saturating_sub(recording.counters.get(name).copied().unwrap_or(0));

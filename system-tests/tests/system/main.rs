@@ -8,6 +8,7 @@ extern crate engine as trunkline_engine;
 mod announce;
 mod background_checks;
 mod bad_input;
+mod bandwidth;
 mod capture;
 mod chaos;
 mod cluster;

@@ -84,6 +84,9 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
             let host = case.inventory.host_name(&site.host);
             format!("The rule enforces network policy. Run `trunkline check` and `trunkline policy ls` on {host}")
         }
+        None if block.is_ours && block.traffic_control => {
+            "Other traffic fills the queue. Reduce it, or raise the container's ingress_rate or egress_rate".into()
+        }
         None if !block.is_ours => format!("Allow the traffic in the firewall of {}", case.name(site)),
         None if block.location.contains("trunkline-host-access") => {
             "Host access admits only traffic between the overlay and the host's address on it, and never to the ports \

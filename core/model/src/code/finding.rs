@@ -87,6 +87,9 @@ codes! {
         PublishedPortInUse = "published_port_in_use",
             "Another process is listening on a published port.",
             "Find the process with `ss -lntup` and stop it, or publish a different port.";
+        BandwidthLimitDrift = "bandwidth_limit_drift",
+            "A qdisc, filter or ifb interface that enforces a bandwidth limit is missing or was modified.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
         HostInterfaceDrift = "host_interface_drift",
             "A host interface that Trunkline manages is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";

@@ -115,6 +115,24 @@ pub const TABLE: &[DriverOption] = &[
         help: "MTU of container interfaces, in bytes. IPv6 requires at least 1280. `0` selects the default",
     },
     DriverOption {
+        key: "ingress_rate",
+        alias: None,
+        drivers: ALL,
+        values: "RATE",
+        default: Some("no limit"),
+        help: "Limit the traffic that each container receives, as in `500kbit`, `20mbit` or `1gbit`. A container can \
+               override the limit when it connects. Cannot be combined with `ipvlan_mode=l3s`",
+    },
+    DriverOption {
+        key: "egress_rate",
+        alias: None,
+        drivers: ALL,
+        values: "RATE",
+        default: Some("no limit"),
+        help: "Limit the traffic that each container sends, as in `500kbit`, `20mbit` or `1gbit`. A container can \
+               override the limit when it connects",
+    },
+    DriverOption {
         key: "advertise_addr_nmsgs",
         alias: Some("com.docker.network.advertise_addr_nmsgs"),
         drivers: ALL,

@@ -39,6 +39,8 @@ pub struct RuntimeEndpoint {
     pub mac: Option<MacAddr>,
     /// Requested interface name inside the sandbox.
     pub ifname: Option<LinkName>,
+    /// Bandwidth limits that override the network's defaults.
+    pub bandwidth: model::Bandwidth,
     /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
     pub candidates: Vec<Container>,
     /// Labels from the endpoint's driver options.
@@ -89,6 +91,7 @@ pub(crate) fn create_endpoint(
             owner: Some(owner),
             mac: request.mac,
             ifname: request.ifname.clone(),
+            bandwidth: request.bandwidth,
             aliases: container.name.iter().cloned().collect(),
             container,
             candidates: request.candidates.clone(),

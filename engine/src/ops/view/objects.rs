@@ -237,6 +237,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         link: link.map(|l| l.name.clone()),
         link_mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),
+        bandwidth: endpoint.bandwidth.effective(network.settings.bandwidth),
         published: endpoint.published.clone(),
         egress: egress_view(network, endpoint),
         policy: None,

@@ -48,6 +48,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         namespace_routes: Vec::new(),
         route_priority: 0,
         route_metric: None,
+        bandwidth: model::Bandwidth::default(),
         mtu: None,
         published: Vec::new(),
         aliases: Vec::new(),

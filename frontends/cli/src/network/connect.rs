@@ -35,12 +35,30 @@ pub(crate) struct ConnectArgs {
     /// Publish a port on this host (overlay networks only)
     #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
     publish: Vec<PublishedPorts>,
+    #[command(flatten)]
+    rates: RateArgs,
     /// Network name or ID
     #[arg(add = crate::complete::networks())]
     network: String,
     /// Sandbox name, `ip netns` name, process ID or path to a network namespace
     #[arg(add = crate::complete::running_sandboxes())]
     target: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RateArgs {
+    /// Limit incoming traffic, as in `20mbit`. `0` removes the network's default limit
+    #[arg(long, value_name = "RATE")]
+    ingress_rate: Option<model::Limit>,
+    /// Limit outgoing traffic, as in `20mbit`. `0` removes the network's default limit
+    #[arg(long, value_name = "RATE")]
+    egress_rate: Option<model::Limit>,
+}
+
+impl RateArgs {
+    pub(crate) fn bandwidth(&self) -> model::Bandwidth {
+        model::Bandwidth { ingress: self.ingress_rate, egress: self.egress_rate }
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -101,6 +119,7 @@ pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error
         secondary_ips: secondary_ips(&args.ip, &args.ip6),
         mac_address: non_empty(args.mac_address.as_ref()),
         ifname: non_empty(args.ifname.as_ref()),
+        bandwidth: args.rates.bandwidth(),
         publish: args.publish.clone(),
         aliases: args.alias.clone(),
         labels: crate::options::pairs("label", &args.label)?,

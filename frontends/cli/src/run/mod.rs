@@ -82,6 +82,8 @@ pub(crate) struct Args {
     /// Publish a port on this host (overlay networks only)
     #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
     publish: Vec<PublishedPorts>,
+    #[command(flatten)]
+    rates: crate::network::connect::RateArgs,
     /// Not supported; the command uses the host's file system
     #[arg(short, long, hide = true)]
     volume: Vec<String>,
@@ -110,6 +112,7 @@ impl Args {
             ..EndpointSpec::default()
         };
         let mut endpoints: Vec<EndpointSpec> = networks.map(bare).collect();
+        endpoints.iter_mut().for_each(|endpoint| endpoint.bandwidth = self.rates.bandwidth());
         let flags =
             [("--ip", self.ip.first()), ("--ip6", self.ip6.first()), ("--mac-address", self.mac_address.as_ref())];
         match endpoints.first_mut() {

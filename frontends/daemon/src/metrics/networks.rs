@@ -41,7 +41,7 @@ pub(super) fn collect(scrape: &mut Scrape, traffic: &Traffic, gauges: &Gauges, m
     add_traffic(scrape, "tunnel", "a VXLAN or WireGuard interface", tunnels);
 
     if max_endpoints > 0 {
-        add_endpoints(scrape, limiter.limit("endpoint", &sample.endpoints, max_endpoints));
+        add_endpoints(scrape, limiter.limit("endpoint", &sample.endpoints, max_endpoints), gauges);
     }
     add_pools(scrape, limiter.limit("pool", &gauges.pools, MAX_OBJECTS));
     if !gauges.floating_ips.is_empty() {
@@ -57,15 +57,21 @@ fn by_interface(base: Labels, primary: Counters, egress: Option<Counters>) -> im
     both.filter_map(move |(role, counters)| Some(([base.clone(), labels([("interface", role)])].concat(), counters?)))
 }
 
-fn add_endpoints(scrape: &mut Scrape, endpoints: &[EndpointTraffic]) {
+fn add_endpoints(scrape: &mut Scrape, endpoints: &[EndpointTraffic], gauges: &Gauges) {
     // Two runtimes can use the same container name, but Prometheus rejects duplicate series.
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut limits) = (BTreeSet::new(), Vec::new());
     let series = endpoints.iter().flat_map(|endpoint| {
         let is_unique = seen.insert((&endpoint.name, &endpoint.network));
         let name = if is_unique { endpoint.name.clone() } else { format!("{}@{}", endpoint.name, endpoint.id.short()) };
+        let bandwidth = gauges.limits.get(&endpoint.id).copied().unwrap_or_default();
+        for (direction, limit) in [("in", bandwidth.ingress), ("out", bandwidth.egress)] {
+            let labels = labels([("name", &name), ("network", &endpoint.network), ("direction", direction)]);
+            limits.extend(limit.map(|limit| (labels, limit.rate as f64 / 8.0)));
+        }
         by_interface(labels([("name", &name), ("network", &endpoint.network)]), endpoint.counters, endpoint.egress)
     });
     add_traffic(scrape, "endpoint", "one container", series);
+    scrape.gauges("trunkline_endpoint_limit_bytes_per_second", "Bandwidth limit of one container.", limits);
 }
 
 /// Adds the four counters `trunkline_OBJECT_*_total`, each with both directions.

@@ -6,6 +6,7 @@ mod neighbors;
 mod network;
 mod overlay;
 mod rules;
+mod shaping;
 #[cfg(test)]
 mod tests;
 mod wireguard;
@@ -329,6 +330,14 @@ impl Kernel for FakeKernel {
 
     fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
         self.state().apply(place, tag, ops)
+    }
+
+    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
+        self.state().observe_shaper(place, shaper)
+    }
+
+    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
+        changes.iter().try_for_each(|change| self.state().shape(place, change))
     }
 
     fn announce(&self, announcement: Announcement) {

@@ -27,6 +27,7 @@ pub(super) struct FakeLink {
     pub(super) port: Option<ObservedPort>,
     /// The link's permanent neighbor entries.
     pub(super) neighbours: Vec<Neighbour>,
+    pub(super) queues: plan::shaping::Queues,
     pub(super) advertised: Advertised,
     /// The configuration, if the link is a WireGuard interface.
     pub(super) wireguard: plan::wireguard::Device,
@@ -45,6 +46,7 @@ impl FakeLink {
             sysctls: BTreeMap::new(),
             port: None,
             neighbours: Vec::new(),
+            queues: plan::shaping::Queues::default(),
             advertised: Advertised::default(),
             wireguard: plan::wireguard::Device::default(),
         }

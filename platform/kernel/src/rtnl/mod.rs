@@ -36,8 +36,10 @@ mod peers;
 mod ports;
 mod reach;
 pub(crate) mod routes;
+mod shaping;
 pub(crate) mod socket;
 mod supports;
+mod tc;
 mod temp_link;
 #[cfg(test)]
 mod tests;
@@ -292,6 +294,14 @@ impl Kernel for Rtnl {
 
     fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
         apply::apply(self, place, tag, ops)
+    }
+
+    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
+        self.in_place(place, |socket| shaping::observe(socket, shaper))
+    }
+
+    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
+        shaping::apply(self, place, changes)
     }
 
     fn announce(&self, announcement: Announcement) {

@@ -161,6 +161,16 @@ impl Socket {
         Ok(objects.pop())
     }
 
+    /// Works like [`Self::get`], for objects such as qdiscs that the kernel returns only as an echoed notification.
+    pub(super) fn get_echoed<T>(
+        &mut self,
+        message: impl NetlinkSerializable,
+        read: impl Fn(u16, &[u8]) -> Option<T>,
+    ) -> Result<Option<T>, NetlinkError> {
+        self.reserve_buffer();
+        Ok(self.collect(&message, NLM_F_ACK | netlink_packet_core::NLM_F_ECHO, &read)?.0.pop())
+    }
+
     /// Runs a dump and returns the objects that `read` accepts. Restarts the dump if the table changes during it.
     pub fn dump<T>(
         &mut self,

@@ -26,6 +26,9 @@ pub(super) fn probe(kind: &str) -> Result<(), Error> {
 
 fn probe_in_current_namespace(kind: &str, op: &str) -> Result<(), Error> {
     let mut socket = host::open_socket()?;
+    if kind == plan::shaping::DEVICE_KIND {
+        return super::shaping::probe(&mut socket);
+    }
     let vlan = VlanId::try_from(2).map_err(|_| Error::refused(op, libc::EINVAL))?;
     let known = match kind {
         "macvlan" => Some(LinkKind::Macvlan(MacvlanMode::Bridge)),

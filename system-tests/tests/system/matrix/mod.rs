@@ -5,6 +5,7 @@
 //! only that scenario.
 
 mod addresses;
+mod bandwidth;
 mod interface;
 mod names;
 mod options;
@@ -68,6 +69,7 @@ const FEATURES: &[Feature] = &[
     feature("DNS servers from the DHCP lease", names::lease_dns).except(&[(Docker, Impossible("resolv.conf"))]),
     feature("Container names in DNS", names::container_names).options(&["dns"]),
     feature("MTU", interface::mtu).options(&["mtu"]),
+    feature("Bandwidth limits", bandwidth::limits).options(&["ingress_rate", "egress_rate"]),
     feature("macvlan modes", interface::macvlan_mode).options(&["macvlan_mode"]),
     feature("Broadcast queue", interface::broadcast_queue).options(&["bcqueuelen", "bclim"]),
     feature("Address announcements", interface::announcements).options(&["advertise_addr_nmsgs", "advertise_addr_ms"]),

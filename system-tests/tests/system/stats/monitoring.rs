@@ -152,7 +152,7 @@ fn prometheus_has_data_for_the_dashboard_and_the_alerts() {
         "network create -d macvlan -o parent=eth0 -o dhcp=true -o dns=true lan",
         "network create -d overlay --subnet 10.9.0.0/24 -o floating_ips=10.9.0.100 app",
         "network create -d macvlan -o parent=eth1 --subnet 10.8.0.0/24 broken",
-        "run -d --net lan --name web sleep 3600",
+        "run -d --net lan --name web --egress-rate 1gbit sleep 3600",
         "run -d --net app --name db sleep 3600",
         "run -d --net broken --name cache sleep 3600",
     ] {

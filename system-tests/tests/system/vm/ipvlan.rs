@@ -344,3 +344,23 @@ fn dhcp_assigns_one_lease_per_endpoint() {
     until("the addresses are released", || server.leases().is_empty());
     fixture.remove("lan");
 }
+
+#[test]
+fn bandwidth_limits_apply_in_l2_and_l3_modes() {
+    use crate::fixtures::iperf::{Direction, Iperf};
+    let host = host_with_dummy("di-dummy0");
+    let fixture = TestHost::start(&host);
+    for mode in ["l2", "l3"] {
+        fixture.create(&format!("-d ipvlan -o parent=di-dummy0 -o ipvlan_mode={mode} --subnet 10.1.0.0/24 n"));
+        let client = fixture.attach("n", "--ingress-rate 2mbit --egress-rate 1mbit");
+        let server = fixture.attach("n", "--ip 10.1.0.9");
+        let iperf = Iperf { host: &host, client: client.path(), servers: vec![(server.path(), "10.1.0.9".into())] };
+        iperf.expect(Direction::In, 2.0).unwrap();
+        iperf.expect(Direction::Out, 1.0).unwrap();
+        fixture.check();
+        fixture.disconnect("n", &client);
+        fixture.disconnect("n", &server);
+        assert!(!client.links().unwrap().iter().any(|link| link.starts_with("tl")));
+        fixture.remove("n");
+    }
+}

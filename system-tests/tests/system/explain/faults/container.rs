@@ -5,6 +5,17 @@ use crate::explain::table::{
     Fault, fails,
 };
 
+/// Sends 50 kB of small datagrams per second to ov2, until it is killed.
+const FLOOD: &str = r#"
+timeout 300 python3 -c "
+import socket, time
+s = socket.socket(type=socket.SOCK_DGRAM)
+while True:
+    for _ in range(50): s.sendto(bytes(58), ('$ov2', 9))
+    time.sleep(0.1)" >/dev/null 2>&1 &
+echo $! >/run/flood.pid
+"#;
+
 pub(super) const FIREWALLS: &[Fault] = &[
     Fault {
         name: "nftables drops the port",
@@ -75,6 +86,14 @@ pub(super) const FIREWALLS: &[Fault] = &[
         inject: &[Sh("ov2", "tc qdisc add dev eth0 root tbf rate 10mbit burst 1000 limit 30000")],
         undo: &[Sh("ov2", "tc qdisc del dev eth0 root")],
         expect: fails("firewall", "traffic_control_drop").at("ov2").showing(&["tbf"]),
+    },
+    Fault {
+        name: "other traffic fills the queue of a bandwidth limit",
+        path: "ov1 ov2:80",
+        inject: &[Sh("h2", "trunkline network update -o ingress_rate=8kbit ov"), Sh("ov1", FLOOD)],
+        // A high limit remains, so that the following faults are diagnosed on a path with ifb devices.
+        undo: &[Sh("ov1", "kill $(cat /run/flood.pid)"), Sh("h2", "trunkline network update -o ingress_rate=1gbit ov")],
+        expect: fails("firewall", "traffic_control_drop").at("h2").showing(&["bandwidth limit", "ingress_rate"]),
     },
     Fault {
         name: "the destination cannot resolve the source",

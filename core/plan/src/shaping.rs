@@ -1,0 +1,267 @@
+//! The traffic control objects that enforce bandwidth limits. See `docs/decisions/bandwidth.md`.
+//!
+//! A token bucket qdisc (tc-tbf(8)) can only queue the packets that one link transmits. To limit received packets, or
+//! the sum of several links, a filter redirects them to an intermediate functional block (ifb) device. That device has
+//! the qdisc, and afterward returns each packet to the place where it was taken (drivers/net/ifb.c).
+
+use model::{EndpointId, Limit};
+use std::collections::BTreeMap;
+
+/// The link kind of the devices that hold the queues.
+pub const DEVICE_KIND: &str = "ifb";
+
+/// The handle of the token bucket qdiscs, which identifies them as Trunkline's. `tc` shows it as `746c:`.
+pub const QDISC_HANDLE: u32 = 0x746c_0000;
+
+/// The lowest priority value of the redirecting filters. Filters that were added without a priority run earlier.
+pub const MIN_PRIORITY: u16 = 0xf000;
+
+/// The number of digits of the endpoint ID that fit into a device name.
+const OWNER_DIGITS: usize = 10;
+
+/// The smallest burst in bytes. It holds a jumbo frame, so that the usual changes of the MTU do not affect the qdisc.
+const MIN_BURST: u64 = 10 * 1024;
+
+/// The largest burst and the largest queue, in bytes.
+const MAX_BURST: u64 = 256 << 20;
+const MAX_QUEUE: u64 = 16 << 20;
+
+/// The size of the largest segmentation offload packet with the headers of all its segments, in bytes.
+const MAX_GSO_BYTES: u64 = 72 * 1024;
+
+/// The parameters of a token bucket qdisc.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TokenBucket {
+    /// Rate in bytes per second.
+    pub rate: u64,
+    /// Size of the bucket in bytes. The qdisc splits larger offload packets, and drops other larger packets.
+    pub burst: u32,
+    /// Size of the queue in bytes.
+    pub queue: u32,
+}
+
+impl TokenBucket {
+    /// Chooses the parameters that enforce `limit` on links with an MTU of up to `mtu` bytes.
+    ///
+    /// The default burst of 25 ms makes up for late timers on a busy host. The queue holds 50 ms, because with longer
+    /// queues, TCP takes so long to repair a loss that it falls more than 10% short of low rates.
+    pub fn new(limit: Limit, mtu: u32) -> Self {
+        let rate = limit.rate.clamp(Limit::MIN_RATE, Limit::MAX_RATE) / 8;
+        // The kernel reports the burst as a duration, which overflows after 274 seconds.
+        let burst = limit.burst.unwrap_or(rate / 40).min(rate * 200).min(MAX_BURST);
+        let burst = burst.max(MIN_BURST).max(u64::from(mtu) + 64);
+        // An offload packet that fits into the bucket is queued whole.
+        let queue = (rate / 20).min(MAX_QUEUE).max(2 * burst.min(MAX_GSO_BYTES));
+        Self { rate, burst: burst as u32, queue: queue as u32 }
+    }
+
+    /// Returns whether the kernel reports these parameters. It rounds the burst to multiples of 64 ns.
+    fn matches(self, observed: Option<Self>) -> bool {
+        let tolerance = u64::from(self.burst) / 100 + self.rate / 5_000_000;
+        observed.is_some_and(|other| {
+            (self.rate, self.queue) == (other.rate, other.queue)
+                && u64::from(self.burst.abs_diff(other.burst)) <= tolerance
+        })
+    }
+
+    /// Returns the priority of the filters that lead to this bucket. The first filter takes every packet, so a link
+    /// that several endpoints share gets the lowest of their limits.
+    fn priority(self) -> u16 {
+        let exponent = self.rate.max(16).ilog2();
+        MIN_PRIORITY + ((exponent as u16) << 4) + ((self.rate >> (exponent - 4)) & 0xf) as u16
+    }
+}
+
+/// A direction, from the link's point of view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hook {
+    /// Packets that the link receives.
+    Receive,
+    /// Packets that the link transmits.
+    Transmit,
+}
+
+impl Hook {
+    /// Both directions.
+    pub const BOTH: [Self; 2] = [Self::Receive, Self::Transmit];
+
+    fn device_prefix(self) -> &'static str {
+        match self {
+            Self::Receive => "tlrx-",
+            Self::Transmit => "tltx-",
+        }
+    }
+}
+
+/// Returns the part of an endpoint's ID that appears in the names of its devices.
+pub fn owner(endpoint: &EndpointId) -> &str {
+    &endpoint.as_str()[..OWNER_DIGITS]
+}
+
+/// Returns the [`owner`] of the device called `name`, or `None` if no [`Shaper`] uses such a name.
+pub fn device_owner(name: &str) -> Option<&str> {
+    let owner = Hook::BOTH.iter().find_map(|hook| name.strip_prefix(hook.device_prefix()))?;
+    (owner.len() == OWNER_DIGITS && owner.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(owner)
+}
+
+/// The desired limits of one endpoint in one namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Shaper {
+    /// The endpoint, as returned by [`owner`].
+    pub owner: String,
+    /// The indexes of the links whose traffic is limited in sum.
+    pub links: Vec<u32>,
+    /// Whether other endpoints may limit the same links, so that their root qdiscs cannot be used.
+    pub is_shared: bool,
+    /// The indexes of other links that may still redirect to the endpoint's devices.
+    pub released: Vec<u32>,
+    /// The limit on received packets.
+    pub receive: Option<TokenBucket>,
+    /// The limit on transmitted packets.
+    pub transmit: Option<TokenBucket>,
+}
+
+/// The observed state of the links and devices that a [`Shaper`] names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// The links, by index.
+    pub links: BTreeMap<u32, Queues>,
+    /// The devices that exist, by name.
+    pub devices: BTreeMap<String, Device>,
+}
+
+/// The traffic control objects of a link.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Queues {
+    /// The root qdisc, if it is a token bucket with [`QDISC_HANDLE`].
+    pub root: Option<TokenBucket>,
+    /// The redirecting filters with a priority of at least [`MIN_PRIORITY`].
+    pub redirects: Vec<Redirect>,
+    /// The number of other filters.
+    pub other_filters: usize,
+}
+
+/// A filter that redirects all packets to a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Redirect {
+    /// The packets that the filter receives.
+    pub hook: Hook,
+    /// The filter's priority.
+    pub priority: u16,
+    /// The handle that the kernel assigned.
+    pub handle: u32,
+    /// The device's index, or 0 if the device was deleted. The filter then drops all packets.
+    pub target: u32,
+}
+
+/// An ifb device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Device {
+    /// The interface index.
+    pub index: u32,
+    /// Whether the device is administratively up.
+    pub up: bool,
+    /// The root qdisc, if it is a token bucket with [`QDISC_HANDLE`].
+    pub root: Option<TokenBucket>,
+}
+
+/// A change to traffic control. Links are identified by index.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    /// Creates the device with this name unless it exists, sets its root qdisc and brings it up.
+    PutDevice(String, TokenBucket),
+    /// Deletes a device.
+    DeleteDevice(u32),
+    /// Replaces a link's root qdisc.
+    PutRoot(u32, TokenBucket),
+    /// Restores a link's default root qdisc.
+    DeleteRoot(u32),
+    /// Adds a filter, and the `clsact` qdisc that holds it if the link has none.
+    AddRedirect {
+        /// The link.
+        link: u32,
+        /// The packets to redirect.
+        hook: Hook,
+        /// The filter's priority.
+        priority: u16,
+        /// The name of the device.
+        device: String,
+    },
+    /// Deletes a link's filter.
+    DeleteRedirect(u32, Redirect),
+    /// Deletes a link's `clsact` qdisc.
+    DeleteHooks(u32),
+}
+
+impl Shaper {
+    /// Returns the name of the device for `hook`.
+    pub fn device(&self, hook: Hook) -> String {
+        format!("{}{}", hook.device_prefix(), self.owner)
+    }
+
+    /// Returns the root qdisc of the only link. It needs no device, and makes local sockets wait instead of dropping.
+    fn root(&self) -> Option<TokenBucket> {
+        self.transmit.filter(|_| self.links.len() == 1 && !self.is_shared)
+    }
+
+    /// Returns the qdisc of the device for `hook`, or `None` if that device is not needed.
+    fn redirected(&self, hook: Hook) -> Option<TokenBucket> {
+        let bucket = match hook {
+            Hook::Receive => self.receive,
+            Hook::Transmit => self.transmit.filter(|_| self.root().is_none()),
+        };
+        bucket.filter(|_| !self.links.is_empty())
+    }
+
+    /// Returns the changes that turn `observed` into this shaper. Additions come first, so that no packet passes
+    /// without a limit, and no filter leads to a deleted device.
+    pub fn delta(&self, observed: &Observed) -> Vec<Change> {
+        let (mut changes, mut removals) = (Vec::new(), Vec::new());
+        for hook in Hook::BOTH {
+            let name = self.device(hook);
+            match (self.redirected(hook), observed.devices.get(&name)) {
+                (Some(bucket), Some(device)) if device.up && bucket.matches(device.root) => {}
+                (Some(bucket), _) => changes.push(Change::PutDevice(name, bucket)),
+                (None, device) => removals.extend(device.map(|device| Change::DeleteDevice(device.index))),
+            }
+        }
+        for (link, queues) in &observed.links {
+            changes.extend(self.link_delta(*link, queues, observed));
+        }
+        changes.extend(removals);
+        changes
+    }
+
+    fn link_delta(&self, link: u32, queues: &Queues, observed: &Observed) -> Vec<Change> {
+        let is_limited = self.links.contains(&link);
+        let index = |hook| observed.devices.get(&self.device(hook)).map(|device| device.index);
+        let is_own = |filter: &&Redirect| filter.target == 0 || Some(filter.target) == index(filter.hook);
+        let mut stale: Vec<Redirect> = queues.redirects.iter().filter(is_own).copied().collect();
+        let mut changes = Vec::new();
+        for hook in Hook::BOTH {
+            let Some(priority) = self.redirected(hook).filter(|_| is_limited).map(TokenBucket::priority) else {
+                continue;
+            };
+            match stale.iter().position(|old| old.target != 0 && (old.hook, old.priority) == (hook, priority)) {
+                Some(current) => _ = stale.remove(current),
+                None => changes.push(Change::AddRedirect { link, hook, priority, device: self.device(hook) }),
+            }
+        }
+        let ends_empty = changes.is_empty() && stale.len() == queues.redirects.len() + queues.other_filters;
+        match self.root() {
+            _ if !is_limited => {}
+            Some(bucket) if !bucket.matches(queues.root) => changes.push(Change::PutRoot(link, bucket)),
+            None if queues.root.is_some() => changes.push(Change::DeleteRoot(link)),
+            _ => {}
+        }
+        if ends_empty && !stale.is_empty() {
+            changes.push(Change::DeleteHooks(link));
+        } else {
+            changes.extend(stale.into_iter().map(|filter| Change::DeleteRedirect(link, filter)));
+        }
+        changes
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+//! Implements [`Manager`] for bandwidth limits.
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::AUTO_REPAIR_HINT;
+use crate::host::sandbox::{SandboxLinks, observe_sandbox};
+use crate::managers::bandwidth::shapers::{converge, drifted, release};
+use crate::managers::bandwidth::{BandwidthManager, limits, strays};
+use crate::managers::{Manager, Repair, SandboxNeed};
+use crate::registry::Registry;
+use kernel::{KernelEvent, Netns};
+use model::view::Finding;
+use model::{Endpoint, EndpointId, FindingCode, Network};
+use plan::shaping::{DEVICE_KIND, device_owner, owner};
+use std::sync::atomic::Ordering::Relaxed;
+
+impl Manager for BandwidthManager {
+    fn reserve(&self, _registry: &Registry, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
+        Ok(endpoint.bandwidth.check(network.settings.driver)?)
+    }
+
+    fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        // A Docker container's limits are applied too late to keep it from starting.
+        if !limits(network, endpoint).is_empty() && !self.is_supported.load(Relaxed) {
+            let failed = Error::kernel("limit the bandwidth of endpoint", endpoint.display_name());
+            cx.kernel.supports(DEVICE_KIND).map_err(failed)?;
+            self.is_supported.store(true, Relaxed);
+        }
+        Ok(())
+    }
+
+    fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
+        if self.is_shaped(network, endpoint) { SandboxNeed::Configure } else { SandboxNeed::None }
+    }
+
+    fn configure_sandbox(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        links: &SandboxLinks,
+    ) -> Result<(), Error> {
+        converge(self, cx, network, endpoint, links)
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if self.is_shaped(network, endpoint) {
+            release(self, cx, network, endpoint)
+                .inspect_err(|_| self.may_have_strays.store(true, Relaxed))
+                .map_err(Error::kernel("remove the bandwidth limits of endpoint", endpoint.display_name()))?;
+            self.shaped.lock().remove(&endpoint.id);
+        }
+        Ok(())
+    }
+
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        let (before, after) = (&previous.settings, &network.settings);
+        if (before.bandwidth, before.mtu) == (after.bandwidth, after.mtu) {
+            return Ok(());
+        }
+        let mut result = Ok(());
+        let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+        for endpoint in endpoints.iter().filter(|e| self.is_shaped(previous, e) || self.is_shaped(network, e)) {
+            result = result.and(update_endpoint(self, cx, network, &endpoint.id));
+        }
+        result
+    }
+
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        // A link drops all packets while its device is missing or down. Changes in a sandbox are handled elsewhere.
+        let name = match event {
+            KernelEvent::LinkGone { name, .. } | KernelEvent::OverlayLinkGone { name, .. } => name,
+            KernelEvent::LinkChanged(link) if !link.up => &link.name,
+            _ => return Vec::new(),
+        };
+        let Some(prefix) = device_owner(name) else { return Vec::new() };
+        let id = self.shaped.lock().iter().find(|id| owner(id) == prefix).cloned();
+        Vec::from_iter(id.filter(|id| !cx.registry.lock().endpoints.is_changing(id)).map(Repair::Endpoint))
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        let shaped = endpoints.iter().filter(|endpoint| self.is_shaped(network, endpoint));
+        Ok(shaped.filter_map(|endpoint| check_endpoint(self, cx, network, endpoint)).collect())
+    }
+
+    fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
+        strays::collect(self, cx, dry_run).map_err(Error::kernel("remove", "unused ifb interfaces"))
+    }
+}
+
+fn update_endpoint(manager: &BandwidthManager, cx: &Context, network: &Network, id: &EndpointId) -> Result<(), Error> {
+    let _guard = cx.locks.endpoint(id);
+    // The endpoint may have been detached, or moved into its sandbox, before the lock was free.
+    let Some(endpoint) = cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
+    let Some(links) = observe_sandbox(cx, &endpoint)? else { return Ok(()) };
+    converge(manager, cx, network, &endpoint, &links)
+}
+
+fn check_endpoint(manager: &BandwidthManager, cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<Finding> {
+    // The endpoint's own check reports an interface that is missing or cannot be inspected.
+    let links = observe_sandbox(cx, endpoint).ok()??;
+    let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
+    let places = match drifted(manager, cx, network, endpoint, &links) {
+        Ok(places) => Some(places).filter(|places| !places.is_empty())?,
+        Err(error) if error.is_namespace_gone() => return None,
+        Err(error) => return Some(finding(FindingCode::InspectionFailed, error.to_string())),
+    };
+    let describe = |place: &Netns| match place {
+        Netns::Sandbox(_) => "in the container",
+        Netns::Overlay(_) => "at the overlay's bridge port",
+        Netns::Host => "at the egress bridge port",
+    };
+    let places = places.iter().map(describe).collect::<Vec<_>>().join(" and ");
+    let problem = format!("the bandwidth limit {places} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
+    Some(finding(FindingCode::BandwidthLimitDrift, problem))
+}

@@ -1,0 +1,49 @@
+//! Enforces bandwidth limits with traffic control. See `docs/decisions/bandwidth.md`.
+
+mod hooks;
+mod shapers;
+mod strays;
+#[cfg(test)]
+mod tests;
+
+use crate::managers::overlay::OverlayManager;
+use crate::registry::Registry;
+use model::{Bandwidth, Endpoint, EndpointId, Network};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// Owns the qdiscs, filters and ifb devices of the endpoints that have limits, and does nothing for the others.
+pub(crate) struct BandwidthManager {
+    overlay: Arc<OverlayManager>,
+    /// The endpoints that may have objects in the kernel. An endpoint whose limits were removed stays here until its
+    /// objects are gone.
+    shaped: Mutex<BTreeSet<EndpointId>>,
+    /// Whether the kernel was found to support everything that a limit needs.
+    is_supported: AtomicBool,
+    /// Whether devices may have outlived their endpoints, because a teardown failed or the daemon crashed.
+    may_have_strays: AtomicBool,
+}
+
+impl BandwidthManager {
+    pub(crate) fn new(overlay: Arc<OverlayManager>) -> Self {
+        let (shaped, is_supported) = Default::default();
+        Self { overlay, shaped, is_supported, may_have_strays: AtomicBool::new(true) }
+    }
+
+    /// Returns whether the endpoint has limits, or may still have the objects of earlier ones.
+    fn is_shaped(&self, network: &Network, endpoint: &Endpoint) -> bool {
+        !limits(network, endpoint).is_empty() || self.shaped.lock().contains(&endpoint.id)
+    }
+}
+
+fn limits(network: &Network, endpoint: &Endpoint) -> Bandwidth {
+    endpoint.bandwidth.effective(network.settings.bandwidth)
+}
+
+/// Returns the limits of this host's endpoints that have any.
+pub(crate) fn local_limits(registry: &Registry) -> BTreeMap<EndpointId, Bandwidth> {
+    let all = registry.endpoints.values().filter_map(|e| Some((e, limits(registry.networks.get(&e.network)?, e))));
+    all.filter(|(_, limits)| !limits.is_empty()).map(|(endpoint, limits)| (endpoint.id.clone(), limits)).collect()
+}

@@ -1,0 +1,61 @@
+//! Removes the ifb devices of endpoints that no longer exist from the host's and the overlays' namespaces.
+
+use crate::context::Context;
+use crate::managers::bandwidth::BandwidthManager;
+use crate::managers::overlay::links::segment_of;
+use kernel::Netns;
+use model::view::Finding;
+use model::{FindingCode, Network};
+use plan::shaping::{Change, Shaper, device_owner, owner};
+use plan::{LinkInfo, ObservedKind};
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Reports unused devices, and removes them unless `dry_run` is set. Does no I/O once a pass has left none behind.
+pub(super) fn collect(manager: &BandwidthManager, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, kernel::Error> {
+    if !manager.may_have_strays.swap(false, Relaxed) {
+        return Ok(Vec::new());
+    }
+    let networks: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
+    let overlays = networks.iter().filter_map(|network| Some(segment_of(&manager.overlay, network)?.place()));
+    let mut findings = Vec::new();
+    for place in [Netns::Host].into_iter().chain(overlays) {
+        let result = collect_in(cx, &place, dry_run, &mut findings);
+        manager.may_have_strays.fetch_or(result != Ok(false), Relaxed);
+        if let Some(error) = result.err().filter(|error| !error.is_namespace_gone()) {
+            return Err(error);
+        }
+    }
+    Ok(findings)
+}
+
+/// Returns whether `place` still has a device without an endpoint.
+fn collect_in(cx: &Context, place: &Netns, dry_run: bool, findings: &mut Vec<Finding>) -> Result<bool, kernel::Error> {
+    let links: Vec<LinkInfo> = match place {
+        Netns::Host => cx.kernel.host_links()?,
+        _ => cx.kernel.observe(place, None)?.into_iter().map(|link| link.info).collect(),
+    };
+    let mut owners: BTreeSet<&str> =
+        links.iter().filter(|l| l.is_ifb()).filter_map(|l| device_owner(&l.name)).collect();
+    cx.registry.lock().endpoints.values().for_each(|endpoint| _ = owners.remove(owner(&endpoint.id)));
+    let ports = || links.iter().filter(|link| link.kind == ObservedKind::Veth).map(|link| link.index).collect();
+    let mut has_remaining = false;
+    for owner in owners {
+        let shaper = Shaper { owner: owner.to_owned(), released: ports(), ..Shaper::default() };
+        let observed = cx.kernel.observe_shaper(place, &shaper)?;
+        for (name, device) in &observed.devices {
+            // A container whose record was lost keeps its limits for as long as it runs.
+            let mut filters = observed.links.values().flat_map(|queues| &queues.redirects);
+            let is_used = filters.any(|filter| filter.target == device.index);
+            if !is_used {
+                findings.push(Finding::new(FindingCode::OrphanedInterface, "link", name, "unused ifb interface"));
+            }
+            if is_used || dry_run {
+                has_remaining = true;
+            } else {
+                cx.kernel.shape(place, &[Change::DeleteDevice(device.index)])?;
+            }
+        }
+    }
+    Ok(has_remaining)
+}

@@ -1,0 +1,77 @@
+//! Traffic control in the fake kernel.
+
+use super::network::{self, FakeLink};
+use super::{State, rules};
+use crate::{Error, Netns};
+use plan::ObservedKind;
+use plan::shaping::{Change, DEVICE_KIND, Device, Hook, Observed, Queues, Redirect, Shaper};
+
+impl State {
+    pub(super) fn observe_shaper(&mut self, place: &Netns, shaper: &Shaper) -> Result<Observed, Error> {
+        let mut observed = Observed::default();
+        let Some(network) = self.networks.get(&self.place(place)?) else { return Ok(observed) };
+        for name in Hook::BOTH.map(|hook| shaper.device(hook)) {
+            if let Some(FakeLink { info, queues, .. }) = network.named(&name) {
+                observed.devices.insert(name, Device { index: info.index, up: info.up, root: queues.root });
+            }
+        }
+        for link in shaper.links.iter().chain(&shaper.released) {
+            let mut queues = network.links.get(link).map(|link| link.queues.clone()).unwrap_or_default();
+            let dangling = queues.redirects.iter_mut().filter(|filter| !network.links.contains_key(&filter.target));
+            dangling.for_each(|filter| filter.target = 0);
+            observed.links.insert(*link, queues);
+        }
+        self.counts.reads += 1;
+        Ok(observed)
+    }
+
+    pub(super) fn shape(&mut self, place: &Netns, change: &Change) -> Result<(), Error> {
+        let key = self.place(place)?;
+        match *change {
+            Change::PutDevice(ref name, bucket) => {
+                let index = self.device(key, name).map_or_else(|_| self.add_device(key, name), Ok)?;
+                self.queues(key, index)?.root = Some(bucket);
+            }
+            Change::DeleteDevice(index) => self.remove(key, index),
+            Change::PutRoot(link, bucket) => self.queues(key, link)?.root = Some(bucket),
+            Change::DeleteRoot(link) => self.queues(key, link)?.root = None,
+            Change::AddRedirect { link, hook, priority, ref device } => {
+                let (target, filters) = (self.device(key, device)?, &mut self.queues(key, link)?.redirects);
+                let handle = filters.iter().map(|filter| filter.handle + 1).max().unwrap_or_default();
+                filters.push(Redirect { hook, priority, handle, target });
+            }
+            Change::DeleteRedirect(link, filter) => {
+                self.queues(key, link)?.redirects.retain(|other| other.handle != filter.handle);
+            }
+            Change::DeleteHooks(link) => self.queues(key, link)?.redirects.clear(),
+        }
+        Ok(())
+    }
+
+    fn device(&self, key: u64, name: &str) -> Result<u32, Error> {
+        let found = self.networks.get(&key).and_then(|network| network.named(name));
+        found.map(|link| link.info.index).ok_or_else(no_link)
+    }
+
+    fn add_device(&mut self, key: u64, name: &str) -> Result<u32, Error> {
+        if self.missing.contains(DEVICE_KIND) {
+            return Err(rules::missing(DEVICE_KIND, format!("link add {name}")));
+        }
+        let mac = self.fresh_mac();
+        let network = self.networks.get_mut(&key).ok_or_else(no_link)?;
+        let index = network.free_index();
+        let mut info = network::plain(index, name, ObservedKind::Other(DEVICE_KIND.into()), mac);
+        info.up = true;
+        network.links.insert(index, FakeLink::new(info, None));
+        Ok(index)
+    }
+
+    fn queues(&mut self, key: u64, link: u32) -> Result<&mut Queues, Error> {
+        let found = self.networks.get_mut(&key).and_then(|network| network.links.get_mut(&link));
+        found.map(|link| &mut link.queues).ok_or_else(no_link)
+    }
+}
+
+fn no_link() -> Error {
+    Error::refused("configure traffic control", libc::ENODEV)
+}

@@ -1,0 +1,122 @@
+//! Reads and changes the qdiscs, filters and ifb devices that enforce bandwidth limits.
+
+use super::{
+    Rtnl, delete,
+    editor::{create, new_link_error},
+    host, links, observe,
+    socket::{NetlinkError, Socket},
+    tc,
+};
+use crate::{Error, Netns, sysctl};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
+use plan::shaping::{Change, DEVICE_KIND, Device, Hook, MIN_PRIORITY, Observed, Queues, Shaper, TokenBucket};
+use plan::{LinkInfo, Sysctl, SysctlFamily};
+
+pub(super) fn observe(socket: &mut Socket, shaper: &Shaper) -> Result<Observed, Error> {
+    let mut observed = Observed::default();
+    for name in Hook::BOTH.map(|hook| shaper.device(hook)) {
+        if let Some(LinkInfo { index, up, .. }) = find_device(socket, &name)? {
+            observed.devices.insert(name, Device { index, up, root: root(socket, index)? });
+        }
+    }
+    for &link in shaper.links.iter().chain(&shaper.released) {
+        let mut queues = Queues { root: root(socket, link)?, ..Queues::default() };
+        for hook in Hook::BOTH {
+            let dump = socket.dump(tc::get_filters(link, hook), |kind, payload| tc::read_filter(hook, kind, payload));
+            let filters = dump.map_err(|error| error.with_op("list traffic control filters"))?;
+            queues.other_filters += filters.iter().filter(|filter| filter.is_none()).count();
+            queues.redirects.extend(filters.into_iter().flatten());
+        }
+        observed.links.insert(link, queues);
+    }
+    Ok(observed)
+}
+
+fn find_device(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Error> {
+    Ok(observe::by_name(socket, name)?.filter(LinkInfo::is_ifb))
+}
+
+fn root(socket: &mut Socket, link: u32) -> Result<Option<TokenBucket>, Error> {
+    match socket.get_echoed(tc::get_root(link), tc::read_root) {
+        // Depending on its version, the kernel fails with EINVAL for a built-in qdisc (sch_api.c, `qdisc_notify`).
+        Err(error) if [libc::ENOENT, libc::EINVAL, libc::ENODEV].contains(&error.errno) => Ok(None),
+        result => result.map_err(|error| error.with_op("read the root qdisc")),
+    }
+}
+
+pub(super) fn apply(rtnl: &Rtnl, place: &Netns, changes: &[Change]) -> Result<(), Error> {
+    let namespace = place.namespace().map(|there| rtnl.context.sandbox(there)).transpose()?;
+    let _guard = namespace.as_ref().unwrap_or(&rtnl.context.host).enter()?;
+    let socket = &mut host::open_socket()?;
+    for change in changes {
+        match change {
+            Change::PutDevice(name, bucket) => put_device(socket, name, *bucket).map(drop),
+            Change::DeleteDevice(index) => {
+                delete::delete(&rtnl.context.deleters, host::open_socket()?, &delete::listen()?, *index)
+                    .map_err(|error| error.with_op("delete an ifb interface"))
+            }
+            Change::PutRoot(link, bucket) => put_root(socket, *link, *bucket),
+            Change::DeleteRoot(link) => remove(socket, tc::delete_root(*link), "qdisc del tbf"),
+            Change::AddRedirect { link, hook, priority, device } => {
+                let device = observe::index(socket, device).map_err(|error| error.with_op(format!("find {device}")))?;
+                add_redirect(socket, *link, *hook, *priority, device)
+            }
+            Change::DeleteRedirect(link, filter) => remove(socket, tc::delete_redirect(*link, filter), "filter del"),
+            Change::DeleteHooks(link) => remove(socket, tc::delete_hooks(*link), "qdisc del clsact"),
+        }?;
+    }
+    Ok(())
+}
+
+/// Creates one of each object in the calling thread's namespace, which must be a temporary one.
+pub(super) fn probe(socket: &mut Socket) -> Result<(), Error> {
+    let device = put_device(socket, "probe", TokenBucket { rate: 1 << 20, burst: 1 << 16, queue: 1 << 16 })?;
+    let loopback = observe::index(socket, "lo").map_err(|error| error.with_op("find lo"))?;
+    add_redirect(socket, loopback, Hook::Receive, MIN_PRIORITY, device)
+}
+
+/// Configures a device in the calling thread's namespace, and returns its index.
+fn put_device(socket: &mut Socket, name: &str, bucket: TokenBucket) -> Result<u32, Error> {
+    let op = || format!("link add {name} ({DEVICE_KIND})");
+    if find_device(socket, name)?.is_none() {
+        create(socket, links::create_plain(name, DEVICE_KIND))
+            .map_err(|error| new_link_error(error, DEVICE_KIND, op()))?;
+    }
+    let index = observe::index(socket, name).map_err(|error| error.with_op(op()))?;
+    // With IPv6, the device would get link-local and multicast routes that compete with those of real interfaces.
+    let no_ipv6 = Sysctl { family: SysctlFamily::Ipv6, key: "disable_ipv6".into(), value: "1".into() };
+    sysctl::set(&no_ipv6, name, op)?;
+    put_root(socket, index, bucket)?;
+    socket.request(links::set_up(index), 0).map_err(|error| error.with_op(op()))?;
+    Ok(index)
+}
+
+fn put_root(socket: &mut Socket, link: u32, bucket: TokenBucket) -> Result<(), Error> {
+    let result = socket.request(tc::put_root(link, bucket), NLM_F_CREATE | NLM_F_REPLACE);
+    result.map_err(|error| creation_error(error, "qdisc replace tbf", "sch_tbf"))
+}
+
+fn add_redirect(socket: &mut Socket, link: u32, hook: Hook, priority: u16, device: u32) -> Result<(), Error> {
+    // This fails if the link has an `ingress` qdisc instead, which would apply both filters to received packets.
+    let hooks = socket.request(tc::put_hooks(link), NLM_F_CREATE);
+    hooks.map_err(|error| creation_error(error, "qdisc add clsact", "sch_ingress"))?;
+    let filter = socket.request(tc::add_redirect(link, hook, priority, device), NLM_F_CREATE | NLM_F_EXCL);
+    filter.map_err(|error| creation_error(error, "filter add u32 action mirred", "cls_u32 act_mirred"))
+}
+
+/// Sends a deletion request. Succeeds if the object or its link no longer exists.
+fn remove(socket: &mut Socket, message: tc::Message, op: &str) -> Result<(), Error> {
+    match socket.request(message, 0) {
+        Err(error) if ![libc::ENOENT, libc::ENODEV].contains(&error.errno) => Err(error.with_op(op)),
+        _ => Ok(()),
+    }
+}
+
+/// Converts a creation error. The kernel reports an unknown qdisc, classifier or action as ENOENT, and has no handler
+/// for the request if it was built without traffic control.
+fn creation_error(error: NetlinkError, op: &str, modules: &'static str) -> Error {
+    if [libc::ENOENT, libc::EOPNOTSUPP].contains(&error.errno) {
+        return Error::MissingTrafficControl { op: op.into(), modules };
+    }
+    error.with_op(op)
+}

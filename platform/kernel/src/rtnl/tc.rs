@@ -1,0 +1,178 @@
+//! Builds and parses traffic control messages (linux/pkt_sched.h, linux/pkt_cls.h and linux/tc_act/tc_mirred.h).
+
+use super::socket::text;
+use netlink_packet_core::{NetlinkSerializable, NlasIterator};
+use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Redirect, TokenBucket};
+
+/// The length of `struct tcmsg` in bytes.
+const HEADER_LEN: usize = 20;
+
+const TC_H_ROOT: u32 = 0xffff_ffff;
+const TC_H_CLSACT: u32 = 0xffff_fff1;
+const CLSACT_HANDLE: u32 = 0xffff_0000;
+const TCA_KIND: u16 = 1;
+const TCA_OPTIONS: u16 = 2;
+const TCA_TBF_PARMS: u16 = 1;
+const TCA_TBF_RATE64: u16 = 4;
+const TCA_TBF_BURST: u16 = 6;
+const TCA_U32_SEL: u16 = 5;
+const TCA_U32_ACT: u16 = 7;
+const TCA_MIRRED_PARMS: u16 = 2;
+const FIRST_ACTION: u16 = 1;
+const TC_LINKLAYER_ETHERNET: u8 = 1;
+const TC_U32_TERMINAL: u8 = 1;
+const TC_ACT_STOLEN: u32 = 4;
+const TCA_EGRESS_REDIR: u32 = 1;
+
+/// The length of the scheduler's clock tick (`PSCHED_SHIFT` in include/net/pkt_sched.h).
+const TICK_NANOSECONDS: u128 = 64;
+
+/// A request about a qdisc or a filter.
+pub(super) struct Message {
+    kind: u16,
+    payload: Vec<u8>,
+}
+
+impl Message {
+    fn new(kind: u16, link: u32, handle: u32, parent: u32, info: u32) -> Self {
+        Self { kind, payload: words(&[0, link, handle, parent, info]) }
+    }
+
+    fn with(mut self, attributes: &[u8]) -> Self {
+        self.payload.extend(attributes);
+        self
+    }
+}
+
+impl NetlinkSerializable for Message {
+    fn message_type(&self) -> u16 {
+        self.kind
+    }
+
+    fn buffer_len(&self) -> usize {
+        self.payload.len()
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        buffer.copy_from_slice(&self.payload);
+    }
+}
+
+fn words(values: &[u32]) -> Vec<u8> {
+    values.iter().flat_map(|value| value.to_ne_bytes()).collect()
+}
+
+fn word(bytes: &[u8], position: usize) -> Option<u32> {
+    Some(u32::from_ne_bytes(*bytes.get(position * 4..)?.first_chunk()?))
+}
+
+fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let mut bytes = [&(4 + value.len() as u16).to_ne_bytes()[..], &kind.to_ne_bytes(), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
+}
+
+/// Encodes the kind and options of a qdisc, filter or action. All three use the same attribute numbers.
+fn object(kind: &str, options: &[u8]) -> Vec<u8> {
+    let options = if options.is_empty() { Vec::new() } else { attribute(TCA_OPTIONS, options) };
+    [attribute(TCA_KIND, format!("{kind}\0").as_bytes()), options].concat()
+}
+
+fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    let found = NlasIterator::new(attributes).map_while(Result::ok).find(|found| found.kind() == kind)?;
+    let length = usize::from(found.length());
+    found.into_inner().get(4..length)
+}
+
+/// Returns the options of an object of this kind, which are empty if it has none.
+fn options<'a>(attributes: &'a [u8], kind: &str) -> Option<&'a [u8]> {
+    (text(find(attributes, TCA_KIND)?) == kind).then(|| find(attributes, TCA_OPTIONS).unwrap_or_default())
+}
+
+pub(super) fn get_root(link: u32) -> Message {
+    Message::new(libc::RTM_GETQDISC, link, 0, TC_H_ROOT, 0)
+}
+
+pub(super) fn put_root(link: u32, bucket: TokenBucket) -> Message {
+    // `struct tc_tbf_qopt`: the rate and the peak rate, the queue's size, and two durations that the kernel derives.
+    let link_layer = u32::from_ne_bytes([0, TC_LINKLAYER_ETHERNET, 0, 0]);
+    let rate = u32::try_from(bucket.rate).unwrap_or(u32::MAX);
+    let options = [
+        attribute(TCA_TBF_PARMS, &words(&[link_layer, 0, rate, 0, 0, 0, bucket.queue, 0, 0])),
+        attribute(TCA_TBF_RATE64, &bucket.rate.to_ne_bytes()),
+        attribute(TCA_TBF_BURST, &bucket.burst.to_ne_bytes()),
+    ];
+    Message::new(libc::RTM_NEWQDISC, link, QDISC_HANDLE, TC_H_ROOT, 0).with(&object("tbf", &options.concat()))
+}
+
+pub(super) fn delete_root(link: u32) -> Message {
+    Message::new(libc::RTM_DELQDISC, link, QDISC_HANDLE, TC_H_ROOT, 0)
+}
+
+/// Parses a qdisc. Returns `None` unless [`put_root`] could have created it.
+pub(super) fn read_root(kind: u16, payload: &[u8]) -> Option<TokenBucket> {
+    if kind != libc::RTM_NEWQDISC || word(payload, 2)? != QDISC_HANDLE {
+        return None;
+    }
+    let options = options(payload.get(HEADER_LEN..)?, "tbf")?;
+    let parameters = find(options, TCA_TBF_PARMS)?;
+    let rate = match find(options, TCA_TBF_RATE64) {
+        Some(rate) => u64::from_ne_bytes(*rate.first_chunk()?),
+        None => word(parameters, 2)?.into(),
+    };
+    let burst = u128::from(word(parameters, 7)?) * TICK_NANOSECONDS * u128::from(rate) / 1_000_000_000;
+    Some(TokenBucket { rate, burst: burst.try_into().unwrap_or(u32::MAX), queue: word(parameters, 6)? })
+}
+
+pub(super) fn put_hooks(link: u32) -> Message {
+    Message::new(libc::RTM_NEWQDISC, link, CLSACT_HANDLE, TC_H_CLSACT, 0).with(&object("clsact", &[]))
+}
+
+pub(super) fn delete_hooks(link: u32) -> Message {
+    Message::new(libc::RTM_DELQDISC, link, CLSACT_HANDLE, TC_H_CLSACT, 0)
+}
+
+fn parent(hook: Hook) -> u32 {
+    match hook {
+        Hook::Receive => CLSACT_HANDLE | 0xfff2,
+        Hook::Transmit => CLSACT_HANDLE | 0xfff3,
+    }
+}
+
+/// Combines a filter's priority with the protocol that matches all packets.
+fn filter_info(priority: u16) -> u32 {
+    (u32::from(priority) << 16) | u32::from((libc::ETH_P_ALL as u16).to_be())
+}
+
+pub(super) fn get_filters(link: u32, hook: Hook) -> Message {
+    Message::new(libc::RTM_GETTFILTER, link, 0, parent(hook), 0)
+}
+
+/// Builds a u32 filter without keys, which matches every packet. Fewer kernels have the `matchall` classifier.
+pub(super) fn add_redirect(link: u32, hook: Hook, priority: u16, device: u32) -> Message {
+    let mirred = attribute(TCA_MIRRED_PARMS, &words(&[0, 0, TC_ACT_STOLEN, 0, 0, TCA_EGRESS_REDIR, device]));
+    let options = [
+        attribute(TCA_U32_SEL, &words(&[u32::from_ne_bytes([TC_U32_TERMINAL, 0, 0, 0]), 0, 0, 0])),
+        attribute(TCA_U32_ACT, &attribute(FIRST_ACTION, &object("mirred", &mirred))),
+    ];
+    let message = Message::new(libc::RTM_NEWTFILTER, link, 0, parent(hook), filter_info(priority));
+    message.with(&object("u32", &options.concat()))
+}
+
+pub(super) fn delete_redirect(link: u32, filter: &Redirect) -> Message {
+    Message::new(libc::RTM_DELTFILTER, link, filter.handle, parent(filter.hook), filter_info(filter.priority))
+}
+
+/// Parses a filter. Returns `Some(None)` if [`add_redirect`] did not create it, and `None` for the entries that only
+/// describe the hash tables of the u32 classifier.
+pub(super) fn read_filter(hook: Hook, kind: u16, payload: &[u8]) -> Option<Option<Redirect>> {
+    let attributes = payload.get(HEADER_LEN..).filter(|_| kind == libc::RTM_NEWTFILTER)?;
+    let Some(filter) = options(attributes, "u32") else { return Some(None) };
+    find(filter, TCA_U32_SEL)?;
+    let redirect = || {
+        let mirred = options(find(find(filter, TCA_U32_ACT)?, FIRST_ACTION)?, "mirred")?;
+        let (priority, target) = ((word(payload, 4)? >> 16) as u16, word(find(mirred, TCA_MIRRED_PARMS)?, 6)?);
+        (priority >= MIN_PRIORITY).then_some(Redirect { hook, priority, handle: word(payload, 2)?, target })
+    };
+    Some(redirect())
+}
