@@ -100,6 +100,50 @@ async function largeCluster() {
   server.close();
 }
 
+async function features() {
+  const server = new GeneratedServer(generateTopology(2, 0));
+  const { hosts, networks } = server.topology;
+  const app = Object.assign(networks[0]!, { host_access: true, multicast: true });
+  app.bandwidth = { ingress: { rate: 100e6 } };
+  const [primary] = hosts.map((host, index) => attach(server.topology, `proxy-${index + 1}`, host, app));
+  Object.assign(primary!, {
+    floating_ips: ["10.10.0.100"],
+    bandwidth: { ...app.bandwidth, egress: { rate: 2.5e6 } },
+    policy: { policies: ["default-deny", "web"], ingress: true, egress: false, unprotected: ["eth2"] },
+  });
+  app.hosts.forEach((attachment) => (attachment.multicast = "mdb"));
+  app.subnets[0]!.reserved.push(
+    { address: "10.10.0.50", purpose: "host_access", name: null, host: hosts[1]!.id },
+    { address: "10.10.0.100", purpose: "floating", name: "proxy-1", host: hosts[0]!.id },
+    { address: "10.10.0.101", purpose: "floating", name: null, host: null },
+  );
+  const session = await open(browser, `${await server.listen()}#token=${TOKEN}`);
+  const { section, stop, title } = partsOf(session.page);
+
+  await step(session, "a network shows host access, multicast, floating IPs and its default limit", async () => {
+    await stop("Network app").click();
+    await shown(section("Details").getByText("100 Mb/s in", { exact: true }));
+    await shown(section("Hosts").getByText("10.10.0.50 · 1 endpoint"));
+    await shown(section("Floating IPs").getByText("No known holder"));
+    await shown(section("Details").getByText("To hosts with members"));
+    app.hosts[1]!.multicast = "flood";
+    await shown(section("Details").getByText("Flooded by 1 of 2 hosts"));
+  });
+
+  await step(session, "the holder of a floating IP shows its limits, policies and unprotected interfaces", async () => {
+    await section("Floating IPs").getByRole("link", { name: "proxy-1" }).click();
+    await shown(title("proxy-1"));
+    for (const text of ["10.10.0.100", "100 Mb/s in · 2.5 Mb/s out"]) await shown(section("Details").getByText(text));
+    for (const text of ["default-deny, web", "Ingress", "eth2"]) {
+      await shown(section("Network policy").getByText(text, { exact: true }));
+    }
+    await stop("Container proxy-2").click();
+    await gone(section("Network policy"));
+  });
+  await session.page.close();
+  server.close();
+}
+
 async function phone() {
   const server = new GeneratedServer(generateTopology(3, 12));
   const { hosts, networks } = server.topology;
@@ -161,5 +205,6 @@ async function phone() {
 }
 
 await largeCluster();
+await features();
 await phone();
 await browser.close();

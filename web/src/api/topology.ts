@@ -54,9 +54,18 @@ export interface Network {
   dhcp: boolean;
   dns_servers: string[];
   mtu: number | null;
+  host_access: boolean;
+  multicast: boolean;
+  bandwidth: Bandwidth;
   subnets: Subnet[];
-  hosts: { host: string; interface: string | null }[];
+  hosts: { host: string; interface: string | null; multicast: "flood" | "mdb" | null }[];
   findings: Finding[];
+}
+
+/** Limits from the container's point of view. Rates are in bits per second. */
+export interface Bandwidth {
+  ingress?: { rate: number };
+  egress?: { rate: number };
 }
 
 export interface Subnet {
@@ -71,7 +80,7 @@ export interface Subnet {
 
 export interface Reserved {
   address: string;
-  purpose: "gateway" | "auxiliary" | "host_access" | "dns";
+  purpose: "gateway" | "auxiliary" | "floating" | "host_access" | "dns";
   name: string | null;
   host: string | null;
 }
@@ -89,8 +98,18 @@ export interface Endpoint {
   interface: string | null;
   mtu: number | null;
   published: { address?: string; host: number; endpoint: number; count: number; protocol: string }[];
+  floating_ips: string[];
+  bandwidth: Bandwidth;
+  policy: Policy | null;
   created: number;
   findings: Finding[];
+}
+
+export interface Policy {
+  policies: string[];
+  ingress: boolean;
+  egress: boolean;
+  unprotected?: string[];
 }
 
 export interface Finding {

@@ -66,7 +66,13 @@ export function assignments(cluster: Cluster, network: NetworkItem, subnet: Subn
     for (const text of item.addresses) put(text, { purpose: "endpoint", label: item.name, item });
   }
   for (const { address, purpose, name, host } of subnet.reserved) {
-    const labels = { gateway: "Gateway", dns: "DNS server", host_access: "Host access", auxiliary: name ?? "Reserved" };
+    const labels = {
+      gateway: "Gateway",
+      dns: "DNS server",
+      host_access: "Host access",
+      floating: name ? `Floating IP, held by ${name}` : "Floating IP",
+      auxiliary: name ?? "Reserved",
+    };
     const item = host ? cluster.byId.get(host) : undefined;
     put(address, { purpose: purpose === "gateway" ? purpose : "reserved", label: labels[purpose], item });
   }

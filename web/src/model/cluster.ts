@@ -175,5 +175,6 @@ export function networkSummary({ data, segments }: NetworkItem): string {
   const vlanOf = ({ host, link }: Segment) => host.data.interfaces.find(({ name }) => name === link)?.vlan ?? [];
   const vlan = data.driver === "overlay" ? undefined : segments.flatMap(vlanOf)[0];
   const features = [vlan && `VLAN ${vlan}`, data.dhcp && "DHCP", data.encrypted && "encrypted"];
-  return [data.driver, ...features, data.internal && "internal"].filter(Boolean).join(" · ");
+  const access = [data.internal && "internal", data.multicast && "multicast", data.host_access && "host access"];
+  return [data.driver, ...features, ...access].filter(Boolean).join(" · ");
 }

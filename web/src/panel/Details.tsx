@@ -1,14 +1,15 @@
 /** The side panel for a selected host, network or endpoint. */
 
 import { Route } from "lucide-react";
-import type { Endpoint } from "../api/topology";
+import type { Endpoint, Policy } from "../api/topology";
 import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
 import { carrierLabel, healthLabel } from "../model/cluster";
+import { bandwidthLabel, isolationLabel, multicastLabel, reservedFor } from "../model/features";
 import { dateTime, plural } from "../model/format";
 import { seriesKey } from "../model/traffic";
 import { openExplain, useHref } from "../state/route";
 import { Copyable, usePaged } from "../ui/Controls";
-import { HealthBadge, HealthDot, linkState } from "../ui/Health";
+import { HealthBadge, HealthDot, HealthIcon, linkState } from "../ui/Health";
 import { ItemIcon, ItemLink, KIND_LABELS } from "../ui/Item";
 import { PoolUsage } from "../ui/PoolUsage";
 import { Throughput } from "../ui/Traffic";
@@ -110,6 +111,8 @@ function HostDetails({ host }: { host: HostItem }) {
 
 function NetworkDetails({ network }: { network: NetworkItem }) {
   const { driver, parent, vni, encrypted, internal, dhcp, mtu, subnets, dns_servers } = network.data;
+  const hostAddresses = reservedFor(network.data, "host_access");
+  const limits = bandwidthLabel(network.data.bandwidth);
   const [segments, moreSegments] = usePaged(network.segments, 8);
   const href = useHref();
   return (
@@ -137,10 +140,14 @@ function NetworkDetails({ network }: { network: NetworkItem }) {
           Addresses: dhcp ? "From the LAN's DHCP server" : "Allocated by Trunkline",
           Gateway: internal ? "None (internal network)" : copyable(subnets.flatMap(({ gateway }) => gateway ?? [])),
           "DNS server": copyable(dns_servers),
+          "Host access": network.data.host_access && "On",
+          Multicast: multicastLabel(network.data),
+          "Default limit": limits,
           MTU: mtu,
           ID: <Copyable text={network.id.slice(0, 12)} />,
         }}
       />
+      <FloatingIps network={network} />
       {segments.length > 0 && (
         <Section title="Hosts" total={network.segments.length}>
           {segments.map(({ host, link, endpoints }) => (
@@ -148,7 +155,7 @@ function NetworkDetails({ network }: { network: NetworkItem }) {
               <HealthDot health={host.health} />
               <span className="row-name">{host.name}</span>
               <span className="row-detail">
-                {link && `${link} · `}
+                {(hostAddresses.find((entry) => entry.host === host.id)?.address ?? link)?.concat(" · ")}
                 {plural(endpoints.length, "endpoint")}
               </span>
               <Throughput series={seriesKey.segment(host.id, network.id)} />
@@ -160,6 +167,43 @@ function NetworkDetails({ network }: { network: NetworkItem }) {
       <EndpointList title="Containers" endpoints={network.endpoints} total={network.endpoints.length} />
     </>
   );
+}
+
+/** Lists a network's floating IPs, each with the containers that hold it. */
+function FloatingIps({ network }: { network: NetworkItem }) {
+  const addresses = [...new Set(reservedFor(network.data, "floating").map(({ address }) => address))];
+  const [shown, more] = usePaged(addresses, 8);
+  if (addresses.length === 0) return null;
+  return (
+    <Section title="Floating IPs" total={addresses.length}>
+      {shown.map((address) => {
+        const holders = network.endpoints.filter(({ data }) => data.floating_ips.includes(address));
+        return (
+          <div key={address} className="row">
+            <code className="row-name">{address}</code>
+            {holders.length === 0 && <span className="row-detail">No known holder</span>}
+            {holders.map((holder) => (
+              <ItemLink key={holder.id} item={holder} />
+            ))}
+          </div>
+        );
+      })}
+      {more}
+    </Section>
+  );
+}
+
+function PolicyDetails({ policy }: { policy: Policy }) {
+  const facts = {
+    "Selected by": policy.policies.join(", "),
+    Restricts: isolationLabel(policy),
+    Unprotected: policy.unprotected?.map((name) => (
+      <span key={name} className="flagged" title="Policies do not cover this interface">
+        <HealthIcon health="warning" /> {name}
+      </span>
+    )),
+  };
+  return <Facts title="Network policy" facts={facts} />;
 }
 
 function formatPorts({ address, host, endpoint, count, protocol }: Endpoint["published"][number]): string {
@@ -176,10 +220,12 @@ function EndpointDetails({ endpoint }: { endpoint: EndpointItem }) {
       <Facts
         facts={{
           "IP address": copyable(endpoint.addresses),
+          "Floating IP": copyable(data.floating_ips),
           "MAC address": data.mac && <Copyable text={data.mac} />,
           Network: <ItemLink item={network} />,
           Host: <ItemLink item={host} />,
           Interface: [data.interface, data.mtu && `MTU ${data.mtu}`].filter(Boolean).join(" · "),
+          "Bandwidth limit": bandwidthLabel(data.bandwidth),
           "Published ports": copyable(data.published.map(formatPorts)),
           Aliases: data.aliases.join(", "),
           Runtime: data.runtime && RUNTIMES[data.runtime],
@@ -187,6 +233,7 @@ function EndpointDetails({ endpoint }: { endpoint: EndpointItem }) {
           "Endpoint ID": <Copyable text={endpoint.id.slice(0, 12)} />,
         }}
       />
+      {data.policy && <PolicyDetails policy={data.policy} />}
       <EndpointList title="On other networks" endpoints={siblings} />
     </>
   );

@@ -40,10 +40,10 @@ export function Section({ title, total, children }: { title: string; total?: num
 }
 
 /** Lists labeled values, and omits those that are empty. */
-export function Facts({ facts }: { facts: Record<string, ReactNode> }) {
+export function Facts({ title = "Details", facts }: { title?: string; facts: Record<string, ReactNode> }) {
   const present = Object.entries(facts).filter(([, value]) => (Array.isArray(value) ? value.length > 0 : value));
   return (
-    <Section title="Details">
+    <Section title={title}>
       <dl className="facts">
         {present.map(([label, value]) => (
           <div key={label}>

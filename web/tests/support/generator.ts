@@ -41,7 +41,8 @@ function network({ prefixes, ...settings }: (typeof NETWORKS)[number]): Network 
   });
   const defaults = { driver: "macvlan", parent: null, vni: null, mtu: null, encrypted: false, dhcp: false } as const;
   const lists = { dns_servers: [], hosts: [], findings: [] };
-  return { ...defaults, ...lists, internal: false, id: idOf(settings.name), subnets, ...settings };
+  const features = { host_access: false, multicast: false, bandwidth: {} };
+  return { ...defaults, ...lists, ...features, internal: false, id: idOf(settings.name), subnets, ...settings };
 }
 
 /** Adds an endpoint with the network's next addresses, and an event for it. */
@@ -62,10 +63,13 @@ export function attach(topology: Topology, name: string, host: Host, network: Ne
     runtime: "docker",
     addresses,
     mac,
+    floating_ips: [],
+    bandwidth: network.bandwidth,
+    policy: null,
   };
   topology.endpoints.push(endpoint);
   if (!network.hosts.some((attachment) => attachment.host === host.id)) {
-    network.hosts.push({ host: host.id, interface: network.parent ?? "eth0" });
+    network.hosts.push({ host: host.id, interface: network.parent ?? "eth0", multicast: null });
   }
   const event = { host: host.id, time, object: "endpoint", action: "connect", id, name };
   topology.events = [...topology.events.slice(-199), { ...event, attributes: { network: network.name } }];
