@@ -35,6 +35,7 @@ mod join_by_name;
 mod network_update;
 mod networks;
 mod ordering;
+mod policy_records;
 mod probes;
 mod runtime_plugins;
 mod several_addresses;

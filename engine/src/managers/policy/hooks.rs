@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::host::sandbox::SandboxLinks;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::enforce;
-use crate::managers::policy::requires::mark_networks;
+use crate::managers::policy::requires::{mark_networks, require_final_name};
 use crate::managers::policy::sandbox_hooks;
 use crate::managers::policy::status::{check_egress, check_identities, check_overlay};
 use crate::managers::{Manager, Repair, SandboxNeed};
@@ -29,6 +29,7 @@ impl Manager for PolicyManager {
     }
 
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        require_final_name(self, network)?;
         sandbox_hooks::admit(self, cx, network, endpoint)?;
         enforce::enforce_endpoint(self, cx, network, endpoint)
     }

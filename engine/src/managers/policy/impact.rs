@@ -4,7 +4,8 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::identity::identity;
 use crate::registry::in_use::host_name;
-use model::{Endpoint, ErrorCode, Host, Network};
+use crate::registry::runtime_networks::name_label;
+use model::{Driver, Endpoint, ErrorCode, Host, IpvlanMode, Network, Runtime};
 use policy::view::{AffectedEndpoint, PolicySubject, PolicyView};
 use policy::{Compiled, Direction, Identity, Peer, Policy, Rule};
 use std::collections::BTreeSet;
@@ -16,8 +17,14 @@ const MAX_LISTED: usize = 5;
 pub(super) struct Member {
     subject: PolicySubject,
     identity: Identity,
-    /// Whether the endpoint's host runs a version that enforces policies.
-    can_enforce: bool,
+    /// The reason why no policy can be enforced on the endpoint, if there is one.
+    obstacle: Option<Obstacle>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    OlderHost,
+    IpvlanL3s,
 }
 
 pub(super) fn can_enforce(host: &Host) -> bool {
@@ -38,7 +45,9 @@ pub(super) fn members(cx: &Context, others: Vec<Endpoint>) -> Vec<Member> {
         let host = if is_local { Some(cx.this_host.name.clone()) } else { host_name(&registry, &endpoint.host) };
         let host = host.unwrap_or_else(|| endpoint.host.short().to_owned());
         let subject = PolicySubject { container: endpoint.display_name(), network: network.name.to_string(), host };
-        Some(Member { subject, identity, can_enforce })
+        let is_l3s = matches!(network.settings.driver, Driver::Ipvlan { mode: IpvlanMode::L3s, .. });
+        let obstacle = (!can_enforce).then_some(Obstacle::OlderHost).or(is_l3s.then_some(Obstacle::IpvlanL3s));
+        Some(Member { subject, identity, obstacle })
     };
     let mut members: Vec<Member> = registry.endpoints.values().chain(remote).filter_map(member).collect();
     members.sort_by(|a, b| a.subject.cmp(&b.subject));
@@ -71,17 +80,19 @@ pub(super) fn affected(old: &[Policy], new: &[Policy], members: &[Member]) -> Ve
     members.iter().flat_map(|member| Direction::BOTH.map(|direction| change(member, direction))).flatten().collect()
 }
 
-/// Fails if one of `policies` could select an endpoint whose host cannot enforce it.
+/// Fails if one of `policies` could select an endpoint on which it cannot be enforced.
 pub(super) fn check_enforceable(policies: &[&Policy], members: &[Member]) -> Result<(), Error> {
-    for policy in policies {
-        let exposed = members.iter().filter(|member| !member.can_enforce && policy.may_select(&member.identity));
-        if let Some(list) = list(exposed) {
-            let message = format!(
-                "policy {} could select containers on hosts whose version of Trunkline cannot enforce it: {list}; \
-                 hint: upgrade those hosts, stop the containers, or limit the policy with spec.networks",
-                policy.name
-            );
-            return Err(Error::Conflict(ErrorCode::PolicyUnenforceable, message));
+    for (obstacle, place, fix) in [
+        (Obstacle::OlderHost, "on hosts whose version of Trunkline cannot enforce it", "upgrade those hosts"),
+        (Obstacle::IpvlanL3s, "in ipvlan L3S mode, which bypasses their firewall", "use L3 mode"),
+    ] {
+        for policy in policies {
+            let exposed = members.iter().filter(|it| it.obstacle == Some(obstacle) && policy.may_select(&it.identity));
+            if let Some(list) = list(exposed) {
+                let hint = format!("{fix}, stop the containers, or limit the policy with spec.networks");
+                let message = format!("policy {} could select containers {place}: {list}; hint: {hint}", policy.name);
+                return Err(Error::Conflict(ErrorCode::PolicyUnenforceable, message));
+            }
         }
     }
     Ok(())
@@ -94,7 +105,12 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
     let missing = named.into_iter().filter(|network| cx.registry.lock().networks.named(network).is_none());
     let mut warnings: Vec<String> =
         missing.map(|network| format!("policy {name} refers to network {network}, which does not exist yet")).collect();
+    warnings.extend(renamed_networks(cx, policy));
     let selected: Vec<&Member> = members.iter().filter(|member| policy.may_select(&member.identity)).collect();
+    if selected.is_empty() && members.iter().any(|member| policy.covers(&member.identity.network)) {
+        let hint = "see the names and labels that policies can use with `trunkline endpoint ls --format json`";
+        warnings.push(format!("policy {name} selects none of the running containers; hint: {hint}"));
+    }
     if let Some(list) = list(selected.iter().copied().filter(|member| !policy.selects(&member.identity))) {
         warnings.push(format!("policy {name} isolates containers whose names and labels are not known yet: {list}"));
     }
@@ -110,6 +126,18 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
         }
     }
     warnings
+}
+
+/// Warns about the networks that a policy would cover if Trunkline had been able to give them Docker's name.
+fn renamed_networks(cx: &Context, policy: &Policy) -> Vec<String> {
+    let (registry, label) = (cx.registry.lock(), name_label(Runtime::Docker));
+    let warning = |network: &Network| {
+        let alias =
+            network.labels.get(&label).filter(|it| policy.covers(it) && !policy.covers(network.name.as_str()))?;
+        let problem = format!("does not apply to network {}, which Docker calls {alias}", network.name);
+        Some(format!("policy {} {problem}; hint: add it to spec.networks", policy.name))
+    };
+    registry.networks.values().filter_map(warning).collect()
 }
 
 /// Names the first few `members`, or returns `None` if there are none.

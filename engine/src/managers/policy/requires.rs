@@ -2,9 +2,10 @@
 
 use crate::context::Context;
 use crate::managers::policy::PolicyManager;
+use crate::registry::runtime_networks::{is_provisional, name_label};
 use crate::schema::rewrite::rewritten;
 use crate::{Error, schema};
-use model::{Network, NetworkId};
+use model::{ErrorCode, Network, NetworkId, Runtime};
 use policy::Policy;
 use store::Txn;
 
@@ -17,6 +18,17 @@ pub(super) fn is_marked(network: &Network) -> bool {
 
 pub(super) fn is_covered(policies: &[Policy], network: &Network) -> bool {
     policies.iter().any(|policy| policy.covers(network.name.as_str()))
+}
+
+/// Fails if Docker has not reported the network's name yet, and that name could decide which policies apply.
+pub(super) fn require_final_name(manager: &PolicyManager, network: &Network) -> Result<(), Error> {
+    let is_unnamed = is_provisional(network) && !network.labels.contains_key(&name_label(Runtime::Docker));
+    if !is_unnamed || manager.source.record().policies.iter().all(|policy| policy.covers(network.name.as_str())) {
+        return Ok(());
+    }
+    let message = "cannot tell which policies apply to the network, because its name could not be read from Docker's \
+                   socket; hint: try again, check the docker_socket setting, or recreate the network with -o name=NAME";
+    Err(Error::Conflict(ErrorCode::Busy, message.into()))
 }
 
 /// Marks a network that is about to be written to the store for the first time, if a policy applies to it.

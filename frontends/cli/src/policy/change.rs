@@ -4,7 +4,7 @@ use super::count;
 use crate::error::Error;
 use crate::session::Session;
 use crate::{cluster, listing, output};
-use api::{Call, call};
+use api::call::{self, Call};
 use policy::view::{AffectedEndpoint, ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
 use policy::{MAX_FILE_BYTES, ParseError};
 use std::fs::File;

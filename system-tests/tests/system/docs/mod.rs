@@ -6,6 +6,7 @@ pub(crate) mod cni;
 mod examples;
 mod lan;
 mod markdown;
+mod policy;
 mod runner;
 
 use lan::{Lan, Node};
@@ -83,7 +84,8 @@ fn two_hosts_page_works() {
 fn every_page_and_example_has_a_test() {
     let platforms = ["platforms/kubernetes/mod.rs", "platforms/nomad/mod.rs", "platforms/nomad/cluster.rs"];
     let modules =
-        [["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "vm/examples.rs"].as_slice(), &platforms].concat();
+        [["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "docs/policy.rs", "vm/examples.rs"].as_slice(), &platforms]
+            .concat();
     let tests: String = modules.iter().map(|module| read(&format!("system-tests/tests/system/{module}"))).collect();
     let index = read("examples/README.md");
     for file in [list_files("docs/getting-started"), list_files("examples")].concat() {

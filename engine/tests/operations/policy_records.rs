@@ -1,0 +1,191 @@
+//! Tests how policies are stored: atomic changes, older hosts, and recovery from lost or invalid records.
+
+use crate::assert_error;
+use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::spec;
+use model::ErrorCode;
+use policy::view::{ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
+use serde_json::{Value, json};
+use store::{Store, Txn};
+use testkit::until;
+use trunkline_engine::{Error, transfer};
+
+const KEY: &str = "policy/";
+
+fn document(name: &str, spec: &str) -> String {
+    format!("---\napiVersion: trunkline/v1\nkind: NetworkPolicy\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n")
+}
+
+fn apply(host: &TestHost, source: &str) -> Result<PoliciesChanged, Error> {
+    host.engine().policies().apply(&ApplyPolicies { source: source.into(), dry_run: false })
+}
+
+fn remove(host: &TestHost, names: &[&str]) -> Result<PoliciesChanged, Error> {
+    let names = names.iter().map(ToString::to_string).collect();
+    host.engine().policies().remove(&RemovePolicies { names, dry_run: false })
+}
+
+fn names(host: &TestHost) -> Vec<String> {
+    host.engine().policies().list().into_iter().map(|policy| policy.name).collect()
+}
+
+fn records(store: &dyn Store, prefix: &str) -> Vec<(String, Value)> {
+    let entries = store.list(prefix).unwrap().0.into_iter();
+    entries.map(|entry| (entry.key, serde_json::from_slice(&entry.value).unwrap())).collect()
+}
+
+/// Returns the names of the networks that older versions cannot use.
+fn marked(cluster: &Cluster) -> Vec<String> {
+    let networks = records(&*cluster.server.store(), "network/").into_iter().map(|(_, record)| record);
+    let marked = networks.filter(|record| record["requires"] == json!(["policy"]));
+    let mut names: Vec<String> = marked.map(|record| record["name"].as_str().unwrap().to_owned()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn rejected_and_dry_requests_change_nothing() {
+    let (cluster, d0) = Cluster::with_two_endpoints();
+    let host = &cluster.hosts[0];
+    apply(host, &document("a", "networks: [other]")).unwrap();
+    let state = || (cluster.server.store().get(KEY).unwrap(), marked(&cluster));
+    let before = state();
+
+    let invalid = document("b", "") + &document("c", "ingress: [{ports: [{port: 0}]}]");
+    assert_error(&apply(host, &invalid).unwrap_err(), ErrorCode::InvalidPolicy, &["line 10"]);
+    let huge = document("b", "") + &"# comment\n".repeat(25_000);
+    assert_error(&apply(host, &huge).unwrap_err(), ErrorCode::InvalidPolicy, &["240 KiB"]);
+    assert_error(&remove(host, &["a", "b"]).unwrap_err(), ErrorCode::PolicyNotFound, &["policy b"]);
+    let source = document("a", &format!("containerSelector: {{matchNames: [{}]}}", d0.name));
+    let planned = host.engine().policies().apply(&ApplyPolicies { source, dry_run: true }).unwrap();
+    assert_eq!(planned.policies[0].action, PolicyAction::Updated);
+    let affected: Vec<_> = planned.endpoints.iter().map(|it| (&it.subject.container, it.rules_after)).collect();
+    assert_eq!(affected, [(&d0.name, Some(0))]);
+    assert_eq!(apply(host, &document("a", "networks: [other]")).unwrap().policies[0].action, PolicyAction::Unchanged);
+    assert_eq!(state(), before);
+}
+
+#[test]
+fn concurrent_changes_on_several_hosts_are_all_kept() {
+    let cluster = Cluster::new(3);
+    std::thread::scope(|scope| {
+        for host in &cluster.hosts {
+            scope.spawn(|| {
+                (0..5).for_each(|n| drop(apply(host, &document(&format!("{}-{n}", host.name), "")).unwrap()))
+            });
+        }
+    });
+    until!(cluster.hosts.iter().all(|host| names(host).len() == 15));
+}
+
+#[test]
+fn only_networks_with_policies_require_the_feature() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    cluster.overlay("early", &["10.7.0.0/24"], &[]);
+    cluster.overlay("open", &["10.8.0.0/24"], &[]);
+    let applied = apply(a, &document("p", "networks: [early, late]")).unwrap();
+    assert!(applied.warnings.iter().any(|warning| warning.contains("network late")), "{applied:?}");
+    cluster.overlay("late", &["10.9.0.0/24"], &[]);
+    assert_eq!(marked(&cluster), ["early", "late"]);
+    cluster.await_sync();
+    remove(b, &["p"]).unwrap();
+    until!(marked(&cluster).is_empty());
+}
+
+#[test]
+fn policy_is_rejected_if_an_older_host_runs_a_container_that_it_could_select() {
+    let (cluster, d0) = Cluster::with_two_endpoints();
+    let [new, old] = &cluster.hosts[..] else { unreachable!() };
+    old.stop();
+    for (key, mut record) in ["host/", "known-host/"].iter().flat_map(|it| records(&*cluster.server.store(), it)) {
+        if record["name"] == old.name {
+            record.as_object_mut().unwrap().remove("features").unwrap();
+            cluster.server.store().commit(Txn::new().put(key, record.to_string())).unwrap();
+        }
+    }
+    until!(!new.engine().policies().is_enforced_by(&d0.host));
+    // The older host does not record labels, so any selector could match.
+    let error = apply(new, &document("p", "containerSelector: {matchLabels: {app: db}}")).unwrap_err();
+    assert_error(&error, ErrorCode::PolicyUnenforceable, &[&d0.name, &old.name]);
+    assert_eq!((names(new), marked(&cluster)), (vec![], vec![]));
+    let applied = apply(new, &document("p", "networks: [other]")).unwrap();
+    assert!(applied.warnings.iter().any(|warning| warning.contains(&old.name)), "{applied:?}");
+}
+
+#[test]
+fn largest_policies_survive_a_restart_during_an_outage() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    apply(a, &(document("p", "") + &"# comment\n".repeat(22_000))).unwrap();
+    until!(b.local.get("view/policy/").unwrap().is_some());
+    b.disconnect_store();
+    b.restart();
+    assert_eq!(names(b), ["p"]);
+    assert_error(&remove(b, &["p"]).unwrap_err(), ErrorCode::StoreUnreachable, &[]);
+}
+
+#[test]
+fn lost_or_outdated_record_is_restored() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    let stored = || cluster.server.store().get(KEY).unwrap().map(|entry| entry.value);
+    apply(a, &document("p", "")).unwrap();
+    let outdated = stored().unwrap();
+    apply(b, &document("q", "")).unwrap();
+    let latest = stored();
+    for txn in [Txn::new().delete(KEY), Txn::new().put(KEY, outdated)] {
+        cluster.await_sync();
+        cluster.server.store().commit(txn).unwrap();
+        until!(stored() == latest);
+        until!([a, b].map(names) == [["p", "q"]; 2]);
+    }
+}
+
+#[test]
+fn invalid_record_never_opens_a_network() {
+    let cluster = Cluster::new(1);
+    let host = &cluster.hosts[0];
+    cluster.overlay("guarded", &["10.8.0.0/24"], &[]);
+    cluster.overlay("open", &["10.9.0.0/24"], &[]);
+    let file = document("p", "networks: [guarded]");
+    apply(host, &file).unwrap();
+    cluster.server.store().commit(Txn::new().put(KEY, "garbage")).unwrap();
+    until!(host.local.get("view/policy/").unwrap().is_some_and(|entry| entry.value == b"garbage"));
+    assert_eq!(names(host), ["p"]);
+
+    host.restart();
+    host.engine().gc(false).unwrap();
+    let compiled = host.engine().policies().compiled();
+    assert_eq!(["guarded", "open"].map(|network| compiled.covers(network)), [true, false]);
+    assert!(host.findings().iter().any(|finding| finding.contains(KEY)), "{:?}", host.findings());
+    apply(host, &file).unwrap();
+    assert_eq!((names(host), host.findings()), (vec!["p".to_owned()], vec![]));
+}
+
+#[test]
+fn policies_follow_a_host_into_and_out_of_a_cluster() {
+    let cluster = Cluster::new(2);
+    let [member, joining] = &cluster.hosts[..] else { unreachable!() };
+    joining.restart_standalone();
+    joining.engine().create_network(&spec("overlay", "n", &["10.9.0.0/24"], &[])).unwrap();
+    apply(joining, &document("own", "")).unwrap();
+    joining.restart_standalone();
+    assert_eq!(names(joining), ["own"]);
+    joining.stop();
+
+    let founded = crate::fixture::cluster::Server::from_snapshot(&[], 0).store();
+    transfer::to_cluster(&*joining.local, &*founded).unwrap();
+    assert_eq!(records(&*founded, KEY), records(&*joining.local, KEY));
+
+    let join = || transfer::to_cluster(&*joining.local, &*cluster.server.store());
+    assert_error(&join().unwrap_err(), ErrorCode::StoreConflict, &["policies", "own"]);
+    apply(member, &(document("own", "") + &document("shared", ""))).unwrap();
+    join().unwrap();
+    joining.start();
+    until!(names(joining) == ["own", "shared"]);
+    joining.stop();
+    transfer::to_standalone(&*joining.local, false).unwrap();
+    joining.restart_standalone();
+    assert_eq!(names(joining), ["own", "shared"]);
+}
