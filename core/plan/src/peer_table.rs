@@ -27,6 +27,8 @@ pub struct PeerTable {
     peers: BTreeMap<EndpointId, Peer>,
     by_address: BTreeMap<IpAddr, BTreeSet<(u64, EndpointId)>>,
     by_mac: BTreeMap<MacAddr, BTreeSet<(u64, EndpointId)>>,
+    /// The number of peers behind each VTEP.
+    by_vtep: BTreeMap<IpAddr, usize>,
 }
 
 /// The neighbor and FDB keys affected by a change.
@@ -50,6 +52,16 @@ impl PeerTable {
     /// Returns the peer with the given endpoint ID.
     pub fn get(&self, id: &EndpointId) -> Option<&Peer> {
         self.peers.get(id)
+    }
+
+    /// Iterates over the underlay addresses of the hosts that have a peer.
+    pub fn vteps(&self) -> impl Iterator<Item = IpAddr> {
+        self.by_vtep.keys().copied()
+    }
+
+    /// Returns the underlay address behind which `mac` is, or `None` if no peer uses it.
+    pub fn vtep_of(&self, mac: MacAddr) -> Option<IpAddr> {
+        self.latest(self.by_mac.get(&mac)).map(|peer| peer.vtep)
     }
 
     /// Adds or updates a peer and returns the operations to apply to `link`.
@@ -80,6 +92,7 @@ impl PeerTable {
                 self.by_address.entry(*address).or_default().insert((new.revision, id.clone()));
             }
             self.by_mac.entry(new.mac).or_default().insert((new.revision, id.clone()));
+            *self.by_vtep.entry(new.vtep).or_default() += 1;
             self.peers.insert(id.clone(), new);
         }
         crate::peer_delta(&self.effective_entries(link, &affected), &before)
@@ -87,6 +100,10 @@ impl PeerTable {
 
     fn unindex(&mut self, id: &EndpointId, peer: &Peer) {
         let key = (peer.revision, id.clone());
+        match self.by_vtep.get_mut(&peer.vtep) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.by_vtep.remove(&peer.vtep),
+        }
         for address in &peer.addresses {
             if let Some(holders) = self.by_address.get_mut(address) {
                 holders.remove(&key);
@@ -172,6 +189,17 @@ mod tests {
         assert!(ops.len() == 2 && ops.iter().all(|op| matches!(op, PeerOp::Delete(_))));
         assert!(table.is_empty() && table.entries(&link()).is_empty() && table.by_mac.is_empty());
         assert_eq!(table.remove(&link(), &id(1)), []);
+    }
+
+    #[test]
+    fn host_is_listed_until_its_last_peer_leaves() {
+        let (mut table, host) = (PeerTable::default(), |last| IpAddr::from([192, 168, 0, last]));
+        table.put(&link(), &id(1), peer(2, 1, 5));
+        table.put(&link(), &id(2), peer(3, 1, 5));
+        table.put(&link(), &id(1), peer(2, 9, 6));
+        assert_eq!(Vec::from_iter(table.vteps()), [host(1), host(9)]);
+        table.remove(&link(), &id(2));
+        assert_eq!(Vec::from_iter(table.vteps()), [host(9)]);
     }
 
     /// When an address moves between hosts, updates for the old and new endpoints can arrive in either order.

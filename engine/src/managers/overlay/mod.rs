@@ -3,6 +3,7 @@
 pub(crate) mod check;
 mod conflicts;
 mod filters;
+pub(crate) mod flood_list;
 pub(crate) mod gossip;
 mod hooks;
 mod host_peers;
@@ -20,6 +21,7 @@ mod update;
 mod vxlan_guard;
 
 use crate::managers::egress::EgressManager;
+use crate::managers::overlay::flood_list::PeerObserver;
 use crate::managers::overlay::peer_queries::PeerQueries;
 use crate::managers::overlay::tables::PeerTables;
 use crate::managers::overlay::underlay::Underlay;
@@ -28,8 +30,8 @@ use model::NetworkId;
 use parking_lot::Mutex;
 use plan::PeerTable;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 
 /// Owns the overlay namespaces on this host. It is the only writer of their FDB and neighbor entries.
 pub(crate) struct OverlayManager {
@@ -43,12 +45,24 @@ pub(crate) struct OverlayManager {
     /// Held while the rules for the VXLAN ports are computed and installed. Taken before the registry lock.
     vxlan_guard: Mutex<VxlanGuard>,
     logged_filter_error: AtomicBool,
+    observers: Mutex<Vec<Weak<dyn PeerObserver>>>,
 }
 
 impl OverlayManager {
     pub(crate) fn new(underlay: Box<dyn Underlay>, egress: Arc<EgressManager>) -> Self {
-        let (namespaces, tables, peer_queries, counters, vxlan_guard, logged_filter_error) = Default::default();
-        Self { underlay, egress, namespaces, tables, peer_queries, counters, vxlan_guard, logged_filter_error }
+        let (namespaces, tables, peer_queries, counters, vxlan_guard, logged_filter_error, observers) =
+            Default::default();
+        Self {
+            underlay,
+            egress,
+            namespaces,
+            tables,
+            peer_queries,
+            counters,
+            vxlan_guard,
+            logged_filter_error,
+            observers,
+        }
     }
 
     pub(crate) fn counters(&self) -> Counters {

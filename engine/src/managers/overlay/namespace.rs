@@ -7,6 +7,7 @@ use crate::host::namespaces::{has_ports, namespace_path, orphaned_namespaces};
 use crate::locks::Lock;
 use crate::managers::overlay::conflicts::{port_in_use_error, vni_in_use_error};
 use crate::managers::overlay::filters::filter_sources;
+use crate::managers::overlay::flood_list::notify_observers;
 use crate::managers::overlay::peers::{overlay_namespace, restore_shadowed_peer, sync_peers};
 use crate::managers::overlay::vxlan_guard::guard_vxlan_ports;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
@@ -90,6 +91,7 @@ fn create_overlay_namespace(
         }
         return Err(error);
     }
+    notify_observers(manager, cx, &network.id);
     Ok(overlay_ns)
 }
 
@@ -211,7 +213,9 @@ pub(crate) fn reconcile_overlay(manager: &OverlayManager, cx: &Context, network:
         return create_overlay_namespace(manager, cx, network).map(drop);
     };
     repair_segment(manager, cx, network, &overlay_ns)?;
-    sync_peers(manager, cx, &manager.tables.lock(), network, &overlay_ns)
+    let synced = sync_peers(manager, cx, &manager.tables.lock(), network, &overlay_ns);
+    notify_observers(manager, cx, &network.id);
+    synced
 }
 
 /// Recreates an overlay's namespace if it was deleted. Unlike [`reconcile_overlay`], this is cheap if it exists.

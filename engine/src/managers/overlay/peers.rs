@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::overlay::host_peers::apply_host_change;
+use crate::managers::overlay::flood_list::notify_observers;
 use crate::managers::overlay::tables::{PeerSource, PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::registry::Registry;
@@ -171,9 +172,12 @@ pub(super) fn resync_after_overrun(manager: &OverlayManager, cx: &Context, names
 pub(crate) fn update_peers(manager: &OverlayManager, cx: &Context, update: impl FnOnce(&mut PeerTables, &Registry)) {
     let mut tables = manager.tables.lock();
     update(&mut tables, &cx.registry.lock());
-    for (network, ops) in tables.take_pending() {
-        program_peers(manager, cx, &mut tables, &network, &ops);
+    let pending = tables.take_pending();
+    for (network, ops) in &pending {
+        program_peers(manager, cx, &mut tables, network, ops);
     }
+    drop(tables);
+    pending.keys().for_each(|network| notify_observers(manager, cx, network));
 }
 
 /// Updates the desired peers for one registry change.
