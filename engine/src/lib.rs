@@ -46,6 +46,7 @@ pub use gossip::{Gossip, GossipKey, PEER_LOOKUP};
 pub use host::test_link::TestLink;
 pub use managers::dns::subscriber::DnsSubscriber;
 pub use managers::floating::FloatingIpHolders;
+pub use managers::multicast::MulticastStats;
 pub use managers::overlay::Counters;
 pub use managers::policy::handle::Policies;
 pub use managers::stats::Traffic;

@@ -51,9 +51,12 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
 
 fn validate(address: IpAddr, family: Option<Family>) -> Result<IpAddr, Error> {
     let problem = match address {
-        _ if address.is_multicast() || address.is_unspecified() || address == Ipv4Addr::BROADCAST => {
-            "it is not a unicast address".into()
+        _ if address.is_multicast() || address == Ipv4Addr::BROADCAST => {
+            "it is not a unicast address; hint: test the path to one receiver instead. An overlay carries broadcast \
+             and multicast between hosts only with -o multicast=true"
+                .into()
         }
+        _ if address.is_unspecified() => "it is not a unicast address".into(),
         IpAddr::V6(address) if address.is_unicast_link_local() => "link-local IPv6 addresses are not supported".into(),
         _ => match family {
             Some(family) if family != Family::of(address) => format!("it is not an {family} address"),

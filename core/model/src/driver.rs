@@ -197,7 +197,7 @@ impl Driver {
         matches!(self, Self::Overlay { .. })
     }
 
-    /// Returns whether this is an overlay that discovers peers through the store (not point-to-point or multicast).
+    /// Returns whether this is an overlay that discovers peers through the store (no `remote` or `group`).
     pub fn has_stored_peers(self) -> bool {
         self.traits().has_stored_peers
     }

@@ -89,6 +89,12 @@ pub struct Settings {
     /// The addresses of the overlay endpoints that may send packets from any source address. Empty if omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routers: Vec<ipnet::IpNet>,
+    /// Whether an overlay carries broadcast and multicast traffic between hosts. False if omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub multicast: bool,
+    /// Whether `multicast` also adds routes for such traffic to the endpoints. True if omitted.
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
+    pub multicast_route: bool,
     /// Whether each host uses the interface of its own default route as the parent. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub default_parent: bool,
@@ -111,6 +117,7 @@ impl Settings {
             (Network::FAILOVER, self.failover),
             (Network::OVERLAY_HOST_ACCESS, self.host_access && self.driver.is_overlay()),
             (Network::FLOATING_IPS, !self.floating_ips.is_empty()),
+            (Network::MULTICAST, self.multicast),
             (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
             (Network::DEFAULT_PARENT, self.default_parent),
             (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
@@ -139,7 +146,7 @@ pub struct Network {
     pub id: NetworkId,
     /// Unique network name.
     pub name: Name,
-    /// Parent interface. An overlay has one only in multicast mode, where it is used to join the group.
+    /// Parent interface. An overlay has one only with `-o group`, and joins the group on it.
     ///
     /// With [`Settings::default_parent`], each host replaces this name in memory with that of its own interface.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -187,6 +194,7 @@ impl Network {
         Self::OVERLAY_HOST_ACCESS,
         Self::BROADCAST_QUEUE,
         Self::BANDWIDTH,
+        Self::MULTICAST,
         Self::UPDATE,
         Self::POLICY,
         Self::ENCRYPTED,
@@ -213,6 +221,9 @@ impl Network {
 
     /// The feature name for [`Settings::encrypted`]. A host without it would send the network's traffic in cleartext.
     pub const ENCRYPTED: &str = "encrypted";
+
+    /// The feature name for [`Settings::multicast`]. A host without it would not send its containers' multicast.
+    pub const MULTICAST: &str = "multicast";
 
     /// The feature name for [`Settings::broadcast_queue`].
     pub const BROADCAST_QUEUE: &str = "broadcast_queue";

@@ -113,6 +113,7 @@ impl NetworkSpec {
         }
         if settings.driver.is_overlay() {
             overlay::check(&settings, &parent, vni)?;
+            overlay::check_multicast(&settings)?;
             overlay::check_routers(&settings.routers, &subnets)?;
             let outside = |s: &Subnet| s.gateway.filter(|gateway| !s.prefix.contains(gateway));
             if let Some(gateway) = subnets.iter().find_map(outside) {
@@ -197,6 +198,9 @@ impl NetworkSpec {
             count: number("advertise_addr_nmsgs", get, 0..=3)?.unwrap_or(default_count),
             interval_ms: number("advertise_addr_ms", get, 100..=2000)?.unwrap_or(Advertise::default().interval_ms),
         };
+        let floating_ips = floating::addresses(get("floating_ips"))?;
+        // VRRP and the announcements of a floating IP must reach every host.
+        let has_floating_ips = !floating_ips.is_empty();
         let dhcp = boolean("dhcp", get("dhcp"))?;
         Ok(Settings {
             driver,
@@ -213,8 +217,10 @@ impl NetworkSpec {
             dhcp_client: dhcp::settings(dhcp, get)?,
             names: get("dns").map_or(Ok(driver.has_stored_peers()), |text| boolean("dns", Some(text)))?,
             failover: boolean("failover", get("failover"))?,
-            floating_ips: floating::addresses(get("floating_ips"))?,
+            floating_ips,
             routers: overlay::routers(get("routers"))?,
+            multicast: boolean("multicast", get("multicast"))? || has_floating_ips && driver.has_stored_peers(),
+            multicast_route: get("multicast_route").is_none() || boolean("multicast_route", get("multicast_route"))?,
             default_parent: self.default_parent,
             broadcast_queue: broadcast_queue(get)?,
             bandwidth: bandwidth(driver, get)?,
@@ -240,7 +246,7 @@ fn broadcast_queue<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Option<
 /// Rejects a default parent for networks that keep an interface on their parent even while they have no endpoints.
 fn check_default_parent(settings: &Settings, parent: &Parent) -> Result<(), Error> {
     let feature = match () {
-        () if settings.driver.is_overlay() => "a multicast overlay",
+        () if settings.driver.is_overlay() => "an overlay with option group",
         () if settings.host_access => "option host_access",
         () if matches!(parent, Parent::Vlan(_)) => "option vlan",
         () => return Ok(()),

@@ -22,6 +22,8 @@ const LIVE_OPTIONS: &[&str] = &[
     "dns",
     "failover",
     "floating_ips",
+    "multicast",
+    "multicast_route",
     "host_access",
     "onlink",
     "probe",

@@ -31,6 +31,17 @@ pub enum Health {
     },
 }
 
+/// How a host chooses the other hosts that get a copy of a multicast packet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum MulticastMode {
+    /// All hosts on the network, because the kernel is older than Linux 6.4 or the groups' members are not known yet.
+    Flood,
+    /// Only the hosts that have members of the group, according to the VXLAN multicast database (MDB).
+    Mdb,
+}
+
 /// A subnet with its IP address usage, counted the same way as in the Docker Engine API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -64,6 +75,9 @@ pub struct NetworkView {
     pub vtep: Option<IpAddr>,
     /// Path of the overlay's network namespace, if it currently exists on this host.
     pub netns: Option<PathBuf>,
+    /// How this host forwards multicast. Omitted unless the overlay has `multicast` set and is active on this host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub multicast: Option<MulticastMode>,
     /// Path MTU warnings about hosts that full-size overlay packets cannot reach.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,

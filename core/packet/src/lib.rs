@@ -10,6 +10,7 @@ mod checksum;
 mod display;
 mod frame;
 mod ip;
+pub mod membership;
 mod udp;
 
 pub use announce::{announcement, arp_probe, gratuitous_arp, neighbour_probe, probe, unsolicited_advertisement};

@@ -59,7 +59,9 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let local: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
     let mut chosen = base_routes(network, endpoint);
     chosen.extend(crate::floating::routes(network, &local));
-    add_next_hop_routes(chosen.into_iter().chain(crate::dns::routes(network, endpoint)).collect(), &local)
+    let mut routes = add_next_hop_routes([chosen, crate::dns::routes(network, endpoint)].concat(), &local);
+    routes.extend(crate::multicast::routes(network, endpoint));
+    routes
 }
 
 /// Adds an on-link route for each next hop outside the endpoint's subnets, ahead of the routes that use it.
@@ -164,10 +166,10 @@ pub fn has_default_route(network: &Network, endpoint: &Endpoint) -> bool {
     routes(network, endpoint).iter().any(|route| route.destination.prefix_len() == 0)
 }
 
-/// Returns whether the endpoint has a default or DNS route, which can conflict with other endpoints in its sandbox.
+/// Returns whether the endpoint has a default, DNS or multicast route, which other endpoints may also have.
 pub fn needs_route_priority(network: &Network, endpoint: &Endpoint) -> bool {
     let has_default = has_default_route(network, endpoint) || !endpoint.egress.is_empty();
-    has_default || !crate::dns::routes(network, endpoint).is_empty()
+    has_default || crate::multicast::has_routes(network) || !crate::dns::routes(network, endpoint).is_empty()
 }
 
 /// Returns the endpoint's explicit route metric, or one derived from its priority.

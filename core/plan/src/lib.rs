@@ -13,6 +13,7 @@ mod error;
 pub mod firewall;
 pub mod floating;
 mod host;
+pub mod multicast;
 mod object;
 mod observed;
 pub mod overlay;

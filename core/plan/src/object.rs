@@ -226,17 +226,26 @@ pub struct Port {
     pub addresses: Vec<IpAddr>,
     /// Whether MAC learning is enabled. Ignored if `station` is set.
     pub learning: bool,
+    /// Whether the port gets all multicast, but no unknown unicast. Set for the VXLAN device of an overlay that has
+    /// the `multicast` option, because the device would copy every flooded frame to all hosts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub multicast_router: bool,
 }
 
 impl Port {
     /// Creates a port with the kernel's defaults: learning enabled and no restrictions.
     pub fn open(bridge: LinkName) -> Self {
-        Self { bridge, isolated: false, station: None, addresses: Vec::new(), learning: true }
+        Self { bridge, isolated: false, station: None, addresses: Vec::new(), learning: true, multicast_router: false }
     }
 
     /// Returns the permanent neighbor entries that the bridge needs for this port.
     pub fn neighbours(&self) -> impl Iterator<Item = Neighbour> {
         self.addresses.iter().filter_map(|address| Some(Neighbour { address: *address, mac: self.station? }))
+    }
+
+    /// Returns whether unknown unicast frames should be flooded to the port.
+    pub fn floods(&self) -> bool {
+        self.station.is_none() && !self.multicast_router
     }
 
     /// Returns whether MAC learning should be enabled on the port.

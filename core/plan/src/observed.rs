@@ -129,6 +129,9 @@ pub struct ObservedPort {
     pub learning: bool,
     /// Whether unknown unicast frames are flooded to the port (`IFLA_BRPORT_UNICAST_FLOOD`).
     pub flood: bool,
+    /// Whether the port is a permanent multicast router port (`IFLA_BRPORT_MULTICAST_ROUTER`). `None` if the kernel
+    /// lacks IGMP snooping.
+    pub multicast_router: Option<bool>,
     /// Whether frames from sources without an FDB entry are dropped (`IFLA_BRPORT_LOCKED`). `None` before Linux 5.18.
     pub locked: Option<bool>,
     /// The MAC addresses of the port's static FDB entries. Empty for a VXLAN device, whose entries are peers.
@@ -141,7 +144,8 @@ impl ObservedPort {
         let single = plan.station.is_some();
         self.isolated == plan.isolated
             && self.learning == plan.learns()
-            && self.flood != single
+            && self.flood == plan.floods()
+            && self.multicast_router.is_none_or(|is_router| is_router == plan.multicast_router)
             && self.locked.is_none_or(|locked| locked == single)
             && plan.station.is_none_or(|station| self.stations.contains(&station))
     }

@@ -116,7 +116,11 @@ pub fn segment(
     let vxlan = LinkPlan {
         link: device,
         // Store-backed overlays need no learning because unknown unicast frames are flooded only to this port.
-        master: Some(Port { learning: !stored, ..Port::open(name(BRIDGE)?) }),
+        master: Some(Port {
+            learning: !stored,
+            multicast_router: network.settings.multicast,
+            ..Port::open(name(BRIDGE)?)
+        }),
         neighbours: Vec::new(),
         // The VXLAN device needs no sysctls: it has no addresses, and only br0 has IPv6 enabled.
         sysctls: Vec::new(),
@@ -132,7 +136,7 @@ pub fn segment(
 ///
 /// Without an explicit address, a bridge uses the lowest address among its ports. Each change would flush all neighbor
 /// entries, including permanent ones (`neigh_changeaddr` in net/core/neighbour.c).
-fn bridge_mac(network: &Network) -> MacAddr {
+pub fn bridge_mac(network: &Network) -> MacAddr {
     let gateway = network.subnets.iter().find_map(|s| match s.gateway? {
         IpAddr::V4(gateway) => Some(MacAddr::from_ipv4(gateway)),
         IpAddr::V6(_) => None,
@@ -180,7 +184,7 @@ pub fn neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
 }
 
 /// Returns the EUI-64 link-local address of an interface.
-pub(crate) fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> IpAddr {
+pub fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> IpAddr {
     IpAddr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
 }
 

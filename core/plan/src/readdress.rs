@@ -24,8 +24,9 @@ pub fn readdress(from: &LinkPlan, to: &LinkPlan, observed: &ObservedLink, is_ret
     }
     let missing = added.iter().filter(|a| !observed.addresses.contains(a));
     ops.extend(missing.map(|address| Op::AddAddress { address: *address, dad: to.dad }));
-    let old: Vec<&Route> =
-        from.routes.iter().filter(|r| !to.routes.contains(r) && observed.routes.contains(r)).collect();
+    // Routes outside the main table are not observed.
+    let may_exist = |route: &Route| route.settings.table.is_some() || observed.routes.contains(route);
+    let old: Vec<&Route> = from.routes.iter().filter(|r| !to.routes.contains(r) && may_exist(r)).collect();
     let should_add = |route: &&Route| {
         let same = |other: &&Route| other.destination == route.destination;
         is_retry || old.iter().copied().any(|r| same(&r)) || !from.routes.iter().any(|r| same(&r))

@@ -129,7 +129,7 @@ fn set_port(port: &Port, ip: &str, name: &str) -> String {
         "{ip} link set {name} type bridge_slave isolated {} learning {} flood {} locked {}",
         on_off(port.isolated),
         on_off(port.learns()),
-        on_off(port.station.is_none()),
+        on_off(port.floods()),
         on_off(port.station.is_some())
     );
     let bridge = ip.replacen("ip", "bridge", 1);
@@ -141,6 +141,7 @@ fn set_port(port: &Port, ip: &str, name: &str) -> String {
                 .collect();
             format!("{set} && {bridge} fdb replace {mac} dev {name} master static sticky{known} && {flags}")
         }
+        None if port.multicast_router => format!("{set} && {flags} mcast_router 2"),
         None => format!("{set} && {flags}"),
     }
 }

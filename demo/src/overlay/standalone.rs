@@ -1,4 +1,4 @@
-//! Demonstrates point-to-point and multicast VXLAN without a shared store.
+//! Demonstrates VXLAN without a shared store: point-to-point, and with an underlay multicast group.
 
 use super::super::player::Player;
 use super::connectivity::Tcpdump;

@@ -10,6 +10,7 @@ pub(crate) mod dns;
 pub(crate) mod egress;
 pub(crate) mod floating;
 pub(crate) mod host_access;
+pub(crate) mod multicast;
 pub(crate) mod overlay;
 pub(crate) mod overlay_access;
 pub(crate) mod policy;

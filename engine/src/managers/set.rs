@@ -12,7 +12,9 @@ use crate::managers::egress::EgressManager;
 use crate::managers::egress::subnets::validate_prefixes;
 use crate::managers::floating::FloatingManager;
 use crate::managers::host_access::{AddressLayout, HostAccessManager};
+use crate::managers::multicast::MulticastManager;
 use crate::managers::overlay::OverlayManager;
+use crate::managers::overlay::flood_list::observe_peers;
 use crate::managers::overlay_access::OverlayAccessManager;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::record::validate_policy_record;
@@ -40,6 +42,7 @@ pub(crate) struct Managers {
     pub(crate) overlay: Arc<OverlayManager>,
     pub(crate) overlay_access: Arc<OverlayAccessManager>,
     pub(crate) policy: Arc<PolicyManager>,
+    pub(crate) multicast: Arc<MulticastManager>,
     pub(crate) stats: Arc<StatsManager>,
     ordered: Vec<Arc<dyn Manager>>,
     /// Held while changes are delivered, to keep them in order. Taken before the managers' locks and the registry.
@@ -64,6 +67,9 @@ impl Managers {
         // An encrypted overlay needs the tunnel's namespace, and policies must be in force before a path is restored.
         ordered.extend::<[Arc<dyn Manager>; 2]>([wireguard.clone(), policy.clone()]);
         ordered.extend::<[Arc<dyn Manager>; 3]>([egress.clone(), overlay.clone(), Arc::new(RouteManager)]);
+        let multicast = Arc::new(MulticastManager::new(Arc::clone(&overlay)));
+        observe_peers(&overlay, Arc::<MulticastManager>::downgrade(&multicast));
+        ordered.push(multicast.clone());
         let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));
         ordered.push(overlay_access.clone());
         ordered.push(floating.clone());
@@ -83,6 +89,7 @@ impl Managers {
             overlay,
             overlay_access,
             policy,
+            multicast,
             stats,
             ordered,
             delivery: Mutex::default(),

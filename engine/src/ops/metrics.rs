@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::managers::floating::FloatingIpHolders;
+use crate::managers::multicast::MulticastStats;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::check::check_host_cached;
 use crate::registry::Registry;
@@ -31,6 +32,8 @@ pub struct Gauges {
     pub host_access_overlays: usize,
     /// Number of remote endpoints and hosts on the overlays that are active on this host.
     pub peers: usize,
+    /// The state of the overlays that carry multicast.
+    pub multicast: MulticastStats,
     /// Number of detached endpoints whose removal has not been written to the shared store yet.
     pub held: usize,
     /// Number of packets that ingress rules have dropped since the daemon started.
@@ -100,6 +103,7 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
         peers: peers.iter().sum(),
         ingress_drops: drops.ingress,
         egress_drops: drops.egress,
+        multicast: managers.multicast.stats(),
         held: registry.outbox.idle(),
         pools: used.iter().flat_map(|network| pool_usage(&registry, network)).collect(),
         floating_ips,

@@ -157,7 +157,7 @@ fn flushed_rules_are_restored_and_blocked_egress_is_reported() {
 }
 
 #[test]
-fn point_to_point_and_multicast_overlays_need_no_peers() {
+fn remote_and_group_overlays_need_no_peers() {
     let cluster = Cluster::new(1);
     let a = &cluster.hosts[0];
     let vni = "com.docker.network.driver.overlay.vxlanid_list";

@@ -109,6 +109,13 @@ impl Metrics {
         let help = "Number of overlay networks on which this host has its own address.";
         scrape.gauge("trunkline_host_access_overlays", help, gauges.host_access_overlays);
         scrape.gauge("trunkline_peers", "Number of remote endpoints in this host's active overlays.", gauges.peers);
+        let multicast = gauges.multicast;
+        let by_mode = [("mdb", multicast.with_mdb), ("flood", multicast.flooded)];
+        let by_mode = by_mode.map(|(mode, count)| (labels([("mode", mode)]), count));
+        scrape.gauges("trunkline_multicast_overlays", "Number of active overlays with multicast, by mode.", by_mode);
+        scrape.gauge("trunkline_multicast_groups", "Number of groups with members on other hosts.", multicast.groups);
+        let reports = "IGMP and MLD reports received from other hosts.";
+        scrape.counter("trunkline_multicast_reports_total", reports, multicast.reports);
         scrape.gauge("trunkline_unsettled", "Endpoint deletions not yet written to the store.", gauges.held);
         let hosts = engine.cached_hosts();
         let by_state = [(HostState::Alive, "alive"), (HostState::Unknown, "unknown"), (HostState::Failed, "failed")]

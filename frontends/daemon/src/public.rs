@@ -148,6 +148,7 @@ impl Redact for NetworkView {
             vni: None,
             vtep: None,
             netns: None,
+            multicast: self.multicast,
             warnings: Vec::new(),
             peers: self.peers,
             parent_provisioned: self.parent_provisioned,

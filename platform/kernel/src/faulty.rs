@@ -307,6 +307,10 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.step(&format!("watch {}", overlay.id), || self.inner.watch_overlay(overlay))
     }
 
+    fn multicast(&self) -> &dyn crate::Multicast {
+        self.inner.multicast()
+    }
+
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
         self.alive()?;
         self.inner.route_to(address)

@@ -1,6 +1,6 @@
 //! The interface between the engine and the kernel.
 
-use crate::{Error, Events, Netns, PortReservation, SandboxPath};
+use crate::{Error, Events, Multicast, Netns, PortReservation, SandboxPath};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol, Vni};
 use plan::{
@@ -356,6 +356,9 @@ pub trait Kernel: Send + Sync {
     /// Requests events for an overlay's entry changes, deleted or degraded links, and misses, including those caused by
     /// this process. Idempotent. The watch lasts until the namespace is removed.
     fn watch_overlay(&self, overlay: &SandboxPath) -> Result<(), Error>;
+
+    /// Returns the functions for overlays that carry broadcast and multicast.
+    fn multicast(&self) -> &dyn Multicast;
 
     /// Installs `filter`, atomically replacing an earlier or modified version. Idempotent.
     fn install_filter(&self, filter: &Filter) -> Result<(), Error>;

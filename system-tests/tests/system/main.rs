@@ -40,6 +40,7 @@ mod idle_cost;
 mod lab_fixtures;
 mod listings;
 mod matrix;
+mod multicast;
 mod netavark;
 mod overlay;
 mod overlay_document;

@@ -221,12 +221,12 @@ fn point_to_point_works_over_ipv6() {
 }
 
 #[test]
-fn multicast_works_over_ipv4() {
+fn group_works_over_ipv4() {
     check_storeless_overlay("net", ["-o group=239.1.1.1 -o parent=eth0"; 2]);
 }
 
 #[test]
-fn multicast_works_over_ipv6() {
+fn group_works_over_ipv6() {
     check_storeless_overlay("net", ["-o group=ff05::100 -o parent=eth0"; 2]);
 }
 

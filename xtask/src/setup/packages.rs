@@ -53,6 +53,7 @@ pub(crate) const TESTS: List = &[
     ("tshark", "tshark"),
     ("wg", "wireguard-tools"),
     ("wireguard-go", "wireguard-go"),
+    ("/usr/lib/python3/dist-packages/zeroconf", "python3-zeroconf"),
     // Dependencies of firewalld, which is unpacked instead of installed.
     ("dbus-daemon", "dbus-daemon"),
     ("/usr/lib/python3/dist-packages/dbus", "python3-dbus"),

@@ -14,6 +14,7 @@ const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differenti
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
+const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^multicast::slow_/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
 /// Tests that take several minutes each under emulation. Similar tests run on the host with other drivers.
@@ -82,7 +83,7 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
     let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
-    let on_host = format!("not ({in_vm} | {POWER_LOSS} | {UPGRADE} | {PLATFORMS})");
+    let on_host = format!("not ({in_vm} | {POWER_LOSS} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     let runtime_tests = format!("{RUNTIMES} | {DIFFERENTIAL} | {MATRIX}");
     let latest = Suite::new("latest runtimes", Kind::Host("default"), &runtime_tests);
@@ -106,6 +107,7 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_pl
     queues.push([2, 3, 4].map(chaos).into());
     let policies = Suite::new("random policies", Kind::Host("extended"), RANDOM_POLICIES);
     queues.push(vec![policies.with_env("TRUNKLINE_POLICY_SEED", 2).with_env("TRUNKLINE_POLICY_ROUNDS", 200)]);
+    queues.push(vec![Suite::new("multicast membership", Kind::Host("extended"), MEMBERSHIP_INTERVAL)]);
     // Each emulated machine saturates a core, so they share one queue.
     queues.push(vec![
         upgrade(old_binary),

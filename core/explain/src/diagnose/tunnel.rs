@@ -19,7 +19,13 @@ pub(super) fn encapsulate(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         return Some(step);
     }
     let entries = case.entries(at.site, Action::Fdb(mac))?;
+    // With `-o multicast`, the default entries list all hosts, and say nothing about where an endpoint is.
+    let has_multicast = match &at.site.space {
+        Space::Overlay(network) => case.inventory.network(network).is_some_and(|network| network.settings.multicast),
+        _ => false,
+    };
     let own = entries.iter().filter(|entry| entry.link == at.link.index && entry.address.is_some());
+    let own = own.filter(|entry| entry.mac == Some(mac) || !has_multicast);
     let Some(remote) = own.max_by_key(|entry| entry.mac == Some(mac)).and_then(|entry| entry.address) else {
         let summary = format!("{} has no forwarding entry for {mac}", case.name_of(at));
         return Some(Step::failed(StepKind::Fdb, Cause::FdbMissing, case.place_of(at), summary).with_fix(REPAIR));

@@ -114,11 +114,14 @@ codes! {
             "A container that a network policy isolates has another interface, which Trunkline does not manage.",
             "Disconnect the container from that interface's network.";
         PeerEntryMissing = "peer_entry_missing",
-            "A neighbor or FDB entry for a remote endpoint is missing or incorrect.",
+            "A neighbor, FDB or MDB entry for a remote endpoint is missing or incorrect.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
         PeerEntryStale = "peer_entry_stale",
-            "A neighbor or FDB entry does not belong to any known endpoint.",
+            "A neighbor, FDB or MDB entry does not belong to any known endpoint.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+        MulticastOverload = "multicast_overload",
+            "An overlay has too many multicast groups or membership reports, so every host gets all of its multicast.",
+            "Find the container that joins so many groups, for example with `trunkline capture` and the filter `igmp`.";
         MtuMismatch = "mtu_mismatch",
             "An overlay's packets are larger than another host's underlay MTU.",
             "Raise the MTU on that host, or lower the overlay's with `trunkline network update -o mtu=BYTES`.";

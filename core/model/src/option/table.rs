@@ -276,6 +276,24 @@ pub const TABLE: &[DriverOption] = &[
         help: "UDP port for VXLAN traffic",
     },
     DriverOption {
+        key: "multicast",
+        alias: None,
+        drivers: OVERLAY,
+        values: "true|false",
+        default: Some("false"),
+        help: "Carry broadcast and multicast traffic between containers on different hosts. The underlay needs no \
+               multicast support. Cannot be combined with `peers=lazy`, `remote` or `group`",
+    },
+    DriverOption {
+        key: "multicast_route",
+        alias: None,
+        drivers: OVERLAY,
+        values: "true|false",
+        default: Some("true"),
+        help: "With `multicast`, add routes that make this network a container's default for broadcast and \
+               multicast. If false, applications must select the interface",
+    },
+    DriverOption {
         key: "routers",
         alias: None,
         drivers: OVERLAY,
@@ -299,8 +317,8 @@ pub const TABLE: &[DriverOption] = &[
         drivers: OVERLAY,
         values: "IP",
         default: None,
-        help: "Group address for a multicast overlay, which needs no shared store. Requires `parent` and \
-               `vxlanid_list`",
+        help: "Underlay multicast group through which hosts find each other, instead of a shared store. Requires \
+               `parent` and `vxlanid_list`. For multicast between containers, see `multicast`",
     },
 ];
 

@@ -2,7 +2,7 @@
 
 use super::{number, parsed, value_error};
 use crate::network::Settings;
-use crate::{Driver, Error, Parent, Resolution, Subnet, Vni};
+use crate::{Driver, Error, Parent, PeersMode, Resolution, Subnet, Vni};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
@@ -16,9 +16,7 @@ pub(super) fn driver<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Drive
         (Some(text), None) => Resolution::Remote(address("remote", text, false)?),
         (None, Some(text)) => Resolution::Group(address("group", text, true)?),
         (Some(_), Some(_)) => {
-            return Err(Error::Options(
-                "options remote (point-to-point) and group (multicast) cannot be combined".into(),
-            ));
+            return Err(Error::Options("options remote and group cannot be combined".into()));
         }
     };
     if resolution != Resolution::Store && get("peers").is_some() {
@@ -77,6 +75,27 @@ pub(super) fn check_routers(routers: &[IpNet], subnets: &[Subnet]) -> Result<(),
         ))),
         None => Ok(()),
     }
+}
+
+/// Checks that the overlay can honor the `multicast` and `multicast_route` options.
+pub(super) fn check_multicast(settings: &Settings) -> Result<(), Error> {
+    let problem = match settings.driver {
+        _ if !settings.multicast && !settings.multicast_route => {
+            "option multicast_route requires option multicast; hint: add -o multicast=true, or remove multicast_route"
+        }
+        _ if !settings.multicast => return Ok(()),
+        // With a default destination, a VXLAN device no longer reports L2 misses (`vxlan_xmit` in vxlan_core.c).
+        Driver::Overlay { peers: PeersMode::Lazy, .. } => {
+            "option multicast cannot be combined with peers=lazy, because the kernel would no longer report the \
+             unknown destinations that lazy peers depend on; hint: remove option peers"
+        }
+        driver if !driver.has_stored_peers() => {
+            "option multicast cannot be combined with remote or group; hint: remove option multicast, because such \
+             an overlay already floods broadcast and multicast frames"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::Options(problem.into()))
 }
 
 /// Checks that the `remote`, `group`, `parent` and `vxlanid_list` options are consistent.

@@ -194,6 +194,19 @@ fn dns_requires_known_subnet_and_bridge_mode() {
 }
 
 #[test]
+fn multicast_needs_eager_stored_peers() {
+    let resolve = |options: &[(&str, &str)]| spec("overlay", options).resolve();
+    assert_eq!(resolve(&[("multicast", "")]).unwrap().settings.required_features(), ["multicast"]);
+    for (options, conflict) in [
+        (&[("multicast", "true"), ("peers", "lazy")][..], "peers=lazy"),
+        (&[("multicast", "true"), ("remote", "192.0.2.1"), ("vxlanid_list", "7")], "remote or group"),
+        (&[("multicast_route", "false")], "requires option multicast"),
+    ] {
+        assert!(resolve(options).unwrap_err().to_string().contains(conflict), "{options:?}");
+    }
+}
+
+#[test]
 fn routers_must_be_addresses_or_prefixes_that_overlap_a_subnet() {
     let routers = |list| {
         let resolved = with_ipam(spec("overlay", &[("routers", list)]), &["10.9.0.0/24"], &[], &[]).resolve();

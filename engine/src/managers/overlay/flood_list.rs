@@ -11,7 +11,7 @@ use std::sync::Weak;
 
 /// Receives changes to an overlay's peers, whether they come from the store or from gossip.
 pub(crate) trait PeerObserver: Send + Sync {
-    /// Runs after the peers of `network` have changed, and after its namespace was created or repaired.
+    /// Runs after the peers of `network` have changed, and after its namespace was created, repaired or removed.
     ///
     /// Calls can be concurrent, and the caller may hold object locks and deliver changes. An implementation must
     /// therefore not take object locks or access a store. It should read [`flood_list`] under a lock of its own.
@@ -36,4 +36,9 @@ pub(crate) fn flood_list(
 ) -> Option<(OverlayNamespace, BTreeSet<IpAddr>)> {
     let overlay = overlay_namespace(manager, network)?;
     Some((overlay, manager.tables.lock().peers(network).into_iter().flat_map(PeerTable::vteps).collect()))
+}
+
+/// Calls `read` with an overlay's peers, which stay locked in the meantime.
+pub(crate) fn with_peers<T>(manager: &OverlayManager, network: &NetworkId, read: impl FnOnce(&PeerTable) -> T) -> T {
+    read(manager.tables.lock().peers(network).unwrap_or(&PeerTable::default()))
 }

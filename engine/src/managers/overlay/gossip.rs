@@ -9,6 +9,7 @@ use crate::managers::overlay::tables::{GossipSequence, PeerSource, PeerTables, v
 use crate::registry::Registry;
 use ipnet::IpNet;
 use model::{Endpoint, ErrorCode, Host, HostId, MacAddr, Network, NetworkId};
+use plan::multicast::with_link_local;
 use plan::{Peer, PeerEntry};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -73,8 +74,10 @@ pub(crate) fn handle_gossip_event(manager: &OverlayManager, cx: &Context, name: 
     cx.records.report_outage(reason);
     update_peers(manager, cx, |tables, registry| {
         let network = registry.networks.get(&hint.network).filter(|n| n.settings.driver.has_stored_peers());
-        let host = host_at(registry, hint.vtep);
-        let Some(vtep) = network.and_then(|n| manager.underlay.peer_address(n, host, hint.vtep)) else { return };
+        let Some(network) = network else { return };
+        let Some(vtep) = manager.underlay.peer_address(network, host_at(registry, hint.vtep), hint.vtep) else {
+            return;
+        };
         if !accept_event(tables, registry, &hint) {
             let endpoint = hint.endpoint.short();
             return tracing::debug!(endpoint, ?hint, "ignoring a gossip update that is stale or from the wrong host");
@@ -82,7 +85,7 @@ pub(crate) fn handle_gossip_event(manager: &OverlayManager, cx: &Context, name: 
         let peer = hint.joins.then(|| {
             let known = tables.peer(&hint.network, &hint.endpoint).into_iter().flat_map(|peer| &peer.addresses);
             let addresses = known.copied().filter(|address| *address != hint.address).chain([hint.address]).collect();
-            Peer { addresses, mac: hint.mac, vtep, revision: hint.revision.saturating_add(1) }
+            with_link_local(network, Peer { addresses, mac: hint.mac, vtep, revision: hint.revision.saturating_add(1) })
         });
         tables.submit(PeerSource::Gossip, &hint.network, &hint.endpoint, peer);
     });

@@ -43,10 +43,11 @@ fn host_peer(manager: &OverlayManager, registry: &Registry, network: &NetworkId,
     let record = registry.overlay_hosts.get(network, host)?;
     let network = registry.networks.get(network).filter(|network| network.settings.driver.has_stored_peers())?;
     let state = registry.hosts().get(host).filter(|state| !state.failed)?;
-    Some(Peer {
+    let peer = Peer {
         addresses: record.addresses.clone(),
         mac: plan::host_access_mac(&record.addresses)?,
         vtep: manager.underlay.peer_address(network, Some(host), state.host.vtep)?,
         revision: record.revision,
-    })
+    };
+    Some(plan::multicast::with_link_local(network, peer))
 }

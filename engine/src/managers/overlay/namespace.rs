@@ -190,6 +190,7 @@ fn remove_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Netwo
         manager.namespaces.lock().remove(&network.id);
     }
     manager.tables.lock().lazy.remove_network(&network.id);
+    notify_observers(manager, cx, &network.id);
     let failed = Error::kernel("remove the namespace of overlay", &network.name);
     cx.kernel.remove_namespace(&namespace_path(cx, network)).map_err(failed)?;
     if network.settings.driver.is_overlay() {

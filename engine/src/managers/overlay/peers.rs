@@ -2,13 +2,14 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::overlay::host_peers::apply_host_change;
 use crate::managers::overlay::flood_list::notify_observers;
+use crate::managers::overlay::host_peers::apply_host_change;
 use crate::managers::overlay::tables::{PeerSource, PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::registry::Registry;
 use crate::registry::change::Change;
 use model::{Driver, Endpoint, MacAddr, NamespaceId, Network, NetworkId, PeersMode};
+use plan::multicast::with_link_local;
 use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 use std::collections::BTreeSet;
 
@@ -231,5 +232,20 @@ fn submit_stored_peer(
     let Some((mac, vtep)) = endpoint.ep_iface.mac.zip(vtep) else { return };
     let addresses =
         endpoint.ep_iface.addresses().map(|a| a.addr()).filter(|a| network.subnet_of(*a).is_some()).collect();
-    tables.submit(PeerSource::Store, &network.id, &endpoint.id, Some(Peer { addresses, mac, vtep, revision }));
+    let peer = with_link_local(network, Peer { addresses, mac, vtep, revision });
+    tables.submit(PeerSource::Store, &network.id, &endpoint.id, Some(peer));
+}
+
+/// Submits the stored peers of `network` again, after an update of the settings that they depend on.
+pub(super) fn resubmit_peers(manager: &OverlayManager, cx: &Context, network: &NetworkId) {
+    update_peers(manager, cx, |tables, registry| {
+        for endpoint in registry.remote.on(network) {
+            if let Some(revision) = tables.peer(network, &endpoint.id).map(|peer| peer.revision) {
+                submit_stored_peer(manager, tables, registry, endpoint, revision);
+            }
+        }
+        for (host, _) in registry.overlay_hosts.on(network) {
+            apply_host_change(manager, tables, registry, &Change::Host(host.clone()));
+        }
+    });
 }

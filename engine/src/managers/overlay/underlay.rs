@@ -46,7 +46,7 @@ impl Underlay for PlainUnderlay {
     }
 }
 
-/// Returns the remote or multicast address of an overlay that sends all traffic to one destination.
+/// Returns the `remote` or `group` address of an overlay that sends all traffic to one destination.
 fn fixed_remote(network: &Network) -> Option<IpAddr> {
     match network.settings.driver {
         Driver::Overlay { resolution: Resolution::Remote(address) | Resolution::Group(address), .. } => Some(address),

@@ -1,11 +1,11 @@
-//! Applies an update of an overlay's MTU or gateways to its bridge and VXLAN interface.
+//! Applies an update of an overlay's MTU, gateways or `multicast` option to its bridge and VXLAN interface.
 
 use crate::Error;
 use crate::context::Context;
 use crate::locks::Lock;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::namespace::{overlay_mtu, reconcile_overlay, segment_plans};
-use crate::managers::overlay::peers::overlay_namespace;
+use crate::managers::overlay::peers::{overlay_namespace, resubmit_peers};
 use model::Network;
 use plan::Op;
 
@@ -15,6 +15,9 @@ pub(super) fn update_segment(
     previous: &Network,
     network: &Network,
 ) -> Result<(), Error> {
+    if previous.settings.multicast != network.settings.multicast {
+        resubmit_peers(manager, cx, &network.id);
+    }
     // At startup, this also registers the namespace.
     reconcile_overlay(manager, cx, network)?;
     let guard = cx.locks.take([Lock::overlay_namespace(network)]);

@@ -100,7 +100,8 @@ fn is_route_priority_taken(network: &Network, endpoint: &Endpoint, error: &Error
     let Error::Kernel { source, .. } = error else { return false };
     let (Some(step), Some(EXISTS)) = (source.step(), source.errno()) else { return false };
     // A gateway outside the subnet has a route of its own, with the default route's metric.
-    let uses_priority = |to: &ipnet::IpNet| to.prefix_len() == 0 || to.prefix_len() == to.max_prefix_len();
+    let uses_priority =
+        |to: &ipnet::IpNet| to.prefix_len() == 0 || to.prefix_len() == to.max_prefix_len() || to.addr().is_multicast();
     let link_ops = plan::delta(&plan::endpoint(network, endpoint), None);
     let egress_ops = plan::restore(&plan::overlay::egress(network, endpoint, &endpoint.egress), None);
     let failed_ops = [link_ops.get(step), egress_ops.get(step)];

@@ -12,7 +12,7 @@ use crate::managers::set::Managers;
 use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
 use crate::ops::attach::{HandoffRequest, Workload};
-use crate::ops::docker::link::{follow_handoff, has_dns_route, restore_dns_route, stage_link};
+use crate::ops::docker::link::{follow_handoff, restore_shared_routes, routed_by_others, shared_routes, stage_link};
 use crate::ops::docker::naming::resolved_network;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::remove_endpoint_links;
@@ -160,10 +160,9 @@ pub(crate) fn join_endpoint(
     let mut network = network;
     network.settings.internal |= network.has_own_dummy();
     let mut routes = plan::endpoint(&network, &endpoint).routes;
-    if let Some(server) = plan::dns::well_known(&network).filter(|server| has_dns_route(cx, *server, &id, sandbox)) {
-        // Docker's routes have no metric, so a second route to the DNS server would prevent the container from
-        // starting.
-        routes.retain(|route| route.destination.addr() != server);
+    if !shared_routes(&network, &endpoint).is_empty() {
+        let taken = routed_by_others(cx, &id, sandbox);
+        routes.retain(|route| !taken.contains(&route.destination) && !plan::multicast::is_in_local_table(route));
     }
     routes.iter_mut().for_each(|route| add_next_hop(route, &network, &endpoint));
     let ifname = endpoint.ifname;
@@ -202,10 +201,10 @@ pub(crate) fn delete_endpoint(
     let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
     let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
-    let with_dns = find_handoff(cx, &id).filter(|(network, ..)| network.settings.names);
+    let shared = find_handoff(cx, &id).filter(|(network, endpoint, _)| !shared_routes(network, endpoint).is_empty());
     detach(cx, managers, &id)?;
-    if let Some(sandbox) = with_dns.and_then(|(_, _, handoff)| handoff.sandbox) {
-        restore_dns_route(cx, &sandbox);
+    if let Some(sandbox) = shared.and_then(|(_, _, handoff)| handoff.sandbox) {
+        restore_shared_routes(cx, &sandbox);
     }
     Ok(())
 }

@@ -20,11 +20,11 @@ use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::offline_ipam::is_stale;
 use crate::ops::endpoint::sandbox::sandbox_need;
 use crate::persist::{delete_handoff, find_handoff, handoff_stage, set_handoff};
+use ipnet::IpNet;
 use kernel::{LinkRef, Netns, SandboxPath};
 use model::view::Finding;
 use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Problem, Stage};
-use plan::{LinkInfo, LinkNameSpec, LinkTag, ObservedKind, Op};
-use std::net::IpAddr;
+use plan::{LinkInfo, LinkNameSpec, LinkTag, ObservedKind, Op, Route};
 use std::path::Path;
 use std::time::Duration;
 
@@ -63,31 +63,38 @@ pub(super) fn stage_link(
     Ok(name)
 }
 
-/// Returns whether another endpoint in `sandbox` already provides a route to the DNS server.
-pub(super) fn has_dns_route(cx: &Context, server: IpAddr, endpoint: &EndpointId, sandbox: &Path) -> bool {
-    let registry = cx.registry.lock();
-    let others = registry.runtimes.handoffs().values().filter(|other| other.endpoint != *endpoint);
-    let mut inside = others.filter(|other| other.sandbox.as_deref() == Some(sandbox));
-    inside.any(|other| {
-        let network = registry.endpoints.get(&other.endpoint).and_then(|e| registry.networks.get(&e.network));
-        network.and_then(plan::dns::well_known) == Some(server)
-    })
+/// Returns the routes of an endpoint that other endpoints in its sandbox may also have: those to the DNS server and for
+/// multicast. Docker's routes have no metric, so a second such route would prevent the container from starting.
+pub(super) fn shared_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
+    [plan::dns::routes(network, endpoint), plan::multicast::routes(network, endpoint)].concat()
 }
 
-/// Routes the DNS server through one of the remaining endpoints in `sandbox`, in case a removed one had the route.
-pub(super) fn restore_dns_route(cx: &Context, sandbox: &Path) {
+/// Returns the destinations of the [`shared_routes`] that other endpoints in `sandbox` already provide.
+pub(super) fn routed_by_others(cx: &Context, endpoint: &EndpointId, sandbox: &Path) -> Vec<IpNet> {
+    let registry = cx.registry.lock();
+    let others = registry.runtimes.handoffs().values().filter(|other| other.endpoint != *endpoint);
+    let inside = others.filter(|other| other.sandbox.as_deref() == Some(sandbox));
+    let routes = inside.filter_map(|other| registry.endpoint_with_network(&other.endpoint));
+    routes.flat_map(|(network, endpoint)| shared_routes(&network, &endpoint)).map(|route| route.destination).collect()
+}
+
+/// Adds the [`shared_routes`] of the remaining endpoints in `sandbox`, in case a removed one provided them.
+pub(super) fn restore_shared_routes(cx: &Context, sandbox: &Path) {
     let remaining: Vec<(Network, Endpoint)> = {
         let registry = cx.registry.lock();
         let is_inside = |other: &&Handoff| other.stage == Stage::Live && other.sandbox.as_deref() == Some(sandbox);
         let inside = registry.runtimes.handoffs().values().filter(is_inside);
         inside.filter_map(|other| registry.endpoint_with_network(&other.endpoint)).collect()
     };
-    for (network, endpoint) in remaining.iter().filter(|(network, _)| network.settings.names) {
-        let ops = plan::dns::routes(network, endpoint).into_iter().map(Op::AddRoute).collect();
+    for (network, endpoint) in &remaining {
+        let ops: Vec<Op> = shared_routes(network, endpoint).into_iter().map(Op::AddRoute).collect();
+        if ops.is_empty() {
+            continue;
+        }
         let (at, tag) = (netns_of(&endpoint.attachment), LinkTag::of(endpoint.id.as_str()));
         if let Err(error) = apply_skipping_existing_routes(cx, &at, tag, ops) {
             // This is expected if the container is stopping.
-            tracing::debug!(endpoint = %endpoint.display_name(), %error, "failed to add the route to the DNS server");
+            tracing::debug!(endpoint = %endpoint.display_name(), %error, "failed to restore DNS or multicast routes");
         }
     }
 }

@@ -173,6 +173,7 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         vni: network.vni,
         vtep: None,
         netns: None,
+        multicast: None,
         warnings: Vec::new(),
         peers: registry.remote.on(&network.id).len(),
         parent_provisioned: network.parent.as_ref().is_some_and(|parent| registry.parents().contains_key(parent)),
@@ -260,7 +261,7 @@ fn gateways(network: &Network, endpoint: &Endpoint) -> Vec<IpAddr> {
 
 /// Returns the desired routes of an endpoint's primary interface, which exclude an overlay's egress routes.
 fn routes(network: &Network, endpoint: &Endpoint) -> Vec<EndpointRoute> {
-    plan::routes(network, endpoint).into_iter().map(route).collect()
+    plan::routes(network, endpoint).into_iter().filter(|r| !plan::multicast::is_in_local_table(r)).map(route).collect()
 }
 
 fn route(planned: plan::Route) -> EndpointRoute {

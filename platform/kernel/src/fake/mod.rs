@@ -2,6 +2,7 @@
 
 mod fixture;
 mod lan;
+mod multicast;
 mod neighbors;
 mod network;
 mod overlay;
@@ -45,6 +46,7 @@ struct State {
     missing: BTreeSet<String>,
     watched: BTreeSet<u64>,
     watched_overlays: BTreeSet<u64>,
+    multicast: BTreeMap<u64, multicast::Overlay>,
     routes: BTreeMap<IpAddr, RouteTo>,
     answering: BTreeSet<IpAddr>,
     alternative_names: BTreeMap<String, LinkName>,
@@ -125,6 +127,7 @@ impl State {
         let links: Vec<_> =
             self.networks.get(&key).map(|network| network.links.keys().copied().collect()).unwrap_or_default();
         self.watched_overlays.remove(&key);
+        self.multicast.remove(&key);
         if self.watched.remove(&key) {
             self.publish(&KernelEvent::NamespaceGone(namespace_id(key)));
         }
@@ -401,6 +404,10 @@ impl Kernel for FakeKernel {
         let key = state.sandbox(overlay)?;
         state.watched_overlays.insert(key);
         Ok(())
+    }
+
+    fn multicast(&self) -> &dyn crate::Multicast {
+        self
     }
 
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {

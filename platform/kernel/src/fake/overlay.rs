@@ -206,7 +206,8 @@ impl State {
             link.port = Some(ObservedPort {
                 isolated: port.isolated,
                 learning: port.learns(),
-                flood: port.station.is_none(),
+                flood: port.floods(),
+                multicast_router: Some(port.multicast_router),
                 locked: Some(port.station.is_some()),
                 stations: port.station.into_iter().collect(),
             });

@@ -55,7 +55,7 @@ impl Drop for PacketSockets {
 }
 
 /// Drops `value` on a new thread, or on the calling thread if spawning fails.
-fn drop_in_background(value: impl Send + 'static) {
+pub(super) fn drop_in_background(value: impl Send + 'static) {
     let _ = thread::Builder::new().name("kernel-close".into()).spawn(move || drop(value));
 }
 
@@ -129,35 +129,40 @@ fn open(namespace: &Namespace, link: u32, traffic: Traffic) -> Result<OwnedFd, E
         }
         Traffic::DhcpClients => filter_dhcp_clients(&socket).map_err(failed)?,
     }
-    // SAFETY: both structs contain only integers, so all zeros is a valid value.
-    let (mut at, mut group): (libc::sockaddr_ll, libc::packet_mreq) = unsafe { (mem::zeroed(), mem::zeroed()) };
-    at.sll_family = libc::AF_PACKET as u16;
-    // Only ETH_P_ALL sockets receive frames before macvlan and ipvlan consume them (net/core/dev.c).
-    at.sll_protocol = (libc::ETH_P_ALL as u16).to_be();
-    at.sll_ifindex = link as i32;
+    bind(&socket, link).map_err(failed)?;
+    // SAFETY: the struct contains only integers, so all zeros is a valid value.
+    let mut group: libc::packet_mreq = unsafe { mem::zeroed() };
     // Replies to solicitations from the unspecified address go to the all-nodes group (RFC 4861 section 7.2.4).
     group.mr_ifindex = link as i32;
     group.mr_type = libc::PACKET_MR_MULTICAST as u16;
     group.mr_alen = 6;
     group.mr_address = [0x33, 0x33, 0, 0, 0, 1, 0, 0];
-    // SAFETY: the struct outlives the call and has the length given.
-    let bound =
-        unsafe { libc::bind(socket.as_raw_fd(), (&raw const at).cast(), mem::size_of_val(&at) as libc::socklen_t) };
-    if bound != 0 {
-        return Err(failed(io::Error::last_os_error()));
-    }
     set_option(&socket, libc::SOL_PACKET, libc::PACKET_ADD_MEMBERSHIP, &group).map_err(failed)?;
     Ok(socket)
 }
 
+/// Makes a packet socket receive the frames of `link`.
+pub(super) fn bind(socket: &OwnedFd, link: u32) -> io::Result<()> {
+    // SAFETY: the struct contains only integers, so all zeros is a valid value.
+    let mut at: libc::sockaddr_ll = unsafe { mem::zeroed() };
+    at.sll_family = libc::AF_PACKET as u16;
+    // Only ETH_P_ALL sockets receive frames before a bridge, macvlan or ipvlan consumes them (net/core/dev.c).
+    at.sll_protocol = (libc::ETH_P_ALL as u16).to_be();
+    at.sll_ifindex = link as i32;
+    // SAFETY: the struct outlives the call and has the length given.
+    let bound =
+        unsafe { libc::bind(socket.as_raw_fd(), (&raw const at).cast(), mem::size_of_val(&at) as libc::socklen_t) };
+    if bound == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Stops the socket from receiving outgoing frames. On a parent, those include frames from its macvlan links.
-fn ignore_outgoing(socket: &OwnedFd) -> io::Result<()> {
+pub(super) fn ignore_outgoing(socket: &OwnedFd) -> io::Result<()> {
     let yes: libc::c_int = 1;
     set_option(socket, libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &yes)
 }
 
 /// Sets a socket option. `T` must be the type that the kernel expects for it.
-fn set_option<T>(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: &T) -> io::Result<()> {
+pub(super) fn set_option<T>(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: &T) -> io::Result<()> {
     let length = mem::size_of::<T>() as libc::socklen_t;
     // SAFETY: the kernel copies the value, which outlives the call and has the length given.
     let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const *value).cast(), length) };
@@ -165,13 +170,13 @@ fn set_option<T>(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, valu
 }
 
 // Classic BPF opcodes (linux/bpf_common.h).
-const LOAD_HALF: u16 = 0x28;
-const LOAD_BYTE: u16 = 0x30;
+pub(super) const LOAD_HALF: u16 = 0x28;
+pub(super) const LOAD_BYTE: u16 = 0x30;
 const LOAD_HALF_INDEXED: u16 = 0x48;
 const LOAD_HEADER_LENGTH: u16 = 0xb1;
-const JUMP_EQUAL: u16 = 0x15;
+pub(super) const JUMP_EQUAL: u16 = 0x15;
 const JUMP_SET: u16 = 0x45;
-const RETURN: u16 = 0x06;
+pub(super) const RETURN: u16 = 0x06;
 
 /// Drops frames from other VLANs, which a socket on a trunk would receive with their tags stripped. VLAN ID 0 only
 /// carries a priority.
@@ -224,7 +229,7 @@ fn filter_dhcp_clients(socket: &OwnedFd) -> io::Result<()> {
 
 /// Attaches a classic BPF filter for the parent's own VLAN. Filtering happens in the kernel because a parent may
 /// receive millions of frames per second.
-fn attach_filter<const N: usize>(socket: &OwnedFd, program: [(u16, u8, u8, u32); N]) -> io::Result<()> {
+pub(super) fn attach_filter<const N: usize>(socket: &OwnedFd, program: [(u16, u8, u8, u32); N]) -> io::Result<()> {
     let instructions = DROP_OTHER_VLANS.into_iter().chain(program);
     let mut program: Vec<_> = instructions.map(|(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k }).collect();
     let filter = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };

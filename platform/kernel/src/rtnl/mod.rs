@@ -24,6 +24,7 @@ mod lan_prober;
 mod lan_socket;
 mod link_indexes;
 pub(crate) mod links;
+mod multicast;
 pub(crate) mod neighbors;
 mod nfnetlink;
 mod nft;
@@ -90,6 +91,7 @@ pub struct Rtnl {
     /// Serializes link changes. Threads would otherwise spin while they wait for the kernel's RTNL lock.
     link_changes: Mutex<()>,
     overlays: OverlaySockets,
+    snoopers: multicast::SnoopSockets,
     observer: counters::Observer,
     announcer: Announcer,
     temp_links: Arc<temp_link::TempLinks>,
@@ -132,8 +134,17 @@ impl Rtnl {
             link_indexes: link_indexes::LinkIndexes::default(),
             host,
         };
-        let (overlays, observer, temp_links, watcher) = Default::default();
-        Ok(Self { context: Arc::new(context), link_changes, overlays, observer, announcer, temp_links, watcher })
+        let (overlays, snoopers, observer, temp_links, watcher) = Default::default();
+        Ok(Self {
+            context: Arc::new(context),
+            link_changes,
+            overlays,
+            snoopers,
+            observer,
+            announcer,
+            temp_links,
+            watcher,
+        })
     }
 
     /// Returns the watcher, starting it on first use.
@@ -354,6 +365,10 @@ impl Kernel for Rtnl {
         let namespace = self.context.sandbox(overlay)?;
         self.overlays.record(overlay);
         self.watcher()?.watch_overlay(&namespace, &overlay.id)
+    }
+
+    fn multicast(&self) -> &dyn crate::Multicast {
+        self
     }
 
     fn install_filter(&self, filter: &Filter) -> Result<(), Error> {

@@ -65,14 +65,14 @@ fn header(bytes: &mut Vec<u8>, family: u8, link: u32, state: u16, flags: u8) {
     bytes.extend([flags, 0]);
 }
 
-fn attribute(bytes: &mut Vec<u8>, kind: u16, value: &[u8]) {
+pub(super) fn attribute(bytes: &mut Vec<u8>, kind: u16, value: &[u8]) {
     bytes.extend((4 + value.len() as u16).to_ne_bytes());
     bytes.extend(kind.to_ne_bytes());
     bytes.extend(value);
     bytes.resize(bytes.len().next_multiple_of(4), 0);
 }
 
-fn ip_attribute(bytes: &mut Vec<u8>, kind: u16, address: IpAddr) {
+pub(super) fn ip_attribute(bytes: &mut Vec<u8>, kind: u16, address: IpAddr) {
     match address {
         IpAddr::V4(address) => attribute(bytes, kind, &address.octets()),
         IpAddr::V6(address) => attribute(bytes, kind, &address.octets()),

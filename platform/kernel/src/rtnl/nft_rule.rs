@@ -137,6 +137,12 @@ pub(super) fn lookup(set: &str, from: u32, is_in: bool) -> Expression {
     ("lookup", Attributes::default().text(1, set).number(2, register(from)).number(5, u32::from(!is_in)))
 }
 
+/// Builds an expression that adds the key starting at register `from` to `set`. A full set ends the rule.
+pub(super) fn add_to_set(set: &str, from: u32) -> Expression {
+    // NFT_DYNSET_OP_ADD is 0.
+    ("dynset", Attributes::default().text(1, set).number(3, 0).number(4, register(from)))
+}
+
 /// Builds an expression that replaces the key starting at register `at` with its value in `map`. A missing key ends the
 /// rule.
 pub(super) fn map(map: &str, at: u32) -> Expression {

@@ -107,6 +107,7 @@ impl Rtnl {
     /// Closes all sockets that would keep the namespace alive.
     pub(super) fn close_sockets(&self, id: &NamespaceId) {
         self.overlays.close_sockets(id);
+        self.snoopers.close(id);
         self.context.link_indexes.remove_namespace(id);
         self.unwatch(id);
     }

@@ -9,7 +9,10 @@ use model::MacAddr;
 use netlink_packet_core::NlasIterator;
 use netlink_packet_route::{
     RouteNetlinkMessage,
-    link::{InfoBridgePort, InfoPortData, InfoPortKind, LinkAttribute, LinkInfo as Info, LinkMessage},
+    link::{
+        BridgeMulticastRouterType, InfoBridgePort, InfoPortData, InfoPortKind, LinkAttribute, LinkInfo as Info,
+        LinkMessage,
+    },
 };
 use plan::{LinkInfo, Neighbour, ObservedKind, ObservedPort, Port, Sysctl, SysctlFamily};
 
@@ -20,6 +23,7 @@ const IFLA_INFO_SLAVE_KIND: u16 = 4;
 const IFLA_INFO_SLAVE_DATA: u16 = 5;
 const IFLA_BRPORT_LEARNING: u16 = 8;
 const IFLA_BRPORT_UNICAST_FLOOD: u16 = 9;
+const IFLA_BRPORT_MULTICAST_ROUTER: u16 = 25;
 const IFLA_BRPORT_ISOLATED: u16 = 33;
 const IFLA_BRPORT_LOCKED: u16 = 39;
 const IFLA_INET_CONF: u16 = 1;
@@ -50,7 +54,11 @@ pub(super) fn set(socket: &mut Socket, link: u32, bridge: u32, port: &Port) -> R
     let flags = vec![
         InfoBridgePort::Isolated(port.isolated),
         InfoBridgePort::Learning(port.learns()),
-        InfoBridgePort::UnicastFlood(port.station.is_none()),
+        InfoBridgePort::UnicastFlood(port.floods()),
+        InfoBridgePort::MulticastRouter(match port.multicast_router {
+            true => BridgeMulticastRouterType::Permanent,
+            false => BridgeMulticastRouterType::TempQuery,
+        }),
         // Older kernels ignore this attribute.
         InfoBridgePort::Locked(port.station.is_some()),
     ];
@@ -122,6 +130,8 @@ fn read_port(info: &[u8]) -> Option<ObservedPort> {
         isolated: flag(IFLA_BRPORT_ISOLATED).unwrap_or_default(),
         learning: flag(IFLA_BRPORT_LEARNING).unwrap_or_default(),
         flood: flag(IFLA_BRPORT_UNICAST_FLOOD).unwrap_or_default(),
+        multicast_router: find(data, IFLA_BRPORT_MULTICAST_ROUTER)
+            .map(|value| value == [u8::from(BridgeMulticastRouterType::Permanent)]),
         locked: flag(IFLA_BRPORT_LOCKED),
         stations: Vec::new(),
     })

@@ -19,7 +19,7 @@ use std::path::Path;
 use testkit::{DnsServer, EtcdCluster, EtcdOptions, Host, Output, ServerLocation, TestDaemon, until};
 
 /// The name, driver, IPv4 flags and IPv6 flags of each network.
-const NETWORKS: [[&str; 4]; 6] = [
+const NETWORKS: [[&str; 4]; 7] = [
     [
         "lan",
         "macvlan",
@@ -30,6 +30,7 @@ const NETWORKS: [[&str; 4]; 6] = [
     ["secure", "overlay", "--subnet 10.8.0.0/24 -o encrypted", ""],
     ["reached", "overlay", "--subnet 10.7.0.0/24 -o host_access=true", ""],
     ["float", "overlay", "--subnet 10.5.0.0/24 -o floating_ips=10.5.0.100", ""],
+    ["cast", "overlay", "--subnet 10.6.0.0/24 -o multicast", ""],
     ["leased", "macvlan", "-o parent=eth0 -o dhcp", ""],
 ];
 

@@ -101,6 +101,7 @@ const FEATURES: &[Feature] = &[
     feature("Encrypted overlay", overlay::encrypted).options(&["encrypted"]),
     feature("Network policy on an overlay", overlay_policy::on_overlay),
     feature("Network policy on macvlan", overlay_policy::on_macvlan),
+    feature("Multicast on an overlay", overlay::multicast).options(&["multicast", "multicast_route"]),
     feature("Routers on an overlay", overlay::routers).options(&["routers"]),
     feature("Published ports on an overlay", overlay::published_ports),
     feature("Traffic statistics", traffic::statistics),

@@ -1,7 +1,8 @@
 //! Scenarios for overlays. Traffic between hosts does not depend on the runtime, and is covered by `runtimes::`.
 
 use super::scene::{ATTEMPT, Outcome, Scene, ensure};
-use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET, connects};
+use crate::fixtures::testbed::{Container, HOST_ADDRESS, INTERNET, connects};
+use crate::multicast::fixture::{join, send};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use testkit::{until, wait_for};
 
@@ -61,6 +62,32 @@ pub(super) fn static_peers(scene: &Scene<'_>) -> Outcome {
         ensure!(header[4..7] == [0, 0, 77], "the VXLAN header is {header:?}");
         scene.reset();
     }
+    Ok(())
+}
+
+/// weaveworks/weave#92 and #1741: sockets that select no interface use the overlay, unless its routes are turned off.
+pub(super) fn multicast(scene: &Scene<'_>) -> Outcome {
+    let assert_delivers = |from: &Container, to: &Container, destination: &str| {
+        let destination = destination.parse().unwrap();
+        let socket = to.netns.enter(|| join(destination, 5000)).unwrap();
+        until!({
+            from.netns.enter(|| send(destination, 5000, b"x")).unwrap();
+            socket.recv(&mut [0]).is_ok()
+        });
+    };
+    scene.network("app", "overlay", &format!("{SUBNET} --subnet=fd00:9::/64 --opt=multicast=true"))?;
+    let (web, db) = (scene.start("web", "app", "")?, scene.start("db", "app", "")?);
+    ["239.1.1.1", "255.255.255.255", "ff05::9"].iter().for_each(|destination| assert_delivers(&web, &db, destination));
+
+    scene.network("other", "overlay", "--subnet=10.8.0.0/24 --opt=multicast=true")?;
+    let cache = scene.start("cache", "other", "")?;
+    scene.runtime.connect("web", "other")?;
+    scene.runtime.disconnect("web", "app")?;
+    assert_delivers(&web, &cache, "239.1.1.1");
+
+    scene.network("manual", "overlay", "--subnet=10.7.0.0/24 --opt=multicast=true --opt=multicast_route=false")?;
+    let routes = scene.start("tool", "manual", "")?.route("224.0.0.0/4");
+    ensure!(routes.is_null() && !db.route("224.0.0.0/4").is_null(), "the multicast route is {routes}");
     Ok(())
 }
 

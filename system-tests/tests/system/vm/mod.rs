@@ -11,6 +11,7 @@ mod host_access;
 mod ipvlan;
 mod lab_fixtures;
 mod macvlan;
+mod multicast;
 mod policy;
 mod policy_ipvlan;
 mod trunk;

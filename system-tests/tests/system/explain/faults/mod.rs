@@ -30,7 +30,7 @@ fn container_firewall_and_service_faults_are_named() {
 
 #[test]
 fn overlay_faults_are_named() {
-    run(Runtime::Run, &["ov1", "ov2"], &[overlay::PLAIN]);
+    run(Runtime::Run, &["ov1", "ov2", "cast1", "cast2"], &[overlay::PLAIN, overlay::MULTICAST]);
 }
 
 #[test]

@@ -94,6 +94,23 @@ pub(super) const PLAIN: &[Fault] = &[
     },
 ];
 
+pub(super) const MULTICAST: &[Fault] = &[
+    Fault {
+        name: "the switch drops VXLAN on an overlay with multicast",
+        path: "cast1 cast2:80",
+        inject: &[Sh("switch", "drop bridge forward udp dport 4789")],
+        undo: &[Sh("switch", "undrop bridge")],
+        expect: fails("tunnel", "tunnel_blocked").showing(&["4789"]),
+    },
+    Fault {
+        name: "a rule on the bridge of an overlay with multicast",
+        path: "cast1 cast2:80",
+        inject: &[Sh("h2/cast", "drop bridge forward tcp dport 80")],
+        undo: &[Sh("h2/cast", "undrop bridge")],
+        expect: fails("firewall", "firewall_drop").at("h2").showing(&["bridge f c"]),
+    },
+];
+
 pub(super) const ENCRYPTED: &[Fault] = &[
     Fault {
         name: "the destination's host drops WireGuard",

@@ -1,0 +1,118 @@
+//! Broadcast and multicast on overlays (`-o multicast`). See `docs/decisions/multicast.md`.
+//!
+//! The sending host makes one unicast copy for each receiving host. The VXLAN device takes the receivers of a group
+//! from its multicast database (MDB), and those of all other frames from the all-zero entries of its FDB.
+
+mod members;
+mod snooper;
+
+pub use snooper::{Audience, QUERY_INTERVAL, Snooper};
+
+use crate::endpoint::metric;
+use crate::object::Route;
+use crate::overlay::link_local;
+use crate::peer_table::Peer;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use model::{Endpoint, Network, RouteSettings};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// RT_TABLE_LOCAL. The kernel looks there first, and puts a route to ff00::/8 there for every IPv6 interface.
+const LOCAL_TABLE: u32 = 255;
+
+/// The groups that stand for all groups without an entry of their own.
+pub const OTHER_GROUPS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
+
+/// An entry of an overlay's VXLAN device that sends a copy of some frames to one host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entry {
+    /// The group of an MDB entry, which can be one of [`OTHER_GROUPS`]. `None` is an all-zero FDB entry.
+    pub group: Option<IpAddr>,
+    /// The host's underlay address. The unspecified address discards the copy.
+    pub vtep: IpAddr,
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.group {
+            Some(group) => write!(f, "MDB entry for group {group} (VTEP {})", self.vtep),
+            None => write!(f, "flood entry (VTEP {})", self.vtep),
+        }
+    }
+}
+
+/// A change to the [`Entry`]s of a VXLAN device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EntryOp {
+    /// Adds the entry. Succeeds if it exists.
+    Add(Entry),
+    /// Removes the entry. Succeeds if it does not exist.
+    Delete(Entry),
+}
+
+/// Returns the operations that turn `observed` into `desired`. Additions come first, so that no member loses packets.
+pub fn delta(desired: &BTreeSet<Entry>, observed: &BTreeSet<Entry>) -> Vec<EntryOp> {
+    let missing = desired.difference(observed).copied().map(EntryOp::Add);
+    missing.chain(observed.difference(desired).copied().map(EntryOp::Delete)).collect()
+}
+
+/// Returns whether `group` goes to all hosts, whether or not they have members.
+///
+/// Many protocols use link-local groups without joining them (RFC 4541 section 2.1.2), and they must work even when no
+/// daemon has ever seen a report.
+pub fn is_flooded(group: IpAddr) -> bool {
+    match group {
+        IpAddr::V4(group) => matches!(group.octets(), [224, 0, 0, _]),
+        IpAddr::V6(group) => group.segments()[0] & 0xf <= 2,
+    }
+}
+
+/// Gives a remote IPv6 endpoint its link-local address, if `network` has multicast. Protocols such as mDNS send from
+/// that address and expect unicast replies.
+pub fn with_link_local(network: &Network, mut peer: Peer) -> Peer {
+    let address = link_local(peer.mac);
+    if network.settings.multicast && peer.addresses.iter().any(IpAddr::is_ipv6) && !peer.addresses.contains(&address) {
+        peer.addresses.push(address);
+    }
+    peer
+}
+
+/// Returns whether the endpoints of `network` get [`routes`].
+pub fn has_routes(network: &Network) -> bool {
+    network.settings.multicast && network.settings.multicast_route
+}
+
+/// Returns the routes for sockets that select no interface, which would otherwise use the egress interface.
+///
+/// The endpoints of a sandbox get different metrics, so the next one takes over when the preferred one is removed.
+pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
+    if !has_routes(network) {
+        return Vec::new();
+    }
+    let on_link = |destination: IpNet| {
+        let route = Route { destination, via: None, source: None, metric: None, settings: Default::default() };
+        Route { metric: metric(&route, endpoint), ..route }
+    };
+    let mut routes = Vec::new();
+    if endpoint.ep_iface.addr.is_some() {
+        routes.push(on_link(Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4).into()));
+        routes.push(on_link(Ipv4Net::from(Ipv4Addr::BROADCAST).into()));
+    }
+    if endpoint.ep_iface.addrv6.is_some() {
+        routes.push(Route {
+            // The kernel's own routes have the metric 256 (IP6_RT_PRIO_ADDRCONF).
+            metric: Some(1 + endpoint.route_metric.unwrap_or(endpoint.route_priority) % 255),
+            settings: RouteSettings { table: Some(LOCAL_TABLE), ..Default::default() },
+            ..on_link(Ipv6Net::new_assert(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0), 8).into())
+        });
+    }
+    let requested = || endpoint.routes.iter().flatten().filter(|requested| requested.settings.table.is_none());
+    routes.retain(|route| is_in_local_table(route) || !requested().any(|r| r.destination == route.destination));
+    routes
+}
+
+/// Returns whether `route` is the IPv6 one of [`routes`], which container runtimes have no way to express.
+pub fn is_in_local_table(route: &Route) -> bool {
+    route.settings.table == Some(LOCAL_TABLE) && route.destination.addr().is_multicast()
+}

@@ -1,0 +1,100 @@
+//! Implements [`Manager`] for multicast.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::links::apply_skipping_existing_routes;
+use crate::host::sandbox::SandboxLinks;
+use crate::managers::multicast::MulticastManager;
+use crate::managers::multicast::segment::{Scope, check_segment, clear_segment, sync_segment};
+use crate::managers::multicast::snoop::start_thread_if_needed;
+use crate::managers::overlay::flood_list::PeerObserver;
+use crate::managers::{Manager, Repair, SandboxNeed};
+use kernel::KernelEvent;
+use model::view::{Finding, MulticastMode, NetworkView};
+use model::{Endpoint, MacAddr, Network, NetworkId, Runtime};
+use plan::{LinkTag, Op, PeerKey};
+use std::sync::Arc;
+
+impl Manager for MulticastManager {
+    fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
+        *self.context.lock() = Arc::downgrade(cx);
+        *self.unstarted.lock() = Some(Arc::downgrade(&self));
+        start_thread_if_needed(&self, &self.segments.lock())
+    }
+
+    fn stop(&self) {
+        let cx = self.context.lock().upgrade();
+        cx.iter().for_each(|cx| cx.kernel.multicast().wake());
+    }
+
+    fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
+        let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
+        let has_route = plan::multicast::has_routes(network) && endpoint.ep_iface.addrv6.is_some();
+        if is_docker && has_route { SandboxNeed::Configure } else { SandboxNeed::None }
+    }
+
+    /// Adds the IPv6 route, because Docker adds routes only to the main table.
+    fn configure_sandbox(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        links: &SandboxLinks,
+    ) -> Result<(), Error> {
+        if !links.link.up {
+            return Ok(());
+        }
+        let routes = plan::multicast::routes(network, endpoint).into_iter().filter(plan::multicast::is_in_local_table);
+        let (tag, ops) = (LinkTag::of(endpoint.id.as_str()), routes.map(Op::AddRoute).collect());
+        let failed = Error::kernel("add the multicast route of endpoint", endpoint.display_name());
+        apply_skipping_existing_routes(cx, &links.netns, tag, ops).map(drop).map_err(failed)
+    }
+
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        match (previous.settings.multicast, network.settings.multicast) {
+            (_, true) => sync_segment(self, cx, &network.id, Scope::Everything),
+            (true, false) => clear_segment(self, cx, network),
+            (false, false) => Ok(()),
+        }
+    }
+
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        if let KernelEvent::PeerEntryGone { namespace, key: PeerKey::Fdb { mac: MacAddr([0, 0, 0, 0, 0, 0]), .. } } =
+            event
+        {
+            let segments = self.segments.lock();
+            let network = segments.iter().find(|(_, s)| s.namespace.id == *namespace).map(|(id, _)| id.clone());
+            drop(segments);
+            network.iter().for_each(|network| try_sync(self, cx, network, Scope::Everything));
+        }
+        Vec::new()
+    }
+
+    fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
+        if network.settings.multicast { sync_segment(self, cx, &network.id, Scope::Everything) } else { Ok(()) }
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, _endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        if network.settings.multicast { check_segment(self, cx, network) } else { Ok(Vec::new()) }
+    }
+
+    fn describe_network(&self, network: &Network, view: &mut NetworkView) {
+        let mode = |groups: &Option<usize>| if groups.is_some() { MulticastMode::Mdb } else { MulticastMode::Flood };
+        view.multicast = self.groups.lock().get(&network.id).map(mode);
+    }
+}
+
+impl PeerObserver for MulticastManager {
+    fn on_peers_changed(&self, cx: &Context, network: &NetworkId) {
+        let has_multicast = cx.registry.lock().networks.get(network).is_some_and(|n| n.settings.multicast);
+        if has_multicast || self.groups.lock().contains_key(network) {
+            try_sync(self, cx, network, Scope::Hosts);
+        }
+    }
+}
+
+fn try_sync(manager: &MulticastManager, cx: &Context, network: &NetworkId, scope: Scope) {
+    if let Err(error) = sync_segment(manager, cx, network, scope) {
+        tracing::warn!(network = network.short(), %error, "failed to update multicast forwarding; will retry");
+    }
+}

@@ -1,0 +1,198 @@
+//! The thread that reads IGMP and MLD reports, sends queries and programs the MDBs.
+
+use crate::Error;
+use crate::context::Context;
+use crate::managers::multicast::{MulticastManager, Segment, Snooping};
+use crate::managers::overlay::flood_list::with_peers;
+use kernel::SandboxPath;
+use model::{MacAddr, NamespaceId, NetworkId};
+use packet::membership::{Message, Query};
+use plan::multicast::{Audience, QUERY_INTERVAL, delta};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The minimum time between passes. It bounds the CPU time that containers can cause, and delays no new member,
+/// because the kernel floods the member's group in the meantime.
+const PASS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of group records in one pass that counts as an overload.
+const MAX_RECORDS_PER_PASS: usize = 16_384;
+
+/// How long an overlay floods after an error.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+const BROADCAST: MacAddr = MacAddr([0xff; 6]);
+
+/// Starts the thread when the first of `segments` needs it, so that other hosts do not pay for it.
+pub(super) fn start_thread_if_needed(
+    manager: &MulticastManager,
+    segments: &BTreeMap<NetworkId, Segment>,
+) -> Result<(), Error> {
+    let this = manager.unstarted.lock().take_if(|_| segments.values().any(|segment| segment.snooping.is_some()));
+    let Some((this, cx)) = this.and_then(|this| this.upgrade()).zip(manager.context.lock().upgrade()) else {
+        return Ok(());
+    };
+    let context = cx.clone();
+    cx.threads.spawn("multicast", move || run(&this, &context))
+}
+
+fn run(manager: &MulticastManager, cx: &Context) {
+    let mut ready = Vec::new();
+    while !cx.threads.is_stopping() {
+        let networks: Vec<NetworkId> = manager.segments.lock().keys().cloned().collect();
+        let deadline = networks.iter().filter_map(|network| serve(manager, cx, network, &ready)).min();
+        std::thread::sleep(PASS_INTERVAL);
+        let timeout = deadline.map(|deadline| deadline.saturating_sub(manager.epoch.elapsed()));
+        ready = cx.kernel.multicast().wait(timeout).unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to wait for membership reports; will retry");
+            Vec::new()
+        });
+    }
+}
+
+/// Does the pending work of one overlay, and returns when it next has some.
+fn serve(manager: &MulticastManager, cx: &Context, network: &NetworkId, ready: &[NamespaceId]) -> Option<Duration> {
+    let mut segments = manager.segments.lock();
+    let Segment { namespace, snooping, .. } = segments.get_mut(network)?;
+    let (state, now) = (snooping.as_mut()?, manager.epoch.elapsed());
+    let deadline = |state: &Snooping| match state.may_bypass || state.snooper.is_changed() {
+        true => Some(now),
+        false => state.snooper.deadline(),
+    };
+    if ready.contains(&namespace.id) || deadline(state).is_some_and(|deadline| deadline <= now) {
+        let mut pass = Pass { manager, cx, network, namespace, state, now };
+        if let Err(error) = pass.run() {
+            pass.fall_back(&error);
+        }
+        let groups = state.mdb.as_ref().map(|mdb| {
+            let groups = mdb.iter().filter_map(|entry| entry.group).filter(|group| group.is_multicast());
+            groups.collect::<BTreeSet<_>>().len()
+        });
+        manager.groups.lock().insert(network.clone(), groups);
+    }
+    deadline(state)
+}
+
+/// One round of work for one overlay.
+struct Pass<'a> {
+    manager: &'a MulticastManager,
+    cx: &'a Context,
+    network: &'a NetworkId,
+    namespace: &'a SandboxPath,
+    state: &'a mut Snooping,
+    now: Duration,
+}
+
+impl Pass<'_> {
+    fn run(&mut self) -> Result<(), kernel::Error> {
+        let kernel = self.cx.kernel.multicast();
+        if self.state.mdb.is_none() && self.state.snooper.is_listening(self.now) {
+            // The socket is closed during a pause.
+            kernel.start_snooping(self.namespace)?;
+        }
+        // The socket gets a report just before the rules do, so look at their sets once more in the next pass.
+        self.state.may_bypass = self.read_reports()?;
+        self.send_queries();
+        self.update_mdb()?;
+        if self.state.mdb.is_some() && kernel.resume_mdb(self.namespace)? {
+            // This has also ended the bypass for any report that arrived after the others were read.
+            self.state.may_bypass |= self.read_reports()?;
+            self.update_mdb()?;
+        }
+        if !self.state.snooper.is_listening(self.now) {
+            kernel.stop_snooping(&self.namespace.id);
+        }
+        Ok(())
+    }
+
+    /// Floods all groups after `error`, and schedules a new start.
+    fn fall_back(&mut self, error: &kernel::Error) {
+        tracing::warn!(network = self.network.short(), %error, "failed to track multicast members; will retry");
+        let kernel = self.cx.kernel.multicast();
+        kernel.stop_snooping(&self.namespace.id);
+        self.state.snooper.relearn(self.now + RETRY_DELAY);
+        self.state.may_bypass = false;
+        self.state.mdb = self.state.snooper.entries(self.now, |_| None);
+        // This fails if the rules are missing, but their repair also bypasses the MDB.
+        let _ = kernel.bypass_mdb(self.namespace);
+    }
+
+    /// Passes the queued messages to the snooper, and returns whether there were any.
+    fn read_reports(&mut self) -> Result<bool, kernel::Error> {
+        let snooped = self.cx.kernel.multicast().receive(&self.namespace.id)?;
+        let (snooper, now, mut records) = (&mut self.state.snooper, self.now, 0);
+        for message in snooped.frames.iter().filter_map(|frame| Message::parse(frame)) {
+            match message {
+                Message::Query => snooper.handle_query(now),
+                Message::Report { .. } if records > MAX_RECORDS_PER_PASS => break,
+                Message::Report { station, groups } => {
+                    self.manager.reports.fetch_add(1, Ordering::Relaxed);
+                    records += groups.len();
+                    let host = with_peers(&self.manager.overlay, self.network, |peers| peers.vtep_of(station));
+                    for (group, joins) in groups {
+                        snooper.handle_report(now, station, group, joins, host.is_some());
+                    }
+                }
+            }
+        }
+        if snooped.overflowed || records > MAX_RECORDS_PER_PASS {
+            tracing::warn!(network = self.network.short(), "too many membership reports; flooding all multicast");
+            snooper.overload(now);
+        }
+        Ok(!snooped.frames.is_empty())
+    }
+
+    fn send_queries(&mut self) {
+        let queries = self.state.snooper.poll(self.now);
+        if queries.is_empty() {
+            return;
+        }
+        let (source, local) = {
+            let registry = self.cx.registry.lock();
+            let endpoints = registry.endpoints.on(self.network).into_iter().filter_map(|e| e.ep_iface.mac);
+            let local: Vec<MacAddr> =
+                endpoints.chain(plan::host_access_mac(registry.host_addresses(self.network))).collect();
+            let Some(network) = registry.networks.get(self.network) else { return };
+            (plan::overlay::bridge_mac(network), local)
+        };
+        let (mut frames, mut queried) = (Vec::new(), BTreeSet::new());
+        for (audience, response_time) in queries {
+            let query = Query { source, response_time, interval: QUERY_INTERVAL };
+            let Audience::NewHost(vtep) = audience else {
+                // A bridge that sees a query to a multicast MAC address starts to deliver groups only to its members'
+                // ports. That is not worth it for IPv6, where one lost report would break neighbor discovery.
+                frames.extend([query.igmp(Query::ALL_SYSTEMS), query.mld(BROADCAST)]);
+                continue;
+            };
+            let remote: Vec<MacAddr> = with_peers(&self.manager.overlay, self.network, |peers| {
+                peers.iter().filter(|(_, peer)| peer.vtep == vtep).map(|(_, peer)| peer.mac).collect()
+            });
+            let stations = local.iter().copied().chain(remote).filter(|station| queried.insert(*station));
+            frames.extend(stations.flat_map(|station| [query.igmp(station), query.mld(station)]));
+        }
+        self.cx.kernel.multicast().send(&self.namespace.id, &frames);
+    }
+
+    fn update_mdb(&mut self) -> Result<(), kernel::Error> {
+        let (kernel, Snooping { snooper, mdb, .. }) = (self.cx.kernel.multicast(), &mut *self.state);
+        if !snooper.is_changed() {
+            return Ok(());
+        }
+        let now = self.now;
+        let desired =
+            with_peers(&self.manager.overlay, self.network, |peers| snooper.entries(now, |m| peers.vtep_of(m)));
+        match (&desired, mdb.take()) {
+            (Some(desired), Some(current)) => kernel.update_entries(self.namespace, &delta(desired, &current))?,
+            (Some(desired), None) => {
+                let mut observed = kernel.entries(self.namespace)?;
+                observed.retain(|entry| entry.group.is_some());
+                kernel.update_entries(self.namespace, &delta(desired, &observed))?;
+            }
+            (None, Some(_)) => kernel.bypass_mdb(self.namespace)?,
+            (None, None) => {}
+        }
+        *mdb = desired;
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! Reads and changes the MDB and the all-zero FDB entries of an overlay's VXLAN device.
+//!
+//! netlink-packet-route has no MDB messages, so they are encoded here (linux/if_bridge.h and
+//! drivers/net/vxlan/vxlan_mdb.c).
+
+use crate::Error;
+use crate::rtnl::{
+    kinds::address,
+    neighbors::{self, Change, RTM_NEWNEIGH, Table, attribute, ip_attribute},
+    observe,
+    peers::BATCH_SIZE,
+    ports::find,
+    socket::{NetlinkError, Socket},
+};
+use model::MacAddr;
+use netlink_packet_core::{NLA_F_NESTED, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REPLACE, NetlinkSerializable, NlasIterator};
+use packet::ethertype;
+use plan::multicast::{Entry, EntryOp};
+use plan::overlay::VXLAN;
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr},
+};
+
+const RTM_NEWMDB: u16 = 84;
+const RTM_DELMDB: u16 = 85;
+const RTM_GETMDB: u16 = 86;
+
+// Attributes of requests.
+const MDBA_SET_ENTRY: u16 = 1;
+const MDBA_SET_ENTRY_ATTRS: u16 = 2;
+const MDBE_ATTR_DST: u16 = 5;
+
+// Attributes of dumps.
+const MDBA_MDB: u16 = 1;
+const MDBA_MDB_EATTR_SOURCE: u16 = 4;
+const MDBA_MDB_EATTR_DST: u16 = 6;
+
+const MDB_PERMANENT: u8 = 1;
+
+/// The lengths of `br_port_msg` and `br_mdb_entry`.
+const HEADER_LEN: usize = 8;
+const ENTRY_LEN: usize = 28;
+
+/// The MAC address of the FDB entries for frames that match no other entry.
+const ALL_ZEROS: MacAddr = MacAddr([0; 6]);
+
+/// A request to dump the MDBs of all devices. The kernel cannot filter it.
+struct GetAll;
+
+impl NetlinkSerializable for GetAll {
+    fn message_type(&self) -> u16 {
+        RTM_GETMDB
+    }
+
+    fn buffer_len(&self) -> usize {
+        HEADER_LEN
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        buffer.copy_from_slice(&header(0));
+    }
+}
+
+fn header(link: u32) -> [u8; HEADER_LEN] {
+    let [a, b, c, d] = link.to_ne_bytes();
+    [libc::AF_BRIDGE as u8, 0, 0, 0, a, b, c, d]
+}
+
+/// Probes for the MDB by deleting an entry that cannot exist. Older kernels accept such requests only for bridges.
+pub(super) fn has_mdb(socket: &mut Socket) -> Result<bool, NetlinkError> {
+    let link = observe::index(socket, VXLAN)?;
+    let absent = Entry { group: Some(Ipv4Addr::new(239, 0, 0, 0).into()), vtep: Ipv4Addr::UNSPECIFIED.into() };
+    let mut errno = libc::ENOENT;
+    socket.batch(&[EntryOp::Delete(absent)], |op, bytes| write(op, link, bytes), |_, error| errno = error.errno)?;
+    Ok(errno == libc::ENOENT)
+}
+
+pub(super) fn list(socket: &mut Socket) -> Result<BTreeSet<Entry>, NetlinkError> {
+    let link = observe::index(socket, VXLAN)?;
+    let read_flood = |kind, payload: &[u8]| {
+        let entry = neighbors::read(payload).filter(|entry| kind == RTM_NEWNEIGH && entry.link == link && entry.own)?;
+        Some(Entry { group: None, vtep: entry.address.filter(|_| entry.mac == Some(ALL_ZEROS))? })
+    };
+    let flood = socket.dump(neighbors::get_all(Table::Fdb, link), read_flood)?;
+    let groups = match socket.dump(GetAll, |_, payload| read_mdb(payload, link)) {
+        // An older kernel without IGMP snooping has no MDB at all.
+        Err(error) if error.errno == libc::EOPNOTSUPP => Vec::new(),
+        groups => groups?,
+    };
+    Ok(flood.into_iter().chain(groups.into_iter().flatten()).collect())
+}
+
+/// Parses one message of a dump, which has an attribute per group, and in it one per destination.
+fn read_mdb(payload: &[u8], link: u32) -> Option<Vec<Entry>> {
+    let attributes = payload.strip_prefix(&header(link))?;
+    let mut entries = Vec::new();
+    for group in NlasIterator::new(find(attributes, MDBA_MDB)?).map_while(Result::ok) {
+        entries.extend(NlasIterator::new(group.value()).map_while(Result::ok).filter_map(|i| read_entry(i.value())));
+    }
+    Some(entries)
+}
+
+/// Parses a `br_mdb_entry` and the attributes that follow it. Skips source-specific entries, which only an
+/// administrator creates.
+fn read_entry(info: &[u8]) -> Option<Entry> {
+    let (entry, attributes) = info.split_at_checked(ENTRY_LEN)?;
+    let length = if entry.get(24..26)? == ethertype::IPV4.to_be_bytes() { 4 } else { 16 };
+    let (group, vtep) = (address(entry.get(8..8 + length)?)?, address(find(attributes, MDBA_MDB_EATTR_DST)?)?);
+    find(attributes, MDBA_MDB_EATTR_SOURCE).is_none().then_some(Entry { group: Some(group), vtep })
+}
+
+pub(super) fn update(socket: &mut Socket, ops: &[EntryOp]) -> Result<(), Error> {
+    let failed = |error: NetlinkError| error.with_op(format!("update the FDB and MDB of {VXLAN}"));
+    let link = observe::index(socket, VXLAN).map_err(failed)?;
+    let mut first = None;
+    for batch in ops.chunks(BATCH_SIZE) {
+        let record = |index: usize, error: NetlinkError| match batch.get(index) {
+            Some(EntryOp::Add(entry)) => _ = first.get_or_insert_with(|| error.with_op(format!("add {entry}"))),
+            Some(EntryOp::Delete(entry)) if error.errno != libc::ENOENT => {
+                first.get_or_insert_with(|| error.with_op(format!("delete {entry}")));
+            }
+            _ => {}
+        };
+        socket.batch(batch, |op, bytes| write(op, link, bytes), record).map_err(failed)?;
+    }
+    first.map_or(Ok(()), Err)
+}
+
+/// Appends the message body for `op` to `bytes`, and returns the message type and flags.
+fn write(op: &EntryOp, link: u32, bytes: &mut Vec<u8>) -> (u16, u16) {
+    match *op {
+        EntryOp::Add(Entry { group: None, vtep }) => {
+            let (kind, _) = neighbors::write(&Change::PutFdb { link, mac: ALL_ZEROS, vtep }, bytes);
+            (kind, NLM_F_CREATE | NLM_F_APPEND)
+        }
+        EntryOp::Delete(Entry { group: None, vtep }) => {
+            neighbors::write(&Change::DeleteFdb { link, mac: ALL_ZEROS, vtep }, bytes)
+        }
+        EntryOp::Add(Entry { group: Some(group), vtep }) => {
+            write_mdb(link, group, vtep, bytes);
+            (RTM_NEWMDB, NLM_F_CREATE | NLM_F_REPLACE)
+        }
+        EntryOp::Delete(Entry { group: Some(group), vtep }) => {
+            write_mdb(link, group, vtep, bytes);
+            (RTM_DELMDB, 0)
+        }
+    }
+}
+
+fn write_mdb(link: u32, group: IpAddr, vtep: IpAddr, bytes: &mut Vec<u8>) {
+    let (address, protocol) = match group {
+        IpAddr::V4(group) => ([&group.octets()[..], &[0; 12]].concat(), ethertype::IPV4),
+        IpAddr::V6(group) => (group.octets().to_vec(), ethertype::IPV6),
+    };
+    let entry = [&link.to_ne_bytes()[..], &[MDB_PERMANENT, 0, 0, 0], &address, &protocol.to_be_bytes(), &[0; 2]];
+    let mut destination = Vec::new();
+    ip_attribute(&mut destination, MDBE_ATTR_DST, vtep);
+    bytes.extend(header(link));
+    attribute(bytes, MDBA_SET_ENTRY, &entry.concat());
+    attribute(bytes, MDBA_SET_ENTRY_ATTRS | NLA_F_NESTED, &destination);
+}
