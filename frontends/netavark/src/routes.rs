@@ -90,14 +90,17 @@ fn metric(attachment: &Attachment) -> Result<u32, String> {
     Ok(DEFAULT_ROUTE_METRIC - number.filter(|number| *number < DEFAULT_ROUTE_METRIC).unwrap_or(0))
 }
 
-/// Parses the `no_default_route` option.
+/// Parses the `no_default_route` option, which Podman's own drivers read with Go's `strconv.ParseBool`.
 fn is_without_default_route(network: &Network) -> Result<bool, String> {
-    match network.options.as_ref().and_then(|options| options.get(NO_DEFAULT_ROUTE)).map(String::as_str) {
-        None | Some("" | "0" | "false") => Ok(false),
-        Some("1" | "true") if driver(&network.driver) == Some(DriverKind::Overlay) => {
+    let Some(text) = network.options.as_ref().and_then(|options| options.get(NO_DEFAULT_ROUTE)) else {
+        return Ok(false);
+    };
+    match text.to_ascii_lowercase().as_str() {
+        "" | "0" | "f" | "false" => Ok(false),
+        "1" | "t" | "true" if driver(&network.driver) == Some(DriverKind::Overlay) => {
             Err(format!("overlay networks do not support option {NO_DEFAULT_ROUTE}; hint: use --internal instead"))
         }
-        Some("1" | "true") => Ok(true),
-        Some(text) => Err(format!("option {NO_DEFAULT_ROUTE}: expected true or false, got {text:?}")),
+        "1" | "t" | "true" => Ok(true),
+        _ => Err(format!("option {NO_DEFAULT_ROUTE}: expected true or false, got {text:?}")),
     }
 }

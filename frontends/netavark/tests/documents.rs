@@ -68,7 +68,10 @@ fn route_and_ipam_options_are_translated_or_rejected() {
     assert_eq!(requested("trunkline-macvlan", json!({}), "eth1").unwrap(), (Some(98), None));
     assert_eq!(requested("trunkline-overlay", json!({}), "lan").unwrap(), (Some(99), None));
     assert_eq!(requested("trunkline-macvlan", json!({ "metric": "70" }), "eth1").unwrap(), (Some(70), None));
-    assert_eq!(requested("trunkline-macvlan", json!({ "no_default_route": "1" }), "eth0").unwrap().1, Some(Vec::new()));
+    for value in ["1", "true", "True", "T"] {
+        let (_, routes) = requested("trunkline-macvlan", json!({ "no_default_route": value }), "eth0").unwrap();
+        assert_eq!(routes, Some(Vec::new()), "{value}");
+    }
     assert!(requested("trunkline-overlay", json!({ "no_default_route": "1" }), "eth0").is_err());
     assert!(requested("trunkline-macvlan", json!({ "metric": "low" }), "eth0").is_err());
     let driver = |driver: &str, subnets: Value| {

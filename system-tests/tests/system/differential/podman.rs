@@ -81,7 +81,8 @@ pub(super) const SUITE: Suite = Suite {
         &[LAN, network("--route=203.0.113.0/24,blackhole").since(6)],
         &[LAN, network("--subnet=192.168.3.0/24")],
         &[LAN, network("-o mode=passthru").provides("passthru-mac"), container("--mac-address=02:00:00:00:00:77")],
-        &[LAN, container("--network=lan:ip=192.168.1.77,ip=192.168.1.78")],
+        // Before version 6, Podman's own driver assigns only one of the addresses.
+        &[LAN, container("--network=lan:ip=192.168.1.77,ip=192.168.1.78").since(6)],
         &[LAN, container("--ip=192.168.1.254").provides("address-in-use")],
         &[LAN, container("--ip=192.168.9.77").provides("invalid")],
         &[network("--label=tier=lan")],
