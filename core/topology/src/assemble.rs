@@ -3,7 +3,7 @@
 use crate::findings::add_unique;
 use crate::map::{Attachment, Endpoint, Host, HostEvent, Network, Store, Topology};
 use crate::report::{Inventory, Report};
-use model::view::{HostView, StoreState};
+use model::view::{HostView, MulticastMode, StoreState};
 use model::{DriverKind, HostId, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,7 +143,17 @@ fn attachments(sources: &Sources<'_>, network: &Network, users: &BTreeSet<(&Netw
     let with_access: BTreeSet<&HostId> = reserved.filter_map(|reserved| reserved.host.as_ref()).collect();
     let is_user = |id: &HostId| !sources.clustered || users.contains(&(&network.id, id)) || with_access.contains(id);
     let hosts = sources.hosts.iter().filter(|(host, _)| is_user(&host.id));
-    hosts.map(|(host, reply)| Attachment { host: host.id.clone(), interface: carrier(network, *reply) }).collect()
+    let attachment = |(host, reply): &(&HostView, Reply<'_>)| Attachment {
+        host: host.id.clone(),
+        interface: carrier(network, *reply),
+        multicast: multicast_mode(network, *reply),
+    };
+    hosts.map(attachment).collect()
+}
+
+fn multicast_mode(network: &Network, reply: Reply<'_>) -> Option<MulticastMode> {
+    let Reply::Report(report) = reply else { return None };
+    report.inventory.networks.iter().find(|own| own.id == network.id)?.hosts.first()?.multicast
 }
 
 /// Returns the name of the interface that carries `network` on a host.

@@ -2,8 +2,10 @@
 
 use crate::subnet::Subnet;
 use ipnet::IpNet;
-use model::view::{Event, HostState, StoreState};
-use model::{DriverKind, EndpointId, FindingCode, HostId, MacAddr, NetworkId, PublishedPorts, Runtime, Timestamp, Vni};
+use model::view::{EndpointPolicy, Event, HostState, MulticastMode, StoreState};
+use model::{
+    Bandwidth, DriverKind, EndpointId, FindingCode, HostId, MacAddr, NetworkId, PublishedPorts, Runtime, Timestamp, Vni,
+};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -118,6 +120,15 @@ pub struct Network {
     pub dns_servers: Vec<IpAddr>,
     /// Configured MTU in bytes. Null if it is derived from the parent or underlay interface.
     pub mtu: Option<u32>,
+    /// Whether hosts have their own addresses on the network. The subnets list them as reserved.
+    #[serde(default)]
+    pub host_access: bool,
+    /// Whether an overlay carries broadcast and multicast between hosts.
+    #[serde(default)]
+    pub multicast: bool,
+    /// The default bandwidth limits of each endpoint.
+    #[serde(default)]
+    pub bandwidth: Bandwidth,
     /// Subnets and their usage.
     pub subnets: Vec<Subnet>,
     /// The hosts that have an endpoint or a host-access address on the network. A standalone host is always listed.
@@ -135,6 +146,8 @@ pub struct Attachment {
     /// Name of the parent interface, or of an overlay's underlay interface. It may be missing from the host's
     /// `interfaces`.
     pub interface: Option<String>,
+    /// How the host forwards multicast. Null if multicast is off, or the host has not reported it.
+    pub multicast: Option<MulticastMode>,
 }
 
 /// The attachment of a container to a network.
@@ -163,6 +176,14 @@ pub struct Endpoint {
     pub mtu: Option<u32>,
     /// Ports published on the host.
     pub published: Vec<PublishedPorts>,
+    /// The network's floating IPs that the endpoint holds.
+    #[serde(default)]
+    pub floating_ips: Vec<IpAddr>,
+    /// Bandwidth limits, including those inherited from the network.
+    #[serde(default)]
+    pub bandwidth: Bandwidth,
+    /// The network policies that select the endpoint. Null if there are none, or its host has not reported them.
+    pub policy: Option<EndpointPolicy>,
     /// Creation time.
     pub created: Timestamp,
     /// Problems of the endpoint.

@@ -1,6 +1,6 @@
 //! The parts of the topology that one host knows.
 
-use crate::map::{Endpoint, Finding, Interface, Network};
+use crate::map::{Attachment, Endpoint, Finding, Interface, Network};
 use crate::subnet::Subnet;
 use model::HostId;
 use model::view::{self, EndpointView, Event, Health, NetworkView};
@@ -24,7 +24,7 @@ pub struct Report {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inventory {
-    /// The networks, without their `hosts`.
+    /// The networks. Their `hosts` contain only the reporting host, and only if it forwards multicast.
     pub networks: Vec<Network>,
     /// The endpoints.
     pub endpoints: Vec<Endpoint>,
@@ -41,6 +41,7 @@ impl Inventory {
 }
 
 fn network(observer: &HostId, view: &NetworkView) -> Network {
+    let own = |mode| Attachment { host: observer.clone(), interface: None, multicast: Some(mode) };
     Network {
         id: view.id.clone(),
         name: view.name.clone(),
@@ -52,8 +53,11 @@ fn network(observer: &HostId, view: &NetworkView) -> Network {
         dhcp: view.settings.dhcp,
         dns_servers: view.name_servers.clone(),
         mtu: view.settings.mtu,
+        host_access: view.settings.host_access,
+        multicast: view.settings.multicast,
+        bandwidth: view.settings.bandwidth,
         subnets: view.subnets.iter().map(|usage| Subnet::new(observer, view, usage)).collect(),
-        hosts: Vec::new(),
+        hosts: view.multicast.into_iter().map(own).collect(),
         findings: health_findings(observer, "network", &view.name, &view.health),
     }
 }
@@ -72,6 +76,9 @@ fn endpoint(observer: &HostId, view: &EndpointView) -> Endpoint {
         interface: view.link.clone(),
         mtu: view.mtu,
         published: view.published.clone(),
+        floating_ips: view.floating_ips.clone(),
+        bandwidth: view.bandwidth,
+        policy: view.policy.clone(),
         created: view.created,
         findings: health_findings(observer, "endpoint", &view.name, &view.health),
     }

@@ -36,6 +36,9 @@ fn network(parent: &str, in_use: u128) -> Network {
         dhcp: false,
         dns_servers: vec![],
         mtu: None,
+        host_access: false,
+        multicast: false,
+        bandwidth: model::Bandwidth::default(),
         subnets: vec![subnet],
         hosts: vec![],
         findings: vec![],
@@ -55,6 +58,9 @@ fn endpoint(id: u8, name: &str, host: u8) -> Endpoint {
         interface: None,
         mtu: None,
         published: vec![],
+        floating_ips: vec![],
+        bandwidth: model::Bandwidth::default(),
+        policy: None,
         created: Timestamp(0),
         findings: vec![],
     }
@@ -108,7 +114,7 @@ fn usage_and_parent_come_from_the_host_that_uses_the_network() {
         of_reports(&[report(network("eth0", 2), vec![]), report(network("ens3", 3), vec![endpoint(1, "db", 1)])]);
     let network = &topology.networks[0];
     assert_eq!((network.subnets[0].in_use, network.subnets[0].available), (3, 253));
-    assert_eq!(network.hosts, [Attachment { host: host_id(1), interface: Some("ens3".into()) }]);
+    assert_eq!(network.hosts, [Attachment { host: host_id(1), interface: Some("ens3".into()), multicast: None }]);
     assert!(!topology.partial);
 }
 

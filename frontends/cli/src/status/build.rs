@@ -1,7 +1,7 @@
 //! Arranges the topology as a tree, with each problem on the entry that it concerns.
 
-use super::pool;
 use super::tree::{Kind, Node, Problem};
+use super::{features, pool};
 use crate::style::{Line, Tone};
 use model::view::{self, HostState, MemberView};
 use model::{FindingCode, HostId, NetworkId};
@@ -153,10 +153,7 @@ impl<'a> Builder<'a> {
                 owner.problems.push(problem);
             }
         }
-        let reserved = network.subnets.iter().flat_map(|subnet| &subnet.reserved);
-        for access in reserved.filter(|reserved| reserved.host.as_ref() == Some(&host.id)) {
-            node.detail(Tone::Dim, format!("host access {}", access.address));
-        }
+        features::add_host_details(&mut node, network, &host.id);
         let endpoints = self.endpoints.get(&(&host.id, &network.id)).map_or(&[][..], Vec::as_slice);
         let first_address = |e: &&Endpoint| e.addresses.first().map_or(0, |first| first.addr().to_string().len());
         let address_width = endpoints.iter().map(first_address).max().unwrap_or(0);
@@ -171,6 +168,7 @@ impl<'a> Builder<'a> {
         node.detail(Tone::Plain, format!("{}{traits}", network.driver));
         let addresses = self.addresses.get(&network.id).map_or(&[][..], Vec::as_slice);
         node.details.extend(network.subnets.iter().map(|subnet| pool::usage(network, subnet, addresses)));
+        features::add_network_details(&mut node, network);
         node
     }
 
@@ -182,6 +180,7 @@ impl<'a> Builder<'a> {
             node.detail(Tone::Dim, runtime.to_string());
         }
         endpoint.published.iter().for_each(|ports| node.detail(Tone::Dim, ports.to_string()));
+        features::add_endpoint_details(&mut node, endpoint);
         node.problems = endpoint.findings.iter().map(|finding| self.problem(finding, None)).collect();
         node
     }

@@ -4,6 +4,7 @@
 //! [draws](tree) it below the [`summary`].
 
 mod build;
+mod features;
 mod fold;
 mod pool;
 mod summary;

@@ -99,6 +99,36 @@ fn healthy_cluster() {
 }
 
 #[test]
+fn features_are_shown_where_they_apply() {
+    let mut all = small();
+    let backend = &mut all["networks"][0];
+    (backend["multicast"], backend["bandwidth"]) = (json!(true), json!({"ingress": {"rate": 100_000_000}}));
+    (backend["hosts"][0]["multicast"], backend["hosts"][1]["multicast"]) = (json!("mdb"), json!("flood"));
+    backend["subnets"][0]["reserved"] = json!([
+        {"address": "10.9.0.50", "purpose": "host_access", "host": id(2)},
+        {"address": "10.9.0.100", "purpose": "floating", "name": "api", "host": id(1)},
+    ]);
+    let api = &mut all["endpoints"][0];
+    (api["floating_ips"], api["bandwidth"]) = (json!(["10.9.0.100"]), json!({"egress": {"rate": 1_500_000}}));
+    api["policy"] = json!({"policies": ["web"], "ingress": true, "egress": false, "unprotected": ["eth2"]});
+    let text = show(&all, &Selection::default());
+    let (first, second) = text.split_once("✓ h2").unwrap();
+    for (detail, expected) in [
+        ("default limit in 100mbit", (true, true)),
+        ("floating 10.9.0.100 on api", (true, true)),
+        ("multicast: to members", (true, false)),
+        ("multicast: flooded", (false, true)),
+        ("host access", (false, true)),
+        ("holds 10.9.0.100", (true, false)),
+        ("limit out 1.5mbit", (true, false)),
+        ("ingress policy: web", (true, false)),
+        ("unprotected: eth2", (true, false)),
+    ] {
+        assert_eq!((first.contains(detail), second.contains(detail)), expected, "{detail} in:\n{text}");
+    }
+}
+
+#[test]
 fn each_problem_is_shown_once_in_place() {
     let mut all = small();
     let blocked = "VXLAN packets from h1 (10.0.0.1) do not reach h2 (10.0.0.2)";

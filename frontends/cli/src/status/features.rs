@@ -1,0 +1,63 @@
+//! Describes the optional features of networks and containers in the tree.
+
+use super::tree::Node;
+use crate::style::{Tone, truncate};
+use model::HostId;
+use model::view::MulticastMode;
+use topology::{Endpoint, Network, Purpose, Reserved};
+
+/// The maximum width of a name or a list of names, in columns.
+const MAX_NAMES: usize = 36;
+/// The maximum number of floating IPs that are listed for a network.
+const MAX_FLOATING: usize = 4;
+
+fn reserved(network: &Network, purpose: Purpose) -> impl Iterator<Item = &Reserved> {
+    network.subnets.iter().flat_map(|subnet| &subnet.reserved).filter(move |reserved| reserved.purpose == purpose)
+}
+
+/// Adds the settings that are the same on all hosts.
+pub(super) fn add_network_details(node: &mut Node, network: &Network) {
+    if !network.bandwidth.is_empty() {
+        node.detail(Tone::Dim, format!("default limit {}", network.bandwidth));
+    }
+    for floating in reserved(network, Purpose::Floating).take(MAX_FLOATING) {
+        let holder =
+            floating.name.as_ref().map(|name| format!(" on {}", truncate(name, MAX_NAMES))).unwrap_or_default();
+        node.detail(Tone::Dim, format!("floating {}{holder}", floating.address));
+    }
+    if let more @ 1.. = reserved(network, Purpose::Floating).skip(MAX_FLOATING).count() {
+        node.detail(Tone::Dim, format!("and {more} more"));
+    }
+}
+
+/// Adds the state of a network on one host.
+pub(super) fn add_host_details(node: &mut Node, network: &Network, host: &HostId) {
+    for access in reserved(network, Purpose::HostAccess).filter(|access| access.host.as_ref() == Some(host)) {
+        node.detail(Tone::Dim, format!("host access {}", access.address));
+    }
+    match network.hosts.iter().find(|attachment| attachment.host == *host).and_then(|attachment| attachment.multicast) {
+        Some(MulticastMode::Mdb) => node.detail(Tone::Dim, "multicast: to members"),
+        Some(MulticastMode::Flood) => node.detail(Tone::Dim, "multicast: flooded"),
+        None if network.multicast => node.detail(Tone::Dim, "multicast"),
+        None => {}
+    }
+}
+
+pub(super) fn add_endpoint_details(node: &mut Node, endpoint: &Endpoint) {
+    endpoint.floating_ips.iter().for_each(|address| node.detail(Tone::Plain, format!("holds {address}")));
+    if !endpoint.bandwidth.is_empty() {
+        node.detail(Tone::Dim, format!("limit {}", endpoint.bandwidth));
+    }
+    let Some(policy) = &endpoint.policy else { return };
+    let directions = match (policy.ingress, policy.egress) {
+        (true, false) => "ingress ",
+        (false, true) => "egress ",
+        _ => "",
+    };
+    // A container whose identity is unknown is isolated without being selected.
+    let names = if policy.policies.is_empty() { "isolated".to_owned() } else { policy.policies.join(", ") };
+    node.detail(Tone::Dim, format!("{directions}policy: {}", truncate(&names, MAX_NAMES)));
+    if !policy.unprotected.is_empty() {
+        node.detail(Tone::Warning, format!("unprotected: {}", truncate(&policy.unprotected.join(", "), MAX_NAMES)));
+    }
+}
