@@ -123,9 +123,11 @@ proptest! {
         let addresses: Vec<IpAddr> = ADDRESSES.split(' ').map(|address| address.parse().unwrap()).collect();
         let file = Generator { below, networks: &["a", "a", "b", "c"], names: &NAMES, addresses: &addresses }.file(4);
         println!("{file}");
-        let subnets = [("a", "10.0.0.0/24"), ("b", "fd00::/127")].map(|(name, it)| (name.into(), vec![it.parse().unwrap()]));
+        let subnets = [("a", "10.0.0.0/24"), ("b", "fd00::/127")];
+        let subnets = subnets.map(|(name, subnet)| (name.into(), vec![subnet.parse().unwrap()]));
         let compiled = Arc::new(Compiled::new(parse(&file).unwrap(), subnets.into()));
-        let (mut tables, mut kernel, mut endpoints) = (Tables::new(compiled.clone()), Kernel::default(), BTreeMap::new());
+        let (mut tables, mut kernel) = (Tables::new(compiled.clone()), Kernel::default());
+        let mut endpoints = BTreeMap::new();
         for _ in 0..16 {
             let key = below(addresses.len());
             if below(3) == 0 {
@@ -133,8 +135,8 @@ proptest! {
                 kernel.apply([tables.remove_subject(&key), tables.remove_peer(&key)].concat());
                 continue;
             }
-            let identity = random_identity(below);
-            let mut set = || [tables.set_subject(key, &identity), tables.set_peer(key, &identity, &addresses[key..=key])];
+            let (identity, own) = (random_identity(below), [addresses[key]]);
+            let mut set = || [tables.set_subject(key, &identity), tables.set_peer(key, &identity, &own)];
             kernel.apply(set().concat());
             assert_eq!(set().concat(), []);
             endpoints.insert(key, identity);

@@ -161,6 +161,8 @@ fn rename(
         let attributes = [("previous", network.name.to_string())];
         cx.events.emit(EventKind::NetworkRename, renamed.id.as_str(), renamed.name.as_str(), &attributes);
         managers.host_access.reconcile(cx);
+        // Policies refer to networks by name.
+        managers.policy.update_network(cx, network, &renamed)?;
     }
     Ok(true)
 }
