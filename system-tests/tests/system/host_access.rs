@@ -101,7 +101,7 @@ fn hosts_with_and_without_containers_reach_every_container() {
 fn containers_reach_their_host_except_for_closed_ports() {
     let underlay = Underlay::new(2);
     let (etcd, host) = (underlay.etcd(1), &underlay.hosts[0]);
-    let cluster = start(&underlay, &etcd, "");
+    let mut cluster = start(&underlay, &etcd, "");
     let first = container(&cluster.daemons[0], "--ip 10.9.0.200");
     // The daemon itself listens on 7946, 7947 and 9555.
     let closed = [2379, 2380, 7946, 7947, 7948, 9555, 9680];
@@ -125,6 +125,12 @@ fn containers_reach_their_host_except_for_closed_ports() {
 
     // A firewall reload removes the rules, and an administrator removes the interface.
     sh(host, "nft flush ruleset; ip link del $(ip -o link | grep 'host access' | grep -o 'tl-[0-9a-f]*')");
+    cluster.converge("net", 2);
+    assert_filtered(&first);
+
+    sh(host, "ip route del 10.9.0.0/24; ip route del fd00:9::/64");
+    assert!(cluster.cli(0, "check").stdout.contains("route 10.9.0.0/24 is missing"));
+    cluster.daemons[0].restart().unwrap();
     cluster.converge("net", 2);
     assert_filtered(&first);
 

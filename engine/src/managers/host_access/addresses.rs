@@ -157,8 +157,8 @@ pub(super) fn allocate_in_network(
     saved.inspect_err(|_| release_in_registry(&mut cx.registry.lock(), &network))
 }
 
-/// Releases the host's addresses on a network that no longer has host access.
-pub(super) fn release_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+/// Releases the host's addresses on a network that it no longer has access to.
+pub(crate) fn release_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if manager.has_record(&network.id) {
         delete_stale_record(cx, network, &key(&network.id, &cx.this_host.id))?;
         return clear_addresses(manager, cx, network);

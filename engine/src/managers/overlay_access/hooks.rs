@@ -89,11 +89,7 @@ impl Manager for OverlayAccessManager {
                 |network: &&Network| is_enabled(network) && registry.host_addresses(&network.id).is_empty();
             registry.ready_networks().filter(is_outside).cloned().collect()
         };
-        for network in outside {
-            if let Err(error) = converge(self, cx, &network) {
-                tracing::warn!(network = %network.name, %error, "failed to set up host access; will retry");
-            }
-        }
+        outside.iter().for_each(|network| drop(converge(self, cx, network)));
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
@@ -126,8 +122,8 @@ impl Manager for OverlayAccessManager {
 
     fn reconcile_network(&self, cx: &Context, network: &Network, parent_ready: bool) -> Result<(), Error> {
         // The network's containers work without host access, so a failure is only a finding.
-        if parent_ready && let Err(error) = converge(self, cx, network) {
-            tracing::warn!(network = %network.name, %error, "failed to set up host access; will retry");
+        if parent_ready {
+            drop(converge(self, cx, network));
         }
         Ok(())
     }

@@ -4,20 +4,21 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::drift::Drift;
 use crate::managers::egress::bridge::follow_host_access;
-use crate::managers::host_access::addresses::{claim_addresses, lock_host_access};
+use crate::managers::host_access::addresses::{claim_addresses, lock_host_access, release_addresses};
 use crate::managers::host_access::link::remove_link;
 use crate::managers::overlay::OverlayNamespace;
 use crate::managers::overlay::links::segment_of;
 use crate::managers::overlay::namespace::{drop_idle_namespace, reconcile_overlay};
 use crate::managers::overlay_access::OverlayAccessManager;
 use crate::managers::overlay_access::firewall::update_rules;
-use crate::managers::overlay_access::participation::should_join;
+use crate::managers::overlay_access::participation::{check_joinable, is_opted_out};
 use crate::managers::wireguard::tunnel::{ensure_tunnel, release_tunnel};
 use crate::registry::request::unsupported;
+use ipnet::IpNet;
 use kernel::Netns;
 use model::{Network, NetworkId};
-use plan::Op;
 use plan::overlay_access::is_enabled;
+use plan::{ObservedLink, Op, Route};
 use std::collections::BTreeSet;
 
 /// Joins a network that this host has just created, if it is an overlay with host access. Returns a warning if that
@@ -28,7 +29,7 @@ pub(crate) fn join_new_network(manager: &OverlayAccessManager, cx: &Context, net
 }
 
 /// Brings this host's access to `network` in line with the registry. Does nothing unless the given version has host
-/// access.
+/// access. A failure is also logged and reported by `check`.
 pub(super) fn converge(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
     if !is_enabled(network) {
         return Ok(());
@@ -40,29 +41,57 @@ pub(super) fn converge(manager: &OverlayAccessManager, cx: &Context, network: &N
         registry.networks.get(&network.id).filter(|n| registry.networks.is_ready(&n.id)).cloned()
     };
     let Some(network) = current.filter(|network| unsupported(network).is_none()) else { return Ok(()) };
-    let claimed = if is_enabled(&network) { take_addresses(manager, cx, &network) } else { Ok(()) };
-    let has_addresses = !cx.registry.lock().host_addresses(&network.id).is_empty();
-    let result = claimed.and(match has_addresses {
-        true => join(manager, cx, &mut joined, &network),
-        false if joined.contains(&network.id) || !is_enabled(&network) => leave(manager, cx, &mut joined, &network),
-        false => Ok(()),
-    });
-    match &result {
-        Ok(()) => manager.failures.lock().remove(&network.id),
-        Err(error) => manager.failures.lock().insert(network.id.clone(), error.to_string()),
-    };
+    let result = join_or_leave(manager, cx, &mut joined, &network);
+    if let Err(error) = &result {
+        let previous = manager.failures.lock().insert(network.id.clone(), error.to_string());
+        if previous != Some(error.to_string()) {
+            tracing::warn!(network = %network.name, %error, "failed to update host access; will retry");
+        }
+    } else {
+        manager.failures.lock().remove(&network.id);
+    }
     result
 }
 
-/// Allocates this host's addresses in the shared store, if it has none and should join.
-fn take_addresses(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let has_addresses = !cx.registry.lock().host_addresses(&network.id).is_empty();
-    if has_addresses || !should_join(cx, network)? {
-        return Ok(());
+fn join_or_leave(
+    manager: &OverlayAccessManager,
+    cx: &Context,
+    joined: &mut BTreeSet<NetworkId>,
+    network: &Network,
+) -> Result<(), Error> {
+    if !is_enabled(network) {
+        return leave(manager, cx, joined, network);
     }
+    let has_addresses = || !cx.registry.lock().host_addresses(&network.id).is_empty();
+    let had_joined = has_addresses() || joined.contains(&network.id);
+    let updated = match (is_opted_out(cx, network)?, has_addresses()) {
+        (false, false) => take_addresses(manager, cx, network),
+        (true, true) => give_up_addresses(manager, cx, network),
+        _ => Ok(()),
+    };
+    updated.and(match has_addresses() {
+        true => join(manager, cx, joined, network),
+        false if had_joined => leave(manager, cx, joined, network),
+        false => Ok(()),
+    })
+}
+
+/// Allocates this host's addresses in the shared store. Does nothing during an outage.
+fn take_addresses(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    check_joinable(cx, network)?;
     cx.records.watch_network(network)?;
     let _guard = lock_host_access(cx, &network.id);
     claim_addresses(&manager.addresses, cx, network)
+}
+
+/// Deletes this host's interface, and then releases its addresses. Does nothing during an outage.
+fn give_up_addresses(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
+    if cx.records.outage().is_some() {
+        return Ok(());
+    }
+    let _guard = lock_host_access(cx, &network.id);
+    remove_link(cx, network)?;
+    release_addresses(&manager.addresses, cx, network)
 }
 
 fn join(
@@ -130,15 +159,17 @@ pub(super) fn link_drift(
 ) -> Result<Vec<(Netns, Drift)>, Error> {
     let addresses = cx.registry.lock().host_addresses(&network.id).to_vec();
     let netns = (overlay.namespace.path.clone(), overlay.namespace.id.clone());
-    let Some([link, port]) = plan::overlay_access::links(network, &addresses, netns, overlay.mtu) else {
+    let Some([mut link, port]) = plan::overlay_access::links(network, &addresses, netns, overlay.mtu) else {
         return Ok(Vec::new());
     };
-    let failed = || Error::kernel("inspect", &link.link.alias);
+    let failed = || Error::kernel("inspect the host access to network", &network.name);
     let observed = cx.kernel.observe(&Netns::Host, Some(&[link.link.tag])).map_err(failed())?.pop();
     let observed_port = cx.kernel.observe_port(&overlay.place(), &port).map_err(failed())?;
     // Replace an interface whose peer is in a former namespace of the overlay, or whose MAC address the port rejects.
     let (link_ops, port_ops) = match (&observed, &observed_port) {
         (Some(observed), Some(observed_port)) if observed.info.mac == link.link.mac => {
+            let lost = lost_subnet_routes(cx, &link.addresses, observed).map_err(failed())?;
+            link.routes.extend(lost);
             (plan::delta(&link, Some(observed)), plan::delta(&port, Some(observed_port)))
         }
         _ => {
@@ -149,4 +180,22 @@ pub(super) fn link_drift(
     let drifts =
         [(Netns::Host, Drift { plan: link, ops: link_ops }), (overlay.place(), Drift { plan: port, ops: port_ops })];
     Ok(drifts.into_iter().filter(|(_, drift)| !drift.ops.is_empty()).collect())
+}
+
+/// Returns replacements for the subnet routes that were deleted from `link`. The kernel adds such a route only along
+/// with its address.
+fn lost_subnet_routes(cx: &Context, addresses: &[IpNet], link: &ObservedLink) -> Result<Vec<Route>, kernel::Error> {
+    let all = cx.kernel.host_routes(Some(link.info.index))?;
+    let route = |address: &IpNet| Route {
+        destination: address.trunc(),
+        via: None,
+        source: Some(address.addr()),
+        metric: None,
+        settings: Default::default(),
+    };
+    let is_lost = |route: &Route| {
+        link.routes.contains(route) || !all.iter().any(|other| other.route.destination == route.destination)
+    };
+    let assigned = addresses.iter().filter(|address| link.info.up && link.addresses.contains(address));
+    Ok(assigned.map(route).filter(is_lost).collect())
 }

@@ -15,26 +15,31 @@ use std::net::IpAddr;
 /// The ranges of RFC 1918, RFC 6598 and RFC 4193.
 const PRIVATE: [&str; 5] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7"];
 
-/// Returns whether this host should take addresses on `network`. That is `false` if its configuration opts out, and an
-/// error if something prevents it.
-pub(super) fn should_join(cx: &Context, network: &Network) -> Result<bool, Error> {
+/// Returns the subnets of `network` that root on this host has not allowed, by listing them or by creating the network.
+fn untrusted_subnets(cx: &Context, network: &Network) -> Result<Vec<IpNet>, Error> {
     let is_listed = |prefix: &IpNet| cx.this_host.host_access.iter().any(|allowed| allowed.contains(prefix));
-    let unlisted: Vec<IpNet> = network.subnets.iter().map(|s| s.prefix).filter(|prefix| !is_listed(prefix)).collect();
-    if !unlisted.is_empty() && !is_created_locally(cx, network)? {
-        if !cx.this_host.auto_host_access {
-            return Ok(false);
-        }
-        if let Some(public) = unlisted.iter().find(|prefix| !is_private(prefix)) {
-            return Err(Error::Conflict(
-                ErrorCode::PermissionDenied,
-                format!(
-                    "subnet {public} is not private, and another host enabled host_access; hint: to route this host's \
-                     traffic for it to containers, start the daemon with --host-access {public}"
-                ),
-            ));
-        }
+    let unlisted = network.subnets.iter().map(|subnet| subnet.prefix).filter(|prefix| !is_listed(prefix));
+    Ok(if is_created_locally(cx, network)? { Vec::new() } else { unlisted.collect() })
+}
+
+/// Returns whether this host's configuration keeps it off `network`.
+pub(super) fn is_opted_out(cx: &Context, network: &Network) -> Result<bool, Error> {
+    let is_in_cluster = cx.records.origin().is_some();
+    Ok(!cx.this_host.auto_host_access && is_in_cluster && !untrusted_subnets(cx, network)?.is_empty())
+}
+
+/// Fails unless this host can safely route the subnets of `network` to it.
+pub(super) fn check_joinable(cx: &Context, network: &Network) -> Result<(), Error> {
+    if let Some(public) = untrusted_subnets(cx, network)?.iter().find(|prefix| !is_private(prefix)) {
+        return Err(Error::Conflict(
+            ErrorCode::PermissionDenied,
+            format!(
+                "subnet {public} is not private, and another host enabled host_access; hint: to route this host's \
+                 traffic for it to containers, start the daemon with --host-access {public}"
+            ),
+        ));
     }
-    check_routes(cx, &network.id, &network.subnets).map(|()| true)
+    check_routes(cx, &network.id, &network.subnets)
 }
 
 fn is_private(prefix: &IpNet) -> bool {
