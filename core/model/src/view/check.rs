@@ -1,0 +1,82 @@
+//! Results of checks and cleanups.
+
+use super::endpoint::EndpointView;
+use crate::{FindingCode, Problem};
+use serde::{Deserialize, Serialize};
+
+/// The result of one connectivity test between this host and another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PeerCheck {
+    /// Name of the remote host.
+    pub host: String,
+    /// Test name: `gossip-tcp`, `gossip-udp`, `vxlan`, `path-mtu`, `transfer` or `wireguard`.
+    pub check: String,
+    /// Whether the test passed.
+    pub ok: bool,
+    /// The stable code of the failure, if the test failed.
+    pub code: Option<FindingCode>,
+    /// The test result, or the reason for the failure.
+    pub detail: String,
+    /// Advice for fixing the problem.
+    pub hint: Option<String>,
+}
+
+/// A problem or cleanup action reported by `check`, `gc` or `status`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Finding {
+    /// The stable code of the problem.
+    #[serde(default)]
+    pub code: FindingCode,
+    /// Object type, such as `network`, `endpoint`, `link`, `host`, `claim`, `sandbox` or `intent`.
+    pub object: String,
+    /// Object name.
+    pub name: String,
+    /// A human-readable description of the problem.
+    pub problem: String,
+    /// Advice for fixing the problem.
+    pub hint: Option<String>,
+}
+
+impl Finding {
+    /// Creates a finding from a one-line message that may end with a hint (see [`crate::split_hint`]).
+    pub fn new(code: FindingCode, object: &str, name: impl ToString, message: impl ToString) -> Self {
+        Problem::new(code, message).into_finding(object, name)
+    }
+
+    /// Formats the finding as a one-line message: the problem, the code in brackets, and the hint.
+    pub fn message(&self) -> String {
+        crate::join_hint(&format!("{} [{}]", self.problem, self.code), self.hint.as_deref())
+    }
+}
+
+/// The result of checking a network and, optionally, one of its endpoints.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct NetworkCheck {
+    /// Current state of the requested endpoint.
+    pub endpoint: Option<EndpointView>,
+    /// Problems found. Findings for `store`, `network`, `parent`, `pool` and `overlay` objects prevent new attachments.
+    /// An `endpoint` finding means that the endpoint differs from its stored configuration.
+    pub findings: Vec<Finding>,
+}
+
+/// The result of garbage-collecting a container runtime's stale endpoints.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collected {
+    /// The endpoints that were detached.
+    pub gone: Vec<EndpointView>,
+    /// One finding for each endpoint that could not be detached.
+    pub failed: Vec<Finding>,
+}
+
+/// The result of removing unused networks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Pruned {
+    /// Names of the removed networks.
+    pub removed: Vec<String>,
+    /// One message for each network that was kept because a container runtime still uses it.
+    pub kept: Vec<String>,
+}
