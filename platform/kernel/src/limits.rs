@@ -27,7 +27,7 @@ pub fn explain_limit(op: &str, errno: i32) -> Option<&'static str> {
             "the kernel's neighbor table is full; hint: raise the sysctls net.ipv4.neigh.default.gc_thresh3 and \
              net.ipv6.neigh.default.gc_thresh3"
         }
-        // Each overlay with `-o group` joins its group on the one socket of its port (net/ipv4/igmp.c, `__ip_mc_join_group`).
+        // Each `group` overlay joins its group on the one socket of its port (net/ipv4/igmp.c, `__ip_mc_join_group`).
         libc::ENOBUFS if op == "link set vxlan0 up" => {
             "the VXLAN socket cannot join more multicast groups; hint: raise the sysctl net.ipv4.igmp_max_memberships"
         }

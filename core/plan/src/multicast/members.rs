@@ -20,7 +20,7 @@ pub(super) struct Members {
     stations: BTreeMap<MacAddr, Station>,
     count: usize,
     /// The number of periodic queries so far. Memberships age by queries instead of by time, so that they do not expire
-    /// while nobody asks for them.
+    /// while no host sends queries.
     round: u64,
 }
 

@@ -7,7 +7,7 @@ use crate::host::sandbox::SandboxLinks;
 use crate::managers::multicast::MulticastManager;
 use crate::managers::multicast::segment::{Scope, check_segment, clear_segment, sync_segment};
 use crate::managers::multicast::snoop::start_thread_if_needed;
-use crate::managers::overlay::flood_list::PeerObserver;
+use crate::managers::overlay::observer::PeerObserver;
 use crate::managers::{Manager, Repair, SandboxNeed};
 use kernel::KernelEvent;
 use model::view::{Finding, MulticastMode, NetworkView};

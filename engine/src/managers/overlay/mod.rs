@@ -12,6 +12,7 @@ mod lazy_entries;
 pub(crate) mod limits;
 pub(crate) mod links;
 pub(crate) mod namespace;
+pub(crate) mod observer;
 mod peer_queries;
 pub(crate) mod peer_view;
 pub(crate) mod peers;
@@ -21,7 +22,7 @@ mod update;
 mod vxlan_guard;
 
 use crate::managers::egress::EgressManager;
-use crate::managers::overlay::flood_list::PeerObserver;
+use crate::managers::overlay::observer::PeerObserver;
 use crate::managers::overlay::peer_queries::PeerQueries;
 use crate::managers::overlay::tables::PeerTables;
 use crate::managers::overlay::underlay::Underlay;

@@ -2,7 +2,6 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::overlay::flood_list::notify_observers;
 use crate::managers::overlay::host_peers::apply_host_change;
 use crate::managers::overlay::tables::{PeerSource, PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
@@ -12,6 +11,7 @@ use model::{Driver, Endpoint, MacAddr, NamespaceId, Network, NetworkId, PeersMod
 use plan::multicast::with_link_local;
 use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 use std::collections::BTreeSet;
+use std::sync::Weak;
 
 /// Returns the overlay's namespace, if one is registered on this host.
 pub(super) fn overlay_namespace(manager: &OverlayManager, network: &NetworkId) -> Option<OverlayNamespace> {
@@ -179,6 +179,11 @@ pub(crate) fn update_peers(manager: &OverlayManager, cx: &Context, update: impl 
     }
     drop(tables);
     pending.keys().for_each(|network| notify_observers(manager, cx, network));
+}
+
+pub(super) fn notify_observers(manager: &OverlayManager, cx: &Context, network: &NetworkId) {
+    let observers: Vec<_> = manager.observers.lock().iter().filter_map(Weak::upgrade).collect();
+    observers.iter().for_each(|observer| observer.on_peers_changed(cx, network));
 }
 
 /// Updates the desired peers for one registry change.

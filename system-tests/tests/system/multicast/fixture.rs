@@ -10,7 +10,7 @@ pub(super) const GROUPS: [&str; 2] = ["239.1.1.1", "ff05::9"];
 const PORT: u16 = 5000;
 const MARKER_PORT: u16 = 5001;
 
-/// The payload of the counted datagrams. No other tunnel packet is this large.
+/// The payload of the counted datagrams. Other tunnel packets are small, or as large as the MTU.
 const PAYLOAD: [u8; 1000] = [0; 1000];
 
 /// The overlay `net`. Hosts 0 to 2 each have a container, and container 0 is the sender.
@@ -85,7 +85,8 @@ impl<'h> Net<'h> {
 
 fn is_copy(frame: &Frame) -> bool {
     let Payload::Ip(datagram) = &frame.payload else { return false };
-    frame.length > PAYLOAD.len() && matches!(datagram.transport, Transport::Udp { destination: 4789 | 4799, .. })
+    let has_size = (PAYLOAD.len()..PAYLOAD.len() + 220).contains(&frame.length);
+    has_size && matches!(datagram.transport, Transport::Udp { destination: 4789 | 4799, .. })
 }
 
 /// Binds a nonblocking socket to a broadcast address, or to a group that it joins on the default interface.

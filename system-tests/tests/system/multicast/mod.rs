@@ -5,6 +5,8 @@ pub(crate) mod fixture;
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::testbed::Process;
 use fixture::{GROUPS, Net};
+use packet::membership::Query;
+use packet::{Payload, Transport};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 use testkit::until;
@@ -69,9 +71,9 @@ fn mdns_and_link_local_addresses_work_while_arp_stays_local() {
     for address in ["10.9.0.11".to_owned(), format!("{local}%eth0")] {
         until!(client.output("ping", ["-c1", "-W1", &address]).unwrap().success());
     }
-    let asker = client.mac("eth0").unwrap();
-    assert_eq!(received.count(|frame| frame.source == asker && matches!(frame.payload, packet::Payload::Arp(_))), 0);
-    assert!(received.count(|frame| frame.source == asker) > 0);
+    let sender = client.mac("eth0").unwrap();
+    assert_eq!(received.count(|frame| frame.source == sender && matches!(frame.payload, Payload::Arp(_))), 0);
+    assert!(received.count(|frame| frame.source == sender) > 0);
 
     client.run("ip", ["neighbor", "add", "10.9.0.99", "lladdr", "02:00:00:00:00:99", "dev", "eth0"]).unwrap();
     assert_eq!((net.copies("10.9.0.99"), net.copies("10.9.0.11")), (vec![0, 0], vec![1, 0]));
@@ -117,15 +119,16 @@ fn hostile_container_cannot_disturb_members() {
     net.await_copies(GROUPS[0], &[1, 0]);
 
     let (received, source) = (net.containers[1].capture("eth0").unwrap(), hostile.mac("eth0").unwrap());
-    let query = packet::membership::Query { source, response_time: Duration::ZERO, interval: Duration::ZERO };
+    let query = Query { source, response_time: Duration::ZERO, interval: Duration::ZERO };
     // The anti-spoofing rules accept the source 0.0.0.0 only for broadcasts, so use the container's own address.
-    let mut frame = query.igmp(packet::membership::Query::ALL_SYSTEMS);
+    let mut frame = query.igmp(Query::ALL_SYSTEMS);
     frame[24..30].copy_from_slice(&[0, 0, 10, 9, 0, 12]);
     let checksum = packet::internet_checksum(&frame[14..38]);
     frame[24..26].copy_from_slice(&checksum.to_be_bytes());
     testkit::Sandbox::open(&hostile.path()).unwrap().send("eth0", &frame).unwrap();
     until!(hostile.output("ping", ["-c1", "-W1", "10.9.0.11"]).unwrap().success());
-    let is_igmp = |payload: &packet::Payload| matches!(payload, packet::Payload::Ip(ip) if ip.transport == packet::Transport::Other { protocol: 2 });
+    let igmp = Transport::Other { protocol: 2 };
+    let is_igmp = |payload: &Payload| matches!(payload, Payload::Ip(ip) if ip.transport == igmp);
     assert_eq!(received.count(|frame| frame.source == source && is_igmp(&frame.payload)), 0);
 
     // The host of a container with more groups than are tracked gets all groups.
@@ -148,8 +151,8 @@ fn multicast_is_turned_on_repaired_and_turned_off_while_containers_run() {
     let etcd = underlay.etcd(1);
     let net = Net::start(&underlay, &etcd, "");
     let state = || {
-        let commands = "bridge fdb show dev vxlan0 | grep -c ^00:00:00; nft list tables; ip -6 neighbor show dev vxlan0 \
-                        | sort; bridge -d link show dev vxlan0";
+        let commands = "bridge fdb show dev vxlan0 | grep -c ^00:00:00; nft list tables; \
+                        ip -6 neighbor show dev vxlan0; bridge -d link show dev vxlan0";
         let routes = net.containers[0].run("ip", ["route", "show", "table", "all"]).unwrap().stdout;
         let routes = routes.lines().filter(|route| !route.starts_with("local")).collect::<Vec<_>>().join("\n");
         (net.cluster.inside(0, "net", &format!("sh -c '{commands}'")).stdout, routes)
