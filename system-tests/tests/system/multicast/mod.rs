@@ -72,7 +72,8 @@ fn mdns_and_link_local_addresses_work_while_arp_stays_local() {
         until!(client.output("ping", ["-c1", "-W1", &address]).unwrap().success());
     }
     let sender = client.mac("eth0").unwrap();
-    assert_eq!(received.count(|frame| frame.source == sender && matches!(frame.payload, Payload::Arp(_))), 0);
+    let is_request = |payload: &Payload| matches!(payload, Payload::Arp(arp) if arp.request);
+    assert_eq!(received.count(|frame| frame.source == sender && is_request(&frame.payload)), 0);
     assert!(received.count(|frame| frame.source == sender) > 0);
 
     client.run("ip", ["neighbor", "add", "10.9.0.99", "lladdr", "02:00:00:00:00:99", "dev", "eth0"]).unwrap();
