@@ -66,9 +66,12 @@ impl TokenBucket {
 
     /// Returns the priority of the filters that lead to this bucket. The first filter takes every packet, so a link
     /// that several endpoints share gets the lowest of their limits.
-    fn priority(self) -> u16 {
+    ///
+    /// The hooks never share a priority, or the kernel would list each filter under both (cls_u32.c, `u32_walk`).
+    fn priority(self, hook: Hook) -> u16 {
         let exponent = self.rate.max(16).ilog2();
-        MIN_PRIORITY + ((exponent as u16) << 4) + ((self.rate >> (exponent - 4)) & 0xf) as u16
+        let magnitude = ((exponent as u16) << 4) + ((self.rate >> (exponent - 4)) & 0xf) as u16;
+        MIN_PRIORITY + 2 * magnitude + u16::from(hook == Hook::Transmit)
     }
 }
 
@@ -239,9 +242,8 @@ impl Shaper {
         let mut stale: Vec<Redirect> = queues.redirects.iter().filter(is_own).copied().collect();
         let mut changes = Vec::new();
         for hook in Hook::BOTH {
-            let Some(priority) = self.redirected(hook).filter(|_| is_limited).map(TokenBucket::priority) else {
-                continue;
-            };
+            let Some(bucket) = self.redirected(hook).filter(|_| is_limited) else { continue };
+            let priority = bucket.priority(hook);
             match stale.iter().position(|old| old.target != 0 && (old.hook, old.priority) == (hook, priority)) {
                 Some(current) => _ = stale.remove(current),
                 None => changes.push(Change::AddRedirect { link, hook, priority, device: self.device(hook) }),

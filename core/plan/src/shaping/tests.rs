@@ -21,7 +21,8 @@ fn every_packet_that_the_bucket_accepts_fits_into_the_queue() {
 
 #[test]
 fn lower_rate_has_precedence_on_a_shared_link() {
-    let priorities = [8000, 10_000_000, 11_000_000, 1_000_000_000, u64::MAX].map(|rate| bucket(rate).priority());
+    let rates = [8000, 10_000_000, 11_000_000, 1_000_000_000, u64::MAX];
+    let priorities = rates.map(|rate| Hook::BOTH.map(|hook| bucket(rate).priority(hook))).concat();
     assert!(priorities.is_sorted_by(|a, b| a < b) && priorities[0] >= MIN_PRIORITY, "{priorities:?}");
 }
 
@@ -33,8 +34,12 @@ fn second_link_moves_the_limit_from_the_root_qdisc_to_a_device() {
     assert_eq!(shaper(&[2]).delta(&observed), []);
 
     observed.links.insert(3, Queues::default());
-    let redirect =
-        |link| Change::AddRedirect { link, hook: Hook::Transmit, priority: limit.priority(), device: device.clone() };
+    let redirect = |link| Change::AddRedirect {
+        link,
+        hook: Hook::Transmit,
+        priority: limit.priority(Hook::Transmit),
+        device: device.clone(),
+    };
     let expected = [Change::PutDevice(device.clone(), limit), redirect(2), Change::DeleteRoot(2), redirect(3)];
     assert_eq!(shaper(&[2, 3]).delta(&observed), expected);
     assert_eq!(device_owner(&device), Some("0123456789"));
