@@ -119,10 +119,11 @@ impl Layout {
 
     /// Builds the expressions that load the key of a packet's container.
     pub(super) fn subject(&self, side: Side, key: usize) -> Rule {
-        match (key, side) {
-            (BY_LINK, Side::FromContainer) => vec![meta(Meta::InputGroup, 0)],
-            (BY_LINK, Side::ToContainer) => vec![meta(Meta::OutputGroup, 0)],
-            (family, _) => [self.is_family(family), vec![address(family, side == Side::FromContainer)]].concat(),
+        // A bridge receives what the container sends. The other families use this key inside the sandbox.
+        let is_received = (self.family == Family::Bridge) == (side == Side::FromContainer);
+        match key {
+            BY_LINK => vec![meta(if is_received { Meta::InputGroup } else { Meta::OutputGroup }, 0)],
+            family => [self.is_family(family), vec![address(family, side == Side::FromContainer)]].concat(),
         }
     }
 
