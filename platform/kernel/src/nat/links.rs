@@ -45,6 +45,8 @@ impl HostLinks {
             |index| self.links.iter().any(|other| other.index == index && other.kind == ObservedKind::Bridge);
         match link.kind {
             ObservedKind::Loopback => false,
+            // These devices come and go with bandwidth limits, and packets are never routed from or to them.
+            ObservedKind::Other(_) if link.is_ifb() => false,
             // An interface on an overlay has its own forwarding rules.
             ObservedKind::Veth if link.alias.as_deref().is_some_and(|alias| alias.starts_with(ALIAS_PREFIX)) => false,
             ObservedKind::Bridge => self.is_bridge_with(link, |port| !port.is_virtual()),
@@ -94,6 +96,7 @@ mod tests {
             link(10, "wg0", ObservedKind::Other("wireguard".into()), None),
             link(11, "br-nested", ObservedKind::Bridge, None),
             link(12, "eth2", ObservedKind::Veth, Some(11)),
+            link(13, "tlrx-0123456789", ObservedKind::Other("ifb".into()), None),
         ];
         let route = plan::Route {
             destination: "0.0.0.0/0".parse().unwrap(),
