@@ -120,7 +120,7 @@ impl Layout {
     /// Builds the expressions that load the key of a packet's container.
     pub(super) fn subject(&self, side: Side, key: usize) -> Rule {
         // A bridge receives what the container sends. The other families use this key inside the sandbox.
-        let is_received = (self.family == Family::Bridge) == (side == Side::FromContainer);
+        let is_received = matches!(self.family, Family::Bridge) == (side == Side::FromContainer);
         match key {
             BY_LINK => vec![meta(if is_received { Meta::InputGroup } else { Meta::OutputGroup }, 0)],
             family => [self.is_family(family), vec![address(family, side == Side::FromContainer)]].concat(),
