@@ -7,6 +7,7 @@ use crate::fixture::{TestEngine, spec};
 use kernel::VxlanSenders;
 use model::Runtime::Docker;
 use model::request::EndpointSpec;
+use policy::view::ApplyPolicies;
 use std::collections::BTreeSet;
 use std::path::Path;
 use testkit::until;
@@ -88,6 +89,30 @@ fn attach_cost_is_independent_of_endpoints() {
     for network in NETWORKS {
         assert_flat(work_by_size(with_network(network), add_endpoint, attach_and_detach), network);
     }
+}
+
+/// Applies a policy that isolates every endpoint, with `rules` rules that match all of them.
+fn apply_policy(fixture: &TestEngine, rules: usize) {
+    let rule = |n: usize| format!("{{from: [{{containerSelector: {{}}}}], ports: [{{port: {}}}]}}", 2 * n + 1);
+    let ingress = (0..rules).map(rule).collect::<Vec<_>>().join(", ");
+    let source = format!(
+        "{{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {{name: all}}, \
+         spec: {{containerSelector: {{}}, ingress: [{ingress}]}}}}"
+    );
+    let policies = fixture.engine.policies();
+    policies.apply(&ApplyPolicies { source, dry_run: false }).unwrap();
+    policies.sync(policies.generation()).unwrap();
+}
+
+#[test]
+fn overlay_attach_cost_is_independent_of_isolated_endpoints_and_rules() {
+    let grow = |fixture: &TestEngine, n: usize| {
+        add_endpoint(fixture, n);
+        if n + 1 == FEW || n + 1 == MANY {
+            apply_policy(fixture, n + 1);
+        }
+    };
+    assert_flat(work_by_size(with_network(NETWORKS[0]), grow, attach_and_detach), "policy");
 }
 
 #[test]
