@@ -370,7 +370,7 @@ pub trait Kernel: Send + Sync {
     /// it accepts only `ct state new`. Runs `nft` and `iptables`.
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error>;
 
-    /// Makes `elements` the only contents of `firewall`, in one transaction, and restores its rules if they are missing.
+    /// Makes `elements` the only contents of `firewall` in one transaction, and restores its rules if they are missing.
     /// Removes the firewall if there are no elements. Reads all installed elements.
     fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error>;
 

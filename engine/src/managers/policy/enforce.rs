@@ -68,9 +68,9 @@ pub(super) fn sync_or_log(manager: &PolicyManager, cx: &Context) {
     log_failure(sync(manager, cx));
 }
 
-/// Puts the rules of an overlay endpoint in force, and lets its local peers recognize it. Its interfaces need not exist.
+/// Puts the rules of an overlay endpoint in force, and lets its local peers recognize it.
 ///
-/// Fails only if the endpoint itself would be unprotected.
+/// Its interfaces need not exist. Fails only if the endpoint itself would be unprotected.
 pub(super) fn enforce_endpoint(
     manager: &PolicyManager,
     cx: &Context,

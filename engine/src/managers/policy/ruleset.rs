@@ -24,7 +24,7 @@ pub(super) struct Ruleset {
     installed: Installed,
     /// The reason why the last commit failed.
     problem: Option<String>,
-    /// The kernel's counters when they were last read, and the drops that nobody has taken yet.
+    /// The kernel's counters when they were last read, and the drops since [`Self::take_drops`].
     counters: Drops,
     new_drops: Drops,
 }
