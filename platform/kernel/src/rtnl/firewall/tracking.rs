@@ -15,7 +15,7 @@ use crate::{
         nft::{self, Chain, Family, Hook, MessageType, Table},
         nft_rule::{
             Base,
-            Comparison::{Equal, Greater, Less},
+            Comparison::{Equal, NotEqual},
             Connection, Meta, compare, connection, immediate, load, lookup, mask, meta, set_connection_mark,
         },
         nft_set::{Field, Set, SetKind},
@@ -122,12 +122,9 @@ pub(super) fn tcp_flags(bits: u8, value: u8) -> Rule {
 /// Conntrack takes the sender of the first packet that it sees for the client. For a connection that was open before
 /// the first policy, that may be the server, so go by the ports instead.
 pub(super) fn looks_like_reply() -> Rule {
-    vec![
-        load(Base::Transport, 0, 2, 0),
-        compare(0, Less, &FIRST_CLIENT_PORT.to_be_bytes()),
-        load(Base::Transport, 2, 2, 0),
-        compare(0, Greater, &(FIRST_CLIENT_PORT - 1).to_be_bytes()),
-    ]
+    // nft would list two comparisons with `<` and `>` as one range.
+    let high_bit = |at| [load(Base::Transport, at, 2, 0), mask(0, &FIRST_CLIENT_PORT.to_be_bytes())];
+    [&high_bit(0)[..], &[compare(0, Equal, &[0, 0])], &high_bit(2), &[compare(0, NotEqual, &[0, 0])]].concat()
 }
 
 fn rules() -> Vec<Rule> {
