@@ -87,6 +87,8 @@ fn on_the_egress_link<'a>(lab: &'a Lab<'_>, neighbor: &'a Host, to: &Host) -> Ve
     let route = ip(host, "-4 route show dev trunkline-gw scope link");
     let subnet: ipnet::IpNet = route.split_whitespace().next().unwrap().parse().unwrap();
     link_local(host, "trunkline-gw");
+    // With br_netfilter, the kernel would bridge the hairpin, and port isolation would stop it without any policy.
+    _ = host.sysctl("net/bridge/bridge-nf-call-iptables", "0");
     vec![
         by_socket("published port", other_host, published),
         by_socket("published port", host, published),

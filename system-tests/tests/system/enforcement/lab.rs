@@ -50,7 +50,10 @@ impl Lab<'_> {
     }
 
     pub(super) fn connect(&self, host: usize, container: &Host, (subnet, last): (u8, u8), flags: &str) {
-        let flags = format!("-l app={} --ip 10.{subnet}.0.{last} --ip6 fd0{subnet}::{last} {flags}", container.name());
+        let flags = format!(
+            "-l app={0} --alias {0} --ip 10.{subnet}.0.{last} --ip6 fd0{subnet}::{last} {flags}",
+            container.name()
+        );
         self.ok(host, &format!("network connect {flags} net {}", container.path().display()));
     }
 
