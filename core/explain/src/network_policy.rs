@@ -148,7 +148,7 @@ impl Decision<'_> {
         rules.extend((omitted > 0).then(|| format!("{omitted} more rules do not match either")));
         let step = Step::failed(StepKind::Firewall, Cause::PolicyDrop, place, summary).notes(rules);
         Some(match self.subject.container {
-            Some(_) => step.with_fix(format!("Add an {direction} rule for it, and run `trunkline policy apply`")),
+            Some(_) => step.with_fix(format!("Add an {direction} rule for it, and apply the policy again")),
             None => step
                 .note(format!("The name and labels of {name} are not known yet, so it is treated as selected"))
                 .with_fix("Check that the daemon on its host can reach Docker's API"),

@@ -30,7 +30,8 @@ fn names(host: &TestHost) -> Vec<String> {
 }
 
 fn records(store: &dyn Store, prefix: &str) -> Vec<(String, Value)> {
-    let entries = store.list(prefix).unwrap().0.into_iter();
+    // `Cluster::await_sync` writes an empty record.
+    let entries = store.list(prefix).unwrap().0.into_iter().filter(|entry| !entry.value.is_empty());
     entries.map(|entry| (entry.key, serde_json::from_slice(&entry.value).unwrap())).collect()
 }
 

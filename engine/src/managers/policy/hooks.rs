@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::host::sandbox::SandboxLinks;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::enforce;
-use crate::managers::policy::requires::{mark_networks, require_final_name};
+use crate::managers::policy::requires::{repair_marks, require_final_name};
 use crate::managers::policy::sandbox_hooks;
 use crate::managers::policy::status::{check_egress, check_identities, check_overlay};
 use crate::managers::{Manager, Repair, SandboxNeed};
@@ -127,12 +127,11 @@ impl Manager for PolicyManager {
     }
 }
 
-/// Restores lost policies, and marks the networks that were renamed or that an older version created.
+/// Restores lost policies, and the marks of their networks.
 fn repair_records(manager: &PolicyManager, cx: &Context) {
-    let record = manager.source.record();
-    if record.generation > 0
+    if manager.source.record().generation > 0
         && cx.records.outage().is_none()
-        && let Err(error) = manager.source.restore(cx).and_then(|()| mark_networks(cx, &record.policies))
+        && let Err(error) = manager.source.restore(cx).and_then(|()| repair_marks(manager, cx))
     {
         tracing::warn!(%error, "failed to repair the policy records; will retry");
     }

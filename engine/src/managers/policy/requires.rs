@@ -41,7 +41,18 @@ pub(crate) fn mark_new_network(manager: &PolicyManager, cx: &Context, network: &
 
 /// Marks the networks to which `policies` apply.
 pub(super) fn mark_networks(cx: &Context, policies: &[Policy]) -> Result<(), Error> {
-    if policies.is_empty() { Ok(()) } else { update_marks(cx, policies, true) }
+    update_marks(cx, policies, true)
+}
+
+/// Marks the networks that were renamed, or that an older version created.
+pub(super) fn repair_marks(manager: &PolicyManager, cx: &Context) -> Result<(), Error> {
+    let record = manager.source.record();
+    if record.policies.is_empty() || due_networks(cx, &record.policies, true).is_empty() {
+        return Ok(());
+    }
+    // The watch can report that a mark was removed before it reports that the policy was.
+    manager.source.refresh(cx)?;
+    mark_networks(cx, &manager.source.record().policies)
 }
 
 /// Removes the mark from the networks to which `policies` do not apply.
@@ -49,10 +60,13 @@ pub(super) fn unmark_networks(cx: &Context, policies: &[Policy]) -> Result<(), E
     update_marks(cx, policies, false)
 }
 
-fn update_marks(cx: &Context, policies: &[Policy], mark: bool) -> Result<(), Error> {
+fn due_networks(cx: &Context, policies: &[Policy], mark: bool) -> Vec<NetworkId> {
     let is_due = |network: &&Network| is_marked(network) != mark && is_covered(policies, network) == mark;
-    let due: Vec<NetworkId> = cx.registry.lock().ready_networks().filter(is_due).map(|it| it.id.clone()).collect();
-    due.iter().try_for_each(|network| {
+    cx.registry.lock().ready_networks().filter(is_due).map(|network| network.id.clone()).collect()
+}
+
+fn update_marks(cx: &Context, policies: &[Policy], mark: bool) -> Result<(), Error> {
+    due_networks(cx, policies, mark).iter().try_for_each(|network| {
         let mut attempts = (0..MAX_ATTEMPTS).map(|_| write_mark(cx, network, mark));
         let result = attempts.find(|result| !result.as_ref().is_err_and(|error| error.conflicting_key().is_some()));
         result.unwrap_or_else(|| write_mark(cx, network, mark))
