@@ -71,6 +71,18 @@ proptest! {
         }
     }
 
+    #[test]
+    fn membership_parser_never_panics(ipv6 in any::<bool>(), edits in any::<Vec<(proptest::sample::Index, u8)>>()) {
+        let (source, time) = (model::MacAddr([2; 6]), std::time::Duration::ZERO);
+        let query = trunkline_packet::membership::Query { source, response_time: time, interval: time };
+        let (mut bytes, at, report) = if ipv6 { (query.mld(source), 62, 143) } else { (query.igmp(source), 38, 0x22) };
+        bytes[at] = report;
+        for (index, value) in edits.into_iter().take(8) {
+            *index.get_mut(&mut bytes) = value;
+            let _ = trunkline_packet::membership::Message::parse(&bytes);
+        }
+    }
+
     /// Uses plausible headers so that the random bytes reach the inner parsers.
     #[test]
     fn parse_never_panics_on_random_payload(

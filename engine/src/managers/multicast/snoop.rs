@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::managers::multicast::{MulticastManager, Segment, Snooping};
 use crate::managers::overlay::flood_list::with_peers;
 use kernel::SandboxPath;
+use model::view::MulticastMode;
 use model::{MacAddr, NamespaceId, NetworkId};
 use packet::membership::{Message, Query};
 use plan::multicast::{Audience, QUERY_INTERVAL, delta};
@@ -114,8 +115,9 @@ impl Pass<'_> {
         self.state.snooper.relearn(self.now + RETRY_DELAY);
         self.state.may_bypass = false;
         self.state.mdb = self.state.snooper.entries(self.now, |_| None);
-        // This fails if the rules are missing, but their repair also bypasses the MDB.
-        let _ = kernel.bypass_mdb(self.namespace);
+        // The cause may be that the rules were deleted. If this fails too, the next audit repairs the overlay.
+        let installed = kernel.install_rules(self.namespace, Some(MulticastMode::Mdb));
+        let _ = installed.and_then(|_| kernel.bypass_mdb(self.namespace));
     }
 
     /// Passes the queued messages to the snooper, and returns whether there were any.
