@@ -1,4 +1,4 @@
-//! Finds the container that holds a floating IP. No record names it, so the network's hosts are asked.
+//! Finds the container that holds a floating IP. No record names it, so this queries the network's hosts.
 
 use crate::case::Case;
 use crate::inventory::Side;

@@ -65,7 +65,7 @@ impl Keepalived {
 }
 
 /// Waits until `master` takes the addresses from `backup`, and asserts that the clients follow within a second.
-fn assert_failover(master: &Host, backup: &Host, clients: &[Host]) {
+fn assert_failover(master: &Host, backup: &Host, clients: &[&Host]) {
     let mac = master.mac("eth0").unwrap().to_string();
     for address in FLOATING {
         until!(holds(master, address) && !holds(backup, address));
@@ -85,14 +85,15 @@ fn assert_failover(master: &Host, backup: &Host, clients: &[Host]) {
     }
 }
 
-/// moby/moby#39284. The clients are on a third host, and one of them is in another subnet.
+/// moby/moby#39284. The clients are a third host and two of its containers, one of which is in another subnet.
 fn clients_follow_keepalived(flags: &str) {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::start_with(&underlay, &etcd, |_| FLAGS.into());
-    cluster.ok(0, &format!("{CREATE} {OPTION} {flags} net"));
+    cluster.ok(0, &format!("{CREATE} {OPTION} -o host_access=true {flags} net"));
     let [first, second] = [0, 1].map(|host| container(&cluster, host, 9));
-    let clients = [9, 8].map(|subnet| container(&cluster, 2, subnet));
+    let [near, far] = [9, 8].map(|subnet| container(&cluster, 2, subnet));
+    let clients = [&near, &far, &underlay.hosts[2]];
     cluster.converge("net", 4);
     until!(clients.iter().all(|client| reaches(client, "10.9.0.10") && reaches(client, "10.9.0.11")));
     until!(reaches(&first, "10.9.0.11"));
@@ -109,8 +110,8 @@ fn clients_follow_keepalived(flags: &str) {
     assert_failover(&first, &second, &clients);
 
     // A client that has missed the announcements can ask.
-    ip(&clients[0], "neighbor flush dev eth0");
-    until!(FLOATING.iter().all(|address| reaches(&clients[0], address)));
+    ip(&near, "neighbor flush dev eth0");
+    until!(FLOATING.iter().all(|address| reaches(&near, address)));
 }
 
 #[test]
@@ -177,7 +178,7 @@ fn only_floating_ips_can_be_claimed() {
 fn floating_ips_are_updated_reported_and_repaired_while_containers_run() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    let cluster = Cluster::start(&underlay, &etcd);
+    let mut cluster = Cluster::start(&underlay, &etcd);
     cluster.ok(0, &format!("{CREATE} net"));
     let (holder, client, rival) = (container(&cluster, 0, 9), container(&cluster, 1, 8), container(&cluster, 0, 8));
     cluster.assert_fails(1, "network update -o floating_ips=10.9.0.10 net", &["in use"]);
@@ -199,7 +200,6 @@ fn floating_ips_are_updated_reported_and_repaired_while_containers_run() {
     assert!(cluster.cli(0, "check --format json").stdout.contains("floating_ip_conflict"));
     ip(&rival, "address del 10.9.0.100/32 dev eth0");
 
-    let mut cluster = cluster;
     assert!(cluster.inside(0, "net", "nft flush chain bridge trunkline floating_in").success());
     cluster.daemons[0].restart().unwrap();
     cluster.converge("net", 3);
