@@ -21,8 +21,8 @@ fn with_networks(options: &str, test: impl FnOnce(&mut TestHost<'_>, &Host)) {
     test(&mut fixture, &router);
 }
 
-fn iperf<'a>(client: &'a Host, server: &Host, address: &str) -> Iperf<'a> {
-    Iperf { host: client, client: client.path(), servers: vec![(server.path(), address.into())] }
+fn iperf(client: &Host, server: &Host, address: &str) -> Iperf {
+    Iperf { client: client.path(), servers: vec![(server.path(), address.into())] }
 }
 
 /// Lists the qdiscs and interfaces that enforce limits in a namespace.
@@ -107,7 +107,7 @@ fn docker_egress_interface_gets_the_lowest_limit_of_its_overlays() {
         bed.runtime.start("web", "fast", &[]).unwrap();
         let web = bed.runtime.container("web");
         let servers = vec![(bed.router.path(), INTERNET[0].into())];
-        let iperf = Iperf { host: bed.host, client: web.netns.path(), servers };
+        let iperf = Iperf { client: web.netns.path(), servers };
         bed.runtime.connect("web", "slow").unwrap();
         iperf.expect(Out, 10.0).unwrap();
         bed.runtime.disconnect("web", "slow").unwrap();

@@ -18,7 +18,7 @@ pub(super) fn limits(scene: &Scene<'_>) -> Outcome {
         let (web, db) = (scene.start("web", "app", own)?, scene.start("db", "app", "")?);
         let servers = vec![(db.netns.path(), db.address().to_string()), (scene.router.path(), INTERNET[0].into())];
         servers.iter().for_each(|(_, address)| web.assert_reaches(address));
-        let iperf = Iperf { host: scene.host, client: web.netns.path(), servers };
+        let iperf = Iperf { client: web.netns.path(), servers };
         iperf.expect(In, 30.0).and_then(|()| iperf.expect(Out, 20.0)).map_err(Failure::Ineffective)?;
         scene.check()?;
         drop((web, db));

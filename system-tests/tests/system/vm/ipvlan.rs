@@ -4,6 +4,7 @@ use crate::fixtures::host::{
     TestHost, assert_no_route, cases, default_routes, host_with_dummy, ip, lan, mask_link_state, no_ping, ping,
     ping_both,
 };
+use crate::fixtures::iperf::{Direction, Iperf};
 use packet::Payload;
 use std::net::Ipv4Addr;
 use testkit::{DhcpServer, DnsServer, Host, until};
@@ -347,14 +348,13 @@ fn dhcp_assigns_one_lease_per_endpoint() {
 
 #[test]
 fn bandwidth_limits_apply_in_l2_and_l3_modes() {
-    use crate::fixtures::iperf::{Direction, Iperf};
     let host = host_with_dummy("di-dummy0");
     let fixture = TestHost::start(&host);
     for mode in ["l2", "l3"] {
         fixture.create(&format!("-d ipvlan -o parent=di-dummy0 -o ipvlan_mode={mode} --subnet 10.1.0.0/24 n"));
         let client = fixture.attach("n", "--ingress-rate 2mbit --egress-rate 1mbit");
         let server = fixture.attach("n", "--ip 10.1.0.9");
-        let iperf = Iperf { host: &host, client: client.path(), servers: vec![(server.path(), "10.1.0.9".into())] };
+        let iperf = Iperf { client: client.path(), servers: vec![(server.path(), "10.1.0.9".into())] };
         iperf.expect(Direction::In, 2.0).unwrap();
         iperf.expect(Direction::Out, 1.0).unwrap();
         fixture.check();
