@@ -106,13 +106,14 @@ impl Args {
         }
         let networks = self.network.iter().filter(|network| *network != "none");
         let labels = crate::options::pairs("label", &self.label)?;
+        let bandwidth = self.rates.bandwidth();
         let bare = |network: &String| EndpointSpec {
             network: network.clone(),
             labels: labels.clone(),
+            bandwidth,
             ..EndpointSpec::default()
         };
         let mut endpoints: Vec<EndpointSpec> = networks.map(bare).collect();
-        endpoints.iter_mut().for_each(|endpoint| endpoint.bandwidth = self.rates.bandwidth());
         let flags =
             [("--ip", self.ip.first()), ("--ip6", self.ip6.first()), ("--mac-address", self.mac_address.as_ref())];
         match endpoints.first_mut() {
@@ -126,9 +127,11 @@ impl Args {
             }
             None => {
                 let label = self.label.first().map(|label| ("--label", label.clone()));
+                let rates = [("--ingress-rate", bandwidth.ingress), ("--egress-rate", bandwidth.egress)];
+                let other = label.or(rates.into_iter().find_map(|(flag, limit)| Some((flag, limit?.to_string()))));
                 let given_flags = flags.into_iter().find_map(|(flag, v)| non_empty(v).map(|v| (flag, v)));
                 if let Some((what, value)) =
-                    given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string()))).or(label)
+                    given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string()))).or(other)
                 {
                     let expected = "no network specified; hint: add --network NAME".into();
                     return Err(Error::Value { what, text: value, expected });
