@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use testkit::{Host, Ping, until};
+use testkit::{DnsServer, Host, Ping, until};
 
 const DENY_ALL: &str = "policyTypes: [Ingress, Egress]";
 
@@ -152,6 +152,7 @@ fn removed_rules_are_reported_and_restored() {
             serde_json::json!({"policies": ["db"], "ingress": true, "egress": true})
         );
         // The DNS server needs no rule.
+        let _server = DnsServer::start(&lab.daemons[0], &[]).unwrap();
         until!(db.output("dig", ["+short", "+tries=1", "@10.9.0.1", "web"]).unwrap().stdout.contains("10.9.0.11"));
 
         // Administrators save their firewall with `nft list ruleset`, so its output must load again.
@@ -162,11 +163,12 @@ fn removed_rules_are_reported_and_restored() {
         let tables = lab.policy_tables(0);
         host.run("nft", ["flush ruleset"]).unwrap();
         until!(lab.policy_tables(0) == tables && lab.cli(0, "check").success());
-        for damage in ["flush table", "flush set bridge trunkline-policy guarded; list table", "delete table"] {
-            assert!(lab.inside(0, "net", &format!("nft '{damage} bridge trunkline-policy'")).success());
+        // A restart repairs the rules, and postpones the next audit, which would do so before `check` sees the damage.
+        lab.daemons[0].restart().unwrap();
+        for (verb, object) in [("flush table", ""), ("flush set", "guarded"), ("delete table", "")] {
+            assert!(lab.inside(0, "net", &format!("nft {verb} bridge trunkline-policy {object}")).success());
             let findings = lab.cli(0, "check --format json").stdout;
-            // The periodic audit may have been faster.
-            assert!(findings.contains("policy_not_enforced") || lab.cli(0, "check").success(), "{findings}");
+            assert!(findings.contains("policy_not_enforced"), "{verb}: {findings}");
             lab.daemons[0].restart().unwrap();
             lab.ok(0, "check");
             send(host, at("10.9.0.10"), b"host");

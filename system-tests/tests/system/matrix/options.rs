@@ -23,6 +23,7 @@ fn every_network_option_has_a_scenario() {
     let mut covered: Vec<&str> = covered.chain(TESTED_IN_CLUSTER).copied().collect();
     let mut all: Vec<&str> = TABLE.iter().map(|o| o.key).chain(RUNTIME_OPTIONS.iter().map(|o| o.key)).collect();
     covered.sort_unstable();
+    covered.dedup();
     all.sort_unstable();
     assert_eq!(covered, all, "add a scenario that shows the new option's effect, or its rejection, under each runtime");
 }
