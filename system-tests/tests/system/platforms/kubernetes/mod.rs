@@ -187,8 +187,8 @@ fn replacing_the_daemons_loses_no_packets(client: Pod<'_>, server: Pod<'_>) {
     let after = cluster.kubectl(&format!("get pods {DAEMON_PODS} -o name"));
     assert!(after.lines().all(|pod| !before.contains(pod)), "{before}\n{after}");
 
-    let newcomer = Pod { name: "newcomer", ..client }.start("host2", "backend");
-    client.assert_reaches(newcomer, "net1");
+    let added = Pod { name: "added", ..client }.start("host2", "backend");
+    client.assert_reaches(added, "net1");
 
     // The last replies may still be on their way, so look for gaps in the sequence instead of expecting 0% loss.
     let log =
