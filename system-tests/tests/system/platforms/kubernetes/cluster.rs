@@ -81,7 +81,10 @@ impl Cluster {
     pub(super) fn eventually(&self, arguments: &str) -> String {
         retry(arguments, || {
             self.control.run(&format!("kubectl {arguments}")).map_err(|error| {
-                let warnings = self.control.run("kubectl events -A --types Warning | tail").unwrap_or_default();
+                let warnings = self
+                    .control
+                    .run("kubectl events -A --types Warning | grep -v MissingClusterDNS | tail")
+                    .unwrap_or_default();
                 format!("{error}\n{warnings}")
             })
         })

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use testkit::{EtcdCluster, EtcdOptions, ServerLocation, TestCa};
 
 const DAEMON_PODS: &str = "-n kube-system -l app.kubernetes.io/name=trunkline";
+const LIST_ENDPOINTS: &str = "exec -n kube-system daemonset/trunkline -- trunkline endpoint ls --format json";
 
 /// Lets only `default/client` and pods with a label connect to `default/server`.
 const POLICY: &str = "
@@ -107,8 +108,7 @@ fn daemonset_provides_secondary_networks() {
 
     cluster.kubectl(&format!("delete -f {}", shipped("examples/kubernetes/web.yaml")));
     cluster.kubectl("delete pods -A --field-selector metadata.namespace!=kube-system");
-    let list = "exec -n kube-system daemonset/trunkline -- trunkline endpoint ls --format json";
-    cluster.eventually(&format!("{list} | jq -e 'length == 0'"));
+    cluster.eventually(&format!("{LIST_ENDPOINTS} | jq -e 'length == 0'"));
 }
 
 /// Starts Trunkline's own etcd, with mutual TLS, at the addresses in the example configuration.
@@ -207,7 +207,8 @@ fn policy_selects_pods(client: Pod<'_>, server: Pod<'_>) {
         "bandwidth": {"ingressRate": 10_000_000, "egressRate": 10_000_000},
     }]);
     let labeled = Pod { name: "labeled", ..client }.start("host1", &request.to_string());
-    labeled.exec("sh -c 'ip link show net1 | grep tbf'");
+    let limits = r#".[] | select(.name == "default/labeled").bandwidth | [.ingress.rate, .egress.rate]"#;
+    assert_eq!(cluster.kubectl(&format!("{LIST_ENDPOINTS} | jq -c '{limits}'")), "[10000000,10000000]");
     let namesake = Pod { namespace: "other", ..client }.start("host1", "default/backend");
     namesake.assert_reaches(server, "net1");
 
