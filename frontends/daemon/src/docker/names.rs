@@ -53,7 +53,11 @@ impl DockerNames {
 
     /// Records the names and labels of the container `id` in its endpoints. Waits until it has started.
     pub(super) fn update_container(&self, id: &str) -> io::Result<()> {
-        let Some(found) = unless_missing(self.client.container(id))? else { return Ok(()) };
+        let found = match self.client.container(id) {
+            // A missing socket must be retried, because policies isolate the container until it is identified.
+            Err(error) if error.kind() == ErrorKind::NotFound && self.client.socket.exists() => return Ok(()),
+            found => found?,
+        };
         // Docker's default hostname is the short ID, which it also adds as an alias.
         let is_short_id = |name: &String| found.id.get(..12) == Some(name);
         let container = Container {

@@ -28,11 +28,13 @@ fn start(bed: &Testbed<'_>, name: &str, flags: &str) -> Container {
     bed.runtime.container(name)
 }
 
-/// Builds an IPv4 datagram without checksums.
+/// Builds an IPv4 packet with an empty UDP datagram.
 fn datagram((source, from): (Ipv4Addr, u16), (destination, to): (Ipv4Addr, u16)) -> Vec<u8> {
-    let header = [0x45, 0, 0, 28, 0, 0, 0, 0, 64, 17, 0, 0];
-    [&header[..], &source.octets(), &destination.octets(), &from.to_be_bytes(), &to.to_be_bytes(), &[0, 8, 0, 0]]
-        .concat()
+    let mut header =
+        [&[0x45, 0, 0, 28, 0, 0, 0, 0, 64, 17, 0, 0][..], &source.octets(), &destination.octets()].concat();
+    let sum: u32 = header.chunks(2).map(|word| u32::from(u16::from_be_bytes([word[0], word[1]]))).sum();
+    header[10..12].copy_from_slice(&(!(sum % 0xffff) as u16).to_be_bytes());
+    [&header[..], &from.to_be_bytes(), &to.to_be_bytes(), &[0, 8, 0, 0]].concat()
 }
 
 fn send_raw(container: &Container, source: (Ipv4Addr, u16), destination: (Ipv4Addr, u16)) {

@@ -41,9 +41,9 @@ fn create_network(bed: &Testbed<'_>, name: &str, driver: &'static str, flags: &s
     bed.runtime.create_network(name, Driver::Trunkline(driver), &bed.runtime.network_settings(name, flags)).unwrap();
 }
 
-/// Makes the router count the packets that reach it for the [`DENIED`] port, even malformed ones.
+/// Makes the router count the packets that reach it for the [`DENIED`] port, except for its own broadcasts.
 fn count_leaks(bed: &Testbed<'_>) {
-    let rule = format!("meta l4proto {{ tcp, udp }} th dport {DENIED} counter");
+    let rule = format!("ip saddr != 192.168.1.1 meta l4proto {{ tcp, udp }} th dport {DENIED} counter");
     let chain = format!("chain received {{ type filter hook ingress device eth0 priority 0; {rule}; }}");
     bed.router.run("nft", [format!("table netdev leaks {{ {chain}; }}")]).unwrap();
 }
