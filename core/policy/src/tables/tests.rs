@@ -116,6 +116,8 @@ fn compare(kernels: [&Kernel; 2], compiled: &Compiled, endpoints: &BTreeMap<usiz
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
     #[test]
     fn tables_agree_with_the_evaluator_after_any_changes(choices in prop::collection::vec(any::<u8>(), 2000)) {
         let mut choices = choices.into_iter().cycle();

@@ -65,7 +65,11 @@ fn dns_and_dhcp_faults_are_named() {
 
 #[test]
 fn docker_container_faults_are_named() {
-    run(Runtime::Docker, &["ov1", "ov2", "lan1"], &[runtimes::ALL, runtimes::MACVLAN, runtimes::DOCKER]);
+    run(
+        Runtime::Docker,
+        &["ov1", "ov2", "lan1"],
+        &[runtimes::ALL, runtimes::MACVLAN, runtimes::DOCKER, policy::RUNTIMES],
+    );
 }
 
 #[test]
@@ -75,5 +79,6 @@ fn podman_container_faults_are_named() {
 
 #[test]
 fn cni_container_faults_are_named() {
-    run(Runtime::Cni, &["ov1", "ov2", "lan1"], &[runtimes::ALL, runtimes::MACVLAN, runtimes::EGRESS_BRIDGE]);
+    let faults = [runtimes::ALL, runtimes::MACVLAN, runtimes::EGRESS_BRIDGE, policy::RUNTIMES];
+    run(Runtime::Cni, &["ov1", "ov2", "lan1"], &faults);
 }

@@ -59,3 +59,12 @@ pub(super) const FAULTS: &[Fault] = &[
         expect: fails("firewall", "firewall_drop").at("ov2").showing(&["tcp dport 80 drop"]),
     },
 ];
+
+/// Faults that depend on how a runtime names its containers, and on its egress.
+pub(super) const RUNTIMES: &[Fault] = &[Fault {
+    name: "a policy denies a runtime's container egress",
+    path: "ov1 203.0.113.10:80",
+    inject: &[Sh("h1", "guard ov1 'policyTypes: [Egress]'")],
+    undo: REMOVE,
+    expect: fails("firewall", "policy_drop").at("ov1").showing(&["no egress rule allows TCP port 80 to 203.0.113.10"]),
+}];
