@@ -150,14 +150,14 @@ pub enum Element {
     Resolver(IpAddr),
     /// Cuts the ports of [`DOCKER_BRIDGE`] off from the host, unless they are known.
     Hold,
-    /// Exempts the port with this index from [`Self::Hold`].
-    KnownPort(u32),
-    /// Limits the port with this index to traffic between the host and the port's addresses.
-    GuardedPort(u32),
+    /// Exempts the port with this name from [`Self::Hold`].
+    KnownPort(String),
+    /// Limits the port with this name to traffic between the host and the port's addresses.
+    GuardedPort(String),
     /// Lets a guarded port use an address.
     PortAddress {
-        /// The port's index.
-        port: u32,
+        /// The port's name.
+        port: String,
         /// The address.
         address: IpAddr,
     },

@@ -25,8 +25,8 @@ const PORTS: Firewall = Firewall { place: Netns::Host, site: Site::DockerPorts }
 pub(super) struct DockerFirewalls {
     pub(super) ruleset: Ruleset,
     containers: BTreeMap<EndpointId, Container>,
-    /// The addresses of each guarded port. They are read only once, so that a container cannot choose others.
-    addresses: BTreeMap<u32, Vec<IpAddr>>,
+    /// The containers' ports, by index.
+    guarded: BTreeMap<u32, Port>,
     /// The elements of [`PORTS`] after the last commit.
     ports: BTreeSet<Element>,
     /// Whether the containers or the ports may have changed since then.
@@ -39,18 +39,24 @@ struct Container {
     port: Option<u32>,
 }
 
+struct Port {
+    name: String,
+    /// The addresses of the port's peer. They are read only once, so that a container cannot choose others.
+    addresses: Vec<IpAddr>,
+}
+
 impl Default for DockerFirewalls {
     fn default() -> Self {
         let ruleset = Ruleset::new(Firewall { place: Netns::Host, site: Site::DockerEgress }, Arc::default());
-        let (containers, addresses, ports) = Default::default();
-        Self { ruleset, containers, addresses, ports, is_stale: false }
+        let (containers, guarded, ports) = Default::default();
+        Self { ruleset, containers, guarded, ports, is_stale: false }
     }
 }
 
 impl DockerFirewalls {
     /// Returns whether the rules cover the port with this index.
     pub(super) fn guards(&self, port: u32) -> bool {
-        self.ports.contains(&Element::GuardedPort(port))
+        self.guarded.get(&port).is_some_and(|port| self.ports.contains(&Element::GuardedPort(port.name.clone())))
     }
 
     pub(super) fn contains(&self, id: &EndpointId) -> bool {
@@ -98,10 +104,11 @@ impl DockerFirewalls {
         self.is_stale |= match event {
             KernelEvent::LinkChanged(link) if link.kind == ObservedKind::Veth && link.master.is_some() => {
                 let is_held =
-                    self.ports.contains(&Element::Hold) && !self.ports.contains(&Element::KnownPort(link.index));
-                is_held && link.lower_elsewhere || self.addresses.get(&link.index).is_some_and(Vec::is_empty)
+                    self.ports.contains(&Element::Hold) && !self.ports.contains(&Element::KnownPort(link.name.clone()));
+                is_held && link.lower_elsewhere
+                    || self.guarded.get(&link.index).is_some_and(|port| port.addresses.is_empty())
             }
-            KernelEvent::LinkGone { index, .. } => self.addresses.contains_key(index),
+            KernelEvent::LinkGone { index, .. } => self.guarded.contains_key(index),
             _ => false,
         };
         self.is_stale
@@ -123,21 +130,23 @@ impl DockerFirewalls {
         let mut claimed = BTreeSet::new();
         for (id, Container { identity, port }) in &self.containers {
             // An address has one profile, so a shared port follows the policies of one of its endpoints.
-            match port.filter(|port| claimed.insert(*port)).and_then(|port| self.addresses.get(&port)) {
-                Some(addresses) => {
+            match port.filter(|port| claimed.insert(*port)).and_then(|port| self.guarded.get(&port)) {
+                Some(Port { addresses, .. }) => {
                     self.ruleset.set_subject(id, identity, addresses.iter().copied().map(Subject::Address).collect());
                 }
                 None => self.ruleset.remove(id),
             }
         }
         let enforced = self.ruleset.commit(cx);
-        let mut ports: BTreeSet<Element> = claimed.into_iter().map(Element::GuardedPort).collect();
-        // A guarded port without addresses is cut off.
-        for (&port, addresses) in self.addresses.iter().filter(|_| enforced.is_ok()) {
-            ports.extend(addresses.iter().map(|&address| Element::PortAddress { port, address }));
+        let mut ports = BTreeSet::new();
+        for Port { name, addresses } in self.guarded.values() {
+            ports.insert(Element::GuardedPort(name.clone()));
+            // A guarded port without addresses is cut off.
+            let usable = addresses.iter().filter(|_| enforced.is_ok());
+            ports.extend(usable.map(|&address| Element::PortAddress { port: name.clone(), address }));
         }
         if self.containers.values().any(|container| container.port.is_none()) {
-            ports.extend(moved.into_iter().map(Element::KnownPort).chain([Element::Hold]));
+            ports.extend(moved.into_values().map(Element::KnownPort).chain([Element::Hold]));
         }
         cx.kernel.install_firewall(&PORTS, &ports).map_err(Error::kernel("enforce", "the network policies"))?;
         (self.ports, self.is_stale) = (ports, enforced.is_err());
@@ -149,34 +158,34 @@ impl DockerFirewalls {
         !self.is_needed() || matches!(cx.kernel.has_firewall(&PORTS, &self.ports), Ok(true))
     }
 
-    /// Assigns ports to the containers, and returns all ports whose peers have left the host.
-    fn find_ports(&mut self, cx: &Context) -> Result<BTreeSet<u32>, kernel::Error> {
+    /// Assigns ports to the containers, and returns the names of all ports whose peers have left the host.
+    fn find_ports(&mut self, cx: &Context) -> Result<BTreeMap<u32, String>, kernel::Error> {
         // The ports come first. Any that had moved by then is in its sandbox when the sandboxes are read.
         let bridge = if self.is_needed() { docker_bridge(cx)? } else { None };
         let links = if bridge.is_some() { cx.kernel.host_links()? } else { Vec::new() };
         let is_moved =
             |link: &&LinkInfo| link.master == bridge && (link.lower_elsewhere || link.kind != ObservedKind::Veth);
-        let moved: BTreeSet<u32> = links.iter().filter(is_moved).map(|link| link.index).collect();
-        self.addresses.retain(|port, _| moved.contains(port));
+        let moved: BTreeMap<_, _> = links.iter().filter(is_moved).map(|link| (link.index, link.name.clone())).collect();
+        self.guarded.retain(|index, port| moved.get(index) == Some(&port.name));
         for (id, container) in &mut self.containers {
-            if container.port.and_then(|port| self.addresses.get(&port)).is_some_and(|known| !known.is_empty()) {
+            if container.port.and_then(|port| self.guarded.get(&port)).is_some_and(|port| !port.addresses.is_empty()) {
                 continue;
             }
             let found = read_port(cx, id)?;
-            container.port = found.as_ref().map(|(port, _)| *port);
-            let Some((port, mut addresses)) = found else { continue };
-            if self.addresses.get(&port).is_none_or(Vec::is_empty) {
-                addresses.retain(|address| !self.addresses.values().flatten().any(|taken| taken == address));
-                self.addresses.insert(port, addresses);
+            container.port = found.as_ref().map(|(index, _)| *index);
+            let Some((index, mut port)) = found else { continue };
+            if self.guarded.get(&index).is_none_or(|known| known.addresses.is_empty()) {
+                port.addresses.retain(|address| self.guarded.values().all(|other| !other.addresses.contains(address)));
+                self.guarded.insert(index, port);
             }
         }
-        self.addresses.retain(|port, _| self.containers.values().any(|container| container.port == Some(*port)));
+        self.guarded.retain(|index, _| self.containers.values().any(|container| container.port == Some(*index)));
         Ok(moved)
     }
 }
 
-/// Returns the port of an endpoint's container, and its addresses once Docker has added them all.
-fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Vec<IpAddr>)>, kernel::Error> {
+/// Returns the index and the port of an endpoint's container. It has addresses once Docker has added them all.
+fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Port)>, kernel::Error> {
     for sandbox in find_handoff(cx, id).iter().flat_map(|(_, _, handoff)| candidate_sandboxes(cx, handoff)) {
         let links = match cx.kernel.observe(&Netns::Sandbox(sandbox), None) {
             Err(error) if error.is_namespace_gone() => continue,
@@ -184,7 +193,10 @@ fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Vec<IpAddr>)>
         };
         if let Some(egress) = find_docker_egress(cx, &links)? {
             let addresses = egress.addresses.iter().filter(|_| egress.inner.up).map(|address| address.addr());
-            return Ok(Some((egress.port.index, addresses.collect())));
+            return Ok(Some((
+                egress.port.index,
+                Port { name: egress.port.name.clone(), addresses: addresses.collect() },
+            )));
         }
     }
     Ok(None)

@@ -20,10 +20,6 @@ pub(super) enum Meta {
     Priority = 2,
     /// The packet's mark, in host byte order.
     Mark = 3,
-    /// The input interface's index, in host byte order.
-    InputIndex = 4,
-    /// The output interface's index, in host byte order.
-    OutputIndex = 5,
     /// The input interface's name, padded to 16 bytes.
     Device = 6,
     /// The output interface's name, padded to 16 bytes.

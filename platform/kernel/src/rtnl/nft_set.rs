@@ -22,8 +22,6 @@ pub(super) enum Field {
     Priority,
     /// An interface's group.
     Group,
-    /// An interface's index.
-    Index,
     /// An interface's name, padded to 16 bytes.
     Name,
     /// The VXLAN network identifier, which is `@th,96,24` in the syntax of nft(8).
@@ -42,7 +40,6 @@ impl Field {
             Self::Mark => (19, 4),
             Self::Priority => (23, 4),
             Self::Group => (35, 4),
-            Self::Index => (20, 4),
             Self::Name => (41, 16),
             Self::Vni => (4, 3),
         }
@@ -50,7 +47,7 @@ impl Field {
 
     /// Encodes the field's byte order (nftables, datatype.h, `byteorder`).
     fn byte_order(self) -> [u8; 4] {
-        let is_native = matches!(self, Self::Mark | Self::Priority | Self::Group | Self::Index | Self::Name);
+        let is_native = matches!(self, Self::Mark | Self::Priority | Self::Group | Self::Name);
         u32::to_ne_bytes(if is_native { 1 } else { 2 })
     }
 
@@ -65,7 +62,7 @@ impl Field {
             Self::Port => &[6, 2],
             Self::Vni => &[0, 0, 3, 96, 24],
             // No key combines these with a VNI.
-            Self::Protocol | Self::Mark | Self::Priority | Self::Group | Self::Index | Self::Name => &[],
+            Self::Protocol | Self::Mark | Self::Priority | Self::Group | Self::Name => &[],
         };
         expression(EXPR_PAYLOAD, &numbered(numbers.iter().map(|number| number.to_ne_bytes().to_vec())))
     }

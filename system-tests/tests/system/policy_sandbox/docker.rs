@@ -78,6 +78,11 @@ fn docker_egress_interface_is_covered_from_outside() {
         assert_isolated(bed, &db);
         bed.trunkline("check").unwrap();
 
+        // Administrators save the ruleset, and load it when the interfaces no longer exist.
+        let tables = ["bridge trunkline-docker-ports", "inet trunkline-docker-ports", "inet trunkline-policy-docker"];
+        let saved = tables.map(|table| bed.host.run("nft", [format!("list table {table}")]).unwrap().stdout);
+        testkit::Host::new("rebooted").unwrap().run("nft", [saved.concat()]).unwrap();
+
         bed.host.run("nft", ["delete table bridge trunkline-docker-ports"]).unwrap();
         until!(bed.host.run("nft", ["list ruleset"]).unwrap().stdout.contains("bridge trunkline-docker-ports"));
         bed.trunkline("policy rm db").unwrap();

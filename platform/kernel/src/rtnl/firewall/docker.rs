@@ -6,6 +6,8 @@
 //! Docker creates a port after its last call to the plugin. While a guarded container waits for one, the bridge is
 //! therefore *held*: only known ports pass. Not every kernel has `meta ibrname`, so the bridge table knows the port,
 //! the inet table knows the bridge, and a mark connects the two. The kernel clears the marks that containers set.
+//!
+//! Ports are identified by name, because `nft` could not load a saved ruleset with the index of a deleted interface.
 
 use super::{
     TABLE,
@@ -73,27 +75,27 @@ pub(super) fn port_tables() -> Vec<Table> {
     let uncheck = [has(Meta::Mark, CHECKED), assign(Meta::Mark, 0)].concat();
     let chain = |name, hook, priority, rules| Chain { name, hook, priority, rules };
 
-    let check = [is_in(Meta::InputIndex, KNOWN_PORTS), assign(Meta::Mark, CHECKED)].concat();
-    let is_unknown = vec![meta(Meta::OutputIndex, 0), lookup(KNOWN_PORTS, 0, false)];
+    let check = [is_in(Meta::Device, KNOWN_PORTS), assign(Meta::Mark, CHECKED)].concat();
+    let is_unknown = vec![meta(Meta::OutputDevice, 0), lookup(KNOWN_PORTS, 0, false)];
     let delivered = vec![
         drop([has(Meta::Mark, CHECKED), is_unknown].concat()),
         uncheck.clone(),
-        guard(Meta::OutputIndex, Side::ToContainer),
+        guard(Meta::OutputDevice, Side::ToContainer),
     ];
-    let forwarded = [Meta::InputIndex, Meta::OutputIndex].map(|key| drop(is_in(key, GUARDED_PORTS)));
+    let forwarded = [Meta::Device, Meta::OutputDevice].map(|key| drop(is_in(key, GUARDED_PORTS)));
     let bridge = Table {
         family: Family::Bridge,
         name: PORTS_TABLE.into(),
         sets: vec![
-            Set::new(KNOWN_PORTS, &[Field::Index]),
-            Set::new(GUARDED_PORTS, &[Field::Index]),
-            Set::new(PORT_ADDRESSES[0], &[Field::Index, Field::Ipv4]),
-            Set::new(PORT_ADDRESSES[1], &[Field::Index, Field::Ipv6]),
+            Set::new(KNOWN_PORTS, &[Field::Name]),
+            Set::new(GUARDED_PORTS, &[Field::Name]),
+            Set::new(PORT_ADDRESSES[0], &[Field::Name, Field::Ipv4]),
+            Set::new(PORT_ADDRESSES[1], &[Field::Name, Field::Ipv6]),
         ],
         chains: vec![
             Chain::regular(GUARD[Side::FromContainer as usize], own_frames(Side::FromContainer)),
             Chain::regular(GUARD[Side::ToContainer as usize], own_frames(Side::ToContainer)),
-            chain("sent", Hook::Prerouting, EARLY, vec![check, guard(Meta::InputIndex, Side::FromContainer)]),
+            chain("sent", Hook::Prerouting, EARLY, vec![check, guard(Meta::Device, Side::FromContainer)]),
             chain("forwarded", Hook::Forward, EARLY, forwarded.into()),
             chain("delivered", Hook::Output, EARLY, delivered),
         ],
@@ -121,13 +123,13 @@ fn own_frames(side: Side) -> Vec<Rule> {
     let is_type = |kind: u16| vec![load(Base::LinkLayer, 12, 2, 0), compare(0, Equal, &kind.to_be_bytes())];
     let is_own = |family: usize| {
         let (offset, length) = [(12, 4), (8, 16)][family];
-        let port = meta(if is_sent { Meta::InputIndex } else { Meta::OutputIndex }, 0);
-        let own = load(Base::Network, if is_sent { offset } else { offset + length }, length, 1);
+        let port = meta(if is_sent { Meta::Device } else { Meta::OutputDevice }, 0);
+        let own = load(Base::Network, if is_sent { offset } else { offset + length }, length, 4);
         [is_type([0x0800, 0x86dd][family]), vec![port, own, lookup(PORT_ADDRESSES[family], 0, true)]].concat()
     };
     // The host does not forward packets from link-local addresses.
     let is_link_local = vec![load(Base::Network, 8, 2, 0), compare(0, Equal, &[0xfe, 0x80])];
-    let control = [FRAMES.neighbor_discovery(), FRAMES.group_management()]
+    let control = [FRAMES.neighbor_discovery(), FRAMES.listener_discovery()]
         .concat()
         .into_iter()
         .map(|rule| [is_type(0x86dd), rule, if is_sent { is_link_local.clone() } else { Vec::new() }].concat());

@@ -141,8 +141,12 @@ impl Layout {
     /// Builds the conditions that match IGMP (RFC 9776) and MLD (RFC 9777), which are never routed.
     pub(super) fn group_management(&self) -> Vec<Rule> {
         let igmp = [self.is_family(0), protocol(2), is_multicast(0)].concat();
-        let mld = |kind| [self.icmpv6(kind), is_multicast(1)].concat();
-        [igmp].into_iter().chain([130, 131, 132, 143].map(mld)).collect()
+        [vec![igmp], self.listener_discovery()].concat()
+    }
+
+    /// Builds the conditions that match MLD.
+    pub(super) fn listener_discovery(&self) -> Vec<Rule> {
+        [130, 131, 132, 143].map(|kind| [self.icmpv6(kind), is_multicast(1)].concat()).into()
     }
 
     /// Builds the conditions that match neighbor discovery without redirects (RFC 4861 sections 6.1 and 7.1).

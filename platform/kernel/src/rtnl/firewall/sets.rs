@@ -91,11 +91,11 @@ fn encode(element: &Element) -> Vec<(&'static str, Entry)> {
             vec![(set, Entry::new(parts.chain(port.map(|[high, low]| [high, low, 0, 0])).flatten().collect()))]
         }
         Element::Resolver(address) => vec![(RESOLVERS[family(address)], Entry::new(octets(address)))],
-        Element::Hold => vec![(HELD_BRIDGES, Entry::new(format!("{DOCKER_BRIDGE:\0<16}").into_bytes()))],
-        Element::KnownPort(port) => vec![(KNOWN_PORTS, Entry::new(port.to_ne_bytes().to_vec()))],
-        Element::GuardedPort(port) => vec![(GUARDED_PORTS, Entry::new(port.to_ne_bytes().to_vec()))],
-        Element::PortAddress { port, address } => {
-            vec![(PORT_ADDRESSES[family(address)], Entry::new([port.to_ne_bytes().to_vec(), octets(address)].concat()))]
+        Element::Hold => vec![(HELD_BRIDGES, Entry::new(interface_name(DOCKER_BRIDGE)))],
+        Element::KnownPort(ref port) => vec![(KNOWN_PORTS, Entry::new(interface_name(port)))],
+        Element::GuardedPort(ref port) => vec![(GUARDED_PORTS, Entry::new(interface_name(port)))],
+        Element::PortAddress { ref port, address } => {
+            vec![(PORT_ADDRESSES[family(address)], Entry::new([interface_name(port), octets(address)].concat()))]
         }
     }
 }
@@ -120,6 +120,10 @@ fn subject_key(subject: Subject) -> (usize, Vec<u8>) {
         Subject::Link(tag) => (BY_LINK, tag.0.to_ne_bytes().to_vec()),
         Subject::Address(address) => (family(address), octets(address)),
     }
+}
+
+fn interface_name(name: &str) -> Vec<u8> {
+    name.bytes().chain(std::iter::repeat(0)).take(libc::IFNAMSIZ).collect()
 }
 
 fn family(address: IpAddr) -> usize {
