@@ -8,7 +8,7 @@ use crate::object::{
     Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Port, Route, Sysctl, SysctlFamily, VethPeer,
 };
 use crate::overlay::{BRIDGE, NetnsRef, link_local, port_plan};
-use crate::{host_access_mac, host_access_name, host_access_tag};
+use crate::{LinkInfo, host_access_mac, host_access_name, host_access_tag};
 use ipnet::IpNet;
 use model::{LinkName, Network};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +18,16 @@ use std::net::IpAddr;
 pub const PORT: &str = "host0";
 
 /// The start of the alias of the host's interface on an overlay. The network's name follows.
-pub const ALIAS_PREFIX: &str = "trunkline host access to overlay ";
+const ALIAS_PREFIX: &str = "trunkline host access to overlay ";
 
 /// Returns whether `network` is an overlay with host access.
 pub fn is_enabled(network: &Network) -> bool {
     network.settings.host_access && network.settings.driver.is_overlay()
+}
+
+/// Returns whether `link` is the host's interface on an overlay.
+pub fn is_host_link(link: &LinkInfo) -> bool {
+    link.alias.as_deref().is_some_and(|alias| alias.starts_with(ALIAS_PREFIX))
 }
 
 /// Returns the overlay bridge's neighbor entries for a host that has `addresses`, including its link-local address.

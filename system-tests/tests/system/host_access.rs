@@ -81,6 +81,7 @@ fn hosts_with_and_without_containers_reach_every_container() {
         assert_connected();
         cluster.converge("net", 2);
 
+        assert!(!cluster.ok(1, "parent ls").contains("tl-"));
         let link = || sh(&underlay.hosts[1], "ip -o link | grep 'host access'");
         let before = link();
         cluster.daemons[1].kill9().unwrap();

@@ -15,7 +15,7 @@ use crate::schema::host_addresses;
 use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network};
-use plan::overlay_access::{ALIAS_PREFIX, is_enabled};
+use plan::overlay_access::{is_enabled, is_host_link};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use store::EventKind;
@@ -27,7 +27,7 @@ impl Manager for OverlayAccessManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
         // The interface's network may have been lost, and its rules must not outlive it.
         let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
-        if links.iter().any(|link| link.alias.as_deref().is_some_and(|alias| alias.starts_with(ALIAS_PREFIX))) {
+        if links.iter().any(is_host_link) {
             self.firewall.lock().mark_dirty();
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::forwarding;
 use crate::{HostAddress, HostRoute};
-use plan::{LinkInfo, ObservedKind, overlay_access::ALIAS_PREFIX};
+use plan::{LinkInfo, ObservedKind, overlay_access::is_host_link};
 
 /// The interfaces between which traffic is blocked while forwarding is enabled only for egress.
 pub(super) const UPLINKS: &str = "uplinks";
@@ -48,7 +48,7 @@ impl HostLinks {
             // These devices come and go with bandwidth limits, and packets are never routed from or to them.
             ObservedKind::Other(_) if link.is_ifb() => false,
             // An interface on an overlay has its own forwarding rules.
-            ObservedKind::Veth if link.alias.as_deref().is_some_and(|alias| alias.starts_with(ALIAS_PREFIX)) => false,
+            ObservedKind::Veth if is_host_link(link) => false,
             ObservedKind::Bridge => self.is_bridge_with(link, |port| !port.is_virtual()),
             _ => !link.master.is_some_and(is_bridge),
         }

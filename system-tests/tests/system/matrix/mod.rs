@@ -90,7 +90,7 @@ const FEATURES: &[Feature] = &[
     feature("Internal network", routing::internal),
     feature("Connect and disconnect while running", routing::second_network),
     feature("Host access", routing::host_access).options(&["host_access"]),
-    feature("Host access on an overlay", overlay::host_access).options(&["host_access"]),
+    feature("Host access on an overlay", overlay::host_access),
     feature("Overlay with egress", overlay::egress).options(&["peers"]),
     feature("Overlay without a store", overlay::static_peers).options(&[
         "remote",
