@@ -99,7 +99,11 @@ fn rules_follow_peers_and_return_after_repairs() {
     Testbed::run(Runtime::Run, |bed| {
         create_network(bed, "lan", "macvlan", &format!("{LAN} --subnet=fd00:1::/64 --gateway=fd00:1::1"));
         apply(bed, EGRESS_TO_WEB);
+        let rule = "ip6 daddr ff02::/16 icmpv6 type nd-neighbor-advert counter";
+        let chain = format!("chain received {{ type filter hook ingress device eth0 priority 0; {rule}; }}");
+        bed.router.run("nft", [format!("table netdev announced {{ {chain}; }}")]).unwrap();
         let db = start(bed, "db", &format!("--label=app=db --ip={DB} --ip6=fd00:1::50"));
+        until!(!bed.router.run("nft", ["list table netdev announced"]).unwrap().stdout.contains("packets 0"));
         let peer = format!("--ip={OTHER} --ip6=fd00:1::51");
         start(bed, "web", &format!("--label=app=web {peer}"));
         until!(reaches(&db, OTHER, DENIED) && reaches(&db, "fd00:1::51", DENIED));

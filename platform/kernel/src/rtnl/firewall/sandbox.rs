@@ -142,8 +142,10 @@ fn frames(seal: &Seal) -> Vec<Chain> {
     let is_first_fragment = vec![load(Base::LinkLayer, 20, 2, 0), mask(0, &[0x1f, 0xff]), compare(0, Equal, &[0, 0])];
     let dhcp =
         [at(12, &[0x08, 0, 0x45]), is_first_fragment, at(23, &[UDP]), at(30, &[0xff; 4]), at(34, &[0, 68, 0, 67])];
+    // The daemon announces IPv6 addresses with unsolicited neighbor advertisements to a link-local group.
+    let advertisement = [at(12, &[0x86, 0xdd]), at(20, &[ICMPV6, 255]), at(38, &[0xff, 0x02]), at(54, &[136])];
     let mut rules = vec![accept_stamped(seal)];
-    rules.extend(with_verdict(vec![arp, dhcp.concat()], &verdict(Verdict::Accept)));
+    rules.extend(with_verdict(vec![arp, advertisement.concat(), dhcp.concat()], &verdict(Verdict::Accept)));
     rules.push(vec![goto(DROP_EGRESS)]);
     vec![
         Chain::regular(DROP_EGRESS, vec![vec![counter(), verdict(Verdict::Drop)]]),
