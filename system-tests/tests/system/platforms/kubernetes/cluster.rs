@@ -25,7 +25,7 @@ evictionHard: {memory.available: 1Mi}
 ";
 
 pub(super) struct Cluster {
-    pub(super) nodes: [Node; 2],
+    _nodes: [Node; 2],
     pub(super) control: Node,
     _ca: TestCa,
 }
@@ -44,7 +44,7 @@ impl Cluster {
             configure_networking(node, index, &nodes[1 - index]);
             start_kubelet(node, images);
         }
-        let cluster = Self { nodes, control, _ca: ca };
+        let cluster = Self { _nodes: nodes, control, _ca: ca };
         cluster.eventually("wait --for condition=Ready node/host1 node/host2");
         cluster.define_network_attachments();
         cluster.eventually("get serviceaccount default");
