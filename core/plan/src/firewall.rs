@@ -45,7 +45,7 @@ pub enum Site {
     DockerPorts,
 }
 
-/// Lets an interface transmit only address announcements, ARP, DHCP requests and the packets that its firewall has allowed.
+/// Lets an interface transmit only ARP, announcements, DHCP requests and the packets that its firewall has allowed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seal {
     /// The interface's name.
