@@ -98,11 +98,11 @@ fn daemonset_provides_secondary_networks() {
     addresses_follow_namespace_and_name(client);
     let server = Pod { name: "server", ..client }.start("host2", "backend");
     replacing_the_daemons_loses_no_packets(client, server);
+    for node in ["host1", "host2"] {
+        cluster.eventually(&check_on(&cluster, node));
+    }
     policy_selects_pods(client, server);
 
-    for pod in cluster.kubectl(&format!("get pods {DAEMON_PODS} -o name")).lines() {
-        cluster.eventually(&format!("exec -n kube-system {pod} -- trunkline check"));
-    }
     let restarts = "jsonpath={.items[*].status.containerStatuses[*].restartCount}";
     assert_eq!(cluster.kubectl(&format!("get pods {DAEMON_PODS} -o '{restarts}'")), "0 0 0 0");
 
@@ -137,6 +137,12 @@ fn install_trunkline(cluster: &Cluster, ca: &TestCa) {
 
 fn await_daemons(cluster: &Cluster) {
     cluster.eventually("rollout status -n kube-system daemonset/trunkline --timeout 20s");
+}
+
+/// Returns the arguments of kubectl that run `trunkline check` on a node.
+fn check_on(cluster: &Cluster, node: &str) -> String {
+    let pod = cluster.kubectl(&format!("get pods {DAEMON_PODS} --field-selector spec.nodeName={node} -o name"));
+    format!("exec -n kube-system {pod} -- trunkline check")
 }
 
 fn example_pods_are_reachable(lan: &Lan, cluster: &Cluster) {
@@ -218,4 +224,8 @@ fn policy_selects_pods(client: Pod<'_>, server: Pod<'_>) {
     labeled.assert_reaches(server, "net1");
     let blocked = cluster.control.output(&format!("kubectl exec -n other client -- {}", wget(&server.address("net1"))));
     assert!(!blocked.success(), "{blocked}");
+
+    // The policy cannot cover the primary interface.
+    let report = cluster.control.output(&format!("kubectl {}", check_on(cluster, "host2")));
+    assert!(report.stdout.contains("interface_unprotected") && report.stdout.contains("eth0"), "{report}");
 }
