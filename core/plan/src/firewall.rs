@@ -154,7 +154,14 @@ pub enum Element {
     KnownPort(String),
     /// Limits the port with this name to traffic between the host and the port's addresses.
     GuardedPort(String),
-    /// Lets a guarded port use an address.
+    /// Lets a guarded port send from a MAC address.
+    PortMac {
+        /// The port's name.
+        port: String,
+        /// The address.
+        mac: model::MacAddr,
+    },
+    /// Lets a guarded port use an IP address.
     PortAddress {
         /// The port's name.
         port: String,

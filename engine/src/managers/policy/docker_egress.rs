@@ -1,8 +1,8 @@
 //! The firewalls for the interfaces on `docker_gwbridge`, which Docker gives to overlay containers for egress.
 //!
 //! Docker adds such an interface after `Join`, and again whenever a container leaves its last network with a gateway.
-//! It does not call the plugin in between. While an isolated container has no such interface, every new port of the
-//! bridge is therefore held until it has arrived in a sandbox, which shows whose it is.
+//! It does not call the plugin in between, and the daemon may be down. While this host has an isolated container, every
+//! new port of the bridge is therefore held until it has arrived in a sandbox, which shows whose it is.
 
 use crate::Error;
 use crate::context::Context;
@@ -11,7 +11,7 @@ use crate::managers::policy::identity::{identity, is_isolated};
 use crate::managers::policy::ruleset::Ruleset;
 use crate::persist::find_handoff;
 use kernel::{Firewall, KernelEvent, Netns};
-use model::{EndpointId, Stage};
+use model::{EndpointId, MacAddr, Stage};
 use plan::firewall::{Element, Site, Subject};
 use plan::{LinkInfo, ObservedKind};
 use policy::{Compiled, Identity};
@@ -43,6 +43,7 @@ struct Port {
     name: String,
     /// The addresses of the port's peer. They are read only once, so that a container cannot choose others.
     addresses: Vec<IpAddr>,
+    mac: Option<MacAddr>,
 }
 
 impl Default for DockerFirewalls {
@@ -54,11 +55,6 @@ impl Default for DockerFirewalls {
 }
 
 impl DockerFirewalls {
-    /// Returns whether the rules cover the port with this index.
-    pub(super) fn guards(&self, port: u32) -> bool {
-        self.guarded.get(&port).is_some_and(|port| self.ports.contains(&Element::GuardedPort(port.name.clone())))
-    }
-
     pub(super) fn contains(&self, id: &EndpointId) -> bool {
         self.containers.contains_key(id)
     }
@@ -139,13 +135,14 @@ impl DockerFirewalls {
         }
         let enforced = self.ruleset.commit(cx);
         let mut ports = BTreeSet::new();
-        for Port { name, addresses } in self.guarded.values() {
+        for Port { name, addresses, mac } in self.guarded.values() {
             ports.insert(Element::GuardedPort(name.clone()));
+            ports.extend(mac.map(|mac| Element::PortMac { port: name.clone(), mac }));
             // A guarded port without addresses is cut off.
             let usable = addresses.iter().filter(|_| enforced.is_ok());
             ports.extend(usable.map(|&address| Element::PortAddress { port: name.clone(), address }));
         }
-        if self.containers.values().any(|container| container.port.is_none()) {
+        if self.is_needed() {
             ports.extend(moved.into_values().map(Element::KnownPort).chain([Element::Hold]));
         }
         cx.kernel.install_firewall(&PORTS, &ports).map_err(Error::kernel("enforce", "the network policies"))?;
@@ -195,7 +192,7 @@ fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Port)>, kerne
             let addresses = egress.addresses.iter().filter(|_| egress.inner.up).map(|address| address.addr());
             return Ok(Some((
                 egress.port.index,
-                Port { name: egress.port.name.clone(), addresses: addresses.collect() },
+                Port { name: egress.port.name.clone(), addresses: addresses.collect(), mac: egress.inner.mac },
             )));
         }
     }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::AUTO_REPAIR_HINT;
-use crate::host::sandbox::{SandboxLinks, observe_sandbox};
+use crate::host::sandbox::{SandboxLinks, docker_bridge, observe_sandbox};
 use crate::managers::SandboxNeed;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::enforce::{advance, enforce_endpoint, log_failure};
@@ -14,7 +14,7 @@ use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network};
 use plan::firewall::DOCKER_BRIDGE;
-use plan::{LinkInfo, LinkTag, ObservedKind};
+use plan::{LinkInfo, LinkTag};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -166,22 +166,27 @@ pub(super) fn refresh_unprotected(manager: &PolicyManager, cx: &Context) {
 
 /// Returns the names of the sandbox's interfaces that no policy can cover, and keeps them for the endpoint's view.
 fn record_unprotected(manager: &PolicyManager, cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> Vec<String> {
-    let managed: Vec<LinkTag> = {
+    let (managed, has_egress): (Vec<LinkTag>, bool) = {
         let registry = cx.registry.lock();
+        let endpoints = registry.endpoints.inside(&endpoint.attachment.namespace);
+        let mut networks = endpoints.iter().filter_map(|it| registry.networks.get(&it.network));
+        let has_egress = networks.any(|network| network.settings.driver.is_overlay() && !network.settings.internal);
         let tags = |it: &Endpoint| [LinkTag::of(it.id.as_str()), plan::overlay::egress_tag(it)];
-        registry.endpoints.inside(&endpoint.attachment.namespace).into_iter().flat_map(tags).collect()
+        (endpoints.into_iter().flat_map(tags).collect(), has_egress)
+    };
+    // Docker's egress interface belongs to an overlay, and is as open as that overlay's policies leave it.
+    let is_egress = |link: &LinkInfo| {
+        let port = link.lower.and_then(|peer| cx.kernel.host_link_by_index(peer).ok()?);
+        let bridge = port.filter(|port| port.lower == Some(link.index)).and_then(|port| port.master);
+        bridge.is_some() && docker_bridge(cx).is_ok_and(|dockers| dockers == bridge)
+    };
+    let is_unprotected = |link: &&LinkInfo| {
+        // An ifb device only queues the packets of other interfaces.
+        let is_covered = link.is_ifb() || managed.iter().any(|tag| link.has_tag(*tag)) || has_egress && is_egress(link);
+        link.up && !is_covered
     };
     let dockers = links.egress.iter().filter(|egress| egress.is_dockers).map(|egress| &egress.inner);
-    let state = manager.enforcement.lock();
-    let is_unprotected = |link: &&LinkInfo| {
-        let is_guarded =
-            link.kind == ObservedKind::Veth && link.lower.is_some_and(|port| state.firewalls.docker.guards(port));
-        // An ifb device only queues the packets of other interfaces.
-        let is_queue = matches!(&link.kind, ObservedKind::Other(kind) if kind == "ifb");
-        link.up && !is_guarded && !is_queue && !managed.iter().any(|tag| link.has_tag(*tag))
-    };
     let names: Vec<String> = links.others.iter().chain(dockers).filter(is_unprotected).map(printable_name).collect();
-    drop(state);
     manager.unprotected.lock().insert(endpoint.id.clone(), names.clone());
     names
 }

@@ -108,8 +108,8 @@ fn rules_follow_peers_and_return_after_repairs() {
         start(bed, "web", &format!("--label=app=web {peer}"));
         until!(reaches(&db, OTHER, DENIED) && reaches(&db, "fd00:1::51", DENIED));
         bed.runtime.remove("web").unwrap();
-        let stranger = start(bed, "stranger", &peer);
-        until!(reaches(&stranger, DB, DENIED) && reaches(&stranger, "fd00:1::50", DENIED));
+        let unlabeled = start(bed, "unlabeled", &peer);
+        until!(reaches(&unlabeled, DB, DENIED) && reaches(&unlabeled, "fd00:1::50", DENIED));
         assert!(!reaches(&db, OTHER, DENIED) && !reaches(&db, "fd00:1::51", DENIED));
 
         apply(bed, POLICY);

@@ -60,6 +60,30 @@ fn docker_egress_interface_is_covered_from_outside() {
         assert_isolated(bed, &db);
         bed.trunkline("check").unwrap();
 
+        // The container cannot divert its neighbor's traffic with a forged ARP request or source MAC address.
+        until!(reaches(&other, INTERNET[0], ALLOWED));
+        let mac = |container: &Container| {
+            let interface = container.interfaces().into_iter().find(|it| it.name == egress(container).0).unwrap();
+            interface.mac.parse::<model::MacAddr>().unwrap()
+        };
+        let entries = || {
+            let line = format!("ip neighbor show {other_address} | cut -d' ' -f5; bridge fdb | grep {}", mac(&other));
+            bed.host.run("sh", ["-c", line.as_str()]).unwrap().stdout
+        };
+        let before = entries();
+        db.netns.send(&link, &packet::announcement(mac(&db), other_address)).unwrap();
+        db.netns.send(&link, &packet::announcement(mac(&other), address)).unwrap();
+        until!(reaches(&db, INTERNET[0], ALLOWED));
+        assert_eq!(entries(), before);
+
+        // A policy for an internal network leaves the egress of the container's other overlay alone.
+        create_network(bed, "back", "overlay", "--subnet=10.8.0.0/24 --internal");
+        let on_back = POLICY.replace("{name: db}", "{name: back}").replace("{matchLabels: {app: db}}", "{}");
+        apply(bed, &format!("{on_back}  networks: [back]\n"));
+        bed.runtime.connect("other", "back").unwrap();
+        bed.trunkline("check").unwrap();
+        bed.trunkline("policy rm back").unwrap();
+
         // CAP_NET_ADMIN helps neither by removing rules nor by changing the address.
         let gateway = db.ip("route show default")[0]["gateway"].as_str().unwrap().to_owned();
         let spare = format!("{}200", gateway.strip_suffix('1').unwrap());
@@ -73,9 +97,18 @@ fn docker_egress_interface_is_covered_from_outside() {
         bed.runtime.connect("db", "bridge").unwrap();
         until!(findings(bed).contains("interface_unprotected"));
         assert_eq!(view(bed, "name=db")["policy"]["unprotected"], json!([egress(&db).0]));
-        assert!(reaches(&other, INTERNET[0], ALLOWED) && reaches(&start(bed, "late", "app", ""), INTERNET[0], ALLOWED));
+        let late = start(bed, "late", "app", "");
+        until!(reaches(&other, INTERNET[0], ALLOWED) && reaches(&late, INTERNET[0], ALLOWED));
         bed.runtime.disconnect("db", "bridge").unwrap();
         assert_isolated(bed, &db);
+        // The next interface would be blocked even if the daemon were down.
+        assert!(
+            bed.host
+                .run("nft", ["list set inet trunkline-docker-ports held_bridges"])
+                .unwrap()
+                .stdout
+                .contains("docker_gwbridge")
+        );
         bed.trunkline("check").unwrap();
 
         // Administrators save the ruleset, and load it when the interfaces no longer exist.

@@ -3,7 +3,7 @@
 //! As on the egress bridge, addresses identify containers. Docker does not check them, so a bridge table ties each
 //! guarded port to its addresses, and keeps it apart from the other ports.
 //!
-//! Docker creates a port after its last call to the plugin. While a guarded container waits for one, the bridge is
+//! Docker creates a port after its last call to the plugin, and can replace it at any time. The bridge is
 //! therefore *held*: only known ports pass. Not every kernel has `meta ibrname`, so the bridge table knows the port,
 //! the inet table knows the bridge, and a mark connects the two. The kernel clears the marks that containers set.
 //!
@@ -13,7 +13,7 @@ use super::{
     TABLE,
     egress::{AFTER_NAT, AFTER_TRACKING, LAYOUT, guard},
     rules::{Layout, Rule, Side, assign, has, with_verdict},
-    sets::{self, GUARDED, GUARDED_PORTS, HELD_BRIDGES, KNOWN_PORTS, PORT_ADDRESSES},
+    sets::{self, GUARDED, GUARDED_PORTS, HELD_BRIDGES, KNOWN_PORTS, PORT_ADDRESSES, PORT_MACS},
 };
 use crate::rtnl::{
     nft::{Chain, Family, Hook, Table},
@@ -89,6 +89,7 @@ pub(super) fn port_tables() -> Vec<Table> {
         sets: vec![
             Set::new(KNOWN_PORTS, &[Field::Name]),
             Set::new(GUARDED_PORTS, &[Field::Name]),
+            Set::new(PORT_MACS, &[Field::Name, Field::Mac]),
             Set::new(PORT_ADDRESSES[0], &[Field::Name, Field::Ipv4]),
             Set::new(PORT_ADDRESSES[1], &[Field::Name, Field::Ipv6]),
         ],
@@ -133,6 +134,13 @@ fn own_frames(side: Side) -> Vec<Rule> {
         .concat()
         .into_iter()
         .map(|rule| [is_type(0x86dd), rule, if is_sent { is_link_local.clone() } else { Vec::new() }].concat());
-    let allowed = [is_own(0), is_own(1), is_type(0x0806)].into_iter().chain(control).collect();
-    [with_verdict(allowed, &verdict(Verdict::Accept)), vec![vec![counter(), verdict(Verdict::Drop)]]].concat()
+    let (mut arp, mut rules) = (is_type(0x0806), Vec::new());
+    if is_sent {
+        // Another container's MAC or IP address would divert its traffic.
+        let is_foreign = vec![meta(Meta::Device, 0), load(Base::LinkLayer, 6, 6, 4), lookup(PORT_MACS, 0, false)];
+        rules.push([is_foreign, vec![counter(), verdict(Verdict::Drop)]].concat());
+        arp.extend([meta(Meta::Device, 0), load(Base::Network, 14, 4, 4), lookup(PORT_ADDRESSES[0], 0, true)]);
+    }
+    let allowed = [is_own(0), is_own(1), arp].into_iter().chain(control).collect();
+    [rules, with_verdict(allowed, &verdict(Verdict::Accept)), vec![vec![counter(), verdict(Verdict::Drop)]]].concat()
 }

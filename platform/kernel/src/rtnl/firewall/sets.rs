@@ -29,6 +29,7 @@ pub(super) const PORT_BLOCKS: &str = "port_blocks";
 pub(super) const HELD_BRIDGES: &str = "held_bridges";
 pub(super) const KNOWN_PORTS: &str = "known_ports";
 pub(super) const GUARDED_PORTS: &str = "guarded_ports";
+pub(super) const PORT_MACS: &str = "port_macs";
 pub(super) const PORT_ADDRESSES: [&str; 2] = ["port_addresses4", "port_addresses6"];
 
 /// The elements of each set, by its name.
@@ -94,6 +95,9 @@ fn encode(element: &Element) -> Vec<(&'static str, Entry)> {
         Element::Hold => vec![(HELD_BRIDGES, Entry::new(interface_name(DOCKER_BRIDGE)))],
         Element::KnownPort(ref port) => vec![(KNOWN_PORTS, Entry::new(interface_name(port)))],
         Element::GuardedPort(ref port) => vec![(GUARDED_PORTS, Entry::new(interface_name(port)))],
+        Element::PortMac { ref port, mac } => {
+            vec![(PORT_MACS, Entry::new([&interface_name(port)[..], &mac.0[..], &[0, 0][..]].concat()))]
+        }
         Element::PortAddress { ref port, address } => {
             vec![(PORT_ADDRESSES[family(address)], Entry::new([interface_name(port), octets(address)].concat()))]
         }
