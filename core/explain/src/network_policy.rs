@@ -5,7 +5,7 @@
 
 use crate::diagnose::Leg;
 use crate::inventory::{Side, addresses};
-use crate::observation::{Class, Space};
+use crate::observation::{Class, Route, Space, State};
 use crate::round::Hop;
 use crate::step::list;
 use crate::{Cause, Direction as Way, Protocol, Status, Step, StepKind};
@@ -14,6 +14,8 @@ use model::view::EndpointView;
 use policy::{Direction, Identity, Packet, Policy, Verdict, Workload, evaluate};
 use std::net::{IpAddr, SocketAddr};
 
+/// The start of the names of the nftables tables that enforce policies.
+pub(crate) const TABLE_PREFIX: &str = "trunkline-policy";
 /// The most rules that a step lists as evidence.
 const MAX_LISTED: usize = 5;
 
@@ -40,7 +42,10 @@ pub(crate) fn dropped(leg: &Leg<'_>) -> Option<Step> {
         return None;
     }
     let is_at_source = !leg.trail.iter().any(|hop| has_left(hop) || is_inside(hop, leg.to));
-    let is_at_destination = leg.trail.last().is_some_and(|hop| hop.seen.tunnel.is_none() && is_on_host(hop, leg.to));
+    let is_at_destination = match leg.trail.last() {
+        Some(hop) => hop.seen.tunnel.is_none() && is_on_host(hop, leg.to),
+        None => unsent_source(leg).is_some(),
+    };
     let ends = [(Direction::Egress, is_at_source), (Direction::Ingress, is_at_destination)];
     let mut decisions = ends.into_iter().filter(|end| end.1).filter_map(|end| decide(leg, end.0, leg.flow.protocol));
     decisions.find(|decision| !decision.verdict.is_allowed())?.step(leg)
@@ -108,13 +113,30 @@ fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option
 
 /// Returns the addresses that ingress rules see, which is after a published port was translated.
 fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
-    let (last, host) = (leg.trail.last()?, &leg.to.site.as_ref()?.host);
+    let host = &leg.to.site.as_ref()?.host;
+    let Some(last) = leg.trail.last() else {
+        let published = leg.case.inventory.published(host, leg.flow.protocol, leg.flow.destination);
+        return Some((unsent_source(leg)?, published.map_or(leg.flow.destination, |(_, to)| to)));
+    };
     let is_own = |endpoint: &&EndpointView| addresses(endpoint).any(|it| it == last.seen.destination.ip());
     let is_on_host = last.at.site.space == Space::Host && !leg.to.endpoints.iter().any(is_own);
     let published = leg.case.inventory.published(host, leg.flow.protocol, last.seen.destination).filter(|_| is_on_host);
     // A host masquerades a request from its own egress bridge only after filtering it.
     let entered = leg.trail.iter().find(|hop| hop.at.site.host == *host && hop.seen.tunnel.is_none()).unwrap_or(last);
     Some((entered.seen.source.ip(), published.map_or(last.seen.destination, |(_, to)| to)))
+}
+
+/// Returns the source address of a request from the destination's own host, whose rules drop it before it is seen.
+fn unsent_source(leg: &Leg<'_>) -> Option<IpAddr> {
+    let (origin, to) = (leg.origin?, leg.to.site.as_ref()?);
+    let is_stopped = |state: &State| state.blocks.iter().any(|block| block.location.contains(TABLE_PREFIX));
+    if origin.space != Space::Host || origin.host != to.host || !leg.round.states.get(origin).is_some_and(is_stopped) {
+        return None;
+    }
+    match leg.case.route_to(origin, leg.flow.destination.ip())? {
+        Route::Via { source, .. } => leg.flow.source.or(source),
+        _ => leg.flow.source.or(Some(leg.flow.destination.ip())),
+    }
 }
 
 fn identity(endpoint: &EndpointView) -> Identity {

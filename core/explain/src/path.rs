@@ -222,8 +222,13 @@ impl<'a> Path<'a> {
             let summary = format!("docker-proxy opens a second connection to {to}");
             tested.steps.push(Step::ok(StepKind::Nat, case.place(arrival.at.site), summary));
             let source = case.inventory.host(&arrival.at.site.host);
-            let onward = Path { source, destination: Side::outside(to.ip()), protocol: self.protocol, from: None, to }
-                .test(case);
+            // A network policy can drop the request before its trail shows where it leads.
+            let owner = match case.ask(&arrival.at.site.host, &Query::Locate(to.ip())) {
+                Some(Answer::Owner(Some(Space::Container(id)))) => case.inventory.endpoints().find(|it| it.id == id),
+                _ => None,
+            };
+            let destination = owner.map_or_else(|| Side::outside(to.ip()), |it| case.inventory.container(it, false));
+            let onward = Path { source, destination, protocol: self.protocol, from: None, to }.test(case);
             tested.steps.extend(onward.steps);
             tested.verified = onward.verified;
         }

@@ -54,6 +54,8 @@ fn rejected_and_dry_requests_change_nothing() {
 
     let invalid = document("b", "") + &document("c", "ingress: [{ports: [{port: 0}]}]");
     assert_error(&apply(host, &invalid).unwrap_err(), ErrorCode::InvalidPolicy, &["line 10"]);
+    let by_id = document("b", &format!("networks: [{}]", d0.network_id.short()));
+    assert_error(&apply(host, &by_id).unwrap_err(), ErrorCode::InvalidPolicy, &["line 5", "its name, n"]);
     let huge = document("b", "") + &"# comment\n".repeat(25_000);
     assert_error(&apply(host, &huge).unwrap_err(), ErrorCode::InvalidPolicy, &["240 KiB"]);
     assert_error(&remove(host, &["a", "b"]).unwrap_err(), ErrorCode::PolicyNotFound, &["policy b"]);

@@ -6,7 +6,7 @@ use crate::inventory::Site;
 use crate::observation::{Block, State, Traced};
 use crate::round::Round;
 use crate::step::list;
-use crate::{Cause, Direction, Step, StepKind};
+use crate::{Cause, Direction, Step, StepKind, network_policy};
 use model::HostId;
 
 /// Reports a rule that was seen to stop a packet that `select` accepts, preferably where the trail ends.
@@ -80,7 +80,7 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
     let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
     let fix = match &block.fix {
         Some(command) => case.run_in(site, &state.path, command),
-        None if block.location.contains("trunkline-policy") => {
+        None if block.location.contains(network_policy::TABLE_PREFIX) => {
             let host = case.inventory.host_name(&site.host);
             format!("The rule enforces network policy. Run `trunkline check` and `trunkline policy ls` on {host}")
         }

@@ -10,8 +10,8 @@ use crate::managers::policy::sandbox_hooks::refresh_unprotected;
 use crate::schema::access::commit_to;
 use crate::schema::{POLICY, SNAPSHOT};
 use model::{ErrorCode, HostId};
-use policy::Compiled;
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyView, RemovePolicies};
+use policy::{Compiled, Policy};
 use std::sync::Arc;
 use store::Txn;
 
@@ -46,6 +46,7 @@ impl<'a> Policies<'a> {
     pub fn apply(&self, request: &ApplyPolicies) -> Result<PoliciesChanged, Error> {
         let parsed = policy::parse(&request.source);
         let policies = parsed.map_err(|error| Error::Invalid(ErrorCode::InvalidPolicy, error.to_string()))?;
+        reject_network_ids(self.cx, &policies, &request.source)?;
         let edits = policies.into_iter().map(|policy| (policy.name.clone(), Some(policy))).collect();
         edit(self.manager, self.cx, &edits, request.dry_run)
     }
@@ -103,4 +104,20 @@ impl<'a> Policies<'a> {
         }
         Ok(())
     }
+}
+
+/// Fails if a policy has the ID of a network where its name belongs, because the policy would silently miss it.
+fn reject_network_ids(cx: &Context, policies: &[Policy], source: &str) -> Result<(), Error> {
+    let registry = cx.registry.lock();
+    let names = policies.iter().flat_map(|policy| policy.networks.iter().flatten().chain(policy.peer_networks()));
+    for name in names.filter(|name| registry.networks.named(name).is_none()) {
+        if let Ok(network) = registry.network(name)
+            && name.starts_with(network.id.short())
+        {
+            let line = 1 + source.lines().position(|line| line.contains(name.as_str())).unwrap_or_default();
+            let message = format!("line {line}: {name} is a network's ID; hint: use its name, {}", network.name);
+            return Err(Error::Invalid(ErrorCode::InvalidPolicy, message));
+        }
+    }
+    Ok(())
 }

@@ -26,8 +26,8 @@ pub(super) fn require_final_name(manager: &PolicyManager, network: &Network) -> 
     if !is_unnamed || manager.source.record().policies.iter().all(|policy| policy.covers(network.name.as_str())) {
         return Ok(());
     }
-    let message = "cannot tell which policies apply to the network, because Docker has not reported its name; hint: \
-                   try again, check the docker_socket setting, or recreate the network with -o name=NAME";
+    let message = "cannot select the network's policies, because Docker has not reported its name; hint: try \
+                   again, check the docker_socket setting, or recreate the network with -o name=NAME";
     Err(Error::Conflict(ErrorCode::Busy, message.into()))
 }
 
