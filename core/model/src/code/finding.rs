@@ -109,7 +109,7 @@ codes! {
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
         PolicyIdentityUnknown = "policy_identity_unknown",
             "A container's name and labels are unknown, so the network policies that depend on them deny its traffic.",
-            "Check that the daemon can reach Docker's API.";
+            "Check that the daemon can reach Docker's API, and that the container has at most 8 KiB of labels.";
         InterfaceUnprotected = "interface_unprotected",
             "A container that a network policy isolates has another interface, which Trunkline does not manage.",
             "Disconnect the container from that interface's network.";

@@ -77,7 +77,7 @@ pub(super) fn check_identities(
         return Vec::new();
     }
     let problem = "the container's name and labels are unknown, so network policies deny its traffic; hint: check that \
-                   the daemon can reach Docker's API";
+                   the daemon can reach Docker's API, and that the container has at most 8 KiB of labels";
     let unknown = endpoints.iter().filter(|endpoint| identity(network, endpoint).container.is_none());
     unknown.map(|it| Finding::new(FindingCode::PolicyIdentityUnknown, "endpoint", it.display_name(), problem)).collect()
 }
