@@ -115,7 +115,7 @@ pub struct Shaper {
     /// The indexes of the links whose traffic is limited in sum.
     pub links: Vec<u32>,
     /// Whether other endpoints may limit the same links, so that their root qdiscs cannot be used.
-    pub is_shared: bool,
+    pub has_other_owners: bool,
     /// The indexes of other links that may still redirect to the endpoint's devices.
     pub released: Vec<u32>,
     /// The limit on received packets.
@@ -204,7 +204,7 @@ impl Shaper {
 
     /// Returns the root qdisc of the only link. It needs no device, and makes local sockets wait instead of dropping.
     fn root(&self) -> Option<TokenBucket> {
-        self.transmit.filter(|_| self.links.len() == 1 && !self.is_shared)
+        self.transmit.filter(|_| self.links.len() == 1 && !self.has_other_owners)
     }
 
     /// Returns the qdisc of the device for `hook`, or `None` if that device is not needed.

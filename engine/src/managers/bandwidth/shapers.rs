@@ -51,7 +51,7 @@ fn desired(
     shapers.push((segment.place(), outside(port)));
     let host = match &links.egress {
         _ if !endpoint.egress.is_empty() => outside(find_port(cx, &Netns::Host, plan::overlay::egress_port(endpoint))?),
-        Some(dockers) => Shaper { is_shared: true, ..outside(Some(dockers.port.index)) },
+        Some(dockers) => Shaper { has_other_owners: true, ..outside(Some(dockers.port.index)) },
         None => Shaper { released: peers(&links.others), ..unlimited(endpoint) },
     };
     shapers.push((Netns::Host, host));

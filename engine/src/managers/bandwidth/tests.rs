@@ -45,11 +45,13 @@ fn devices_follow_updates_restarts_and_detaches() {
 }
 
 #[test]
-fn deleted_device_is_reported_and_recreated() {
+fn deleted_filters_are_reported_and_restored() {
     let host = TestHost::new();
     let endpoint = host.attach(&host.network("overlay", "n", &LIMITS), "a");
     for place in [netns_of(&endpoint.attachment), Netns::Host] {
-        host.kernel.shape(&place, &[Change::DeleteDevice(devices(&host, &place)[0].index)]).unwrap();
+        let links = host.kernel.observe(&place, Some(&[plan::overlay::egress_tag(&endpoint)])).unwrap();
+        // Unlike the deletion of a device, this causes no event, which the engine would handle concurrently.
+        host.kernel.shape(&place, &[Change::DeleteHooks(links[0].info.index)]).unwrap();
         assert_eq!(findings(&host), [FindingCode::BandwidthLimitDrift]);
         reconcile_all(&host.engine.cx, &host.engine.managers);
         assert_eq!((counts(&host, &endpoint), findings(&host)), ([2, 1], Vec::new()));
