@@ -190,6 +190,8 @@ fn access_requires_valid_password_and_permission() {
         server.ctl(&command.split(' ').collect::<Vec<_>>()).unwrap();
     }
     let host: IpAddr = server.address().ip();
+    // etcd hashes the password at each login, which takes seconds on a busy machine.
+    let options = || Options { timeout: Duration::from_secs(20), ..options() };
     let store = open(&format!("etcd://tl:right@{host}"), &options());
     let mut mirror = Mirror::start(&*store, true);
     let lease = store.grant(Duration::from_secs(5)).unwrap();
