@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::error::code::ObjectKind;
 use crate::events::EventKind;
 use crate::managers::policy::PolicyManager;
+use crate::managers::policy::docker_names::DockerNames;
 use crate::managers::policy::impact::{Member, affected, can_enforce, check_enforceable, members, warnings};
 use crate::managers::policy::record::PolicyRecord;
 use crate::managers::policy::requires::{mark_networks, unmark_networks};
@@ -44,7 +45,7 @@ pub(super) fn edit(
     if !dry_run
         && (result.is_ok() || manager.source.refresh(cx).is_ok())
         && !manager.source.is_invalid()
-        && let Err(error) = unmark_networks(cx, &manager.source.record().policies)
+        && let Err(error) = unmark_networks(cx, manager.source.compiled(cx).policies())
     {
         tracing::warn!(%error, "failed to reopen networks without policies to older versions");
     }
@@ -59,7 +60,8 @@ fn try_edit(manager: &PolicyManager, cx: &Context, edits: &Edits, dry_run: bool)
     let changes = changes.collect::<Result<Vec<_>, _>>()?;
     let kept = old.policies.iter().filter(|policy| !edits.contains_key(&policy.name));
     let new = old.next(kept.chain(edits.values().flatten()).cloned().collect())?;
-    let applied: Vec<&Policy> = edits.values().flatten().collect();
+    let (before, after) = (effective(cx, &old.policies), effective(cx, &new.policies));
+    let applied: Vec<&Policy> = after.iter().filter(|policy| edits.contains_key(&policy.name)).collect();
     let members = stored_members(cx)?;
     check_enforceable(&applied, &members)?;
     let mut warnings: Vec<String> = applied.iter().flat_map(|policy| warnings(cx, policy, &members)).collect();
@@ -68,7 +70,7 @@ fn try_edit(manager: &PolicyManager, cx: &Context, edits: &Edits, dry_run: bool)
             .push("this replaces an invalid policy record; hint: check the result with `trunkline policy ls`".into());
     }
     warnings.extend(older_hosts(cx).filter(|_| !applied.is_empty()));
-    let endpoints = affected(&old.policies, &new.policies, &members);
+    let endpoints = affected(&before, &after, &members);
     if !dry_run && (is_invalid || new.policies != old.policies) {
         commit(manager, cx, new, entry.as_ref(), &applied)?;
         for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
@@ -86,7 +88,7 @@ fn commit(
     current: Option<&Entry>,
     applied: &[&Policy],
 ) -> Result<(), Error> {
-    mark_networks(cx, &new.policies)?;
+    mark_networks(cx, &effective(cx, &new.policies))?;
     // The marks stop older hosts from attaching, but one of them may have done so since the first check.
     if older_hosts(cx).is_some() {
         check_enforceable(applied, &stored_members(cx)?)?;
@@ -95,6 +97,11 @@ fn commit(
     committed.map_err(Error::store("write", "the policies"))?;
     manager.source.adopt(new);
     Ok(())
+}
+
+fn effective(cx: &Context, policies: &[Policy]) -> Vec<Policy> {
+    let names = DockerNames::find(&cx.registry.lock(), policies);
+    names.apply(policies)
 }
 
 /// Lists the endpoints of all hosts. The store is read, because the registry has only the networks that this host uses.

@@ -6,7 +6,7 @@ use crate::managers::policy::PolicyManager;
 use crate::managers::policy::enforce;
 use crate::managers::policy::requires::{repair_marks, require_final_name};
 use crate::managers::policy::sandbox_hooks;
-use crate::managers::policy::status::{check_egress, check_identities, check_overlay};
+use crate::managers::policy::status::{check_egress, check_identities, check_network_name, check_overlay};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
@@ -22,6 +22,11 @@ impl Manager for PolicyManager {
 
     fn load(&self, cx: &Context) -> Result<(), Error> {
         self.source.load(cx)
+    }
+
+    fn recover(&self, _cx: &Context) -> Result<(), Error> {
+        self.source.review_networks();
+        Ok(())
     }
 
     fn needs_identity(&self, cx: &Context, network: &Network) -> bool {
@@ -68,10 +73,12 @@ impl Manager for PolicyManager {
     }
 
     fn update_network(&self, cx: &Context, _previous: &Network, _network: &Network) -> Result<(), Error> {
+        self.source.review_networks();
         enforce::reload(self, cx)
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        self.source.review_networks();
         enforce::release_network(self, cx, network);
         Ok(())
     }
@@ -83,6 +90,7 @@ impl Manager for PolicyManager {
 
     fn after_sync(&self, cx: &Context) {
         // A new network is not in the feed of changes, but rules may name it as a peer.
+        self.source.review_networks();
         enforce::sync_or_log(self, cx);
         repair_records(self, cx);
     }
@@ -96,6 +104,7 @@ impl Manager for PolicyManager {
     }
 
     fn reconcile(&self, cx: &Context) {
+        self.source.review_networks();
         enforce::reconcile(self, cx);
         repair_records(self, cx);
     }
@@ -114,6 +123,7 @@ impl Manager for PolicyManager {
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let mut findings = check_identities(self, cx, network, endpoints);
+        findings.extend(check_network_name(self, network));
         findings.extend(check_overlay(self, cx, network));
         findings.extend(sandbox_hooks::check_endpoints(self, cx, network, endpoints));
         Ok(findings)

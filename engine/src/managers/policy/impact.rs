@@ -2,10 +2,10 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::policy::docker_names::docker_name;
 use crate::managers::policy::identity::identity;
 use crate::registry::in_use::host_name;
-use crate::registry::runtime_networks::name_label;
-use model::{Driver, Endpoint, ErrorCode, Host, IpvlanMode, Network, Runtime};
+use model::{Driver, Endpoint, ErrorCode, Host, IpvlanMode, Network};
 use policy::view::{AffectedEndpoint, PolicySubject, PolicyView};
 use policy::{Compiled, Direction, Identity, Peer, Policy, Rule};
 use std::collections::BTreeSet;
@@ -102,10 +102,14 @@ pub(super) fn check_enforceable(policies: &[&Policy], members: &[Member]) -> Res
 pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec<String> {
     let name = &policy.name;
     let named: BTreeSet<&String> = policy.networks.iter().flatten().chain(policy.peer_networks()).collect();
-    let missing = named.into_iter().filter(|network| cx.registry.lock().networks.named(network).is_none());
+    let missing = named.into_iter().filter(|wanted| {
+        let registry = cx.registry.lock();
+        let is_peer = policy.peer_networks().any(|peer| peer == *wanted);
+        let is_alias = registry.networks.values().any(|network| docker_name(network) == Some(*wanted));
+        registry.networks.named(wanted).is_none() && (is_peer || !is_alias)
+    });
     let mut warnings: Vec<String> =
         missing.map(|network| format!("policy {name} refers to network {network}, which does not exist yet")).collect();
-    warnings.extend(renamed_networks(cx, policy));
     let selected: Vec<&Member> = members.iter().filter(|member| policy.may_select(&member.identity)).collect();
     if selected.is_empty() && members.iter().any(|member| policy.covers(&member.identity.network)) {
         let hint = "see the names and labels that policies can use with `trunkline endpoint ls --format json`";
@@ -126,18 +130,6 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
         }
     }
     warnings
-}
-
-/// Warns about the networks that a policy would cover if Trunkline had been able to give them Docker's name.
-fn renamed_networks(cx: &Context, policy: &Policy) -> Vec<String> {
-    let (registry, label) = (cx.registry.lock(), name_label(Runtime::Docker));
-    let warning = |network: &Network| {
-        let alias =
-            network.labels.get(&label).filter(|it| policy.covers(it) && !policy.covers(network.name.as_str()))?;
-        let problem = format!("does not apply to network {}, which Docker calls {alias}", network.name);
-        Some(format!("policy {} {problem}; hint: add it to spec.networks", policy.name))
-    };
-    registry.networks.values().filter_map(warning).collect()
 }
 
 /// Names the first few `members`, or returns `None` if there are none.

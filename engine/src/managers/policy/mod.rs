@@ -3,6 +3,7 @@
 //! The `policy` crate defines what policies mean. All policies are in one store record, which every host watches.
 
 mod docker_egress;
+mod docker_names;
 mod edit;
 mod elements;
 mod enforce;

@@ -33,7 +33,8 @@ pub(super) fn require_final_name(manager: &PolicyManager, network: &Network) -> 
 
 /// Marks a network that is about to be written to the store for the first time, if a policy applies to it.
 pub(crate) fn mark_new_network(manager: &PolicyManager, cx: &Context, network: &mut Network) {
-    if is_covered(&manager.source.record().policies, network) {
+    manager.source.review_networks();
+    if is_covered(manager.source.compiled(cx).policies(), network) {
         set_mark(network, true);
         cx.registry.lock().networks.get_mut(&network.id).into_iter().for_each(|known| set_mark(known, true));
     }
@@ -46,13 +47,13 @@ pub(super) fn mark_networks(cx: &Context, policies: &[Policy]) -> Result<(), Err
 
 /// Marks the networks that were renamed, or that an older version created.
 pub(super) fn repair_marks(manager: &PolicyManager, cx: &Context) -> Result<(), Error> {
-    let record = manager.source.record();
-    if record.policies.is_empty() || due_networks(cx, &record.policies, true).is_empty() {
+    let compiled = manager.source.compiled(cx);
+    if compiled.is_empty() || due_networks(cx, compiled.policies(), true).is_empty() {
         return Ok(());
     }
     // The watch can report that a mark was removed before it reports that the policy was.
     manager.source.refresh(cx)?;
-    mark_networks(cx, &manager.source.record().policies)
+    mark_networks(cx, manager.source.compiled(cx).policies())
 }
 
 /// Removes the mark from the networks to which `policies` do not apply.

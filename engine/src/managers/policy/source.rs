@@ -5,6 +5,7 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::policy::docker_names::DockerNames;
 use crate::managers::policy::record::PolicyRecord;
 use crate::managers::policy::requires::is_marked;
 use crate::registry::change::Change;
@@ -28,6 +29,9 @@ struct State {
     record: Arc<PolicyRecord>,
     /// The networks that the rules of `record` name as peers.
     peer_networks: BTreeSet<String>,
+    docker_names: DockerNames,
+    /// Whether `docker_names` must be found again.
+    must_review_networks: bool,
     compiled: Arc<Compiled>,
     /// Whether `compiled` belongs to an earlier record.
     is_outdated: bool,
@@ -44,7 +48,7 @@ impl State {
 
     fn compile(&mut self, subnets: Subnets) -> Arc<Compiled> {
         if std::mem::take(&mut self.is_outdated) || *self.compiled.subnets() != subnets {
-            self.compiled = Arc::new(Compiled::new(self.record.policies.clone(), subnets));
+            self.compiled = Arc::new(Compiled::new(self.docker_names.apply(&self.record.policies), subnets));
         }
         Arc::clone(&self.compiled)
     }
@@ -56,7 +60,7 @@ impl PolicySource {
     /// The caller must not hold the registry lock.
     pub(super) fn compiled(&self, cx: &Context) -> Arc<Compiled> {
         let mut state = self.0.lock();
-        if state.peer_networks.is_empty() && !state.has_only_invalid_record() {
+        if state.peer_networks.is_empty() && !state.must_review_networks && !state.has_only_invalid_record() {
             return state.compile(Subnets::new());
         }
         drop(state);
@@ -70,9 +74,26 @@ impl PolicySource {
             }
             return Arc::clone(&state.compiled);
         }
+        if std::mem::take(&mut state.must_review_networks) {
+            let found = DockerNames::find(&registry, &state.record.policies);
+            if found != state.docker_names {
+                (state.docker_names, state.is_outdated) = (found, true);
+            }
+        }
         let networks = state.peer_networks.iter().filter_map(|name| registry.networks.named(name));
         let subnets = networks.map(|it| (it.name.to_string(), it.subnets.iter().map(|s| s.prefix).collect())).collect();
         state.compile(subnets)
+    }
+
+    /// Makes the next call of [`Self::compiled`] take new and renamed networks into account.
+    pub(super) fn review_networks(&self) {
+        let mut state = self.0.lock();
+        state.must_review_networks = state.record.generation > 0;
+    }
+
+    /// Returns whether a network is isolated because its name in Docker is unknown, as of [`Self::compiled`].
+    pub(super) fn is_in_doubt(&self, network: &str) -> bool {
+        self.0.lock().docker_names.is_in_doubt(network)
     }
 
     /// Returns the latest valid record. It may be called under the registry lock.
@@ -116,7 +137,7 @@ impl PolicySource {
         (state.is_invalid, state.is_lost) = (false, record.generation < state.record.generation);
         if !state.is_lost && *state.record != record {
             state.peer_networks = record.policies.iter().flat_map(Policy::peer_networks).cloned().collect();
-            (state.record, state.is_outdated) = (Arc::new(record), true);
+            (state.record, state.is_outdated, state.must_review_networks) = (Arc::new(record), true, true);
         }
     }
 

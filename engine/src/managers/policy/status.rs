@@ -66,6 +66,15 @@ pub(super) fn problem(cx: &Context, ruleset: &Ruleset) -> Option<String> {
     }
 }
 
+/// Reports a network that is isolated because a policy might refer to it by its name in Docker.
+pub(super) fn check_network_name(manager: &PolicyManager, network: &Network) -> Option<Finding> {
+    let problem = "Docker has not reported the network's name, and a policy lists a network that does not exist, so \
+                   its containers are isolated; hint: check that the daemon can reach Docker's API, or recreate the \
+                   network with -o name=NAME";
+    let is_in_doubt = manager.source.is_in_doubt(network.name.as_str());
+    is_in_doubt.then(|| Finding::new(FindingCode::PolicyIdentityUnknown, "network", &network.name, problem))
+}
+
 /// Reports the endpoints that policies cannot select or admit, because their names and labels are unknown.
 pub(super) fn check_identities(
     manager: &PolicyManager,

@@ -157,12 +157,14 @@ fn rename(
             record.labels.remove(DOCKER_PROVISIONAL_LABEL);
         }
     })?;
+    if let Some(renamed) = &renamed {
+        // Policies refer to a network by either of its names.
+        managers.policy.update_network(cx, network, renamed)?;
+    }
     if let Some(renamed) = renamed.filter(|renamed| renamed.name != network.name) {
         let attributes = [("previous", network.name.to_string())];
         cx.events.emit(EventKind::NetworkRename, renamed.id.as_str(), renamed.name.as_str(), &attributes);
         managers.host_access.reconcile(cx);
-        // Policies refer to networks by name.
-        managers.policy.update_network(cx, network, &renamed)?;
     }
     Ok(true)
 }
