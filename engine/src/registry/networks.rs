@@ -79,6 +79,12 @@ impl KnownNetworks {
         self.all.get(id).is_some_and(|known| known.phase == Phase::Ready)
     }
 
+    /// Returns whether this or another host is removing the network called `name`.
+    pub(crate) fn is_leaving(&self, name: &str) -> bool {
+        let known = self.named(name).and_then(|network| Some((network, self.all.get(&network.id)?)));
+        known.is_some_and(|(network, known)| network.in_delete || known.phase == Phase::Removing)
+    }
+
     /// Returns the ready networks, ordered by name.
     pub(crate) fn ready_by_name(&self) -> impl Iterator<Item = &Network> {
         self.names.values().filter(|id| self.is_ready(id)).filter_map(|id| self.get(id))

@@ -35,10 +35,13 @@ use std::time::Duration;
 /// The maximum number of retries after a write conflict on the shared store.
 const MAX_RETRIES: u32 = 64;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
+/// How many times to wait [`RETRY_DELAY`] for the removal of a network that has the requested name.
+const MAX_REMOVAL_WAITS: u32 = 300;
 
 /// Creates a network and any parent interfaces that it needs.
 pub(crate) fn create_network(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<NetworkCreated, Error> {
     model::option::reject_runtime_options(&spec.options)?;
+    await_removal(cx, &spec.name);
     let mut retries = 0;
     loop {
         match try_create(cx, managers, spec) {
@@ -49,6 +52,17 @@ pub(crate) fn create_network(cx: &Context, managers: &Managers, spec: &NetworkSp
             }
             result => return result.map_err(|error| cx.records.map_store_error(&spec.name, error)),
         }
+    }
+}
+
+/// Waits while a network called `name` is being removed. After `network rm` has returned on another host, this one may
+/// still be deleting its own interfaces and rules.
+fn await_removal(cx: &Context, name: &str) {
+    for _ in 0..MAX_REMOVAL_WAITS {
+        if !cx.registry.lock().networks.is_leaving(name) {
+            return;
+        }
+        std::thread::sleep(RETRY_DELAY);
     }
 }
 

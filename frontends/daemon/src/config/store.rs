@@ -55,7 +55,7 @@ impl StoreConfig {
         match &self.address {
             Address::Redb(_) => &[],
             Address::Etcd(_) => &[2379, 2380],
-            Address::Consul(_) => &[8300, 8301, 8302, 8500, 8501, 8502, 8503],
+            Address::Consul(_) => &[8300, 8301, 8302, 8500, 8501, 8502, 8503, 8600],
         }
     }
 
