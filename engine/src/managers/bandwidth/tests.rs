@@ -48,9 +48,10 @@ fn devices_follow_updates_restarts_and_detaches() {
 fn deleted_filters_are_reported_and_restored() {
     let host = TestHost::new();
     let endpoint = host.attach(&host.network("overlay", "n", &LIMITS), "a");
+    // The engine's own threads could repair the drift before it is reported.
+    host.engine.stop();
     for place in [netns_of(&endpoint.attachment), Netns::Host] {
         let links = host.kernel.observe(&place, Some(&[plan::overlay::egress_tag(&endpoint)])).unwrap();
-        // Unlike the deletion of a device, this causes no event, which the engine would handle concurrently.
         host.kernel.shape(&place, &[Change::DeleteHooks(links[0].info.index)]).unwrap();
         assert_eq!(findings(&host), [FindingCode::BandwidthLimitDrift]);
         reconcile_all(&host.engine.cx, &host.engine.managers);
