@@ -51,7 +51,9 @@ pub(super) fn policy_table() -> Table {
             LAYOUT.neighbor_discovery().into_iter().map(|rule| [is_guarded(1), rule, is_on_link(side)].concat());
         let mut rules = with_verdict(discovery.collect(), &verdict(Verdict::Accept));
         rules.extend(with_verdict(vec![is_guarded(0), is_guarded(1)], &goto(GUARD[side as usize])));
-        chains.extend([Chain::regular(GUARD[side as usize], guard(side)), Chain { name, hook, priority, rules }]);
+        // Clearing the mark tells the bridge table that the policy has seen the packet.
+        let guard = [vec![assign(Meta::Mark, 0)], guard(side)].concat();
+        chains.extend([Chain::regular(GUARD[side as usize], guard), Chain { name, hook, priority, rules }]);
     }
     Table { family: LAYOUT.family, name: format!("{TABLE}-docker"), sets: sets::definitions(LAYOUT.subjects), chains }
 }
@@ -79,8 +81,8 @@ pub(super) fn port_tables() -> Vec<Table> {
     let is_unknown = vec![meta(Meta::OutputDevice, 0), lookup(KNOWN_PORTS, 0, false)];
     let delivered = vec![
         drop([has(Meta::Mark, CHECKED), is_unknown].concat()),
-        uncheck.clone(),
         guard(Meta::OutputDevice, Side::ToContainer),
+        uncheck.clone(),
     ];
     let forwarded = [Meta::Device, Meta::OutputDevice].map(|key| drop(is_in(key, GUARDED_PORTS)));
     let bridge = Table {
@@ -111,7 +113,7 @@ pub(super) fn port_tables() -> Vec<Table> {
         sets: vec![Set::new(HELD_BRIDGES, &[Field::Name])],
         chains: vec![
             chain("sent", Hook::Prerouting, EARLY, sent),
-            chain("delivered", Hook::Postrouting, AFTER_NAT + 1, delivered),
+            chain("delivered", Hook::Postrouting, AFTER_NAT - 1, delivered),
         ],
     };
     vec![bridge, inet]
@@ -126,7 +128,10 @@ fn own_frames(side: Side) -> Vec<Rule> {
         let (offset, length) = [(12, 4), (8, 16)][family];
         let port = meta(if is_sent { Meta::Device } else { Meta::OutputDevice }, 0);
         let own = load(Base::Network, if is_sent { offset } else { offset + length }, length, 4);
-        [is_type([0x0800, 0x86dd][family]), vec![port, own, lookup(PORT_ADDRESSES[family], 0, true)]].concat()
+        // A packet that was routed before its destination was guarded may have waited for ARP until now.
+        let is_examined = if is_sent { Vec::new() } else { has(Meta::Mark, 0) };
+        let is_listed = vec![port, own, lookup(PORT_ADDRESSES[family], 0, true)];
+        [is_examined, is_type([0x0800, 0x86dd][family]), is_listed].concat()
     };
     // The host does not forward packets from link-local addresses.
     let is_link_local = vec![load(Base::Network, 8, 2, 0), compare(0, Equal, &[0xfe, 0x80])];
