@@ -94,11 +94,11 @@ mod tests {
         ] {
             let host = TestHost::new();
             let mut registry = host.engine.cx.registry.lock().clone();
-            let mut network = crate::schema::tests::network(1, name, "192.168.1.0/24");
+            let mut network = crate::schema::tests::network(1, name, "192.168.0.0/24");
             network.labels.insert(label(Runtime::Docker), id.into());
             network.labels.extend(alias.map(|alias| (name_label(Runtime::Docker), alias.to_owned())));
             registry.networks.insert(network, Phase::Ready);
-            registry.networks.insert(crate::schema::tests::network(2, "other", "192.168.2.0/24"), Phase::Ready);
+            registry.networks.insert(crate::schema::tests::network(2, "other", "192.168.0.0/24"), Phase::Ready);
             let header = "apiVersion: trunkline/v1\nkind: NetworkPolicy\nmetadata: {name: p}";
             let policies = policy::parse(&format!("{header}\nspec: {{networks: [{listed}]}}")).unwrap();
             let effective = DockerNames::find(&registry, &policies).apply(&policies);
