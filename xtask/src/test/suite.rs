@@ -18,7 +18,7 @@ const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^mul
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
 /// Tests that take several minutes each under emulation. Similar tests run on the host with other drivers.
-const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::(ipvlan_l3|manual)_|overlay::egress_coexists_)/)";
+const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::|overlay::egress_coexists_)/)";
 
 /// How a suite is executed.
 pub(super) enum Kind {
