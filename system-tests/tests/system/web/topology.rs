@@ -43,7 +43,7 @@ fn topology_follows_the_cluster_and_is_partial_without_a_host() {
         testkit::wait_for("all hosts", || Some(fresh(&cluster.daemons[0])).filter(|t| t["partial"] == false));
     let (h1, lan) = (named(&topology["hosts"], "h1"), named(&topology["networks"], "lan"));
     assert_eq!(named(&h1["interfaces"], "eth0")["underlay"], true, "{h1}");
-    assert_eq!(lan["hosts"], json!([{"host": h1["id"], "interface": "eth0"}]));
+    assert_eq!(lan["hosts"], json!([{"host": h1["id"], "interface": "eth0", "multicast": null}]));
     assert_eq!(lan["subnets"][0]["in_use"], 5, "{lan}");
     assert_eq!(column(&lan["subnets"][0]["reserved"], "purpose"), json!(["gateway", "host_access"]));
     assert_eq!(named(&topology["endpoints"], "db")["interface"], "eth0");
