@@ -201,44 +201,61 @@ fn overlay_follows_gateway_and_mtu() {
 }
 
 /// Fails, or crashes at, every step of an update. The network and its interfaces must end up with the same version.
-#[test]
-fn interrupted_update_is_applied_completely_or_not_at_all() {
+fn assert_update_is_atomic(is_shared: bool, enables: bool) {
     let versions = ["10.1.0.99 mtu 1500 via 10.1.0.1", "10.1.0.99 mtu 1400 via 10.1.0.254"];
-    for (is_shared, enables) in [(false, true), (false, false), (true, true), (true, false)] {
-        let [before, after] = if enables { ["false", "true"] } else { ["true", "false"] };
-        let request = format!("gateway:10.1.0.254 opt:mtu=1400 opt:host_access={after}");
-        let start = || {
-            let fixture = if is_shared { TestEngine::shared() } else { TestEngine::new() };
-            let mut spec = definition("macvlan", &[("host_access", before), ("probe", "false")]);
-            spec.ip_ranges = vec!["10.1.0.10-10.1.0.20".into()];
-            fixture.create(&spec).unwrap();
-            let fixed = EndpointSpec { ip: Some("10.1.0.99".into()), ..EndpointSpec::default() };
-            fixture.sandbox("c1");
-            fixture.connect("n", "c1", fixed).unwrap();
-            fixture
-        };
-        let sample = start();
-        let earlier = Component::ALL.map(|part| count(&sample, part));
-        update(&sample.engine, &request).unwrap();
-        for (part, earlier) in Component::ALL.into_iter().zip(earlier) {
-            let steps = 1..=count(&sample, part) - earlier;
-            for (step, fault) in steps.flat_map(|step| Fault::ALL.map(|fault| (step, fault))) {
-                let mut fixture = start();
-                arm(&fixture, part, fault, step);
-                let result = update(&fixture.engine, &request);
-                disarm(&fixture);
-                fixture.reopen();
-                let case = format!("shared {is_shared}, {request}, {part:?} step {step} {fault:?}: {result:?}");
-                let settings = fixture.engine.network("n").unwrap().settings;
-                let is_updated = settings.mtu.is_some();
-                assert!(is_updated || result.is_err(), "{case}");
-                assert_eq!(state(fixture.kernel(), "c1"), versions[usize::from(is_updated)], "{case}");
-                assert_eq!(has_host_access(fixture.host_links()), is_updated == enables, "{case}");
-                assert_eq!(fixture.findings(), [""; 0], "{case}");
-                assert_eq!(fixture.process.claims().len(), 1 + usize::from(settings.host_access), "{case}");
-            }
+    let [before, after] = if enables { ["false", "true"] } else { ["true", "false"] };
+    let request = format!("gateway:10.1.0.254 opt:mtu=1400 opt:host_access={after}");
+    let start = || {
+        let fixture = if is_shared { TestEngine::shared() } else { TestEngine::new() };
+        let mut spec = definition("macvlan", &[("host_access", before), ("probe", "false")]);
+        spec.ip_ranges = vec!["10.1.0.10-10.1.0.20".into()];
+        fixture.create(&spec).unwrap();
+        let fixed = EndpointSpec { ip: Some("10.1.0.99".into()), ..EndpointSpec::default() };
+        fixture.sandbox("c1");
+        fixture.connect("n", "c1", fixed).unwrap();
+        fixture
+    };
+    let sample = start();
+    let earlier = Component::ALL.map(|part| count(&sample, part));
+    update(&sample.engine, &request).unwrap();
+    for (part, earlier) in Component::ALL.into_iter().zip(earlier) {
+        let steps = 1..=count(&sample, part) - earlier;
+        for (step, fault) in steps.flat_map(|step| Fault::ALL.map(|fault| (step, fault))) {
+            let mut fixture = start();
+            arm(&fixture, part, fault, step);
+            let result = update(&fixture.engine, &request);
+            disarm(&fixture);
+            fixture.reopen();
+            let case = format!("shared {is_shared}, {request}, {part:?} step {step} {fault:?}: {result:?}");
+            let settings = fixture.engine.network("n").unwrap().settings;
+            let is_updated = settings.mtu.is_some();
+            assert!(is_updated || result.is_err(), "{case}");
+            assert_eq!(state(fixture.kernel(), "c1"), versions[usize::from(is_updated)], "{case}");
+            assert_eq!(has_host_access(fixture.host_links()), is_updated == enables, "{case}");
+            assert_eq!(fixture.findings(), [""; 0], "{case}");
+            assert_eq!(fixture.process.claims().len(), 1 + usize::from(settings.host_access), "{case}");
         }
     }
+}
+
+#[test]
+fn interrupted_update_enables_host_access_atomically_with_local_store() {
+    assert_update_is_atomic(false, true);
+}
+
+#[test]
+fn interrupted_update_disables_host_access_atomically_with_local_store() {
+    assert_update_is_atomic(false, false);
+}
+
+#[test]
+fn interrupted_update_enables_host_access_atomically_with_shared_store() {
+    assert_update_is_atomic(true, true);
+}
+
+#[test]
+fn interrupted_update_disables_host_access_atomically_with_shared_store() {
+    assert_update_is_atomic(true, false);
 }
 
 #[test]
