@@ -16,7 +16,7 @@ const MAX_SERVERS: usize = 3;
 pub(crate) enum Resolution {
     Found(IpAddr, Step),
     Failed(Step),
-    /// A server outside Trunkline's control did not respond, so the path to it deserves a look.
+    /// A server outside Trunkline's control did not respond, so the path to it must be tested.
     Silent(IpAddr, Step),
 }
 

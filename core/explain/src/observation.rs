@@ -1,4 +1,4 @@
-//! What a host observes in its network namespaces. Hosts of different versions exchange these types.
+//! The state that a host observes in its network namespaces. Hosts of different versions exchange these types.
 
 use crate::{Direction, Protocol};
 use ipnet::IpNet;

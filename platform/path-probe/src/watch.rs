@@ -27,7 +27,7 @@ pub struct Watch {
     threads: Vec<(Space, Sender<()>, JoinHandle<Option<State>>)>,
 }
 
-/// What all threads of a watch share.
+/// The state that all threads of a watch share.
 struct Subject {
     spaces: Vec<(Space, Namespace)>,
     protocol: Protocol,
