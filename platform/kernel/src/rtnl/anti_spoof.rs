@@ -25,7 +25,8 @@ const TABLE: &str = "trunkline";
 /// The set of MAC addresses that may send from any IP address.
 const ROUTERS: &str = "routers";
 
-/// A priority before nf_conntrack_bridge (-200), so that a forged packet cannot join another's fragments or connection.
+/// A priority before nf_conntrack_bridge (-200), so that a forged packet cannot join the fragments or connections of
+/// another endpoint.
 const PRIORITY: i32 = -210;
 
 /// Allows address pairs in an overlay. Does nothing if the table is missing, because it is created with all pairs.
