@@ -5,7 +5,7 @@
 
 use crate::diagnose::Leg;
 use crate::inventory::{Side, addresses};
-use crate::observation::{Class, Route, Space, State};
+use crate::observation::{Block, Class, Route, Space, State};
 use crate::round::Hop;
 use crate::step::list;
 use crate::{Cause, Direction as Way, Protocol, Status, Step, StepKind};
@@ -14,8 +14,8 @@ use model::view::EndpointView;
 use policy::{Direction, Identity, Packet, Policy, Verdict, Workload, evaluate};
 use std::net::{IpAddr, SocketAddr};
 
-/// The start of the names of the nftables tables that enforce policies.
-pub(crate) const TABLE_PREFIX: &str = "trunkline-policy";
+/// The prefixes of the names of the nftables tables that enforce policies.
+const TABLE_PREFIXES: [&str; 2] = ["trunkline-policy", "trunkline-docker-ports"];
 /// The most rules that a step lists as evidence.
 const MAX_LISTED: usize = 5;
 
@@ -27,6 +27,11 @@ struct Decision<'a> {
     /// The request as that end's rules see it, such as `TCP port 80 from 10.0.0.2`.
     packet: String,
     verdict: Verdict<'a>,
+}
+
+/// Returns whether `block` is one of the rules that enforce policies.
+pub(crate) fn is_enforced_by(block: &Block) -> bool {
+    TABLE_PREFIXES.iter().any(|prefix| block.location.contains(prefix))
 }
 
 /// Returns the failing step if a policy drops the request where its trail ends.
@@ -129,7 +134,7 @@ fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
 /// Returns the source address of a request from the destination's own host, whose rules drop it before it is seen.
 fn unsent_source(leg: &Leg<'_>) -> Option<IpAddr> {
     let (origin, to) = (leg.origin?, leg.to.site.as_ref()?);
-    let is_stopped = |state: &State| state.blocks.iter().any(|block| block.location.contains(TABLE_PREFIX));
+    let is_stopped = |state: &State| state.blocks.iter().any(is_enforced_by);
     if origin.space != Space::Host || origin.host != to.host || !leg.round.states.get(origin).is_some_and(is_stopped) {
         return None;
     }

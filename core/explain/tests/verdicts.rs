@@ -4,7 +4,7 @@
 
 use model::{HostId, Timestamp};
 use std::cell::Cell;
-use trunkline_explain::observation::{Class, Link, Sighting, Space, State};
+use trunkline_explain::observation::{Block, Class, Link, Sighting, Space, State, Traced};
 use trunkline_explain::query::{Action, Answer, Outcome, Query};
 use trunkline_explain::{Cause, Direction, Inventory, Observer, Report, Request, Status, Verdict, explain};
 
@@ -20,6 +20,8 @@ const NOTHING: Seen = Some(&[]);
 struct Script {
     hosts: [Seen; 2],
     outcome: Outcome,
+    /// The rules that stop the probe on the destination.
+    blocks: Vec<Block>,
     failed_calls: Cell<usize>,
 }
 
@@ -50,6 +52,9 @@ impl Observer for Script {
         };
         Ok(match query {
             Query::Watch { .. } => Answer::Done,
+            Query::Collect(_) if is_destination => {
+                Answer::States(vec![(Space::Host, State { blocks: self.blocks.clone(), ..state(seen) })])
+            }
             Query::Collect(_) => Answer::States(vec![(Space::Host, state(seen))]),
             Query::In(_, Action::Probe { .. }) => Answer::Outcome(self.outcome.clone()),
             Query::In(_, Action::Route { flow, .. }) if is_destination && flow.destination.ip() == address(2) => {
@@ -73,10 +78,14 @@ fn address(index: u8) -> std::net::IpAddr {
 }
 
 fn run(destination: &str, hosts: [Seen; 2], outcome: Outcome) -> Report {
+    run_with(destination, hosts, outcome, Vec::new())
+}
+
+fn run_with(destination: &str, hosts: [Seen; 2], outcome: Outcome, blocks: Vec<Block>) -> Report {
     let known = [1, 2].map(|index| (host(index), format!("h{index}"), Some(address(index))));
     let inventory =
         Inventory { this: host(1), hosts: known.into(), networks: Vec::new(), policies: Default::default() };
-    let script = Script { hosts, outcome, failed_calls: Cell::new(0) };
+    let script = Script { hosts, outcome, blocks, failed_calls: Cell::new(0) };
     let request = Request { source: "h1".into(), destination: destination.into(), ..Request::default() };
     let report = explain(&request, &inventory, &script).unwrap();
     assert!(script.failed_calls.get() <= 1, "a host that timed out was asked again");
@@ -113,5 +122,23 @@ fn unexplained_loss_names_the_last_sighting() {
         let step = report.steps.iter().find(|step| step.status == Status::Failed).unwrap();
         assert_eq!((step.cause, step.direction), (Some(Cause::PacketLost), direction));
         assert!(step.summary.ends_with(position), "{}", step.summary);
+    }
+}
+
+#[test]
+fn unpredicted_drop_in_a_policy_table_is_a_policy_drop() {
+    for table in ["inet trunkline-policy", "inet trunkline-policy-docker", "bridge trunkline-docker-ports"] {
+        let block = Block {
+            packet: Some((Traced::Probe((address(2), 80).into()), Direction::Request)),
+            rejects: false,
+            traffic_control: false,
+            location: format!("rule 1 of nftables chain {table} sent (handle 2)"),
+            rule: "counter drop".into(),
+            is_ours: true,
+            fix: None,
+        };
+        let report = run_with("h2:80", [SENT, RECEIVED], Outcome::Silent, vec![block]);
+        assert_eq!(report.cause, Some(Cause::PolicyDrop), "{report:#?}");
+        assert!(!report.summary.contains("nftables") && report.fix.unwrap().contains("trunkline policy ls"));
     }
 }

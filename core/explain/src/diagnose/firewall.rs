@@ -75,15 +75,21 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
         Some((Traced::Neighbor(address), _)) => format!("Neighbor discovery for {address}"),
         _ => format!("The {packet}"),
     };
+    if network_policy::is_enforced_by(block) {
+        let (name, host) = (case.name(site), case.inventory.host_name(&site.host));
+        let summary = format!("{subject} is dropped in {name} by network policy enforcement");
+        return Step::failed(StepKind::Firewall, Cause::PolicyDrop, case.place(site), summary)
+            .note(format!("{}: {}", block.location, block.rule))
+            .with_fix(format!(
+                "Run `trunkline policy ls` to find the policies that isolate either side. If they allow the traffic, \
+                 run `trunkline check` on {host}"
+            ));
+    }
     let action = if block.rejects { "rejected" } else { "dropped" };
     let summary = format!("{subject} is {action} in {} by {}", case.name(site), block.location);
     let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
     let fix = match &block.fix {
         Some(command) => case.run_in(site, &state.path, command),
-        None if block.location.contains(network_policy::TABLE_PREFIX) => {
-            let host = case.inventory.host_name(&site.host);
-            format!("The rule enforces network policy. Run `trunkline check` and `trunkline policy ls` on {host}")
-        }
         None if block.is_ours && block.traffic_control => {
             "Other traffic fills the queue. Reduce it, or raise the container's ingress_rate or egress_rate".into()
         }
