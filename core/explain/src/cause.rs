@@ -68,7 +68,7 @@ pub enum Cause {
     TrafficControlDrop,
     /// The connection tracking table is full.
     ConntrackFull,
-    /// Nothing listens on the port.
+    /// Nothing listens on the port, or no container has joined the multicast group.
     NotListening,
     /// The service listens on the port, but only on another address, such as 127.0.0.1.
     WrongListenAddress,
@@ -90,6 +90,8 @@ pub enum Cause {
     MtuUnverified,
     /// Inconclusive: a host or a device on the path could not be inspected.
     NotInspected,
+    /// Inconclusive: the destination is a broadcast or multicast address, to which no probe is sent.
+    NotProbed,
     /// A code from a newer version.
     #[serde(other)]
     Unknown,

@@ -4,6 +4,7 @@ use crate::case::Case;
 use crate::dns::{self, Resolution};
 use crate::floating::Floating;
 use crate::inventory::{Inventory, Side, Site, addresses};
+use crate::multicast;
 use crate::observation::{Route, Space};
 use crate::path::{Path, Tested};
 use crate::query::{Answer, Observer, Query};
@@ -29,6 +30,10 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
     let mut tested = Tested::default();
     if let Some(address) = find_destination(case, request, &target, family, &mut path, &mut tested.steps)? {
         path.to.set_ip(validate(address, family)?);
+        if multicast::is_group(address, &path.source) {
+            tested.steps.extend(multicast::inspect(case, request, &mut path)?);
+            return Ok(report(case, &path, tested));
+        }
         if let Some(floating) = Floating::find(case, address, &path.source) {
             let step = floating.step(case);
             let is_unheld = step.status == Status::Failed;
@@ -51,11 +56,6 @@ pub fn explain(request: &Request, inventory: &Inventory, observer: &dyn Observer
 
 fn validate(address: IpAddr, family: Option<Family>) -> Result<IpAddr, Error> {
     let problem = match address {
-        _ if address.is_multicast() || address == Ipv4Addr::BROADCAST => {
-            "it is not a unicast address; hint: test the path to one receiver instead. An overlay carries broadcast \
-             and multicast between hosts only with -o multicast=true"
-                .into()
-        }
         _ if address.is_unspecified() => "it is not a unicast address".into(),
         IpAddr::V6(address) if address.is_unicast_link_local() => "link-local IPv6 addresses are not supported".into(),
         _ => match family {
@@ -70,6 +70,9 @@ fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAd
     if let Ok(address) = name.parse::<IpAddr>() {
         let address = validate(address.to_canonical(), None)?;
         let this = case.inventory.host(&case.inventory.this);
+        if multicast::is_group(address, &this) {
+            return Err(Error::Invalid(format!("cannot send from {address}: it is not a unicast address")));
+        }
         let holder = Floating::find(case, address, &this).and_then(|floating| floating.holder(case));
         return Ok((holder.unwrap_or_else(|| find_owner(case, address, &this)), Some(address)));
     }

@@ -9,7 +9,7 @@
 //! 4. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
 //!
 //! `path` combines them for one flow, and `dns`, `address` and `mtu` add what one small packet cannot show.
-//! See docs/decisions/explain.md.
+//! `multicast` handles broadcast and multicast destinations, without a probe. See docs/decisions/explain.md.
 
 #![forbid(unsafe_code)]
 
@@ -22,6 +22,7 @@ mod floating;
 mod inventory;
 mod investigate;
 mod mtu;
+mod multicast;
 mod narrate;
 mod network_policy;
 pub mod observation;

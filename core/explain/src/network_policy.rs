@@ -1,11 +1,13 @@
 //! Names the network policy and the rule that decide on a request.
 //!
 //! The kernel's tables do not record which rule an entry came from, so the reference evaluator supplies the names. Its
-//! verdict is reported as a cause only if the packet also disappeared where that verdict is enforced.
+//! verdict is reported as a cause only if the packet also disappeared where that verdict is enforced. The exception
+//! is broadcast and multicast, for which there is no probe.
 
+use crate::case::Case;
 use crate::diagnose::Leg;
 use crate::inventory::{Side, addresses};
-use crate::observation::{Block, Class, Route, Space, State};
+use crate::observation::{Block, Class, Flow, Route, Space, State};
 use crate::round::Hop;
 use crate::step::list;
 use crate::{Cause, Direction as Way, Protocol, Status, Step, StepKind};
@@ -53,13 +55,13 @@ pub(crate) fn dropped(leg: &Leg<'_>) -> Option<Step> {
     };
     let ends = [(Direction::Egress, is_at_source), (Direction::Ingress, is_at_destination)];
     let mut decisions = ends.into_iter().filter(|end| end.1).filter_map(|end| decide(leg, end.0, leg.flow.protocol));
-    decisions.find(|decision| !decision.verdict.is_allowed())?.step(leg)
+    decisions.find(|decision| !decision.verdict.is_allowed())?.step(leg.case)
 }
 
 /// Returns the step for the policies at one end of a request that was answered, or `None` if that end is not isolated.
 pub(crate) fn passed(leg: &Leg<'_>, direction: Direction) -> Option<Step> {
     let decision = decide(leg, direction, leg.flow.protocol)?;
-    let step = decision.step(leg)?;
+    let step = decision.step(leg.case)?;
     if decision.verdict.is_allowed() {
         return Some(step);
     }
@@ -74,9 +76,17 @@ pub(crate) fn drops_pings(leg: &Leg<'_>) -> Option<Direction> {
     [Direction::Egress, Direction::Ingress].into_iter().find(drops)
 }
 
+/// Returns the step for the policies of `side` on `flow`, or `None` if it is not isolated.
+pub(crate) fn predict(case: &Case<'_>, side: &Side<'_>, direction: Direction, flow: Flow) -> Option<Step> {
+    let (own, other) = match direction {
+        Direction::Egress => (flow.source, flow.destination.ip()),
+        Direction::Ingress => (None, flow.source?),
+    };
+    judge(case, side, direction, flow.protocol, own, (other, flow.destination.port()))?.step(case)
+}
+
 fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option<Decision<'a>> {
-    let inventory = leg.case.inventory;
-    if inventory.policies.is_empty() || leg.from.site == leg.to.site {
+    if leg.case.inventory.policies.is_empty() || leg.from.site == leg.to.site {
         return None;
     }
     let (side, own, other, port) = match direction {
@@ -89,6 +99,19 @@ fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option
             (leg.to, Some(destination.ip()), source, destination.port())
         }
     };
+    judge(leg.case, side, direction, protocol, own, (other, port))
+}
+
+/// Evaluates the policies of `side` for a packet between its address `own` and `other`, with the destination `port`.
+fn judge<'a>(
+    case: &Case<'a>,
+    side: &'a Side<'a>,
+    direction: Direction,
+    protocol: Protocol,
+    own: Option<IpAddr>,
+    (other, port): (IpAddr, u16),
+) -> Option<Decision<'a>> {
+    let inventory = case.inventory;
     let has = |endpoint: &EndpointView, address| addresses(endpoint).any(|it| it == address);
     let owner = side.endpoints.iter().copied().find(|endpoint| own.is_some_and(|own| has(endpoint, own)));
     let endpoint = owner.or(side.endpoint())?;
@@ -155,9 +178,9 @@ fn identity(endpoint: &EndpointView) -> Identity {
 }
 
 impl Decision<'_> {
-    fn step(&self, leg: &Leg<'_>) -> Option<Step> {
+    fn step(&self, case: &Case<'_>) -> Option<Step> {
         let Self { side, direction, packet, .. } = self;
-        let (name, place) = (&side.name, leg.case.place(side.site.as_ref()?));
+        let (name, place) = (&side.name, case.place(side.site.as_ref()?));
         let isolating = match &self.verdict {
             Verdict::NotIsolated => return None,
             Verdict::Allowed { policy, rule } => {

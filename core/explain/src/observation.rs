@@ -72,6 +72,20 @@ pub struct State {
     pub ignores_echo: [bool; 2],
     /// The DHCP leases of the container's endpoints.
     pub leases: Vec<Lease>,
+    /// The state for the watch's broadcast or multicast address. `None` if the host cannot report it.
+    pub group: Option<GroupState>,
+}
+
+/// How a namespace treats a broadcast or multicast address.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupState {
+    /// The indexes of the interfaces that have joined the group.
+    pub joined: Vec<u32>,
+    /// The VTEPs to which an overlay's VXLAN device sends a copy.
+    pub vteps: Vec<IpAddr>,
+    /// Whether `vteps` comes from the multicast database (MDB) instead of the flood list.
+    pub uses_mdb: bool,
 }
 
 /// A network interface.

@@ -13,7 +13,8 @@ pub struct Request {
     /// host that serves the request, or an IP address.
     pub source: String,
     /// Anything that `source` accepts, or a DNS name, optionally followed by `:PORT` or `:PORT/udp`. An IPv6 address
-    /// with a port needs brackets. Without a port, the test uses ICMP echo.
+    /// with a port needs brackets. Without a port, the test uses ICMP echo. For a broadcast or multicast address, the
+    /// port is a UDP port, and the path is inspected without a probe.
     pub destination: String,
     /// The address family to use if the destination has both. Defaults to IPv4.
     #[serde(default, skip_serializing_if = "Option::is_none")]

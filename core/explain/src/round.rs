@@ -38,6 +38,22 @@ impl Round {
         traced: &[Traced],
         send: impl FnOnce() -> T,
     ) -> (Self, T) {
+        Self::watch(case, sites, flow, traced, None, send)
+    }
+
+    /// Reads the state of `sites` for a flow to a broadcast or multicast address, without sending anything.
+    pub(crate) fn inspect(case: &Case<'_>, sites: &BTreeSet<Site>, flow: Flow) -> Self {
+        Self::watch(case, sites, flow, &[], Some(flow.destination.ip()), || ()).0
+    }
+
+    fn watch<T>(
+        case: &Case<'_>,
+        sites: &BTreeSet<Site>,
+        flow: Flow,
+        traced: &[Traced],
+        group: Option<IpAddr>,
+        send: impl FnOnce() -> T,
+    ) -> (Self, T) {
         let id = case.observer.random();
         let hosts: BTreeSet<_> = sites.iter().map(|site| &site.host).collect();
         let ask = |host, query: &Query| match case.ask(host, query) {
@@ -49,7 +65,8 @@ impl Round {
         };
         for host in &hosts {
             let spaces = sites.iter().filter(|site| site.host == **host).map(|site| site.space.clone()).collect();
-            ask(*host, &Query::Watch { id, spaces, protocol: flow.protocol, mark: flow.mark, traced: traced.to_vec() });
+            let Flow { protocol, mark, .. } = flow;
+            ask(*host, &Query::Watch { id, spaces, protocol, mark, traced: traced.to_vec(), group });
         }
         let result = send();
         let mut states = BTreeMap::new();

@@ -137,6 +137,9 @@ enum Command {
     /// step by step. If the probe fails, it marks the failing step, and shows the evidence and a fix.
     ///
     /// The probe is a TCP connection without data, an empty UDP datagram or a ping. Nothing is changed.
+    ///
+    /// For a broadcast or multicast address, it sends no probe. It checks the sender's route, the hosts that get a
+    /// copy, the group's members and their network policies, so the result is at best inconclusive.
     Explain(explain::Args),
     /// Capture the packets of a container or a network
     ///

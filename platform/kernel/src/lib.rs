@@ -40,8 +40,9 @@ pub use traits::{
     Kernel, LanInterface, LanProber, LanSocket, LinkRef, RouteTo, VxlanPolicy, VxlanSenders, WireguardLink,
 };
 
-/// Low-level rtnetlink access, for test networks and for baseline benchmarks.
+/// Low-level rtnetlink access, for test networks, baseline benchmarks and `trunkline explain`.
 pub mod raw {
+    pub use crate::rtnl::multicast::entries_for as multicast_entries;
     pub use crate::rtnl::socket::{NetlinkError, Socket};
 
     /// Builders for link, address and route requests.

@@ -105,6 +105,28 @@ fn parse_listener(line: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 
+/// Lists the indexes of the interfaces that have joined a multicast group.
+pub(crate) fn joined(group: IpAddr) -> Vec<u32> {
+    let file = if group.is_ipv4() { "igmp" } else { "igmp6" };
+    parse_joined(&fs::read_to_string(net(file)).unwrap_or_default(), group)
+}
+
+/// Parses `igmp`, where indented groups follow their interface, or `igmp6`, where each line has both.
+fn parse_joined(text: &str, group: IpAddr) -> Vec<u32> {
+    let (wanted, column) = match group {
+        IpAddr::V4(group) => (format!("{:08X}", u32::from_ne_bytes(group.octets())), 0),
+        IpAddr::V6(group) => (format!("{:032x}", group.to_bits()), 2),
+    };
+    let mut link = None;
+    let parse = |line: &str| {
+        if !line.starts_with('\t') {
+            link = line.split_whitespace().next().and_then(|index| index.parse().ok());
+        }
+        link.filter(|_| line.split_whitespace().nth(column) == Some(&wanted))
+    };
+    text.lines().filter_map(parse).collect()
+}
+
 /// Lists the IDs of all processes, in ascending order.
 pub(crate) fn processes() -> impl Iterator<Item = u32> {
     fs::read_dir("/proc").into_iter().flatten().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
@@ -146,6 +168,15 @@ mod tests {
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let found = listeners(Protocol::Tcp);
         assert!(found.contains(&listener.local_addr().unwrap()) && !found.contains(&client.local_addr().unwrap()));
+    }
+
+    #[test]
+    fn groups_are_attributed_to_their_interface() {
+        let group = u32::from_ne_bytes([239, 1, 1, 1]);
+        let igmp = format!("Idx\tDevice\n1\tlo : 1 V3\n\t\t\t\t010000E0 1\n7\teth0 : 2 V3\n\t\t\t\t{group:08X} 1\n");
+        assert_eq!(parse_joined(&igmp, [239, 1, 1, 1].into()), [7]);
+        let igmp6 = "1    lo   ff020000000000000000000000000001 1\n7    eth0 ff050000000000000000000000000009 1\n";
+        assert_eq!(parse_joined(igmp6, "ff05::9".parse().unwrap()), [7]);
     }
 
     #[test]

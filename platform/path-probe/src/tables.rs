@@ -4,7 +4,7 @@ use crate::netlink::{Message, Request, family, number_at, octets};
 use explain::Protocol;
 use explain::observation::{Entry, Flow, Mac, Route};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 // From linux/rtnetlink.h and linux/neighbour.h.
 const RTA_VIA: u16 = 18;
@@ -33,7 +33,7 @@ pub(crate) fn route(flow: &Flow, input: Option<u32>) -> io::Result<Route> {
         request = request.with(libc::RTA_IIF, &index.to_ne_bytes());
     }
     // Each type of route has its own error (`fib_props` in net/ipv4/fib_semantics.c).
-    match request.get(parse_route) {
+    match request.get(|message| parse_route(message, destination)) {
         Ok(route) => Ok(route.unwrap_or(Route::Missing)),
         Err(error) => match error.raw_os_error() {
             Some(libc::ENETUNREACH) => Ok(Route::Missing),
@@ -45,11 +45,12 @@ pub(crate) fn route(flow: &Flow, input: Option<u32>) -> io::Result<Route> {
     }
 }
 
-fn parse_route((header, attributes): Message<'_>) -> Option<Route> {
+fn parse_route((header, attributes): Message<'_>, destination: IpAddr) -> Option<Route> {
     let via = || Some(IpAddr::from(*attributes.get(RTA_VIA)?.last_chunk::<16>()?));
     Some(match header[7] {
         libc::RTN_LOCAL => Route::Local,
-        libc::RTN_BROADCAST => Route::Rejected("broadcast".into()),
+        // Routes select the interface for 255.255.255.255, as for a multicast group.
+        libc::RTN_BROADCAST if destination != Ipv4Addr::BROADCAST => Route::Rejected("broadcast".into()),
         _ => Route::Via {
             link: attributes.number(libc::RTA_OIF)?,
             gateway: attributes.address(libc::RTA_GATEWAY).or_else(via),

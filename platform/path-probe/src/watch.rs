@@ -4,11 +4,12 @@ use crate::decode::Decoder;
 use crate::filter::Select;
 use crate::tap::Tap;
 use crate::{Namespace, links, procfs};
-use explain::observation::{Block, Class, Link, Sighting, Space, State, Traced};
+use explain::observation::{Block, Class, GroupState, Link, Sighting, Space, State, Traced};
 use explain::{Direction, Protocol};
 use firewall_trace::{Flow, Trace};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
@@ -33,10 +34,12 @@ struct Subject {
     protocol: Protocol,
     mark: u16,
     traced: Vec<Traced>,
+    group: Option<IpAddr>,
 }
 
 impl Watch {
     /// Starts recording the packets with the port or echo identifier `mark`, and tracing `traced` through the firewall.
+    /// The result also has the state for the broadcast or multicast address `group`.
     ///
     /// # Errors
     /// Fails if a namespace cannot be entered or tapped.
@@ -45,8 +48,9 @@ impl Watch {
         protocol: Protocol,
         mark: u16,
         traced: &[Traced],
+        group: Option<IpAddr>,
     ) -> io::Result<Self> {
-        let subject = Arc::new(Subject { spaces, protocol, mark, traced: traced.to_vec() });
+        let subject = Arc::new(Subject { spaces, protocol, mark, traced: traced.to_vec(), group });
         let (ready, started) = mpsc::channel();
         let mut threads = Vec::new();
         for (index, (space, _)) in subject.spaces.iter().enumerate() {
@@ -165,6 +169,7 @@ impl Subject {
             ignores_echo: ["ipv4/icmp_echo_ignore_all", "ipv6/icmp/echo_ignore_all"]
                 .map(|key| procfs::sysctl(key) != 0),
             leases: Vec::new(),
+            group: self.group.and_then(|group| group_state(space, group)),
         })
     }
 
@@ -182,6 +187,19 @@ impl Subject {
             fix: block.fix,
         }
     }
+}
+
+/// Reads the state for a broadcast or multicast address in the calling thread's namespace.
+fn group_state(space: &Space, group: IpAddr) -> Option<GroupState> {
+    let entries = match space {
+        Space::Overlay(_) => kernel::raw::multicast_entries(group).ok()?,
+        _ => Vec::new(),
+    };
+    Some(GroupState {
+        joined: procfs::joined(group),
+        vteps: entries.iter().map(|entry| entry.vtep).filter(|vtep| !vtep.is_unspecified()).collect(),
+        uses_mdb: entries.iter().any(|entry| entry.group.is_some()),
+    })
 }
 
 /// Removes retransmissions.

@@ -41,7 +41,7 @@ fn busy() -> io::Error {
 fn answer(app: &App, query: &Query) -> io::Result<Answer> {
     let namespaces = |wanted: &[Space]| Namespaces::of(&app.engine, wanted);
     match query {
-        Query::Watch { id, spaces, protocol, mark, traced } => {
+        Query::Watch { id, spaces, protocol, mark, traced, group } => {
             if spaces.len().max(traced.len()) > MAX_WATCHED {
                 return Err(io::Error::other("the containers are connected to too many networks"));
             }
@@ -52,7 +52,7 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             // A namespace that no longer exists is a finding, not an error.
             let known = namespaces(spaces);
             let opened = spaces.iter().filter_map(|space| Some((space.clone(), known.open(space).ok()?))).collect();
-            let watch = Watch::start(opened, *protocol, *mark, traced)?;
+            let watch = Watch::start(opened, *protocol, *mark, traced, *group)?;
             WATCHES.lock().insert(*id, watch);
             Ok(Answer::Done)
         }
@@ -72,5 +72,17 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             Ok(Answer::Owner(owner))
         }
         Query::In(space, action) => path_probe::act(&namespaces(std::slice::from_ref(space)).open(space)?, action),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn watch_from_an_older_or_newer_host_is_readable() {
+        let watch = json!({"Watch": {"id": 1, "spaces": [], "protocol": "udp", "mark": 1, "traced": [], "new": 1}});
+        assert!(matches!(from_value(watch).unwrap(), Query::Watch { group: None, .. }));
     }
 }

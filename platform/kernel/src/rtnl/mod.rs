@@ -24,7 +24,7 @@ mod lan_prober;
 mod lan_socket;
 mod link_indexes;
 pub(crate) mod links;
-mod multicast;
+pub(crate) mod multicast;
 pub(crate) mod neighbors;
 mod nfnetlink;
 mod nft;

@@ -1,5 +1,6 @@
 //! Broadcast and multicast on overlays. `matrix::` covers the routes under each runtime.
 
+mod explain;
 pub(crate) mod fixture;
 
 use crate::fixtures::cluster::Underlay;

@@ -6,11 +6,26 @@ mod sockets;
 
 pub(super) use sockets::SnoopSockets;
 
-use super::{Rtnl, socket::NetlinkError};
+use super::Rtnl;
+use super::socket::{NetlinkError, Socket};
 use crate::{Error, Multicast, SandboxPath, Snooped};
 use model::{NamespaceId, view::MulticastMode};
-use plan::multicast::{Entry, EntryOp};
-use std::{collections::BTreeSet, time::Duration};
+use plan::multicast::{Entry, EntryOp, OTHER_GROUPS, is_flooded};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+
+/// Returns the entries by which the overlay in the calling thread's namespace copies a packet to a broadcast or
+/// multicast address (`vxlan_mdb_entry_skb_get` in drivers/net/vxlan/vxlan_mdb.c).
+///
+/// # Errors
+/// Fails if the namespace has no VXLAN device, or if its tables cannot be read.
+pub fn entries_for(destination: IpAddr) -> Result<Vec<Entry>, NetlinkError> {
+    let groups = [destination, OTHER_GROUPS[usize::from(destination.is_ipv6())]];
+    // The daemon updates the MDB before it ends a bypass, so reading in this order misses no member.
+    let uses_mdb = destination.is_multicast() && !is_flooded(destination) && !rules::bypasses_any(groups);
+    let all = entries::list(&mut Socket::open()?)?;
+    let key = groups.into_iter().find(|group| uses_mdb && all.iter().any(|entry| entry.group == Some(*group)));
+    Ok(all.into_iter().filter(|entry| entry.group == key).collect())
+}
 
 /// Runs `work`, which `op` describes, on a thread that is in the overlay's namespace.
 fn inside<T>(

@@ -18,6 +18,7 @@ use crate::rtnl::{
 use model::view::MulticastMode;
 use packet::ethertype;
 use plan::overlay::VXLAN;
+use std::net::IpAddr;
 
 const TABLE: &str = "trunkline-multicast";
 
@@ -98,6 +99,17 @@ pub(super) fn bypass_none() -> Result<bool, NetlinkError> {
         }
     }
     nft::commit(Family::Bridge, &changes).map(|()| !changes.is_empty())
+}
+
+/// Returns whether one of `groups` is in its set. A host that always floods may have no sets.
+pub(super) fn bypasses_any(groups: [IpAddr; 2]) -> bool {
+    groups.into_iter().any(|group| {
+        let (protocol, key) = match group {
+            IpAddr::V4(group) => (IGMP, group.octets().to_vec()),
+            IpAddr::V6(group) => (MLD, group.octets().to_vec()),
+        };
+        table(None).installed_keys(protocol.bypass.0).is_ok_and(|keys| keys.contains(&key))
+    })
 }
 
 fn all_groups() -> Vec<Change> {

@@ -1,0 +1,253 @@
+//! Inspects the path to a broadcast or multicast address.
+//!
+//! A probe would reach every member's application, so none is sent. Inspection can find a fault, but it cannot show
+//! that there is none, so the result is at best inconclusive.
+
+use crate::case::Case;
+use crate::inventory::{Side, Site, addresses};
+use crate::observation::{Flow, GroupState, Route, Space};
+use crate::path::Path;
+use crate::round::{Interface, Round};
+use crate::step::list;
+use crate::{Cause, Error, Family, Place, Protocol, Request, Status, Step, StepKind, network_policy};
+use model::view::{EndpointView, NetworkView};
+use policy::Direction;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+/// The most possible receivers that one request inspects.
+const MAX_RECEIVERS: usize = 128;
+/// The most namespaces that a host accepts in one watch.
+const MAX_WATCHED: usize = 32;
+
+/// Returns whether `address` is a multicast group, or a broadcast address from the point of view of `source`.
+pub(crate) fn is_group(address: IpAddr, source: &Side<'_>) -> bool {
+    address.is_multicast() || address == Ipv4Addr::BROADCAST || with_broadcast(source, address).is_some()
+}
+
+/// Returns the endpoint whose subnet has the broadcast address `address`. A /31 has none (RFC 3021).
+fn with_broadcast<'a>(source: &Side<'a>, address: IpAddr) -> Option<&'a EndpointView> {
+    let is_broadcast = |own: &ipnet::IpNet| address.is_ipv4() && own.prefix_len() < 31 && own.broadcast() == address;
+    source.endpoints.iter().copied().find(|endpoint| endpoint.addresses.iter().any(is_broadcast))
+}
+
+/// Returns the steps from the source to the receivers. The last one has failed, or is unverified.
+pub(crate) fn inspect<'a>(case: &'a Case<'a>, request: &Request, path: &mut Path<'a>) -> Result<Vec<Step>, Error> {
+    let (group, name) = (path.to.ip(), path.source.name.clone());
+    let invalid = |problem: &str| Err(Error::Invalid(format!("cannot test {group}: {problem}")));
+    let (Some(site), Some(_)) = (path.source.site.clone(), path.source.endpoint()) else {
+        return invalid("the source of broadcast or multicast must be a container");
+    };
+    let family = Family::of(group);
+    if !path.source.endpoints.iter().flat_map(|endpoint| addresses(endpoint)).any(|own| Family::of(own) == family) {
+        return invalid(&format!("{name} has no {family} address"));
+    }
+    match path.protocol {
+        Protocol::Tcp if request.destination.ends_with("/tcp") => return invalid("TCP needs a unicast address"),
+        Protocol::Tcp => path.protocol = Protocol::Udp,
+        Protocol::Udp | Protocol::Icmp => {}
+    }
+    path.destination = Side::outside(group);
+    let mut steps = Vec::new();
+    let is_done = match send(case, path, &site, &mut steps) {
+        Some(delivery) => delivery.follow(&path.source, &mut steps).is_some(),
+        None => steps.last().is_some_and(|step| step.status == Status::Failed),
+    };
+    if !is_done {
+        let summary = format!("The interfaces and forwarding entries of {name} could not be inspected");
+        let step = Step::failed(StepKind::Interface, Cause::NotInspected, case.place(&site), summary);
+        let fix = "Check that the source is running, and that the daemon on its host is reachable and up to date";
+        steps.push(step.with_status(Status::Unknown).with_fix(fix));
+    }
+    Ok(steps)
+}
+
+/// Returns the interface that has one of the endpoint's addresses.
+fn interface_of<'r>(round: &'r Round, site: &Site, endpoint: &EndpointView) -> Option<Interface<'r>> {
+    round.interfaces_in(site).find(|at| addresses(endpoint).any(|own| at.has(own)))
+}
+
+/// Appends the step in which the source chooses a network. Returns `None` if that fails or cannot be inspected.
+fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Vec<Step>) -> Option<Delivery<'a>> {
+    let (source, group, flow) = (&path.source, path.to.ip(), case.flow(path.protocol, None, path.to));
+    let round = Round::inspect(case, &[site.clone()].into(), flow);
+    round.states.get(site)?.group.as_ref()?;
+    let selected = with_broadcast(source, group).or(source.endpoint().filter(|_| source.pinned));
+    let used = match selected {
+        Some(endpoint) => Some(interface_of(&round, site, endpoint)?),
+        None => match case.route(site, flow, None)? {
+            Route::Via { link, .. } => round.interface(site, link),
+            _ => None,
+        },
+    };
+    let routed = source.endpoints.iter().copied().find(|e| used.is_some_and(|at| addresses(e).any(|own| at.has(own))));
+    let has_multicast = |e: &&EndpointView| case.inventory.network(&e.network_id).is_some_and(|n| n.settings.multicast);
+    let endpoint = routed.or(source.endpoints.iter().copied().find(has_multicast)).or(source.endpoint())?;
+    let (network, own) = (case.inventory.network(&endpoint.network_id)?, interface_of(&round, site, endpoint)?);
+    let (name, link, place) = (&source.name, &own.link.name, case.place_of(own));
+    let fail = |kind, cause, summary: String| Step::failed(kind, cause, place.clone(), summary);
+    let step = match used {
+        _ if !own.link.up => fail(StepKind::Interface, Cause::InterfaceDown, format!("{link} of {name} is down"))
+            .with_fix(case.run_at(own, &format!("ip link set {link} up"))),
+        _ if routed.is_some() => {
+            let is_assumed = selected.is_some() && with_broadcast(source, group).is_none();
+            Step::ok(StepKind::Route, place.clone(), format!("{group} dev {link}, on network {}", network.name))
+                .notes(is_assumed.then(|| "This assumes that the application selects the interface".into()))
+        }
+        Some(at) => {
+            let summary = format!("{name} sends {group} through {}, not to network {}", at.link.name, network.name);
+            fail(StepKind::Route, Cause::WrongRoute, summary)
+        }
+        None => fail(StepKind::Route, Cause::NoRoute, format!("{name} has no route to {group}")),
+    };
+    let is_local_only = network.settings.driver.has_stored_peers() && !network.settings.multicast;
+    let enable = format!("Run `trunkline network update -o multicast=true {}`", network.name);
+    let local_only = format!("Overlay {} does not carry broadcast and multicast between hosts", network.name);
+    if step.status == Status::Failed {
+        let table = if group.is_ipv6() { " table local" } else { "" };
+        let add = case.run_at(own, &format!("ip route add {group} dev {link}{table}"));
+        steps.push(match step.kind {
+            // The option also adds the routes.
+            StepKind::Route if is_local_only => step.note(local_only).with_fix(enable),
+            StepKind::Route => step.with_fix(format!("Select {link} in the application, or add a route. {add}")),
+            _ => step,
+        });
+        return None;
+    }
+    steps.push(step);
+    let overlay = Site { host: site.host.clone(), space: Space::Overlay(network.id.clone()) };
+    path.from = addresses(endpoint).find(|own| Family::of(*own) == Family::of(group));
+    path.source = case.inventory.container(endpoint, true);
+    if is_local_only && network.endpoints.iter().any(|other| other.host != site.host) {
+        steps.push(Step::failed(StepKind::Fdb, Cause::Isolated, case.place(&overlay), local_only).with_fix(enable));
+        return None;
+    }
+    Some(Delivery { case, network, overlay, flow: Flow { source: path.from, ..flow } })
+}
+
+/// The part of the path after the source has chosen a network.
+struct Delivery<'a> {
+    case: &'a Case<'a>,
+    network: &'a NetworkView,
+    /// The network's namespace on the source's host, which exists only for an overlay.
+    overlay: Site,
+    flow: Flow,
+}
+
+impl Delivery<'_> {
+    /// Appends the remaining steps. Returns `None` if the source's host cannot be inspected.
+    fn follow(&self, source: &Side<'_>, steps: &mut Vec<Step>) -> Option<()> {
+        let Self { case, network, flow, .. } = *self;
+        // The report ends at the first failure, so a dropped packet needs no special case.
+        steps.extend(network_policy::predict(case, source, Direction::Egress, flow));
+        let mut copies = None;
+        if network.settings.multicast {
+            let mut round = Round::inspect(case, &[self.overlay.clone()].into(), flow);
+            steps.push(self.describe(copies.insert(round.states.remove(&self.overlay)?.group?)));
+        }
+        let mut others: Vec<_> = network.endpoints.iter().collect();
+        others.retain(|other| source.endpoints.iter().all(|own| own.id != other.id));
+        others.sort_by_key(|other| (&other.host_name, &other.name));
+        let (mut receivers, mut uninspected) = (Vec::new(), others.len());
+        for batch in others[..others.len().min(MAX_RECEIVERS)].chunks(MAX_WATCHED) {
+            let sides: Vec<_> = batch.iter().map(|other| case.inventory.container(other, true)).collect();
+            let round = Round::inspect(case, &sides.iter().filter_map(|side| side.site.clone()).collect(), flow);
+            for found in sides.iter().filter_map(|side| self.receive(&round, side, copies.as_ref())) {
+                uninspected -= 1;
+                receivers.extend(found);
+            }
+        }
+        steps.extend(self.conclude(receivers, uninspected));
+        Some(())
+    }
+
+    /// Returns the address to which the overlay sends the frames for `endpoint`.
+    fn vtep(&self, endpoint: &EndpointView) -> Option<IpAddr> {
+        let encrypted = self.network.settings.encrypted.then(|| plan::wireguard::address(&endpoint.host).into());
+        encrypted.or(endpoint.locator)
+    }
+
+    /// Lists the hosts that get a copy.
+    fn describe(&self, copies: &GroupState) -> Step {
+        let name = |vtep: &IpAddr| match self.network.endpoints.iter().find(|e| self.vtep(e) == Some(*vtep)) {
+            Some(endpoint) => self.case.inventory.host_name(&endpoint.host),
+            None => vtep.to_string(),
+        };
+        let mut hosts: Vec<_> = copies.vteps.iter().map(name).collect();
+        hosts.sort();
+        let hosts = if hosts.is_empty() { "no other host".into() } else { list(hosts) };
+        let table = if copies.uses_mdb { "multicast database (MDB)" } else { "flood list" };
+        Step::ok(StepKind::Fdb, self.case.place(&self.overlay), format!("The {table} sends copies to {hosts}"))
+    }
+
+    /// Returns the step for one container if it is a receiver. The outer `None` means that it was not inspected.
+    fn receive(&self, round: &Round, side: &Side<'_>, copies: Option<&GroupState>) -> Option<Option<Step>> {
+        let (case, name, endpoint, to) = (self.case, &side.name, side.endpoint()?, self.flow.destination);
+        let at = interface_of(round, side.site.as_ref()?, endpoint)?;
+        let (group, port, joined) = (to.ip(), to.port(), &at.state.group.as_ref()?.joined);
+        let sockets: Vec<_> = at.state.listeners.iter().filter(|socket| socket.port() == port).collect();
+        let is_receiver = if group.is_multicast() { !joined.is_empty() } else { port == 0 || !sockets.is_empty() };
+        if !is_receiver {
+            return Some(None);
+        }
+        // A socket that is bound to :: also receives IPv4.
+        let is_wildcard = |socket: &SocketAddr| socket.ip().is_unspecified() && (socket.is_ipv6() || group.is_ipv4());
+        let has_copy = |copies: &GroupState| self.vtep(endpoint).is_some_and(|vtep| copies.vteps.contains(&vtep));
+        let (place, host) = (case.place_of(at), case.inventory.host_name(&endpoint.host));
+        let fail = |kind, cause, summary: String| Step::failed(kind, cause, place.clone(), summary);
+        let policy = network_policy::predict(case, side, Direction::Ingress, self.flow);
+        Some(Some(if group.is_multicast() && !joined.contains(&at.link.index) {
+            let links = list(joined.iter().filter_map(|index| Some(&round.interface(at.site, *index)?.link.name)));
+            let summary = format!("{name} has joined {group} on {links}, but not on {}", at.link.name);
+            fail(StepKind::Socket, Cause::NotListening, summary)
+                .with_fix(format!("Configure the application to join the group on {}", at.link.name))
+        } else if endpoint.host != self.overlay.host && copies.is_some_and(|copies| !has_copy(copies)) {
+            let sender = case.inventory.host_name(&self.overlay.host);
+            fail(StepKind::Fdb, Cause::FdbMissing, format!("{sender} sends no copy to {host}, where {name} runs"))
+                .with_fix(format!("Check that {name} may send IGMP and MLD, and run `trunkline check` on {sender}"))
+        } else if let Some(step) = policy.clone().filter(|step| step.status == Status::Failed) {
+            step
+        } else if port != 0 && !sockets.iter().any(|socket| socket.ip() == group || is_wildcard(socket)) {
+            let cause = if sockets.is_empty() { Cause::NotListening } else { Cause::WrongListenAddress };
+            fail(StepKind::Socket, cause, format!("No socket in {name} listens on {to}"))
+                .notes(sockets.iter().map(|socket| format!("A socket is bound to {socket}")))
+                .with_fix(format!("Bind the application's socket to port {port} of the wildcard address"))
+        } else {
+            let joins = group.is_multicast().then(|| format!("has joined {group} on {}", at.link.name));
+            let listens = (port != 0).then(|| format!("listens on UDP port {port}"));
+            let facts: Vec<_> = joins.into_iter().chain(listens).collect();
+            let facts = if facts.is_empty() { "is on the network".into() } else { facts.join(" and ") };
+            Step::ok(StepKind::Socket, place.clone(), format!("{name} {facts}")).notes(policy.map(|step| step.summary))
+        }))
+    }
+
+    /// Adds the verdict to the receivers' steps. A fault is only a warning while anything else may get the packet.
+    fn conclude(&self, mut steps: Vec<Step>, uninspected: usize) -> Vec<Step> {
+        let (to, network) = (self.flow.destination, self.network);
+        let (total, working) = (steps.len(), steps.iter().filter(|step| step.status == Status::Ok).count());
+        // Hosts and other machines can be receivers too, and they are not inspected.
+        let is_closed = network.settings.driver.has_stored_peers() && !network.settings.host_access;
+        let is_unreachable = working == 0 && uninspected == 0 && is_closed;
+        let warned = steps.iter_mut().filter(|step| step.status == Status::Failed);
+        warned.take(total.saturating_sub(usize::from(is_unreachable))).for_each(|step| step.status = Status::Warning);
+        let last = |cause, summary: String| Step::failed(StepKind::Socket, cause, Place::default(), summary);
+        if !is_unreachable {
+            let summary = format!("Delivery was not tested. Receivers without a known fault: {working} of {total}");
+            steps.push(
+                last(Cause::NotProbed, summary)
+                    .with_status(Status::Unknown)
+                    .notes((uninspected > 0).then(|| format!("Containers that were not inspected: {uninspected}")))
+                    .notes((!is_closed).then(|| "Receivers other than containers are not inspected".into()))
+                    .with_fix("To test tunnels and firewalls, repeat the command with one receiver as the destination"),
+            );
+        } else if total == 0 {
+            let (action, fix) = match to.ip().is_multicast() {
+                true => (format!("has joined {}", to.ip()), "Start a receiver, and check which group it joins"),
+                false if to.port() == 0 => ("exists".into(), "Connect a receiver to the network"),
+                false => (format!("listens on UDP port {}", to.port()), "Start a receiver, and check its port"),
+            };
+            let summary = format!("No other container on network {} {action}", network.name);
+            steps.push(last(Cause::NotListening, summary).with_fix(fix));
+        }
+        steps
+    }
+}
