@@ -3,6 +3,7 @@
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::encrypted::FLAGS;
 use packet::{Frame, Payload, Transport};
+use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use testkit::{EtcdCluster, Host, until};
 
@@ -18,6 +19,7 @@ pub(super) struct Net<'h> {
     pub(super) cluster: Cluster<'h>,
     pub(super) containers: Vec<Host>,
     underlay: &'h Underlay,
+    flushes: Cell<u32>,
 }
 
 impl<'h> Net<'h> {
@@ -25,7 +27,7 @@ impl<'h> Net<'h> {
         let cluster = Cluster::start_with(underlay, etcd, |_| FLAGS.into());
         cluster.ok(0, &format!("network create -d overlay --subnet 10.9.0.0/24 --subnet fd00:9::/64 {options} net"));
         let containers = (0..3).map(|n| Host::new(&format!("c{n}")).unwrap()).collect();
-        let net = Self { cluster, containers, underlay };
+        let net = Self { cluster, containers, underlay, flushes: Cell::new(0) };
         (0..3).for_each(|n| net.connect(n));
         net.cluster.converge("net", 3);
         net
@@ -62,19 +64,31 @@ impl<'h> Net<'h> {
 
     /// Sends one datagram, and returns how many copies arrive at each of the other hosts.
     pub(super) fn copies(&self, destination: &str) -> Vec<usize> {
+        // wireguard-go forwards asynchronously, so the datagrams of an earlier step can still be in flight.
+        self.flush();
         let captures: Vec<_> = self.underlay.hosts[1..].iter().map(|host| host.capture("eth0").unwrap()).collect();
         self.send(destination);
-        // A broadcast follows the datagram to the hosts on the network, and shows that their captures are complete.
-        for container in &self.containers[1..] {
-            if container.has_link("eth0").unwrap() {
-                let marker = container.enter(|| join(Ipv4Addr::BROADCAST.into(), MARKER_PORT)).unwrap();
-                until!({
-                    self.containers[0].enter(|| send(Ipv4Addr::BROADCAST.into(), MARKER_PORT, b"x")).unwrap();
-                    marker.recv(&mut [0]).is_ok()
-                });
-            }
-        }
+        self.flush();
         captures.iter().map(|capture| capture.count(is_copy)).collect()
+    }
+
+    /// Waits until everything that container 0 has sent so far has reached the other hosts on the network.
+    ///
+    /// A broadcast follows the earlier datagrams through each tunnel. It is numbered, because the broadcasts of the
+    /// previous call can still be in flight too.
+    fn flush(&self) {
+        let marker = self.flushes.replace(self.flushes.get() + 1).to_be_bytes();
+        for container in self.containers[1..].iter().filter(|container| container.has_link("eth0").unwrap()) {
+            let socket = container.enter(|| join(Ipv4Addr::BROADCAST.into(), MARKER_PORT)).unwrap();
+            let receive = || {
+                let mut payload = [0; 4];
+                socket.recv(&mut payload).ok().map(|_| payload)
+            };
+            until!({
+                self.containers[0].enter(|| send(Ipv4Addr::BROADCAST.into(), MARKER_PORT, &marker)).unwrap();
+                std::iter::from_fn(receive).any(|payload| payload == marker)
+            });
+        }
     }
 
     #[track_caller]
