@@ -4,14 +4,16 @@ use crate::{Error, Host};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     collections::BTreeSet,
-    io::{BufRead, BufReader, ErrorKind, Read},
-    process::{Child, ChildStdout, Command, Stdio},
+    io::{BufRead, BufReader, ErrorKind},
+    process::{Child, Command, Stdio},
+    sync::mpsc::{self, Receiver},
+    thread,
 };
 
 /// A background `ping` process. It is killed when dropped.
 pub struct Ping {
     child: Child,
-    lines: BufReader<ChildStdout>,
+    lines: Receiver<String>,
     replies: usize,
     /// The sequence numbers of the replies read so far.
     answered: BTreeSet<usize>,
@@ -38,7 +40,12 @@ impl Ping {
         };
         let mut child = host.spawn(command)?;
         let output = child.stdout.take().ok_or_else(|| failed(ErrorKind::BrokenPipe.into()))?;
-        Ok(Self { child, lines: BufReader::new(output), replies: 0, answered: BTreeSet::new() })
+        // A pipe holds only 20 seconds of output, and `ping` sends no requests while it is full.
+        let (sender, lines) = mpsc::channel();
+        thread::spawn(move || {
+            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+        });
+        Ok(Self { child, lines, replies: 0, answered: BTreeSet::new() })
     }
 
     /// Returns the number of replies read so far.
@@ -49,12 +56,8 @@ impl Ping {
     /// Waits for `count` more replies. Returns `false` if `ping` exits first.
     pub fn wait_for(&mut self, count: usize) -> bool {
         let wanted = self.replies + count;
-        let mut line = String::new();
         while self.replies < wanted {
-            line.clear();
-            if !matches!(self.lines.read_line(&mut line), Ok(length) if length > 0) {
-                return false;
-            }
+            let Ok(line) = self.lines.recv() else { return false };
             self.record(&line);
         }
         true
@@ -89,8 +92,7 @@ impl Ping {
         self.wait_for(1);
         // The child has not been reaped, so its PID cannot have been reused.
         let _ = kill_process(Pid::from_child(&self.child), Signal::INT);
-        let mut rest = String::new();
-        let _ = self.lines.read_to_string(&mut rest);
+        let mut rest: String = self.lines.iter().map(|line| line + "\n").collect();
         let _ = self.child.wait();
         rest.lines().for_each(|line| self.record(line));
         let from = rest.find("---").unwrap_or_default();
