@@ -153,7 +153,7 @@ impl<'a> Lookup<'a> {
             }
             None => format!("Run `trunkline network update {network} -o dns=true`, and restart {source}"),
             Some(ours) if !self.is_ours(server) => format!("Make {source} use Trunkline's DNS server, {ours}"),
-            Some(_) => match endpoint.container.orchestrator_namespace() {
+            Some(_) => match &endpoint.container.namespace {
                 Some(namespace) => format!("Use the name {label}.{namespace}.{network}.internal, with its namespace"),
                 None => format!("Use the name {label} or {label}.{network}"),
             },

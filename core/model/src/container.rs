@@ -39,11 +39,6 @@ impl Container {
         Self::field(text.trim_start_matches(['_', '.', '-']))
     }
 
-    /// Returns the Kubernetes or Nomad namespace. Podman's CNI backend has none, and passes the name in its place.
-    pub fn orchestrator_namespace(&self) -> Option<&Name> {
-        self.namespace.as_ref().filter(|_| self.group.is_some() || self.namespace != self.name)
-    }
-
     /// Returns whether nothing is known about the container.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

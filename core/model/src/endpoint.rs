@@ -251,8 +251,7 @@ impl Endpoint {
     /// A pod is shown as `NAMESPACE/NAME`. Unlike [`Self::name`], the result is not necessarily unique.
     pub fn display_name(&self) -> String {
         match (self.owner.as_ref().and(self.container.name.as_ref()), &self.container.namespace) {
-            // Podman's CNI backend passes the container's name as the namespace too.
-            (Some(name), Some(namespace)) if namespace != name => format!("{namespace}/{name}"),
+            (Some(name), Some(namespace)) => format!("{namespace}/{name}"),
             (name, _) => name.unwrap_or(&self.name).to_string(),
         }
     }

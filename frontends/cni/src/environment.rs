@@ -126,6 +126,8 @@ pub struct Arguments {
     pub pod: Option<String>,
     /// The Kubernetes namespace from the `K8S_POD_NAMESPACE` key.
     pub pod_namespace: Option<String>,
+    /// Whether the `K8S_POD_UID` key is present. Kubernetes runtimes and Multus set it, and Podman does not.
+    pub has_pod_uid: bool,
     /// The Nomad job from the `NOMAD_JOB_ID` key.
     pub job: Option<String>,
     /// The Nomad task group from the `NOMAD_GROUP_NAME` key.
@@ -155,6 +157,7 @@ impl Arguments {
                 "EGRESS_RATE" => read.bandwidth.egress = crate::bandwidth::argument(key, value)?,
                 "K8S_POD_NAME" => read.pod = Some(value.trim().to_owned()).filter(|pod| !pod.is_empty()),
                 "K8S_POD_NAMESPACE" => read.pod_namespace = Some(value.trim().to_owned()),
+                "K8S_POD_UID" => read.has_pod_uid = true,
                 "NOMAD_JOB_ID" => read.job = Some(value.trim().to_owned()),
                 "NOMAD_GROUP_NAME" => read.job_group = Some(value.trim().to_owned()),
                 // Nomad sets this key itself, in random order with those of the job, which could forge a second one.

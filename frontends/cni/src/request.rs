@@ -69,8 +69,11 @@ pub fn endpoint_spec(
 /// Describes the Kubernetes pod or the Nomad allocation. A pod name takes precedence, because a job can set one.
 fn container(id: &str, arguments: &Arguments) -> Container {
     let field = |value: &Option<String>| value.as_deref().and_then(Container::sanitized_field);
+    // Podman has no namespaces, and passes the container's name in place of one.
+    let is_podman = !arguments.has_pod_uid && arguments.pod_namespace == arguments.pod;
+    let pod_namespace = field(&arguments.pod_namespace).filter(|_| !is_podman);
     // A job can set the pod namespace too, but must not be able to pose as a member of another namespace.
-    let namespace = field(&arguments.job_namespace).or_else(|| field(&arguments.pod_namespace));
+    let namespace = field(&arguments.job_namespace).or(pod_namespace);
     let (name, group) = match &arguments.pod {
         Some(pod) => (Container::field(pod), None),
         None => (field(&arguments.job), field(&arguments.job_group)),
@@ -254,6 +257,8 @@ mod tests {
         let nomad = "NOMAD_JOB_ID=backup/periodic-17;NOMAD_GROUP_NAME=main;NOMAD_NAMESPACE=prod";
         for (arguments, expected) in [
             ("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0".to_owned(), [Some("shop"), Some("web-0"), None]),
+            ("K8S_POD_NAMESPACE=db;K8S_POD_NAME=db;K8S_POD_UID=1".to_owned(), [Some("db"), Some("db"), None]),
+            ("K8S_POD_NAMESPACE=db;K8S_POD_NAME=db".to_owned(), [None, Some("db"), None]),
             (nomad.to_owned(), [Some("prod"), Some("backup-periodic-17"), Some("main")]),
             (format!("{nomad};K8S_POD_NAME=db"), [Some("prod"), Some("db"), None]),
             (format!("{nomad};K8S_POD_NAME=db;K8S_POD_NAMESPACE=bank"), [Some("prod"), Some("db"), None]),

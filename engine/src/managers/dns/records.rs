@@ -40,7 +40,7 @@ pub(super) fn dns_endpoint(
         id: endpoint.id.clone(),
         name: endpoint.name.to_string(),
         aliases: aliases(endpoint),
-        namespace: endpoint.container.orchestrator_namespace().map(Name::to_string),
+        namespace: endpoint.container.namespace.as_ref().map(Name::to_string),
         network: network.name.to_string(),
         addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
         internal: is_internal(network),

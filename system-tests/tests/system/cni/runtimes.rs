@@ -43,6 +43,23 @@ fn podman_attaches_and_detaches_containers() {
     assert!(addresses(&env).is_empty());
 }
 
+/// Podman passes the container's name as its Kubernetes namespace.
+#[test]
+fn policy_in_the_default_namespace_isolates_podman_containers() {
+    let lan = Lan::new();
+    let env = RuntimeHost::new(&lan);
+    Podman::prepare(&env);
+    let ping = ["run", "--rm", "--network", "mcv", "bb", "/bin/ping", "-c", "1", "-W", "2", GATEWAY];
+    Podman(&env).ok(&ping);
+    let policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, \
+                  spec: {podSelector: {}, policyTypes: [Egress]}}";
+    let file = env.daemon.run_dir().join("deny.yaml");
+    std::fs::write(&file, policy).unwrap();
+    env.daemon.ok(["policy", "apply", "-f", file.to_str().unwrap()]).unwrap();
+    let denied = Podman(&env).output(&ping);
+    assert!(!denied.success() && denied.stdout.contains("PING"), "{denied}");
+}
+
 #[test]
 fn containerd_attaches_and_detaches_containers() {
     let lan = Lan::new();
