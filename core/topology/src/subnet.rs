@@ -64,6 +64,9 @@ pub enum Purpose {
     HostAccess,
     /// The Trunkline DNS server.
     Dns,
+    /// A purpose from a newer version of Trunkline.
+    #[serde(other)]
+    Unknown,
 }
 
 impl Subnet {

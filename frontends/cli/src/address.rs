@@ -89,6 +89,7 @@ fn addresses(topology: &Topology) -> Vec<Address> {
                 Purpose::Floating => "floating",
                 Purpose::HostAccess => "host-access",
                 Purpose::Dns => "dns",
+                Purpose::Unknown => "unknown",
             };
             add(reserved.address, &network.id, kind, reserved.name.clone(), reserved.host.as_ref());
         }

@@ -80,7 +80,7 @@ export interface Subnet {
 
 export interface Reserved {
   address: string;
-  purpose: "gateway" | "auxiliary" | "floating" | "host_access" | "dns";
+  purpose: "gateway" | "auxiliary" | "floating" | "host_access" | "dns" | "unknown";
   name: string | null;
   host: string | null;
 }

@@ -72,6 +72,7 @@ export function assignments(cluster: Cluster, network: NetworkItem, subnet: Subn
       host_access: "Host access",
       floating: name ? `Floating IP, held by ${name}` : "Floating IP",
       auxiliary: name ?? "Reserved",
+      unknown: "Reserved",
     };
     const item = host ? cluster.byId.get(host) : undefined;
     put(address, { purpose: purpose === "gateway" ? purpose : "reserved", label: labels[purpose], item });
