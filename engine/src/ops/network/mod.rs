@@ -11,4 +11,6 @@ pub(crate) mod parent;
 pub(crate) mod remove;
 pub(crate) mod rollout;
 pub(crate) mod teardown;
+#[cfg(test)]
+mod tests;
 pub(crate) mod update;
