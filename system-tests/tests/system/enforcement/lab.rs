@@ -43,7 +43,7 @@ impl Lab<'_> {
     }
 
     /// Creates a container with the label app=`name` and the addresses 10.`subnet`.0.`last` and fd0`subnet`::`last`.
-    pub(super) fn container(&self, host: usize, name: &str, address: (u8, u8)) -> Host {
+    pub(crate) fn container(&self, host: usize, name: &str, address: (u8, u8)) -> Host {
         let container = Host::new(name).unwrap();
         self.connect(host, &container, address, "");
         container
@@ -63,7 +63,7 @@ impl Lab<'_> {
 
     /// Creates or replaces the policy `name` for the container `name`, and waits until it is in force. `spec` has the
     /// other fields in YAML's flow style.
-    pub(super) fn apply(&self, name: &str, spec: &str) {
+    pub(crate) fn apply(&self, name: &str, spec: &str) {
         self.apply_policy(name, &format!("containerSelector: {{matchLabels: {{app: {name}}}}}, {spec}"));
     }
 
@@ -76,7 +76,7 @@ impl Lab<'_> {
     }
 
     /// Returns the nftables tables of a host and of its overlay that belong to network policies.
-    pub(super) fn policy_tables(&self, host: usize) -> Vec<String> {
+    pub(crate) fn policy_tables(&self, host: usize) -> Vec<String> {
         let on_host = self.underlay.hosts[host].run("nft", ["list", "tables"]).unwrap().stdout;
         let all = on_host + &self.inside(host, "net", "nft list tables").stdout;
         all.lines().filter(|line| line.contains("-policy") || line.contains("-tracking")).map(str::to_owned).collect()

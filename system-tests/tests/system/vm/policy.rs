@@ -5,5 +5,11 @@ use crate::enforcement::lifecycle::assert_rules_are_stateful;
 
 #[test]
 fn connections_last_as_long_as_their_rule() {
-    Lab::run(1, "--internal", |lab| assert_rules_are_stateful(lab, 0));
+    Lab::run(1, "--internal", |lab| {
+        assert_rules_are_stateful(lab, 0);
+        let _cache = lab.container(0, "cache", (9, 20));
+        lab.apply("cache", "policyTypes: [Ingress]");
+        let tables = lab.policy_tables(0);
+        assert!(tables.contains(&"table bridge trunkline-tracking".to_owned()), "{tables:?}");
+    });
 }
