@@ -8,6 +8,7 @@ use crate::events::EventSubscriber;
 use crate::gossip::{Gossip, GossipKey};
 use crate::host::addresses::is_valid_peer_address;
 use crate::host::test_link::{TestLink, open_test_link};
+use crate::managers::bandwidth::drops::{LimitDrops, limit_drops};
 use crate::managers::dns::names::{dns_listeners, list_names};
 use crate::managers::dns::subscriber::DnsSubscriber;
 use crate::managers::overlay::Counters;
@@ -203,6 +204,11 @@ impl Engine {
     /// Returns the current object counts for metrics.
     pub fn gauges(&self) -> Gauges {
         gauges(&self.cx, &self.managers)
+    }
+
+    /// Reads how many packets a local endpoint's bandwidth limits have dropped. Returns `None` if the read fails.
+    pub fn limit_drops(&self, endpoint: &model::EndpointId) -> Option<LimitDrops> {
+        limit_drops(&self.managers.bandwidth, &self.cx, endpoint)
     }
 
     /// Reads this host's traffic counters. Concurrent callers share one sample, which is less than a second old.

@@ -44,6 +44,7 @@ pub use error::{Error, Kind};
 pub use events::{EVENT_LOG_CAPACITY, EventSubscriber, RecvResult};
 pub use gossip::{Gossip, GossipKey, PEER_LOOKUP};
 pub use host::test_link::TestLink;
+pub use managers::bandwidth::drops::LimitDrops;
 pub use managers::dns::subscriber::DnsSubscriber;
 pub use managers::floating::FloatingIpHolders;
 pub use managers::multicast::MulticastStats;

@@ -138,6 +138,8 @@ pub struct Observed {
 pub struct Queues {
     /// The root qdisc, if it is a token bucket with [`QDISC_HANDLE`].
     pub root: Option<TokenBucket>,
+    /// The number of packets that this token bucket has dropped.
+    pub drops: u32,
     /// The redirecting filters with a priority of at least [`MIN_PRIORITY`].
     pub redirects: Vec<Redirect>,
     /// The number of other filters.
@@ -166,6 +168,8 @@ pub struct Device {
     pub up: bool,
     /// The root qdisc, if it is a token bucket with [`QDISC_HANDLE`].
     pub root: Option<TokenBucket>,
+    /// The number of packets that this token bucket has dropped.
+    pub drops: u32,
 }
 
 /// A change to traffic control. Links are identified by index.
@@ -214,6 +218,15 @@ impl Shaper {
             Hook::Transmit => self.transmit.filter(|_| self.root().is_none()),
         };
         bucket.filter(|_| !self.links.is_empty())
+    }
+
+    /// Returns the number of packets that the qdisc for `hook` has dropped, or 0 if there is no such qdisc.
+    pub fn drops(&self, hook: Hook, observed: &Observed) -> u32 {
+        let drops = match self.links[..] {
+            [link] if hook == Hook::Transmit && self.root().is_some() => observed.links.get(&link).map(|it| it.drops),
+            _ => observed.devices.get(&self.device(hook)).map(|device| device.drops),
+        };
+        drops.unwrap_or_default()
     }
 
     /// Returns the changes that turn `observed` into this shaper. Additions come first, so that no packet passes

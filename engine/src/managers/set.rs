@@ -32,6 +32,7 @@ use std::sync::Arc;
 /// All managers. The named fields are for feature-specific calls, such as obtaining a DHCP lease.
 pub(crate) struct Managers {
     pub(crate) alarms: Arc<AlarmManager>,
+    pub(crate) bandwidth: Arc<BandwidthManager>,
     pub(crate) dhcp: Arc<DhcpManager>,
     pub(crate) probe: Arc<ProbeManager>,
     pub(crate) dns: Arc<DnsManager>,
@@ -73,12 +74,14 @@ impl Managers {
         let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));
         ordered.push(overlay_access.clone());
         ordered.push(floating.clone());
-        ordered.push(Arc::new(BandwidthManager::new(Arc::clone(&overlay))));
+        let bandwidth = Arc::new(BandwidthManager::new(Arc::clone(&overlay)));
+        ordered.push(bandwidth.clone());
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);
         Self {
             alarms,
+            bandwidth,
             dhcp,
             probe,
             dns,

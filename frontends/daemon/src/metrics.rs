@@ -71,7 +71,7 @@ impl Metrics {
         scrape.gauges("trunkline_build_info", "Trunkline build information. The value is always 1.", version);
         let gauges = engine.gauges();
         self.collect_state(engine, &gauges, &mut scrape);
-        networks::collect(&mut scrape, &engine.traffic(), &gauges, self.max_endpoints);
+        networks::collect(&mut scrape, &engine.traffic(), &gauges, self.max_endpoints, &|id| engine.limit_drops(id));
         dns::collect(&mut scrape, self.dns.latest(), engine.dns_listeners().len());
         self.collect_requests(engine, &mut scrape);
         self.collect_store(engine, &mut scrape);

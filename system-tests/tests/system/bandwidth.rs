@@ -4,7 +4,9 @@ use crate::fixtures::host::{TestHost, ip, lan, ping};
 use crate::fixtures::iperf::Direction::{In, Out};
 use crate::fixtures::iperf::Iperf;
 use crate::fixtures::testbed::{Driver, INTERNET, Runtime, Testbed};
-use testkit::{Host, until};
+use crate::stats::scrape;
+use std::net::UdpSocket;
+use testkit::{Host, TestDaemon, until, wait_for};
 
 const ROUTER: &str = "192.168.1.1";
 const UNLIMITED: &str = "--ingress-rate 0 --egress-rate 0";
@@ -15,7 +17,8 @@ fn with_networks(options: &str, test: impl FnOnce(&mut TestHost<'_>, &Host)) {
     router.add_address("eth0", "192.168.1.1/24").unwrap();
     host.add_address("eth0", "192.168.1.250/24").unwrap();
     host.add_route("0.0.0.0/0", ROUTER).unwrap();
-    let mut fixture = TestHost::start(&host);
+    let daemon = TestDaemon::start_with(&host, &["--metrics-endpoints", "10"]).unwrap();
+    let mut fixture = TestHost { daemon, host: &host };
     fixture.ok(&format!("network create -o parent=eth0 --subnet 192.168.1.0/24 --gateway {ROUTER} {options} lan"));
     fixture.ok(&format!("network create -d overlay --subnet 10.9.0.0/24 --subnet fd00:9::/64 {options} ov"));
     test(&mut fixture, &router);
@@ -50,6 +53,42 @@ fn updates_set_change_and_remove_the_limits_of_running_containers() {
             fixture.ok(&format!("network update --opt-rm ingress_rate --opt-rm egress_rate {network}"));
             assert_eq!([leftovers(&client), leftovers(fixture.host)].concat(), [""; 0]);
             ping(&client, peer);
+        }
+    });
+}
+
+#[test]
+fn metrics_count_the_drops_of_each_direction() {
+    with_networks("-o ingress_rate=1mbit -o egress_rate=1mbit", |fixture, _| {
+        fixture
+            .ok("network create -d overlay --internal --subnet 10.8.0.0/24 -o ingress_rate=1m -o egress_rate=1m int");
+        let flood = |from: &Host, to: &str| {
+            let socket = from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()).unwrap();
+            socket.set_nonblocking(true).unwrap();
+            (0..200).for_each(|_| _ = socket.send_to(&[0; 1000], (to, 9)));
+        };
+        for (network, subnet) in [("lan", "192.168.1"), ("ov", "10.9.0"), ("int", "10.8.0")] {
+            let (own, other) = (format!("{subnet}.8"), format!("{subnet}.9"));
+            let limited = fixture.attach(network, &format!("--ip {own}"));
+            let peer = fixture.attach(network, &format!("--ip {other} {UNLIMITED}"));
+            let drops = |direction: &str| -> u64 {
+                let labels = format!(r#"network="{network}",direction="{direction}"}} "#);
+                let value = |line: &str| {
+                    line.strip_prefix("trunkline_endpoint_limit_drops_total")?.split_once(&labels)?.1.parse().ok()
+                };
+                wait_for("the limit has a series", || scrape(&fixture.daemon).lines().find_map(value))
+            };
+            ping(&limited, &other);
+            assert_eq!((drops("in"), drops("out")), (0, 0), "{network}");
+            until!({
+                flood(&peer, &own);
+                drops("in") > 0
+            });
+            assert_eq!(drops("out"), 0, "{network}");
+            until!({
+                flood(&limited, &other);
+                drops("out") > 0
+            });
         }
     });
 }

@@ -49,13 +49,13 @@ fn second_link_moves_the_limit_from_the_root_qdisc_to_a_device() {
 fn release_keeps_the_filters_of_others_and_deletes_the_device_last() {
     let filter = |target| Redirect { hook: Hook::Transmit, priority: MIN_PRIORITY, handle: target, target };
     let queues = |targets: &[u32], other_filters| Queues {
-        root: None,
         redirects: targets.iter().copied().map(filter).collect(),
         other_filters,
+        ..Queues::default()
     };
     let observed = Observed {
         links: BTreeMap::from([(2, queues(&[7], 0)), (3, queues(&[7, 8], 0)), (4, queues(&[0], 1))]),
-        devices: BTreeMap::from([("tltx-0123456789".into(), Device { index: 7, up: true, root: None })]),
+        devices: BTreeMap::from([("tltx-0123456789".into(), Device { index: 7, up: true, root: None, drops: 0 })]),
     };
     let expected = [
         Change::DeleteHooks(2),

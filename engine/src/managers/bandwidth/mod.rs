@@ -1,5 +1,6 @@
 //! Enforces bandwidth limits with traffic control. See `docs/decisions/bandwidth.md`.
 
+pub(crate) mod drops;
 mod hooks;
 mod shapers;
 mod strays;

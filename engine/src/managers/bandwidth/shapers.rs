@@ -16,7 +16,7 @@ use plan::shaping::{Change, Shaper, TokenBucket, owner};
 use plan::{LinkInfo, LinkPlan, ObservedKind};
 
 /// Returns the shapers of an endpoint in each namespace. Those without links or limits remove what is left there.
-fn desired(
+pub(super) fn desired(
     manager: &BandwidthManager,
     cx: &Context,
     network: &Network,

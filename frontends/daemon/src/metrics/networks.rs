@@ -3,12 +3,16 @@
 //! Every such list passes through [`Limiter`], which bounds the size of a scrape.
 
 use super::scrape::{Labels, Scrape, labels};
-use engine::{FloatingIpHolders, Gauges, LeaseCounts, PoolUsage, Traffic};
+use engine::{FloatingIpHolders, Gauges, LeaseCounts, LimitDrops, PoolUsage, Traffic};
+use model::EndpointId;
 use std::collections::BTreeSet;
 use traffic::{Counters, EndpointTraffic, Flow};
 
 /// The maximum number of networks, pools, parent interfaces and tunnels that have series, for each of these kinds.
 const MAX_OBJECTS: usize = 250;
+
+/// Reads an endpoint's drop counters. That enters its namespace, so it is done only for endpoints that have series.
+type ReadDrops<'a> = &'a dyn Fn(&EndpointId) -> Option<LimitDrops>;
 
 /// Truncates lists, and counts the objects of each kind that were left out.
 #[derive(Default)]
@@ -24,7 +28,13 @@ impl Limiter {
 }
 
 /// Adds the metrics for traffic, pools and leases. Up to `max_endpoints` endpoints get series of their own.
-pub(super) fn collect(scrape: &mut Scrape, traffic: &Traffic, gauges: &Gauges, max_endpoints: usize) {
+pub(super) fn collect(
+    scrape: &mut Scrape,
+    traffic: &Traffic,
+    gauges: &Gauges,
+    max_endpoints: usize,
+    read_drops: ReadDrops<'_>,
+) {
     let (mut limiter, sample) = (Limiter::default(), &traffic.sample);
     let networks = limiter.limit("network", &traffic.networks_since_start, MAX_OBJECTS).iter();
     let networks = networks.flat_map(|n| by_interface(labels([("network", &n.name)]), n.counters, n.egress));
@@ -41,7 +51,7 @@ pub(super) fn collect(scrape: &mut Scrape, traffic: &Traffic, gauges: &Gauges, m
     add_traffic(scrape, "tunnel", "a VXLAN or WireGuard interface", tunnels);
 
     if max_endpoints > 0 {
-        add_endpoints(scrape, limiter.limit("endpoint", &sample.endpoints, max_endpoints), gauges);
+        add_endpoints(scrape, limiter.limit("endpoint", &sample.endpoints, max_endpoints), gauges, read_drops);
     }
     add_pools(scrape, limiter.limit("pool", &gauges.pools, MAX_OBJECTS));
     if !gauges.floating_ips.is_empty() {
@@ -57,21 +67,28 @@ fn by_interface(base: Labels, primary: Counters, egress: Option<Counters>) -> im
     both.filter_map(move |(role, counters)| Some(([base.clone(), labels([("interface", role)])].concat(), counters?)))
 }
 
-fn add_endpoints(scrape: &mut Scrape, endpoints: &[EndpointTraffic], gauges: &Gauges) {
+fn add_endpoints(scrape: &mut Scrape, endpoints: &[EndpointTraffic], gauges: &Gauges, read_drops: ReadDrops<'_>) {
     // Two runtimes can use the same container name, but Prometheus rejects duplicate series.
-    let (mut seen, mut limits) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut limits, mut drops) = (BTreeSet::new(), Vec::new(), Vec::new());
     let series = endpoints.iter().flat_map(|endpoint| {
         let is_unique = seen.insert((&endpoint.name, &endpoint.network));
         let name = if is_unique { endpoint.name.clone() } else { format!("{}@{}", endpoint.name, endpoint.id.short()) };
         let bandwidth = gauges.limits.get(&endpoint.id).copied().unwrap_or_default();
-        for (direction, limit) in [("in", bandwidth.ingress), ("out", bandwidth.egress)] {
+        let dropped = if bandwidth.is_empty() { None } else { read_drops(&endpoint.id) };
+        let (dropped_in, dropped_out) = dropped.map(|dropped| (dropped.ingress, dropped.egress)).unzip();
+        for (direction, limit, dropped) in
+            [("in", bandwidth.ingress, dropped_in), ("out", bandwidth.egress, dropped_out)]
+        {
+            let Some(limit) = limit else { continue };
             let labels = labels([("name", &name), ("network", &endpoint.network), ("direction", direction)]);
-            limits.extend(limit.map(|limit| (labels, limit.rate as f64 / 8.0)));
+            drops.extend(dropped.map(|packets| (labels.clone(), packets)));
+            limits.push((labels, limit.rate as f64 / 8.0));
         }
         by_interface(labels([("name", &name), ("network", &endpoint.network)]), endpoint.counters, endpoint.egress)
     });
     add_traffic(scrape, "endpoint", "one container", series);
     scrape.gauges("trunkline_endpoint_limit_bytes_per_second", "Bandwidth limit of one container.", limits);
+    scrape.counters("trunkline_endpoint_limit_drops_total", "Packets that one container's limit dropped.", drops);
 }
 
 /// Adds the four counters `trunkline_OBJECT_*_total`, each with both directions.
@@ -124,7 +141,7 @@ fn add_leases(scrape: &mut Scrape, networks: &[LeaseCounts]) {
 mod tests {
     use super::*;
     use crate::metrics::Format;
-    use model::{EndpointId, HostId, NetworkId, Timestamp};
+    use model::{HostId, NetworkId, Timestamp};
     use traffic::{InterfaceTraffic, NetworkTraffic, Sample, TunnelKind, TunnelTraffic};
 
     /// Returns the series of a host that has `count` objects of every kind.
@@ -155,7 +172,7 @@ mod tests {
         let gauges =
             Gauges { pools: names().map(pool).collect(), leases: names().map(leases).collect(), ..Gauges::default() };
         let mut scrape = Scrape::default();
-        collect(&mut scrape, &traffic, &gauges, max_endpoints);
+        collect(&mut scrape, &traffic, &gauges, max_endpoints, &|_| None);
         let text = scrape.encode(Format::Text).unwrap();
         text.lines().filter(|line| !line.starts_with('#')).map(String::from).collect()
     }

@@ -12,7 +12,8 @@ impl State {
         let Some(network) = self.networks.get(&self.place(place)?) else { return Ok(observed) };
         for name in Hook::BOTH.map(|hook| shaper.device(hook)) {
             if let Some(FakeLink { info, queues, .. }) = network.named(&name) {
-                observed.devices.insert(name, Device { index: info.index, up: info.up, root: queues.root });
+                let Queues { root, drops, .. } = *queues;
+                observed.devices.insert(name, Device { index: info.index, up: info.up, root, drops });
             }
         }
         for link in shaper.links.iter().chain(&shaper.released) {

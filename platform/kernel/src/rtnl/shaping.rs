@@ -16,11 +16,12 @@ pub(super) fn observe(socket: &mut Socket, shaper: &Shaper) -> Result<Observed, 
     let mut observed = Observed::default();
     for name in Hook::BOTH.map(|hook| shaper.device(hook)) {
         if let Some(LinkInfo { index, up, .. }) = find_device(socket, &name)? {
-            observed.devices.insert(name, Device { index, up, root: root(socket, index)? });
+            let Queues { root, drops, .. } = root(socket, index)?;
+            observed.devices.insert(name, Device { index, up, root, drops });
         }
     }
     for &link in shaper.links.iter().chain(&shaper.released) {
-        let mut queues = Queues { root: root(socket, link)?, ..Queues::default() };
+        let mut queues = root(socket, link)?;
         for hook in Hook::BOTH {
             let dump = socket.dump(tc::get_filters(link, hook), |kind, payload| tc::read_filter(hook, kind, payload));
             let filters = dump.map_err(|error| error.with_op("list traffic control filters"))?;
@@ -36,11 +37,12 @@ fn find_device(socket: &mut Socket, name: &str) -> Result<Option<LinkInfo>, Erro
     Ok(observe::by_name(socket, name)?.filter(LinkInfo::is_ifb))
 }
 
-fn root(socket: &mut Socket, link: u32) -> Result<Option<TokenBucket>, Error> {
+/// Reads a link's root qdisc. The result has no filters.
+fn root(socket: &mut Socket, link: u32) -> Result<Queues, Error> {
     match socket.get_echoed(tc::get_root(link), tc::read_root) {
         // Depending on its version, the kernel fails with EINVAL for a built-in qdisc (sch_api.c, `qdisc_notify`).
-        Err(error) if [libc::ENOENT, libc::EINVAL, libc::ENODEV].contains(&error.errno) => Ok(None),
-        result => result.map_err(|error| error.with_op("read the root qdisc")),
+        Err(error) if [libc::ENOENT, libc::EINVAL, libc::ENODEV].contains(&error.errno) => Ok(Queues::default()),
+        result => result.map(Option::unwrap_or_default).map_err(|error| error.with_op("read the root qdisc")),
     }
 }
 

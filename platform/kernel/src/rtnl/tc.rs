@@ -2,7 +2,7 @@
 
 use super::socket::text;
 use netlink_packet_core::{NetlinkSerializable, NlasIterator};
-use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Redirect, TokenBucket};
+use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Queues, Redirect, TokenBucket};
 
 /// The length of `struct tcmsg` in bytes.
 const HEADER_LEN: usize = 20;
@@ -12,6 +12,8 @@ const TC_H_CLSACT: u32 = 0xffff_fff1;
 const CLSACT_HANDLE: u32 = 0xffff_0000;
 const TCA_KIND: u16 = 1;
 const TCA_OPTIONS: u16 = 2;
+const TCA_STATS2: u16 = 7;
+const TCA_STATS_QUEUE: u16 = 3;
 const TCA_TBF_PARMS: u16 = 1;
 const TCA_TBF_RATE64: u16 = 4;
 const TCA_TBF_BURST: u16 = 6;
@@ -110,18 +112,22 @@ pub(super) fn delete_root(link: u32) -> Message {
 }
 
 /// Parses a qdisc. Returns `None` unless [`put_root`] could have created it.
-pub(super) fn read_root(kind: u16, payload: &[u8]) -> Option<TokenBucket> {
+pub(super) fn read_root(kind: u16, payload: &[u8]) -> Option<Queues> {
     if kind != libc::RTM_NEWQDISC || word(payload, 2)? != QDISC_HANDLE {
         return None;
     }
-    let options = options(payload.get(HEADER_LEN..)?, "tbf")?;
+    let attributes = payload.get(HEADER_LEN..)?;
+    let options = options(attributes, "tbf")?;
     let parameters = find(options, TCA_TBF_PARMS)?;
     let rate = match find(options, TCA_TBF_RATE64) {
         Some(rate) => u64::from_ne_bytes(*rate.first_chunk()?),
         None => word(parameters, 2)?.into(),
     };
     let burst = u128::from(word(parameters, 7)?) * TICK_NANOSECONDS * u128::from(rate) / 1_000_000_000;
-    Some(TokenBucket { rate, burst: burst.try_into().unwrap_or(u32::MAX), queue: word(parameters, 6)? })
+    let bucket = TokenBucket { rate, burst: burst.try_into().unwrap_or(u32::MAX), queue: word(parameters, 6)? };
+    // `struct gnet_stats_queue` in linux/gen_stats.h.
+    let drops = find(attributes, TCA_STATS2).and_then(|stats| word(find(stats, TCA_STATS_QUEUE)?, 2));
+    Some(Queues { root: Some(bucket), drops: drops.unwrap_or_default(), ..Queues::default() })
 }
 
 pub(super) fn put_hooks(link: u32) -> Message {

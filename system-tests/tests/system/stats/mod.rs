@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 use testkit::{Host, TestDaemon, until};
 
-fn scrape(daemon: &TestDaemon<'_>) -> String {
+pub(crate) fn scrape(daemon: &TestDaemon<'_>) -> String {
     let socket = daemon.run_dir().join(api::PUBLIC_SOCKET).display().to_string();
     daemon.host().run("curl", ["-fsS", "--unix-socket", &socket, "http://localhost/metrics"]).unwrap().stdout
 }

@@ -1,0 +1,37 @@
+//! Counts the packets that an endpoint's limits have dropped.
+
+use crate::context::Context;
+use crate::host::sandbox::observe_sandbox;
+use crate::managers::bandwidth::BandwidthManager;
+use crate::managers::bandwidth::shapers::desired;
+use model::EndpointId;
+use plan::shaping::Hook;
+
+/// The packets that an endpoint's limits have dropped, from the container's point of view.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LimitDrops {
+    /// Number of packets to the container.
+    pub ingress: u64,
+    /// Number of packets from the container.
+    pub egress: u64,
+}
+
+/// Adds up the counters of an endpoint's qdiscs. Returns `None` if the endpoint or one of them cannot be read.
+pub(crate) fn limit_drops(manager: &BandwidthManager, cx: &Context, id: &EndpointId) -> Option<LimitDrops> {
+    let (network, endpoint) = {
+        let registry = cx.registry.lock();
+        let endpoint = registry.endpoints.get(id)?;
+        (registry.networks.get(&endpoint.network)?.clone(), endpoint.clone())
+    };
+    let links = observe_sandbox(cx, &endpoint).ok()??;
+    let mut drops = LimitDrops::default();
+    for (place, shaper) in desired(manager, cx, &network, &endpoint, &links).ok()? {
+        let observed = cx.kernel.observe_shaper(&place, &shaper).ok()?;
+        let [received, sent] = Hook::BOTH.map(|hook| u64::from(shaper.drops(hook, &observed)));
+        // A bridge port receives what the container sends.
+        let (ingress, egress) = if place == links.netns { (received, sent) } else { (sent, received) };
+        drops.ingress += ingress;
+        drops.egress += egress;
+    }
+    Some(drops)
+}
