@@ -1,6 +1,6 @@
 //! Runs the DNS server as a separate process, as its systemd unit does.
 
-use crate::{Error, Host, TestDaemon};
+use crate::{Error, Host, TestDaemon, wait_for};
 use std::process::{Child, Stdio};
 use tempfile::TempDir;
 
@@ -31,8 +31,17 @@ impl<'h> DnsServer<'h> {
         self.kill();
         let mut command = self.host.command("setpriv", &self.args);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        self.process = Some(self.host.spawn(command)?);
-        Ok(())
+        let process = self.process.insert(self.host.spawn(command)?);
+        // A test may replace the host's /usr next, which would break a process that is still loading its libraries.
+        // The server is past that point once it has a second thread.
+        let tasks = format!("/proc/{}/task", process.id());
+        let exit = wait_for("the DNS server starts", || match process.try_wait() {
+            Ok(Some(status)) => Some(Some(status)),
+            _ => std::fs::read_dir(&tasks).is_ok_and(|tasks| tasks.count() > 1).then_some(None),
+        });
+        let Some(status) = exit else { return Ok(()) };
+        let (command, host) = ("trunkline dns".to_owned(), self.host.name().to_owned());
+        Err(Error::Failed { command, host, status, stderr: "the server exited at startup".to_owned() })
     }
 
     /// Returns the server's PID, or `None` if it is stopped.
