@@ -115,7 +115,8 @@ fn conflicts_are_reported_when_carrier_returns() {
     ip(&machine, "address add 192.168.1.3/24 dev eth0");
     let _unanswered = machine.run("ping", ["-c1", "-W1", "-I", "192.168.1.3", "192.168.1.99"]);
     testkit::until!(has_conflict("192.168.1.3"));
-    assert_eq!(events().matches("address_conflict").count(), 3);
+    let events = events();
+    assert_eq!(events.matches("address_conflict").count(), 3, "{events}");
 }
 
 #[test]
