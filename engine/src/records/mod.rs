@@ -185,6 +185,9 @@ impl EndpointRemoval<'_> {
 
     /// Updates the registry after the commit. `revision` is `None` if the record was already missing.
     fn finish(self, registry: &mut Registry, revision: Option<u64>) {
+        if let Some(revision) = revision {
+            registry.sync.add_removed_endpoint(&self.endpoint.id, revision);
+        }
         match self.reservation.zip(revision) {
             Some(((_, since), revision)) => {
                 registry.return_to_reservations(self.network, self.endpoint, revision, since)

@@ -313,10 +313,12 @@ fn network_deleted(registry: &mut Registry, key: &str, changes: &mut SyncActions
 
 fn claim_put(registry: &mut Registry, event: &Event, value: &[u8]) {
     let owner = String::from_utf8_lossy(value);
-    let is_local = owner
-        .strip_prefix("endpoint ")
-        .and_then(|id| id.parse::<EndpointId>().ok())
-        .is_some_and(|id| registry.endpoints.contains_key(&id) || registry.outbox.has_departed(&id));
+    let owner = owner.strip_prefix("endpoint ").and_then(|id| id.parse::<EndpointId>().ok());
+    // A late event for a short-lived local endpoint must not pass for a claim of another host.
+    if owner.as_ref().is_some_and(|id| registry.sync.is_removed_since(id, event.revision)) {
+        return;
+    }
+    let is_local = owner.is_some_and(|id| registry.endpoints.contains_key(&id) || registry.outbox.has_departed(&id));
     let reservation = reserved_addresses::read_owner(value)
         .filter(|(host, _)| registry.this_host.as_ref().is_some_and(|(local_host, _)| local_host == host));
     if let Some((_, since)) = reservation {

@@ -7,6 +7,9 @@ use crate::schema;
 use model::{Endpoint, EndpointId, NetworkId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// How many removals of local endpoints are remembered. The watch is normally behind by only a few.
+const MAX_REMOVED_ENDPOINTS: usize = 1024;
+
 /// The state of the store watch. Unused on a standalone host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SyncState {
@@ -21,6 +24,8 @@ pub(crate) struct SyncState {
     postponed_networks: BTreeSet<String>,
     /// The revision at which each removed network was deleted. Only a newer record can bring the network back.
     tombstones: BTreeMap<NetworkId, u64>,
+    /// The local endpoints that were removed last, by the revision of their removal.
+    removed_endpoints: BTreeMap<u64, EndpointId>,
     /// An eviction of this host that has not been processed yet.
     pending_eviction: Option<Eviction>,
     /// The key that signs gossip messages.
@@ -77,6 +82,19 @@ impl SyncState {
         *latest = revision.max(*latest);
     }
 
+    /// Records that this host deleted its `endpoint` at `revision`. The watch may not have reported its creation yet.
+    pub(crate) fn add_removed_endpoint(&mut self, endpoint: &EndpointId, revision: u64) {
+        self.removed_endpoints.insert(revision, endpoint.clone());
+        if self.removed_endpoints.len() > MAX_REMOVED_ENDPOINTS {
+            self.removed_endpoints.pop_first();
+        }
+    }
+
+    /// Returns whether this host has deleted its `endpoint` since `revision`.
+    pub(super) fn is_removed_since(&self, endpoint: &EndpointId, revision: u64) -> bool {
+        self.removed_endpoints.range(revision..).any(|(_, removed)| removed == endpoint)
+    }
+
     pub(crate) fn pending_eviction(&self) -> Option<Eviction> {
         self.pending_eviction.clone()
     }
@@ -109,6 +127,8 @@ impl SyncState {
     /// Prepares for a full listing of `watched`, which retries all postponed networks.
     pub(super) fn start_listing(&mut self, watched: WatchSet) {
         self.postponed_networks.clear();
+        // A restored store has the claims of these endpoints again, at their old revisions.
+        self.removed_endpoints.clear();
         self.watched = watched;
         self.published_holds = None;
     }

@@ -127,6 +127,19 @@ fn remote_endpoint_holds_its_address_until_removed() {
     assert!(is_free(&registry, 9) && registry.remote.len() == 0);
 }
 
+#[test]
+fn late_claim_of_a_removed_local_endpoint_is_ignored() {
+    let mut registry = Registry::default();
+    apply_events(&mut registry, &[network_event(1)]);
+    let (local, remote) = (endpoint(3, local_host(), 9), endpoint(7, remote_host(), 9));
+    registry.sync.add_removed_endpoint(&local.id, 3);
+    apply_events(&mut registry, &attached(&local, 2));
+    assert!(is_free(&registry, 9));
+    apply_events(&mut registry, &detached(&local, 3));
+    apply_events(&mut registry, &attached(&remote, 4));
+    assert!(!is_free(&registry, 9));
+}
+
 /// The store reassigns the address before this host receives the response to its detach.
 #[test]
 fn reassigned_address_stays_allocated_after_local_release() {
