@@ -87,7 +87,7 @@ pub(crate) fn wire(
     restore_host_id(&*raw_local)?;
     let has_rebooted = clone_detection::has_rebooted(&*raw_local, &namespace);
     if let Some(shared) = &config.shared {
-        clone_detection::reset_if_cloned(&**shared, &*raw_local, &namespace, config.lease_ttl)?;
+        clone_detection::reset_if_cloned(&**shared, &*raw_local, &namespace)?;
     }
     let this_host = Arc::new(ThisHost::new(load_or_create_host_id(&*raw_local)?, namespace, config));
     let local = guard::wrap(Arc::clone(&raw_local));

@@ -1,39 +1,37 @@
 //! Detects a state directory that was copied from another host, for example by cloning a VM.
 //!
-//! Both hosts would have the same ID and treat each other's endpoints as local. If the shared store shows that a host
-//! with this ID is running elsewhere, the clone clears its state before using it and gets a new ID.
+//! Both hosts would have the same ID and treat each other's endpoints as local. A registration from another namespace
+//! does not prove that, because it may be this host's own from before a reboot, and a store that restarts renews every
+//! lease. The starting daemon therefore deletes the registration. A running daemon writes it again at once, and only
+//! that answer makes this host set its state aside and take a new ID.
 
 use crate::schema::validate;
 use crate::this_host::ID;
 use crate::{Error, schema};
-use model::{ErrorCode, Host, NamespaceId};
+use model::{ErrorCode, Host, HostId, NamespaceId};
 use std::time::{Duration, Instant};
-use store::{Store, Txn};
+use store::{Entry, Pending, Store, Txn};
 
 /// Local store key that records the network namespace in which the daemon last ran.
 const RUNS_IN: &str = "runs-in/";
-/// Extra time allowed for the store to expire a lease.
-const EXPIRY_GRACE: Duration = Duration::from_secs(2);
-/// Interval between checks for the expiry of the previous daemon's lease.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of records deleted per transaction.
-const BATCH_SIZE: usize = 64;
+/// Prefix under which a clone keeps the records that it copied, followed by the original's ID.
+const SET_ASIDE: &str = "set-aside/";
+/// Number of times that another daemon must register again. One answer could be a delayed write from before a reboot.
+const CHALLENGES: usize = 2;
+/// Time that another daemon has to register again. A boot is delayed by this much if its old lease still exists.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Clears the local store if it was copied from a running host. After a reboot, blocks until the old lease expires.
+/// Sets the local records aside if they were copied from a running host.
 ///
 /// Fails with `HostConflict` if this host is the original and the clone registered first.
-pub(crate) fn reset_if_cloned(
-    shared: &dyn Store,
-    local: &dyn Store,
-    here: &NamespaceId,
-    ttl: Duration,
-) -> Result<(), Error> {
+pub(crate) fn reset_if_cloned(shared: &dyn Store, local: &dyn Store, here: &NamespaceId) -> Result<(), Error> {
     let failed = || Error::store("read", "the host ID");
     if let Some(id) = local.get(ID).map_err(failed())? {
         let id = String::from_utf8_lossy(&id.value).parse()?;
         let before = local.get(RUNS_IN).map_err(failed())?;
         let before = before.and_then(|entry| serde_json::from_slice::<NamespaceId>(&entry.value).ok());
-        if let Some(other) = running_elsewhere(shared, &schema::host_key(&id), here, ttl) {
+        if let Some(other) = running_elsewhere(shared, &id, here) {
             let (name, vtep) = (&other.name, other.vtep);
             if before.as_ref() == Some(here) {
                 // This host is the original and may have running containers, so it must keep its state.
@@ -46,7 +44,7 @@ pub(crate) fn reset_if_cloned(
                 ));
             }
             tracing::warn!("state directory was copied from running host {name} ({vtep}); starting with a new host ID");
-            clear(local)?;
+            set_aside(local, &id).map_err(Error::store("set aside", "the cloned host state"))?;
         }
     }
     let txn = Txn::new().put(RUNS_IN, schema::json(here));
@@ -59,85 +57,50 @@ pub(crate) fn has_rebooted(local: &dyn Store, here: &NamespaceId) -> bool {
     local.get(RUNS_IN).ok().flatten().is_some_and(|entry| entry.value != schema::json(here))
 }
 
-/// Returns the host registered at `key` if it runs in another namespace and keeps renewing its lease.
-fn running_elsewhere(shared: &dyn Store, key: &str, here: &NamespaceId, ttl: Duration) -> Option<Host> {
-    // Stores that report every change expire leases on time. Others may take twice the TTL.
-    let max_expiry = if shared.capabilities().every_change { ttl } else { ttl * 2 };
-    let start = Instant::now();
-    loop {
-        // Skip the check if the store is unreachable, because its endpoint records cannot be applied either.
-        let entry = shared.get(key).ok().flatten()?;
-        let host = validate::host(key, &entry.value).ok()?;
-        if host.runs_in.as_ref().is_none_or(|there| there == here) {
+/// Returns the registration of host `id` and its revision, if it was written from another namespace than `here`.
+pub(crate) fn registered_elsewhere(shared: &dyn Store, id: &HostId, here: &NamespaceId) -> Option<(Host, u64)> {
+    let entry = shared.get(&schema::host_key(id)).ok().flatten()?;
+    let host = validate::host(&entry.key, &entry.value).ok()?;
+    host.runs_in.as_ref().is_some_and(|there| there != here).then_some((host, entry.revision))
+}
+
+/// Returns the host with the ID `id` if it proves that it is running in another namespace. Silence and errors prove
+/// nothing.
+fn running_elsewhere(shared: &dyn Store, id: &HostId, here: &NamespaceId) -> Option<Host> {
+    let (mut host, mut revision) = registered_elsewhere(shared, id, here)?;
+    let key = schema::host_key(id);
+    for _ in 0..CHALLENGES {
+        // After a conflict, the registration has either expired or been rewritten, and the next read shows which.
+        if shared.commit(Txn::new().unchanged(&key, revision).delete(&key)).is_err_and(|error| !error.is_conflict()) {
             return None;
         }
-        if start.elapsed() > max_expiry + EXPIRY_GRACE {
-            return Some(host);
-        }
-        std::thread::sleep(POLL_INTERVAL);
+        let asked = Instant::now();
+        (host, revision) = loop {
+            match registered_elsewhere(shared, id, here).filter(|(_, written)| *written > revision) {
+                Some(answer) => break answer,
+                None if asked.elapsed() > ANSWER_TIMEOUT => return None,
+                None => std::thread::sleep(POLL_INTERVAL),
+            }
+        };
     }
+    Some(host)
 }
 
-/// Deletes every record in the local store.
-fn clear(local: &dyn Store) -> Result<(), Error> {
-    let failed = || Error::store("clear", "the cloned host state");
-    let (entries, _) = local.list("").map_err(failed())?;
-    for batch in entries.chunks(BATCH_SIZE) {
-        let txn = batch.iter().fold(Txn::new(), |txn, entry| txn.delete(entry.key.clone()));
-        local.commit(txn).map_err(failed())?;
+/// Moves every record in the local store below [`SET_ASIDE`], where nothing reads it.
+fn set_aside(local: &dyn Store, id: &HostId) -> Result<(), store::Error> {
+    let rename = |entry: &Entry| {
+        let removal = Txn::new().delete(&entry.key);
+        let txn = removal.clone().put(format!("{SET_ASIDE}{id}/{}", entry.key), entry.value.clone());
+        // Only a cached copy of a shared record can be too large to rename.
+        local.submit(if txn.validate().is_ok() { txn } else { removal })
+    };
+    let (mut entries, _) = local.list("")?;
+    entries.retain(|entry| !entry.key.starts_with(SET_ASIDE));
+    // The identity goes last, so that the next start resumes an interrupted move.
+    let (identity, records): (Vec<Entry>, _) = entries.into_iter().partition(|e| [ID, RUNS_IN].contains(&&*e.key));
+    for batch in [records, identity] {
+        let renames: Vec<Pending> = batch.iter().map(rename).collect();
+        renames.into_iter().try_for_each(|pending| pending.wait().map(drop))?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::this_host::load_or_create_host_id;
-    use model::{HostId, Timestamp};
-    use store::Redb;
-
-    fn namespace(inode: u64) -> NamespaceId {
-        NamespaceId { device: 4, inode, boot: "b".into() }
-    }
-
-    /// The original host is registered in namespace 1, and the clone starts in namespace 2.
-    #[test]
-    fn clone_gets_new_id_and_original_keeps_its_state() {
-        let (shared, local) = (Redb::in_memory().unwrap(), Redb::in_memory().unwrap());
-        let ttl = Duration::from_millis(100);
-        let reset_if_cloned = |here| reset_if_cloned(&shared, &local, &namespace(here), ttl);
-        reset_if_cloned(1).unwrap();
-        let id = load_or_create_host_id(&local).unwrap();
-        let host = |id: &HostId, runs_in| Host {
-            schema: Host::SCHEMA,
-            id: id.clone(),
-            name: "original".into(),
-            vtep: [192, 0, 2, 1].into(),
-            gossip: None,
-            underlay_mtu: 1500,
-            version: "1".into(),
-            registered: Timestamp(1),
-            runs_in,
-            credential: None,
-            features: Vec::new(),
-        };
-        let register = |host: &Host| {
-            shared.commit(Txn::new().put(schema::host_key(&host.id), schema::json(host))).unwrap();
-        };
-        // Neither a record from an older version (no `runs_in`) nor a restart counts as a clone.
-        register(&host(&id, None));
-        reset_if_cloned(1).unwrap();
-        register(&host(&id, Some(namespace(1))));
-        reset_if_cloned(1).unwrap();
-        local.commit(Txn::new().put("sandbox/x/", "of the original")).unwrap();
-        reset_if_cloned(2).unwrap();
-        let own = load_or_create_host_id(&local).unwrap();
-        assert!(own != id && local.get("sandbox/x/").unwrap().is_none());
-        // If a clone registers first, the original fails to start and keeps its state.
-        register(&host(&own, Some(namespace(3))));
-        let error = reset_if_cloned(2).unwrap_err();
-        assert_eq!(error.code(), ErrorCode::HostConflict, "{error}");
-        assert!(error.to_string().contains("original (192.0.2.1)"), "{error}");
-        assert_eq!(load_or_create_host_id(&local).unwrap(), own);
-    }
 }

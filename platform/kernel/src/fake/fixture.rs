@@ -92,6 +92,13 @@ impl FakeKernel {
         SandboxPath { path: path.to_owned(), id: namespace_id(inode) }
     }
 
+    /// Discards all interfaces, namespaces and rules. Later namespaces get IDs that differ from all earlier ones.
+    pub fn reboot(&self) {
+        let mut state = self.state();
+        let (next_namespace, next_mac) = (state.next_namespace, state.next_mac);
+        *state = super::State { next_namespace, next_mac, ..Self::new().state.into_inner() };
+    }
+
     /// Destroys a namespace with its paths and links, and notifies subscribers if it is watched.
     pub fn destroy_namespace(&self, id: &NamespaceId) {
         self.state().end(id.inode);

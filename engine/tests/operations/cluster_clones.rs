@@ -1,0 +1,73 @@
+//! Tests that a host takes a new identity only if another running host has the same one.
+
+use crate::fixture::cluster::{Cluster, TestHost};
+use model::{ErrorCode, HostId};
+use store::Txn;
+use testkit::until;
+
+fn id(host: &TestHost) -> HostId {
+    String::from_utf8(host.local.get("host-id/").unwrap().unwrap().value).unwrap().parse().unwrap()
+}
+
+/// Gives the stopped host `clone` the disk of `original`, and boots its kernel.
+fn copy_disk(original: &TestHost, clone: &TestHost) {
+    clone.power_off();
+    for entry in clone.local.list("").unwrap().0 {
+        clone.local.commit(Txn::new().delete(entry.key)).unwrap();
+    }
+    for entry in original.local.list("").unwrap().0 {
+        clone.local.commit(Txn::new().put(entry.key, entry.value)).unwrap();
+    }
+}
+
+#[test]
+fn host_keeps_its_id_if_its_registration_outlives_a_reboot() {
+    let (cluster, _) = Cluster::with_two_endpoints();
+    let (host, store) = (&cluster.hosts[0], cluster.server.store());
+    let (before, key) = (id(host), format!("host/{}/", id(host)));
+    until!(store.get(&key).unwrap().is_some());
+    let registration = store.get(&format!("known-{key}")).unwrap().unwrap().value;
+    host.power_off();
+    // A store that restarts renews all leases, so the registration can last for any length of time.
+    store.commit(Txn::new().put(key, registration)).unwrap();
+    host.start();
+    assert_eq!(id(host), before);
+    assert_eq!(host.engine().hosts().len(), 2);
+}
+
+#[test]
+fn clone_of_a_running_host_sets_its_state_aside() {
+    let (cluster, _) = Cluster::with_two_endpoints();
+    let (original, clone) = (&cluster.hosts[0], TestHost::named("clone", 3, &cluster.server));
+    let before = id(original);
+    // More records than one transaction can move.
+    for number in 0..100 {
+        original.local.commit(Txn::new().put(format!("other/{number}/"), "kept")).unwrap();
+    }
+    until("the clone takes a new ID", || {
+        // On a busy machine, the original's lease can lapse for a moment.
+        copy_disk(original, &clone);
+        clone.start();
+        id(&clone) != before
+    });
+    assert_eq!(id(original), before);
+    assert!(clone.local.list("other/").unwrap().0.is_empty());
+    assert_eq!(clone.local.list(&format!("set-aside/{before}/other/")).unwrap().0.len(), 100);
+    assert!(clone.local_endpoints().is_empty());
+    until!(original.local_endpoints().len() == 1 && cluster.records().len() == 2);
+}
+
+#[test]
+fn original_keeps_its_state_if_the_clone_started_first() {
+    let cluster = Cluster::new(2);
+    let [original, clone] = &cluster.hosts[..] else { unreachable!() };
+    let before = id(original);
+    original.stop();
+    copy_disk(original, clone);
+    clone.start();
+    until("the original refuses to start", || {
+        original.stop();
+        original.try_start().is_err_and(|error| error.code() == ErrorCode::HostConflict)
+    });
+    assert_eq!(id(original), before);
+}
