@@ -95,8 +95,9 @@ impl<'h> TestDaemon<'h> {
         Ok(daemon)
     }
 
-    /// Starts the daemon again after [`Self::stop`] or [`Self::kill9`] and waits until it is ready.
+    /// Starts the daemon again after [`Self::stop`], [`Self::kill9`] or [`Self::cut_power`] and waits until it is ready.
     pub fn launch(&mut self) -> Result<(), Error> {
+        self.host().power_on()?;
         let mut command = self.cli_command(["daemon", "--state-dir"]);
         command.arg(self.state_dir()).arg("--run-dir").arg(self.run_dir()).arg("--socket").arg(self.socket());
         command.args(&self.arguments);
@@ -111,6 +112,17 @@ impl<'h> TestDaemon<'h> {
     /// Kills the daemon with SIGKILL and returns its exit status.
     pub fn kill9(&mut self) -> Result<ExitStatus, Error> {
         self.process.terminate(Signal::KILL)
+    }
+
+    /// Cuts the host's power, which kills the daemon, its etcd and its workloads. Only the state directory remains: the
+    /// host gets a new network namespace, runtime directory and boot ID. [`Self::launch`] turns it on again.
+    pub fn cut_power(&mut self) -> Result<(), Error> {
+        self.host().power_off(|| {
+            let _ = self.process.terminate(Signal::KILL);
+            self.reaper.kill_processes();
+        })?;
+        // Deleting a mount point from another mount namespace unmounts it (mount_namespaces(7)).
+        fs::remove_dir_all(self.run_dir()).map_err(Error::io("remove the runtime directory"))
     }
 
     /// Restarts the daemon. Fails if it does not shut down cleanly.

@@ -1,6 +1,7 @@
 //! Builds rtnetlink requests for interfaces, addresses and routes.
 
 use ipnet::{IpNet, Ipv4Net};
+use model::MacAddr;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
@@ -33,8 +34,9 @@ fn create(name: &str, kind: InfoKind, data: Option<InfoData>, extra: Vec<LinkAtt
 }
 
 /// Builds a request for a veth pair, with `name` in the socket's namespace and `peer` in `peer_namespace`.
-pub(crate) fn veth(name: &str, peer: &str, peer_namespace: RawFd) -> RouteNetlinkMessage {
-    let far = message(0, vec![LinkAttribute::IfName(peer.to_owned()), LinkAttribute::NetNsFd(peer_namespace)]);
+pub(crate) fn veth(name: &str, peer: &str, peer_namespace: RawFd, peer_mac: Option<MacAddr>) -> RouteNetlinkMessage {
+    let mut far = message(0, vec![LinkAttribute::IfName(peer.to_owned()), LinkAttribute::NetNsFd(peer_namespace)]);
+    far.attributes.extend(peer_mac.map(|mac| LinkAttribute::Address(mac.0.to_vec())));
     create(name, InfoKind::Veth, Some(InfoData::Veth(InfoVeth::Peer(far))), Vec::new())
 }
 

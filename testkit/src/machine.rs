@@ -10,31 +10,20 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// A script that boots systemd in an overlay of a Debian root file system, prints its PID, and kills it at EOF on
-/// stdin.
+/// A script that creates a machine's disk, which is an overlay of a Debian root file system.
 ///
-/// The arguments are the root file system, an empty directory, a unique cgroup name and the hostname. Any further
-/// arguments are directories to share, copy-on-write, at the same paths.
+/// The arguments are the root file system, an empty directory and the hostname. Any further arguments are directories
+/// to share, copy-on-write, at the same paths.
 ///
-/// systemd gets its own cgroup subtree and no real devices. Units that would affect the shared kernel (sysctls, modules
-/// and consoles) are masked.
-const BOOT: &str = r#"
+/// Units that would affect the shared kernel (sysctls, modules and consoles) are masked.
+const INSTALL: &str = r#"
 set -e
-tree=$1 dir=$2 name=$3 hostname=$4
-shift 4
+tree=$1 dir=$2 hostname=$3
+shift 3
 mount -t tmpfs tmpfs "$dir"
 mkdir "$dir/upper" "$dir/work" "$dir/root" "$dir/groups"
 mount -t overlay -o "lowerdir=$tree,upperdir=$dir/upper,workdir=$dir/work" overlay "$dir/root"
-root=$dir/root groups=$dir/groups
-mount -t sysfs sysfs "$root/sys"
-mount -t tmpfs tmpfs "$root/run"
-mount -t tmpfs tmpfs "$root/dev"
-mkdir "$root/dev/shm" "$root/dev/pts" "$root/dev/net"
-ln -s pts/ptmx "$root/dev/ptmx"
-for device in null zero full random urandom tty net/tun; do
-    touch "$root/dev/$device"
-    mount --bind "/dev/$device" "$root/dev/$device"
-done
+root=$dir/root
 for unit in systemd-sysctl.service systemd-modules-load.service systemd-binfmt.service systemd-udevd.service \
     console-getty.service getty.target proc-sys-fs-binfmt_misc.automount dev-hugepages.mount sys-kernel-debug.mount \
     sys-kernel-tracing.mount sys-fs-fuse-connections.mount; do
@@ -63,16 +52,37 @@ for shared; do
     mkdir -p "$layer/upper" "$layer/work" "$root$shared"
     mount -t overlay -o "lowerdir=$shared,upperdir=$layer/upper,workdir=$layer/work" overlay "$root$shared"
 done
-mount -t cgroup2 cgroup2 "$groups"
+mount -t cgroup2 cgroup2 "$dir/groups"
+"#;
+
+/// A script that boots systemd from the disk in the directory $1, prints its PID, and kills it at EOF on stdin.
+///
+/// systemd gets the cgroup subtree $2 and no real devices. Whatever is mounted here disappears with the machine's mount
+/// namespace.
+const BOOT: &str = r#"
+set -e
+dir=$1 name=$2
+root=$dir/root groups=$dir/groups
 mkdir "$groups/$name"
 sh -c '
     echo $$ > "$2/cgroup.procs"
     exec unshare --cgroup --pid --uts --ipc --fork --kill-child --mount sh -ec '\''
-        mount -t cgroup2 cgroup2 "$1/sys/fs/cgroup"
-        mount -t proc proc "$1/proc"
-        # Container runtimes and sandboxed units do not work in a chroot.
         export PATH=/usr/sbin:/usr/bin:/sbin:/bin
         cd "$1"
+        mount -t sysfs sysfs sys
+        mount -t cgroup2 cgroup2 sys/fs/cgroup
+        mount -t proc proc proc
+        mount -t tmpfs tmpfs run
+        mount -t tmpfs tmpfs dev
+        mkdir dev/shm dev/pts dev/net
+        ln -s pts/ptmx dev/ptmx
+        for device in null zero full random urandom tty net/tun; do
+            touch "dev/$device"
+            mount --bind "/dev/$device" "dev/$device"
+        done
+        cat /proc/sys/kernel/random/uuid > run/boot_id
+        mount --bind run/boot_id proc/sys/kernel/random/boot_id
+        # Container runtimes and sandboxed units do not work in a chroot.
         pivot_root . .
         umount --lazy --no-canonicalize .
         mount --make-rshared /
@@ -94,12 +104,16 @@ until find "$groups/$name" -depth -type d -exec rmdir {} + 2>/dev/null; do sleep
 "#;
 
 /// A Debian system running systemd in a test host's network namespace. It stops on drop or when this process exits.
+///
+/// A shutdown or a power cut keeps only the disk. The next boot has new namespaces and processes, an empty /run, and
+/// another boot ID. The disk is in memory, so a power cut does not lose unsynced writes.
 pub struct Machine<'h> {
     host: &'h Host,
-    child: Child,
-    /// The PID of systemd in this process's PID namespace.
+    /// The script that runs systemd, or `None` while the machine is off.
+    child: Option<Child>,
+    /// The PID of systemd in this process's PID namespace, which is empty while the machine is off.
     init_pid: String,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl<'h> Machine<'h> {
@@ -110,39 +124,94 @@ impl<'h> Machine<'h> {
 
     /// Boots a machine that sees `shared` directories at their usual paths. Its changes to them are discarded.
     pub fn boot_sharing(host: &'h Host, shared: &[PathBuf]) -> Result<Self, Error> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("trunkline-lab-{}-{}", getpid(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
-        let args = [podman::rootfs().display().to_string(), directory.path().display().to_string(), name];
-        let arguments = ["-c", BOOT, "sh"].into_iter().chain(args.iter().map(String::as_str));
-        let mut command = host.command("sh", arguments);
-        command.arg(host.name()).args(shared);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().map_err(Error::io("start a machine"))?;
-        let mut init_pid = String::new();
-        if let Some(output) = child.stdout.as_mut() {
-            BufReader::new(output).read_line(&mut init_pid).map_err(Error::io("start a machine"))?;
-        }
-        let machine = Self { host, child, init_pid: init_pid.trim().to_owned(), _directory: directory };
+        let mut machine = Self::install(host, shared)?;
+        machine.power_on()?;
         machine.wait_until_up()?;
         Ok(machine)
     }
 
-    fn wait_until_up(&self) -> Result<(), Error> {
+    /// Creates a machine like [`Self::boot_sharing`], but leaves it off.
+    pub fn install(host: &'h Host, shared: &[PathBuf]) -> Result<Self, Error> {
+        let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
+        let mut command = host.command("sh", ["-c", INSTALL, "sh"]);
+        command.arg(podman::rootfs()).arg(directory.path()).arg(host.name()).args(shared);
+        let output = Output { command: "machine setup".into(), ..command::run(host.name(), command)? };
+        let machine = Self { host, child: None, init_pid: String::new(), directory };
+        machine.succeeded(output).map(|_| machine)
+    }
+
+    /// Gives `path` its own file system of `megabytes`, from the next boot on.
+    pub fn add_partition(&self, path: &str, megabytes: u32) -> Result<(), Error> {
+        let options = format!("size={megabytes}m,mode=755,X-mount.mkdir");
+        self.host.run("mount", ["-t", "tmpfs", "-o", &options, "tmpfs", &self.disk_path(path)]).map(drop)
+    }
+
+    /// Translates a path on the machine's disk to one that [`Host::run`] can use, even while the machine is off.
+    pub fn disk_path(&self, path: &str) -> String {
+        format!("{}/root{path}", self.directory.path().display())
+    }
+
+    /// Turns the machine on. Returns as soon as it can run commands, while systemd is still starting units.
+    pub fn power_on(&mut self) -> Result<(), Error> {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        self.host.power_on()?;
+        let mut command = self.host.command("sh", ["-c", BOOT, "sh"]);
+        let cgroup = format!("trunkline-lab-{}-{}", getpid(), NEXT.fetch_add(1, Ordering::Relaxed));
+        command.arg(self.directory.path()).arg(cgroup).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let child = self.child.insert(command.spawn().map_err(Error::io("start a machine"))?);
+        let mut line = String::new();
+        if let Some(output) = child.stdout.as_mut() {
+            BufReader::new(output).read_line(&mut line).map_err(Error::io("start a machine"))?;
+        }
+        line.trim().clone_into(&mut self.init_pid);
+        // Until the root has been switched, commands would be the real host's.
+        crate::until!(self.init_program().is_none_or(|name| name == "systemd"));
+        if self.init_program().is_none() {
+            self.host.run("sh", ["-c", r#"cat "$0/console"; false"#, &self.directory.path().to_string_lossy()])?;
+        }
+        Ok(())
+    }
+
+    /// Lets systemd stop all units in their order, and then turns the machine off.
+    pub fn shut_down(&mut self) -> Result<(), Error> {
+        // The command can be killed by the shutdown that it starts.
+        self.output(["systemctl", "--no-block", "start", "--job-mode=replace-irreversibly", "poweroff.target"])?;
+        crate::until!(self.init_program().is_none());
+        self.cut_power()
+    }
+
+    /// Turns the machine off without warning its processes or their peers.
+    pub fn cut_power(&mut self) -> Result<(), Error> {
+        self.host.power_off(|| self.kill())
+    }
+
+    /// Returns whether the machine is turned on.
+    pub fn is_on(&self) -> bool {
+        self.child.is_some()
+    }
+
+    fn kill(&mut self) {
+        self.init_pid.clear();
+        if let Some(mut child) = self.child.take() {
+            drop(child.stdin.take());
+            let _ = child.wait();
+        }
+    }
+
+    /// Returns the name of the program that runs as PID 1, or `None` if it has exited.
+    fn init_program(&self) -> Option<String> {
+        let name = std::fs::read_to_string(format!("/proc/{}/comm", self.init_pid)).ok()?;
+        Some(name.trim().to_owned())
+    }
+
+    /// Waits until systemd has finished starting units.
+    pub fn wait_until_up(&self) -> Result<(), Error> {
         loop {
-            // Until the root has been switched, systemctl would be the real host's.
-            let program = std::fs::read_to_string(format!("/proc/{}/comm", self.init_pid));
-            if program.is_ok_and(|name| name.trim() != "systemd") {
-                std::thread::sleep(std::time::Duration::from_millis(20));
-                continue;
-            }
             // Despite `--wait`, systemctl returns immediately until systemd's bus socket exists.
             let output = self.output(["systemctl", "is-system-running", "--wait"])?;
             match output.stdout.trim() {
                 "running" | "degraded" => return Ok(()),
-                _ if Path::new("/proc").join(&self.init_pid).exists() && !self.init_pid.is_empty() => {
-                    std::thread::sleep(std::time::Duration::from_millis(20));
-                }
+                _ if self.init_program().is_some() => std::thread::sleep(std::time::Duration::from_millis(50)),
                 _ => return self.succeeded(output).map(drop),
             }
         }
@@ -196,7 +265,6 @@ impl<'h> Machine<'h> {
 
 impl Drop for Machine<'_> {
     fn drop(&mut self) {
-        drop(self.child.stdin.take());
-        let _ = self.child.wait();
+        self.kill();
     }
 }

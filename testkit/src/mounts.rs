@@ -8,15 +8,18 @@ use rustix::{
     fs::{CWD, Mode, OFlags, open},
     io::Errno,
     mount::{
-        MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount, mount_change, move_mount, open_tree,
+        MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, mount_bind,
+        mount_change, move_mount, open_tree, unmount,
     },
     thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe},
 };
 use std::{
     ffi::CStr,
+    fs, io,
     os::fd::{AsFd, AsRawFd, OwnedFd, RawFd},
 };
 
+const BOOT_ID: &CStr = c"/proc/sys/kernel/random/boot_id";
 const CONTROL_GROUPS: &CStr = c"/sys/fs/cgroup";
 
 /// The private mount namespace that all processes of one test host share.
@@ -36,28 +39,50 @@ impl Mounts {
             // SAFETY: the descriptor table stays shared. Only this short-lived thread changes its mount namespace.
             unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
             mount_change(c"/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
-            let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-            mount(c"tmpfs", c"/run", c"tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(c"mode=755"))?;
-            let copy = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::AT_RECURSIVE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-            let groups = open_tree(CWD, CONTROL_GROUPS, copy);
-            match mount(c"sysfs", c"/sys", c"sysfs", flags, None) {
-                Ok(()) => {
-                    // Restore the cgroup mounts that the new sysfs hides, if there were any.
-                    if let Ok(groups) = groups {
-                        let whole = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-                        move_mount(&groups, c"", CWD, CONTROL_GROUPS, whole)?;
-                    }
-                }
-                // A user namespace cannot mount sysfs if parts of the existing /sys are masked.
-                Err(Errno::PERM) => {}
-                Err(errno) => return Err(errno),
-            }
+            mount_run_and_sys()?;
             open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
         };
         Ok(Self { file: run_on_thread(create).map_err(Error::io("create a mount namespace"))? })
     }
 
+    /// Empties /run, mounts /sys for the new namespace `network`, and changes the boot ID.
+    pub(crate) fn reset(&self, network: &Sandbox) -> Result<(), Error> {
+        let reset = || -> io::Result<()> {
+            move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+            // SAFETY: the descriptor table stays shared. setns(2) needs a thread with its own root directory.
+            unsafe { unshare_unsafe(UnshareFlags::FS) }?;
+            move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Mount))?;
+            // The boot ID is a mount only after the first reset.
+            let _ = unmount(BOOT_ID, UnmountFlags::DETACH);
+            unmount(c"/run", UnmountFlags::DETACH)?;
+            mount_run_and_sys()?;
+            fs::write("/run/boot_id", fs::read("/proc/sys/kernel/random/uuid")?)?;
+            Ok(mount_bind(c"/run/boot_id", BOOT_ID)?)
+        };
+        run_on_thread(reset).map_err(Error::io("reset a mount namespace"))
+    }
+
     pub(crate) fn raw_fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }
+}
+
+fn mount_run_and_sys() -> Result<(), Errno> {
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    mount(c"tmpfs", c"/run", c"tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(c"mode=755"))?;
+    let copy = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::AT_RECURSIVE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    let groups = open_tree(CWD, CONTROL_GROUPS, copy);
+    match mount(c"sysfs", c"/sys", c"sysfs", flags, None) {
+        Ok(()) => {
+            // Restore the cgroup mounts that the new sysfs hides, if there were any.
+            if let Ok(groups) = groups {
+                let whole = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+                move_mount(&groups, c"", CWD, CONTROL_GROUPS, whole)?;
+            }
+        }
+        // A user namespace cannot mount sysfs if parts of the existing /sys are masked.
+        Err(Errno::PERM) => {}
+        Err(errno) => return Err(errno),
+    }
+    Ok(())
 }

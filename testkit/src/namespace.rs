@@ -67,6 +67,16 @@ impl Sandbox {
         })
     }
 
+    /// Releases the namespace and creates an empty one, which has the same descriptor and [path](Self::path).
+    pub(crate) fn replace(&self) -> Result<(), Error> {
+        let new = Self::new()?;
+        // SAFETY: both descriptors are open, and dup3(2) replaces the second atomically, so it stays valid.
+        match unsafe { libc::dup3(new.raw_fd(), self.raw_fd(), libc::O_CLOEXEC) } {
+            -1 => Err(Error::io("replace a network namespace")(std::io::Error::last_os_error())),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn raw_fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }

@@ -25,6 +25,12 @@ impl Netlink {
         Ok(Self { socket: Mutex::new(socket) })
     }
 
+    /// Replaces the socket with one in `namespace`.
+    pub(crate) fn reopen_in(&self, namespace: &Sandbox) -> Result<(), Error> {
+        *self.socket.lock() = Self::open_in(namespace)?.socket.into_inner();
+        Ok(())
+    }
+
     /// Sends a request and waits for its acknowledgment. `op` describes the request in errors.
     pub(crate) fn request(
         &self,

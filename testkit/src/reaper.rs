@@ -52,6 +52,11 @@ impl Reaper {
     pub(crate) fn kill(&mut self) {
         let _ = self.watch.kill();
         let _ = self.watch.wait();
+        self.kill_processes();
+    }
+
+    /// Kills the marked processes and waits for them to exit. The watchdog keeps running.
+    pub(crate) fn kill_processes(&self) {
         while kill_marked(&self.entries) {}
     }
 }

@@ -7,7 +7,13 @@ use crate::{
     namespace::Sandbox,
     netlink::Netlink,
 };
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use model::MacAddr;
+use std::fs::File;
+use std::io::Read;
+use std::sync::{
+    Arc, Weak,
+    atomic::{AtomicU32, Ordering::Relaxed},
+};
 
 /// The VLAN configuration of a switch port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,15 +50,28 @@ impl Port {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SwitchPort {
     link: String,
-    index: u32,
 }
 
 /// A learning switch.
 pub struct Switch {
+    bridge: Arc<Bridge>,
+    ports: AtomicU32,
+}
+
+struct Bridge {
     namespace: Sandbox,
     netlink: Netlink,
-    bridge: u32,
-    ports: AtomicU32,
+    index: u32,
+}
+
+/// A host's network card and the switch port that it is connected to. Both outlive the veth pair that implements them.
+pub(crate) struct Cable {
+    /// The name of the host's interface.
+    pub(crate) link: String,
+    pub(crate) port: SwitchPort,
+    mac: MacAddr,
+    vlans: Port,
+    bridge: Weak<Bridge>,
 }
 
 /// The bridge's name in its namespace.
@@ -78,42 +97,66 @@ impl Switch {
             .map_err(Error::io("disable IPv6 on the switch"))?;
         let op = || format!("create the switch bridge{}", if vlans { " with VLAN filtering" } else { "" });
         netlink.request(op, links::bridge(BRIDGE, vlans), NEW)?;
-        let bridge = index(&netlink, BRIDGE)?;
-        netlink.request(|| "bring up the switch bridge".to_owned(), links::set_state(bridge, true), 0)?;
-        Ok(Self { namespace, netlink, bridge, ports: AtomicU32::new(1) })
+        let index = index(&netlink, BRIDGE)?;
+        netlink.request(|| "bring up the switch bridge".to_owned(), links::set_state(index, true), 0)?;
+        Ok(Self { bridge: Arc::new(Bridge { namespace, netlink, index }), ports: AtomicU32::new(1) })
     }
 
-    /// Adds a port as a veth pair whose other end is named `peer` and created in `namespace`.
-    pub(crate) fn add_port(&self, peer: &str, namespace: &Sandbox, port: &Port) -> Result<SwitchPort, Error> {
-        let local = format!("port{}", self.ports.fetch_add(1, Relaxed));
-        let op = |what: &str| {
-            let text = format!("{what} switch port {local} to {peer}");
-            move || text
-        };
-        self.netlink.request(op("add"), links::veth(&local, peer, namespace.raw_fd()), NEW)?;
-        let index = index(&self.netlink, &local)?;
-        self.netlink.request(op("attach"), links::set_master(index, self.bridge), 0)?;
-        let vlans = match port {
-            Port::Plain => None,
-            Port::Access(vlan) => Some(links::port_vlans(index, Some(*vlan), &[])),
-            Port::Trunk { native, tagged } => Some(links::port_vlans(index, *native, tagged)),
-        };
-        if let Some(message) = vlans {
-            self.netlink.request(op("configure VLANs on"), message, 0)?;
-        }
-        self.netlink.request(op("bring up"), links::set_state(index, true), 0)?;
-        Ok(SwitchPort { link: local, index })
+    /// Assigns a new port to the interface `link`, which [`Cable::connect`] creates.
+    pub(crate) fn add_cable(&self, link: &str, vlans: &Port) -> Result<Cable, Error> {
+        let number = self.ports.fetch_add(1, Relaxed);
+        let port = SwitchPort { link: format!("port{number}") };
+        let mut mac = [0; 6];
+        File::open("/dev/urandom")
+            .and_then(|mut file| file.read_exact(&mut mac))
+            .map_err(Error::io("pick a MAC address"))?;
+        // Make it a locally administered unicast address.
+        mac[0] = mac[0] & 0xfc | 2;
+        let bridge = Arc::downgrade(&self.bridge);
+        Ok(Cable { link: link.to_owned(), port, mac: MacAddr(mac), vlans: vlans.clone(), bridge })
     }
 
     /// Starts capturing the frames on a port, including their VLAN tags.
     pub fn capture(&self, port: &SwitchPort) -> Result<Capture, Error> {
-        Capture::start("the switch", &self.namespace, &port.link, port.index)
+        Capture::start("the switch", &self.bridge.namespace, &port.link, index(&self.bridge.netlink, &port.link)?)
     }
 
     /// Brings a port up or down, which simulates connecting or unplugging its cable.
     pub fn set_port_state(&self, port: &SwitchPort, up: bool) -> Result<(), Error> {
         let op = || format!("set switch port {} {}", port.link, if up { "up" } else { "down" });
-        self.netlink.request(op, links::set_state(port.index, up), 0)
+        self.bridge.netlink.request(op, links::set_state(index(&self.bridge.netlink, &port.link)?, up), 0)
+    }
+}
+
+impl Cable {
+    /// Creates the veth pair, with the host's end in `namespace`.
+    pub(crate) fn connect(&self, namespace: &Sandbox) -> Result<(), Error> {
+        let (bridge, local) = (self.bridge()?, &self.port.link);
+        let op = |what: &'static str| move || format!("{what} switch port {local} to {}", self.link);
+        bridge.netlink.request(op("add"), links::veth(local, &self.link, namespace.raw_fd(), Some(self.mac)), NEW)?;
+        let index = index(&bridge.netlink, local)?;
+        bridge.netlink.request(op("attach"), links::set_master(index, bridge.index), 0)?;
+        let vlans = match &self.vlans {
+            Port::Plain => None,
+            Port::Access(vlan) => Some(links::port_vlans(index, Some(*vlan), &[])),
+            Port::Trunk { native, tagged } => Some(links::port_vlans(index, *native, tagged)),
+        };
+        if let Some(message) = vlans {
+            bridge.netlink.request(op("configure VLANs on"), message, 0)?;
+        }
+        bridge.netlink.request(op("bring up"), links::set_state(index, true), 0)
+    }
+
+    /// Stops forwarding the port's frames, if the port exists. The host still has a carrier.
+    pub(crate) fn mute(&self) -> Result<(), Error> {
+        let bridge = self.bridge()?;
+        let Some(port) = bridge.netlink.link(&self.port.link)? else { return Ok(()) };
+        let op = || format!("detach switch port {}", self.port.link);
+        bridge.netlink.request(op, links::set_master(port.header.index, 0), 0)
+    }
+
+    fn bridge(&self) -> Result<Arc<Bridge>, Error> {
+        self.bridge.upgrade().ok_or_else(|| Error::NoLink { host: "switch".to_owned(), link: self.port.link.clone() })
     }
 }
 

@@ -4,7 +4,6 @@ use crate::fixtures::host::{TestHost, ip, mask_link_state, ping, ping_both};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::process::{Child, Stdio};
-use std::thread;
 use testkit::{Host, Output, Port, Switch, until};
 
 /// Returns a switch, a host and a router at 192.168.1.1.
@@ -303,28 +302,22 @@ fn second_default_route_takes_over_after_disconnect() {
     assert!(output.success() && output.stdout.starts_with("default via 192.168.2.1 dev eth0"), "{output}");
 }
 
-/// Simulates a reboot by killing all sandboxes and clearing the run directory.
 #[test]
 fn reboot_keeps_networks_and_removes_endpoints() {
     let (_switch, host, router) = lan();
     let mut fixture = with_mcv(&host, "-o host_access=true");
     let one = fixture.attach("mcv", "--ip 192.168.1.20");
     fixture.ok("run -d --name web --net mcv -- sleep 1000");
-    let pid = fixture.json("ps --format json")[0]["pid"].to_string();
     let addresses = fixture.inspect("mcv")["host_addresses"].clone();
-    fixture.daemon.kill9().unwrap();
+    let boot_id = || host.run("cat", ["/proc/sys/kernel/random/boot_id"]).unwrap().stdout;
+    let before = (boot_id(), host.mac("eth0").unwrap());
+    fixture.daemon.cut_power().unwrap();
     drop(one);
-    host.run("kill", ["-KILL", &pid]).unwrap();
-    let access_link = host.links().unwrap().into_iter().find(|link| link.starts_with("tl-")).unwrap();
-    host.delete(&access_link).unwrap();
-    while std::fs::read_dir(fixture.daemon.run_dir().join("exit")).map_or(0, Iterator::count) == 0 {
-        thread::yield_now();
-    }
-    std::fs::remove_dir_all(fixture.daemon.run_dir()).unwrap();
+    assert_eq!(host.links().unwrap(), ["lo"]);
     fixture.daemon.launch().unwrap();
     until!(fixture.json("endpoint ls --format json") == Value::Array(Vec::new()));
-    // The exit code file was deleted, but the monitor process survives this simulated reboot and reports the code.
-    until!(status_of(&fixture, "web")["code"] == 137);
+    assert!(boot_id() != before.0 && host.mac("eth0").unwrap() == before.1);
+    until!(status_of(&fixture, "web")["state"] == "exited");
     assert_eq!(fixture.inspect("mcv")["host_addresses"], addresses);
     until!(fixture.cli("check").success());
     // The addresses were released and the host-access interface was recreated.

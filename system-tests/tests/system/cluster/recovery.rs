@@ -13,7 +13,7 @@ fn learner_takes_over_and_the_old_voter_follows() {
     cluster.assert_fails(1, "cluster recover --yes", &["cluster_state", "needs no recovery"]);
     let ping = cluster.ping(1, "c1", "10.9.0.10", 3600);
 
-    managed::power_off(&mut cluster, 0);
+    managed::kill_daemon_and_etcd(&mut cluster, 0);
     until!(cluster.json(1, "cluster status")["summary"].as_str().unwrap().contains("recover` on h1"));
     let declined = cluster.daemons[1].shell("echo no | trunkline cluster recover").unwrap();
     assert!(!declined.success() && declined.stderr.contains("(h0)"), "{declined}");
@@ -62,5 +62,6 @@ fn backup_restores_the_cluster_on_a_new_machine() {
     // The old voter knows nothing of the new machine, which must therefore contact it.
     cluster.daemons[0].launch().unwrap();
     until!(roles(&cluster, 0) == ["h0=learner", "h1=client", "h2=voter"]);
+    until!(cluster.cli(0, "run -d --net net --ip 10.9.0.10 --name rebooted sleep 3600").success());
     reach(&cluster, 2, "c2", "10.9.0.10");
 }

@@ -1,5 +1,7 @@
 //! A simulated host and its interfaces.
 
+mod power;
+
 use crate::{
     Error, Listener, Output, Port, Switch, SwitchPort,
     capture::Capture,
@@ -8,10 +10,12 @@ use crate::{
     mounts::Mounts,
     namespace::Sandbox,
     netlink::Netlink,
+    switch::Cable,
 };
 use ipnet::IpNet;
 use model::MacAddr;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
+use parking_lot::Mutex;
 use std::{
     ffi::OsStr,
     fs,
@@ -28,6 +32,18 @@ pub struct Host {
     namespace: Sandbox,
     mounts: Mounts,
     pub(crate) netlink: Netlink,
+    setup: Mutex<Setup>,
+}
+
+/// The network cards and the static configuration that a host has again after each boot.
+#[derive(Default)]
+struct Setup {
+    cables: Vec<Cable>,
+    /// Pairs of an interface and its address.
+    addresses: Vec<(String, IpNet)>,
+    /// Pairs of a destination and its gateway.
+    routes: Vec<(IpNet, IpAddr)>,
+    is_off: bool,
 }
 
 impl Host {
@@ -36,12 +52,16 @@ impl Host {
         let namespace = Sandbox::new()?;
         let netlink = Netlink::open_in(&namespace)?;
         let mounts = Mounts::new(&namespace)?;
-        let host = Self { name: name.to_owned(), namespace, mounts, netlink };
-        for setting in ["accept_dad", "accept_ra"] {
-            host.sysctl(&format!("net/ipv6/conf/default/{setting}"), "0")?;
-        }
-        host.set_up("lo")?;
+        let host = Self { name: name.to_owned(), namespace, mounts, netlink, setup: Mutex::default() };
+        host.set_defaults()?;
         Ok(host)
+    }
+
+    fn set_defaults(&self) -> Result<(), Error> {
+        for setting in ["accept_dad", "accept_ra"] {
+            self.sysctl(&format!("net/ipv6/conf/default/{setting}"), "0")?;
+        }
+        self.set_up("lo")
     }
 
     /// Creates a host whose `eth0` is connected to `switch` and has `address`, such as `192.168.1.2/24`.
@@ -106,15 +126,20 @@ impl Host {
 
     /// Creates the interface `link`, connects it to a new port of `switch` and brings it up.
     pub fn plug(&self, switch: &Switch, link: &str, port: &Port) -> Result<SwitchPort, Error> {
-        let port = switch.add_port(link, &self.namespace, port)?;
+        let cable = switch.add_cable(link, port)?;
+        cable.connect(&self.namespace)?;
         self.set_up(link)?;
+        let (port, mut setup) = (cable.port.clone(), self.setup.lock());
+        setup.cables.retain(|cable| cable.link != link);
+        setup.addresses.retain(|(owner, _)| owner != link);
+        setup.cables.push(cable);
         Ok(port)
     }
 
     /// Connects this host to `other` with a veth pair and brings both ends up.
     pub fn wire(&self, link: &str, other: &Self, other_link: &str) -> Result<(), Error> {
         let op = || format!("connect interface {link} on {} to {other_link} on {}", self.name, other.name);
-        self.netlink.request(op, links::veth(link, other_link, other.namespace.raw_fd()), NEW)?;
+        self.netlink.request(op, links::veth(link, other_link, other.namespace.raw_fd(), None), NEW)?;
         self.set_up(link)?;
         other.set_up(other_link)
     }
@@ -150,14 +175,27 @@ impl Host {
 
     /// Adds an address with its prefix length (`192.168.1.2/24`).
     pub fn add_address(&self, link: &str, address: &str) -> Result<(), Error> {
-        let index = self.index(link)?;
-        let parsed = parse::<IpNet>(address, "IP address in CIDR notation")?;
-        self.netlink.request(|| self.op(&format!("add address {address} to"), link), links::address(index, parsed), NEW)
+        let address = parse(address, "IP address in CIDR notation")?;
+        self.apply_address(link, address)?;
+        self.setup.lock().addresses.push((link.to_owned(), address));
+        Ok(())
+    }
+
+    fn apply_address(&self, link: &str, address: IpNet) -> Result<(), Error> {
+        let message = links::address(self.index(link)?, address);
+        self.netlink.request(|| self.op(&format!("add address {address} to"), link), message, NEW)
     }
 
     /// Adds a route to `destination`, such as `0.0.0.0/0`, through the gateway `via`.
     pub fn add_route(&self, destination: &str, via: &str) -> Result<(), Error> {
-        let message = links::route(parse(destination, "prefix")?, parse::<IpAddr>(via, "address")?);
+        let (destination, via) = (parse(destination, "prefix")?, parse(via, "address")?);
+        self.apply_route(destination, via)?;
+        self.setup.lock().routes.push((destination, via));
+        Ok(())
+    }
+
+    fn apply_route(&self, destination: IpNet, via: IpAddr) -> Result<(), Error> {
+        let message = links::route(destination, via);
         self.netlink.request(|| format!("add route {destination} via {via} on {}", self.name), message, NEW)
     }
 
