@@ -33,6 +33,7 @@ use crate::ops::docker::pool::{
 };
 use crate::ops::docker::release::unbind_network;
 use crate::ops::endpoint::detach::disconnect_for;
+use crate::ops::endpoint::readiness::set_ready;
 use crate::ops::export::export;
 use crate::ops::local_view::LocalView;
 use crate::ops::metrics::{Gauges, gauges};
@@ -371,7 +372,8 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// Fails if the store is unreachable or does not contain the endpoint yet. The caller should retry.
+    /// Fails if a store cannot be written. The caller should retry. During a known outage, the change applies to this
+    /// host at once, and reaches the shared store later.
     pub fn name_endpoint(
         &self,
         runtime: Runtime,
@@ -381,6 +383,16 @@ impl Engine {
         labels: Option<&BTreeMap<String, String>>,
     ) -> Result<(), Error> {
         name_endpoint(&self.cx, &self.managers, runtime, endpoint, container, aliases, labels)
+    }
+
+    /// Marks a local container's endpoints as ready or not, and returns them. `reference` is the name or ID of the
+    /// container, or the ID of one endpoint. Other hosts learn of the change within seconds, or after a store outage.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless exactly one container matches, if the caller lacks permission, or if the embedded store fails.
+    pub fn set_ready(&self, caller: Caller, reference: &str, ready: bool) -> Result<Vec<EndpointView>, Error> {
+        set_ready(&self.cx, &self.managers, caller, reference, ready)
     }
 
     /// Lists a container runtime's networks on this host.

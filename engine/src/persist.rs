@@ -63,6 +63,7 @@ pub(crate) fn rewrite_endpoint(
     let mut registry = cx.registry.lock();
     let is_renamed = registry.endpoints.get(&endpoint.id).is_some_and(|known| known.container != endpoint.container);
     registry.endpoints.update(endpoint);
+    registry.endpoints.compare_with_stored(endpoint);
     registry.endpoints.set_written(&endpoint.id, revision);
     drop(registry);
     if is_renamed {
@@ -70,6 +71,33 @@ pub(crate) fn rewrite_endpoint(
         cx.threads.signal.wake();
     }
     Ok(())
+}
+
+/// Updates an endpoint's names, labels or readiness on this host, and leaves the shared store to [`publish_endpoints`].
+/// The caller must hold the endpoint's lock.
+pub(crate) fn update_locally(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+    // A queued endpoint gets its local copy when its record is written.
+    let is_queued = cx.registry.lock().outbox.is_queued(&endpoint.id);
+    if !is_queued {
+        cx.records.save_local_copy(endpoint).map_err(Error::store("update endpoint", endpoint.display_name()))?;
+    }
+    cx.registry.lock().endpoints.update_unpublished(endpoint);
+    Ok(())
+}
+
+/// Rewrites the records that are older than this host's endpoints. Leaves busy and failed ones to the next call.
+pub(crate) fn publish_endpoints(cx: &Context) {
+    let ids = cx.registry.lock().endpoints.unpublished().clone();
+    for id in ids.iter().take_while(|_| cx.records.outage().is_none()) {
+        let Some(_guard) = cx.locks.try_endpoint(id) else { continue };
+        let registry = cx.registry.lock();
+        let is_settled = !registry.endpoints.is_changing(id) && !registry.outbox.is_queued(id);
+        let Some(endpoint) = registry.endpoints.get(id).filter(|_| is_settled).cloned() else { continue };
+        drop(registry);
+        if let Err(error) = rewrite_endpoint(cx, &endpoint, |txn| txn) {
+            tracing::warn!(%error, "failed to publish an endpoint's names and readiness; will retry");
+        }
+    }
 }
 
 fn key(endpoint: &EndpointId) -> String {

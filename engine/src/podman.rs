@@ -1,14 +1,21 @@
-//! Reads Podman's network definitions.
+//! Reads Podman's network definitions and the state of its containers.
 //!
 //! Podman does not notify plugins when it removes a network, but it does delete the definition file. While that file
 //! exists, a stopped container may still need the network.
 
-use serde::Deserialize;
+use crate::Error;
+use model::{ErrorCode, Name};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// Podman's default `network_config_dir`; see containers.conf(5).
 const NETWORK_CONFIG_DIR: &str = "/etc/containers/networks";
+const STORAGE_CONFIG: &str = "/etc/containers/storage.conf";
+const DEFAULT_STORAGE_ROOT: &str = "/var/lib/containers/storage";
 /// The size of the largest file that is read. Definitions have about 500 bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -21,29 +28,85 @@ struct Definition {
     options: Option<BTreeMap<String, String>>,
 }
 
-/// Maps Trunkline network names to the Podman networks that use them. Skips unreadable files.
-pub(crate) fn networks() -> BTreeMap<String, String> {
-    networks_in(Path::new(NETWORK_CONFIG_DIR))
+/// Maps Trunkline network names to the Podman networks that use them.
+///
+/// Fails if a file cannot be read, because the network that it defines must not be mistaken for an unused one.
+pub(crate) fn networks() -> Result<BTreeMap<String, String>, Error> {
+    networks_in(Path::new(NETWORK_CONFIG_DIR)).map_err(|error| {
+        Error::Invalid(ErrorCode::IoError, format!("failed to read Podman's networks in {NETWORK_CONFIG_DIR}: {error}"))
+    })
 }
 
-fn networks_in(directory: &Path) -> BTreeMap<String, String> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let texts = entries.filter_map(|entry| read_definition(&entry.path()));
-    let definitions = texts.filter_map(|text| serde_json::from_slice::<Definition>(&text).ok());
+fn networks_in(directory: &Path) -> io::Result<BTreeMap<String, String>> {
+    let mut texts = Vec::new();
+    for entry in unless_missing(fs::read_dir(directory))?.into_iter().flatten() {
+        texts.extend(unless_missing(read_json(&entry?.path()))?.flatten());
+    }
+    let definitions = texts.iter().filter_map(|text| serde_json::from_slice::<Definition>(text).ok());
     let managed = definitions.filter(|definition| definition.driver.starts_with("trunkline-"));
     let named = managed.map(|Definition { name, options, .. }| {
         // The `network` option selects an existing Trunkline network. Without it, both have the same name.
         let joined = options.and_then(|mut options| options.remove("network"));
         (joined.unwrap_or_else(|| name.clone()), name)
     });
-    named.collect()
+    Ok(named.collect())
 }
 
 /// Reads a regular `*.json` file. Opening a FIFO would block, and a device might never end.
-fn read_definition(path: &Path) -> Option<Vec<u8>> {
-    let metadata = path.metadata().ok()?;
-    let is_definition = path.extension()? == "json" && metadata.is_file() && metadata.len() <= MAX_FILE_BYTES;
-    is_definition.then(|| std::fs::read(path).ok())?
+fn read_json(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    if path.extension().is_none_or(|extension| extension != "json") {
+        return Ok(None);
+    }
+    let metadata = path.metadata()?;
+    (metadata.is_file() && metadata.len() <= MAX_FILE_BYTES).then(|| fs::read(path)).transpose()
+}
+
+/// Returns `None` if the file does not exist.
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        // Without root, the engine cannot serve Podman's networks either.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// A container's OCI configuration, which Podman writes whenever the container starts, after attaching it, and deletes
+/// with the container (`saveSpec` in libpod).
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LastRun {
+    path: PathBuf,
+    modified: SystemTime,
+    /// The namespace that could not be attached. Podman deletes it unless the container is running.
+    failed_namespace: PathBuf,
+}
+
+impl LastRun {
+    /// Finds the run of container `id` that preceded the one in `namespace`. Returns `None` if it has never run, or if
+    /// it is already running in `namespace`.
+    pub(crate) fn before(id: &Name, namespace: &Path) -> Option<Self> {
+        // Each storage driver has its own directory, such as `overlay-containers`.
+        let drivers = fs::read_dir(storage_root()).ok()?.flatten();
+        let mut paths = drivers.map(|driver| driver.path().join(id.as_str()).join("userdata/config.json"));
+        let path = paths.find(|path| path.exists())?;
+        let config = String::from_utf8(read_json(&path).ok()??).ok()?;
+        let modified = path.metadata().ok()?.modified().ok()?;
+        (!config.contains(namespace.to_str()?)).then_some(Self { path, modified, failed_namespace: namespace.into() })
+    }
+
+    /// Returns whether the container still exists, is stopped and has not started since.
+    pub(crate) fn is_latest(&self) -> bool {
+        let modified = self.path.metadata().and_then(|metadata| metadata.modified());
+        modified.is_ok_and(|modified| modified == self.modified) && !self.failed_namespace.exists()
+    }
+}
+
+/// Returns the directory in which Podman keeps containers; see containers-storage.conf(5).
+fn storage_root() -> PathBuf {
+    let config = fs::read_to_string(STORAGE_CONFIG).unwrap_or_default();
+    let setting =
+        config.lines().find_map(|line| line.trim_start().strip_prefix("graphroot")?.split(['"', '\'']).nth(1));
+    setting.filter(|root| !root.is_empty()).unwrap_or(DEFAULT_STORAGE_ROOT).into()
 }
 
 #[cfg(test)]
@@ -59,6 +122,14 @@ mod tests {
         }
         assert!(std::process::Command::new("mkfifo").arg(at("fifo.json")).status().unwrap().success());
         std::os::unix::fs::symlink("/dev/zero", at("device.json")).unwrap();
-        assert_eq!(Vec::from_iter(networks_in(directory.path()).into_keys()), ["lan"]);
+        assert_eq!(Vec::from_iter(networks_in(directory.path()).unwrap().into_keys()), ["lan"]);
+    }
+
+    #[test]
+    fn unreadable_definition_is_not_a_missing_one() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(networks_in(&directory.path().join("absent")).unwrap().is_empty());
+        std::os::unix::fs::symlink("lan.json", directory.path().join("lan.json")).unwrap();
+        networks_in(directory.path()).unwrap_err();
     }
 }

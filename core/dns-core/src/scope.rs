@@ -210,10 +210,15 @@ fn is_in_namespace(endpoint: &DnsEndpoint, namespace: &str) -> bool {
     endpoint.namespace.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(namespace))
 }
 
-/// Returns the addresses of `endpoints` without duplicates, or `None` if they have none.
+/// Returns the addresses of the most available `endpoints` without duplicates, or `None` if they have none.
+///
+/// Availability only selects among answers, so a wrong health check or failure detection never removes a name.
 fn collect_addresses<'e>(endpoints: impl Iterator<Item = &'e DnsEndpoint>) -> Option<Lookup> {
-    let found: BTreeSet<IpAddr> = endpoints.flat_map(|endpoint| endpoint.addresses.iter().copied()).collect();
-    (!found.is_empty()).then(|| Lookup::Addresses(found.into_iter().collect()))
+    let endpoints: Vec<&DnsEndpoint> = endpoints.filter(|endpoint| !endpoint.addresses.is_empty()).collect();
+    let best = endpoints.iter().map(|endpoint| endpoint.availability).min()?;
+    let chosen = endpoints.into_iter().filter(|endpoint| endpoint.availability == best);
+    let found: BTreeSet<IpAddr> = chosen.flat_map(|endpoint| endpoint.addresses.iter().copied()).collect();
+    Some(Lookup::Addresses(found.into_iter().collect()))
 }
 
 /// Returns every way to split `name` into two parts at a dot, from left to right.

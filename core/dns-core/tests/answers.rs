@@ -4,7 +4,7 @@
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
-use model::dns::{DnsEndpoint, LocalDnsEndpoint};
+use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
 use model::{EndpointId, NamespaceId};
 use proptest::prelude::*;
 use std::net::{IpAddr, Ipv4Addr};
@@ -130,6 +130,29 @@ fn client_resolves_only_names_on_its_networks() {
         (Client::External, "db.internal", "10.0.0.3 10.1.0.3"),
     ] {
         assert_eq!(resolve(client, name, RecordType::A), expected, "{name} for {client:?}");
+    }
+}
+
+#[test]
+fn shared_name_resolves_to_its_most_available_endpoints() {
+    use Availability::{HostDown, NotReady, Ready};
+    for (states, expected) in [
+        ([Ready, NotReady, Ready], "10.0.0.10 10.0.0.12"),
+        ([HostDown, Ready, NotReady], "10.0.0.11"),
+        ([NotReady, HostDown, NotReady], "10.0.0.10 10.0.0.12"),
+        ([HostDown; 3], "10.0.0.10 10.0.0.11 10.0.0.12"),
+    ] {
+        let mut table = table();
+        for (number, availability) in (10..).zip(states) {
+            let replica = endpoint(number, &format!("shop{number}"), "lan", &[&format!("10.0.0.{number}")]);
+            table.put(DnsEndpoint { aliases: vec!["shop".into()], availability, ..replica });
+        }
+        // A ready endpoint that the client cannot see is no answer.
+        table.put(endpoint(20, "shop", "other", &["10.5.0.20"]));
+        let resolve =
+            |name| describe(reply(&table, &Domain::default(), &question(name, RecordType::A, None), WEB, false));
+        assert_eq!(["shop", "tasks.shop", "shop.lan.internal"].map(resolve), [expected; 3], "{states:?}");
+        assert_eq!(["shop10", "shop11"].map(resolve), ["10.0.0.10", "10.0.0.11"], "{states:?}");
     }
 }
 

@@ -14,6 +14,19 @@ pub const LAN_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 /// A link-local address would need a zone ID, which Docker's `--dns` and some resolvers do not accept.
 pub const LAN_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0, 0x53);
 
+/// How likely an endpoint is to serve clients, from best to worst. A name resolves to the best endpoints that have it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Availability {
+    /// Nothing is known to be wrong.
+    #[default]
+    Ready,
+    /// The container is starting or unhealthy.
+    NotReady,
+    /// The endpoint's host does not respond.
+    HostDown,
+}
+
 /// The DNS data for an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsEndpoint {
@@ -31,6 +44,9 @@ pub struct DnsEndpoint {
     pub network: String,
     /// IP addresses.
     pub addresses: Vec<IpAddr>,
+    /// How the endpoint ranks among those that share a name.
+    #[serde(default)]
+    pub availability: Availability,
     /// Whether the network is internal (has no external connectivity).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
@@ -51,10 +67,20 @@ pub struct DnsEndpoint {
 impl DnsEndpoint {
     /// Creates the record of a remote endpoint that has no aliases or restrictions.
     pub fn new(id: EndpointId, name: String, network: String, addresses: Vec<IpAddr>) -> Self {
-        let (aliases, restricted) = (Vec::new(), Vec::new());
-        let (internal, hidden) = (false, false);
-        let (namespace, sandbox, local) = (None, None, None);
-        Self { id, name, aliases, namespace, network, addresses, internal, sandbox, restricted, hidden, local }
+        Self {
+            id,
+            name,
+            aliases: Vec::new(),
+            namespace: None,
+            network,
+            addresses,
+            availability: Availability::Ready,
+            internal: false,
+            sandbox: None,
+            restricted: Vec::new(),
+            hidden: false,
+            local: None,
+        }
     }
 }
 

@@ -215,6 +215,9 @@ pub struct Endpoint {
     /// Whether Docker has confirmed the container's name and labels. See [`Self::is_identified`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub identified: bool,
+    /// Whether the container is starting or unhealthy, so that DNS prefers other replicas.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_ready: bool,
     /// Whether the address is static. During a store outage, the host does not reuse it for dynamic allocation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,

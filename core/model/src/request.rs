@@ -161,6 +161,15 @@ pub struct DisconnectRequest {
     pub target: Target,
 }
 
+/// A request to change the endpoints of a container on this host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct EndpointUpdate {
+    /// Whether the container can serve clients. DNS prefers the ready containers among those that share a name.
+    pub ready: bool,
+}
+
 /// A request to register a process as a sandbox and attach it to networks. The process must already be in a new network
 /// namespace. If any attachment fails, the whole request is rolled back.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -80,6 +80,7 @@ fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
         fingerprint: 0,
         labels: model::Labels::default(),
         identified: false,
+        not_ready: false,
         created: Timestamp(0),
     }
 }

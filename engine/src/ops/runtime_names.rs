@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::set::Managers;
-use crate::persist::rewrite_endpoint;
+use crate::persist::{rewrite_endpoint, update_locally};
 use crate::registry::Registry;
 use crate::registry::address_space::originates_from;
 use crate::registry::docker_assignments::docker_assignments;
@@ -11,7 +11,7 @@ use crate::registry::pools::PoolId;
 use crate::registry::runtime_networks::{
     Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name, label, listed_pools, runtime_name,
 };
-use model::{Container, Endpoint, Name, Network, Runtime};
+use model::{Container, Endpoint, Name, Network, Runtime, Stage};
 use std::collections::BTreeMap;
 
 /// One of a container runtime's networks on this host.
@@ -42,6 +42,8 @@ pub struct BoundContainer {
     pub is_identified: bool,
     /// Whether the endpoint's traffic depends on the name and labels, so they should be known before it starts.
     pub needs_identity: bool,
+    /// The runtime's ID of the network, if the runtime has yet to move the interface into the container.
+    pub pending_on: Option<String>,
 }
 
 /// Lists the runtime's networks on this host.
@@ -91,10 +93,15 @@ pub(crate) fn can_rename(registry: &Registry, runtime: Runtime, id: &str, networ
 pub(crate) fn endpoints_of(cx: &Context, managers: &Managers, runtime: Runtime) -> BTreeMap<String, BoundContainer> {
     let registry = cx.registry.lock();
     let (mut all, mut unidentified) = (BTreeMap::new(), Vec::new());
-    for endpoint in registry.runtimes.handoffs().keys().filter_map(|id| registry.endpoints.get(id)) {
+    for (id, handoff) in registry.runtimes.handoffs() {
+        let Some(endpoint) = registry.endpoints.get(id) else { continue };
         let Some(owner) = endpoint.owner.as_ref().filter(|owner| owner.engine == runtime) else { continue };
         let (container, is_identified) = (endpoint.container.clone(), endpoint.is_identified());
-        all.insert(owner.container.clone(), BoundContainer { container, is_identified, needs_identity: false });
+        let is_pending =
+            matches!(handoff.stage, Stage::Reserved | Stage::Staged) && !registry.endpoints.is_changing(id);
+        let pending_on = is_pending.then(|| handoff.network.clone());
+        let bound = BoundContainer { container, is_identified, needs_identity: false, pending_on };
+        all.insert(owner.container.clone(), bound);
         if !is_identified && let Some(network) = registry.networks.get(&endpoint.network) {
             unidentified.push((owner.container.clone(), network.clone()));
         }
@@ -142,10 +149,11 @@ pub(crate) fn name_endpoint(
     if named == current {
         return Ok(());
     }
-    if let Some(reason) = cx.records.outage() {
-        return Err(Error::StoreUnreachable { network: current.network.short().into(), reason });
+    let is_queued = cx.registry.lock().outbox.is_queued(&id);
+    match is_queued || cx.records.outage().is_some() {
+        true => update_locally(cx, &named)?,
+        false => rewrite_endpoint(cx, &named, |txn| txn)?,
     }
-    rewrite_endpoint(cx, &named, |txn| txn)?;
     managers.deliver_changes(cx);
     Ok(())
 }

@@ -347,6 +347,9 @@ fn endpoint_put(registry: &mut Registry, local_host: &HostId, event: &Event, val
     if endpoint.host == *local_host || registry.endpoints.contains_key(&endpoint.id) {
         registry.remote.remove(&endpoint.id);
         local_endpoint_put(registry, &endpoint.id, event.revision);
+        if registry.endpoints.written(&endpoint.id) == Some(event.revision) {
+            registry.endpoints.compare_with_stored(&endpoint);
+        }
         return;
     }
     registry.remote.put(&endpoint, event.revision);

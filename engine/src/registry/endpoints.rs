@@ -52,6 +52,8 @@ pub(crate) struct LocalEndpoints {
     index: Index,
     /// The endpoints that are missing from `index` because they were borrowed for modification.
     unindexed: BTreeSet<EndpointId>,
+    /// The endpoints whose record in the shared store has outdated names, labels or readiness.
+    unpublished: BTreeSet<EndpointId>,
     changes: Arc<ChangeFeed>,
 }
 
@@ -92,6 +94,7 @@ impl LocalEndpoints {
         let LocalEndpoint { endpoint, .. } = self.all.remove(id)?;
         self.changes.publish(Change::LocalEndpoint(id.clone()));
         self.index.remove(id, local_keys(&endpoint));
+        self.unpublished.remove(id);
         remove_from_index(&mut self.by_network, &endpoint.network, id);
         remove_from_index(&mut self.by_namespace, &endpoint.attachment.namespace, id);
         Some(endpoint)
@@ -116,7 +119,7 @@ impl LocalEndpoints {
         self.all.entry(id.clone()).and_modify(|local| local.handoff = progress);
     }
 
-    /// Updates an existing endpoint's addresses, routes, aliases and identity.
+    /// Updates an existing endpoint's addresses, routes, aliases, identity and readiness.
     pub(crate) fn update(&mut self, endpoint: &Endpoint) {
         self.unindex(&endpoint.id);
         let Some(local) = self.all.get_mut(&endpoint.id) else { return };
@@ -126,8 +129,32 @@ impl LocalEndpoints {
         local.endpoint.container.clone_from(&endpoint.container);
         local.endpoint.labels.clone_from(&endpoint.labels);
         local.endpoint.identified = endpoint.identified;
+        local.endpoint.not_ready = endpoint.not_ready;
         self.reindex();
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
+    }
+
+    /// Records whether the endpoint differs from `stored`, which is the latest version that the store has.
+    pub(crate) fn compare_with_stored(&mut self, stored: &Endpoint) {
+        let differs = |own: &Endpoint| {
+            (&own.aliases, &own.container, &own.labels, own.identified, own.not_ready)
+                != (&stored.aliases, &stored.container, &stored.labels, stored.identified, stored.not_ready)
+        };
+        match self.get(&stored.id).is_some_and(differs) {
+            true => self.unpublished.insert(stored.id.clone()),
+            false => self.unpublished.remove(&stored.id),
+        };
+    }
+
+    /// Like [`Self::update`], for a change that has yet to be written to the shared store.
+    pub(crate) fn update_unpublished(&mut self, endpoint: &Endpoint) {
+        self.update(endpoint);
+        self.unpublished.insert(endpoint.id.clone());
+    }
+
+    /// Returns the endpoints whose record in the shared store has outdated names, labels or readiness.
+    pub(crate) fn unpublished(&self) -> &BTreeSet<EndpointId> {
+        &self.unpublished
     }
 
     /// Returns the endpoints that changed since `cursor`, and advances it. Returns `None` if they are unknown, because

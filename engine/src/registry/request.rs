@@ -165,6 +165,7 @@ impl EndpointRequest {
             container: self.container,
             labels: self.labels,
             identified: self.identified,
+            not_ready: false,
             fixed: false,
             static_mac: false,
             fingerprint: self.fingerprint,

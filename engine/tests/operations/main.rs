@@ -24,6 +24,7 @@ mod definitions;
 mod density;
 mod dhcp;
 mod dhcp_trust;
+mod dns_availability;
 mod encryption;
 mod endpoints;
 mod failover;

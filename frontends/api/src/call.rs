@@ -5,7 +5,7 @@ use model::cluster::{
     ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest, TokenView,
 };
 use model::encryption::{EncryptionSettings, EncryptionView};
-use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
+use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
 use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     DryRun, EndpointView, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView, ParentView,
@@ -120,6 +120,11 @@ pub fn connect(network: &str, request: &ConnectRequest) -> Call<EndpointView> {
 /// Detaches a namespace from a network.
 pub fn disconnect(network: &str, request: &DisconnectRequest) -> Call<EndpointView> {
     post(path::fill(path::DISCONNECT, network), request)
+}
+
+/// Changes the endpoints of a local container, or one endpoint.
+pub fn update_endpoint(reference: &str, update: &EndpointUpdate) -> Call<Vec<EndpointView>> {
+    Call { method: Method::PATCH, ..post(path::fill(path::ENDPOINT, reference), update) }
 }
 
 /// Compares a network, and optionally one of its endpoints, with the kernel's state.

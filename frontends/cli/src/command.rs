@@ -75,7 +75,7 @@ enum Command {
     /// Show parent interfaces
     #[command(subcommand, arg_required_else_help = true)]
     Parent(parent::Command),
-    /// Show endpoints (connections between containers and networks)
+    /// Manage endpoints (connections between containers and networks)
     #[command(subcommand, arg_required_else_help = true)]
     Endpoint(endpoint::Command),
     /// Show which container or host has an IP address

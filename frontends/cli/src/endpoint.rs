@@ -1,11 +1,13 @@
-//! `trunkline endpoint ls`.
+//! `trunkline endpoint ls` and `update`.
 
 use crate::error::Error;
 use crate::filter::{self, Filtered};
 use crate::listing::{Listing, Row};
+use crate::output;
 use crate::session::Session;
 use api::call;
 use model::Timestamp;
+use model::request::EndpointUpdate;
 use model::view::{EndpointView, Health};
 
 #[derive(Debug, clap::Subcommand)]
@@ -15,6 +17,21 @@ pub(crate) enum Command {
     /// Host access addresses and gateways are not endpoints. To find those, use `trunkline address ls`.
     #[command(visible_alias = "list")]
     Ls(Args),
+    /// Mark a container on this host as ready or not ready
+    ///
+    /// When several containers share a name, DNS returns only those that are ready, unless none is. Containers are
+    /// ready when they start. Docker's health checks set this automatically.
+    Update(UpdateArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct UpdateArgs {
+    /// Whether the container can serve clients
+    #[arg(long, required = true, value_name = "BOOL", action = clap::ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    ready: bool,
+    /// Name or ID of the container, or ID of one endpoint
+    container: String,
 }
 
 #[derive(Debug, clap::Args)]
@@ -57,7 +74,7 @@ impl Row for EndpointView {
             self.host_name.clone().unwrap_or_else(|| self.host.short().into()),
             self.link.clone().unwrap_or_default(),
             self.path.display().to_string(),
-            health(&self.health),
+            if self.not_ready && self.health == Health::Ready { "not ready".into() } else { health(&self.health) },
         ]
     }
 
@@ -82,7 +99,12 @@ pub(crate) fn health(health: &Health) -> String {
 }
 
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
-    let Command::Ls(args) = command;
-    args.listing.print(&session.daemon()?.send(&call::endpoints())?)?;
+    match command {
+        Command::Ls(args) => args.listing.print(&session.daemon()?.send(&call::endpoints())?)?,
+        Command::Update(UpdateArgs { ready, container }) => {
+            session.daemon()?.send(&call::update_endpoint(container, &EndpointUpdate { ready: *ready }))?;
+            output::line(container)?;
+        }
+    }
     Ok(0)
 }

@@ -251,6 +251,7 @@ pub(crate) mod tests {
             aliases: Vec::new(),
             labels: Default::default(),
             identity_unknown: false,
+            not_ready: false,
             container: model::Container::default(),
             network_id: NetworkId::from_entropy([2; 32]),
             network: "n".into(),

@@ -11,12 +11,12 @@ use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, delete, get, post};
+use axum::routing::{MethodRouter, delete, get, patch, post};
 use axum::{Extension, Router};
 use engine::{Caller, Engine};
 use model::NetworkSpec;
 use model::encryption::EncryptionSettings;
-use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
+use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
 use model::view::{Status, VersionView};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -74,6 +74,7 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::ENCRYPTION, get(encryption).put(set_encryption)),
         (path::ROTATE_KEY, post(rotate_key)),
         (path::ENDPOINTS, get(endpoints)),
+        (path::ENDPOINT, patch(update_endpoint)),
         (path::NAMES, get(names)),
         (path::SANDBOXES, get(sandboxes).post(create_sandbox)),
         (path::SANDBOX, get(sandbox).delete(remove_sandbox)),
@@ -323,6 +324,16 @@ async fn rotate_key(State(app): State<App>, RawQuery(query): RawQuery) -> ApiRes
 
 pub(crate) async fn endpoints(State(app): State<App>) -> ApiResult {
     app.call_redacted(|engine| Ok(engine.endpoints()))
+}
+
+async fn update_endpoint(
+    State(app): State<App>,
+    caller: Extension<Caller>,
+    path: Reference,
+    body: Payload,
+) -> ApiResult {
+    let (reference, update) = (reference(path)?, payload::<EndpointUpdate>(body)?);
+    app.call(|engine| Ok(engine.set_ready(*caller, &reference, update.ready)?))
 }
 
 pub(crate) async fn names(State(app): State<App>) -> ApiResult {

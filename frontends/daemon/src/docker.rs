@@ -3,6 +3,7 @@
 
 mod client;
 pub(crate) mod names;
+mod objects;
 mod starting;
 pub(crate) mod watch;
 

@@ -177,6 +177,7 @@ impl Redact for EndpointView {
             container: model::Container { id: None, ..self.container },
             labels: model::Labels::default(),
             identity_unknown: self.identity_unknown,
+            not_ready: self.not_ready,
             network_id: self.network_id,
             network: self.network,
             addresses: self.addresses,

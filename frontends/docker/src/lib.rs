@@ -72,6 +72,12 @@ pub trait Lookup {
     /// Returns Docker's name of `network`, or `None` if it is unknown.
     fn network_name(&self, network: &BoundNetwork) -> Option<Name>;
 
+    /// Reports that Docker has loaded the plugin, which it does while it boots or on first use.
+    fn plugin_activated(&self);
+
+    /// Reports that a container could not be attached, so that it may stay stopped.
+    fn attach_failed(&self);
+
     /// Reports that Docker is creating a network, whose name can be read afterward.
     fn network_created(&self);
 
@@ -96,6 +102,7 @@ pub enum Response {
 /// Handles a call to a plugin method, such as `/NetworkDriver.Join`. Without `lookup`, containers are anonymous.
 pub fn call(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin, method: &str, body: &[u8]) -> Response {
     if method == "/Plugin.Activate" {
+        lookup.inspect(|lookup| lookup.plugin_activated());
         let implements = match plugin {
             Plugin::Network(_) => "NetworkDriver",
             Plugin::Ipam => "IpamDriver",
@@ -112,6 +119,9 @@ pub fn call(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin, method
     outcome.unwrap_or_else(|error| {
         let error = error.code().annotate(&error.to_string()).replace(char::is_control, " ");
         tracing::warn!(plugin = plugin.name(), method, error, "Docker request failed");
+        if matches!(method, "/IpamDriver.RequestAddress" | "/NetworkDriver.CreateEndpoint" | "/NetworkDriver.Join") {
+            lookup.inspect(|lookup| lookup.attach_failed());
+        }
         match plugin {
             Plugin::Network(_) => response(&wire::NetworkError { err: error }),
             Plugin::Ipam => response(&wire::IpamError { error }),

@@ -69,6 +69,7 @@ fn endpoint() -> EndpointView {
         aliases: Vec::new(),
         labels: Default::default(),
         identity_unknown: false,
+        not_ready: false,
         container: model::Container::default(),
         network_id: NetworkId::from_entropy([2; 32]),
         network: "n".into(),

@@ -1,5 +1,6 @@
 //! Tests of the Docker plugin with macvlan networks on a single host.
 
+mod health;
 mod identity;
 
 use crate::fixtures::docker::{DockerHost, lan};

@@ -377,3 +377,33 @@ fn overlay_connects_containers_on_two_hosts() {
     first.check();
     second.check();
 }
+
+#[test]
+fn check_names_containers_that_did_not_start_again() {
+    let (_switch, host, _router) = lan();
+    let fixture = PodmanFixture::start(&host, &[]);
+    let storage = fixture.podman.root().join("var/lib/containers/storage");
+    let config = format!("[storage]\ngraphroot = {storage:?}");
+    host.run("sh", ["-c", "echo \"$0\" >/etc/containers/storage.conf", &config]).unwrap();
+    fixture.ok("network create -d trunkline-macvlan -o parent=eth0 --subnet 192.168.1.0/24 lan");
+    fixture.ok("network create -d trunkline-macvlan --subnet 10.1.0.0/24 -o parent=eth0 other");
+    fixture.run("running", "--network other");
+    for name in ["db", "web"] {
+        fixture.run(name, "--network lan --restart always");
+        fixture.ok(&format!("stop -t 0 {name}"));
+    }
+    fixture.assert_fails("network connect --ip 192.168.1.1 lan running", "192.168.1.1");
+    fixture.ok("stop -t 0 running");
+    host.run("ip", ["link", "set", "eth0", "down", "name", "late0"]).unwrap();
+    for command in ["start db", "start web", "run --network lan busybox sh", "run --rm --network lan busybox sh"] {
+        fixture.assert_fails(command, "eth0");
+    }
+    host.run("ip", ["link", "set", "late0", "name", "eth0", "up"]).unwrap();
+
+    let findings = || fixture.daemon.cli(["check", "--format", "{{.Name}} {{.Hint}}"]).unwrap().stdout;
+    until!(findings().lines().count() == 2);
+    assert!(findings().starts_with("db ") && findings().ends_with("`podman start web`\n"), "{}", findings());
+    fixture.ok("start web");
+    fixture.ok("rm db");
+    fixture.check();
+}

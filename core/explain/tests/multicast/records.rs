@@ -25,6 +25,7 @@ fn endpoint(n: u8) -> EndpointView {
         container: Default::default(),
         labels: Default::default(),
         identity_unknown: false,
+        not_ready: false,
         network_id: NetworkId::from_entropy([9; 32]),
         network: "app".into(),
         addresses: vec![address(n)],

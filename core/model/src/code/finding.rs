@@ -72,6 +72,9 @@ codes! {
         EndpointEvicted = "endpoint_evicted",
             "A running container lost its interface because this host was removed or its address failed over.",
             "Restart the container, or connect it to the network again.";
+        ContainerStartFailed = "container_start_failed",
+            "Docker or Podman could not start a container, because it could not be attached to a network.",
+            "Correct the cause that the message describes, then start the container, or remove it.";
         InterfaceModified = "interface_modified",
             "An endpoint's interface was reconfigured inside the container.",
             "If the change was unintended, disconnect and reconnect the container.";

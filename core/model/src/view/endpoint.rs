@@ -30,6 +30,9 @@ pub struct EndpointView {
     /// Whether Docker has yet to report the container's name and labels.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub identity_unknown: bool,
+    /// Whether the container is starting or unhealthy, so that DNS prefers other replicas.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_ready: bool,
     /// Network ID.
     pub network_id: NetworkId,
     /// Network name.

@@ -1,6 +1,7 @@
 //! Connects the DNS server to networks, streams endpoint records to it, and decides each container's DNS settings.
 
 pub(crate) mod check;
+pub(crate) mod down_hosts;
 mod hooks;
 pub(crate) mod link;
 pub(crate) mod names;
@@ -8,8 +9,9 @@ mod records;
 pub(crate) mod resolver;
 pub(crate) mod subscriber;
 
-use model::{EndpointId, Lease, Network};
+use model::{EndpointId, HostId, Lease, Network};
 use parking_lot::{Condvar, Mutex};
+use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +42,8 @@ pub(crate) struct DnsManager {
     subscribers: Mutex<Subscribers>,
     /// Notified when a subscriber confirms updates or disconnects.
     progressed: Condvar,
+    /// The hosts whose endpoints are the last choice for a name.
+    down_hosts: Mutex<BTreeSet<HostId>>,
 }
 
 struct Subscribers {
@@ -63,7 +67,12 @@ impl DnsManager {
             confirmed: 0,
             unresponsive: Vec::new(),
         });
-        Self { leases, subscribers, progressed: Condvar::new() }
+        Self { leases, subscribers, progressed: Condvar::new(), down_hosts: Mutex::default() }
+    }
+
+    /// Returns the hosts whose endpoints are the last choice for a name.
+    pub(crate) fn down_hosts(&self) -> BTreeSet<HostId> {
+        self.down_hosts.lock().clone()
     }
 
     /// Returns the upstream servers that are not responding, or none if no DNS server is connected.

@@ -5,7 +5,7 @@ use crate::managers::dns::{DnsManager, is_internal};
 use crate::netns::netns_of;
 use crate::registry::Registry;
 use kernel::Netns;
-use model::dns::{DnsEndpoint, LocalDnsEndpoint};
+use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
 use model::{Container, Endpoint, Name, Runtime};
 use std::net::IpAddr;
 
@@ -36,6 +36,11 @@ pub(super) fn dns_endpoint(
         isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
         lease: manager.leases.lease_of(&endpoint.id).as_ref().map(lease_settings).unwrap_or_default(),
     };
+    let availability = match endpoint.not_ready {
+        _ if manager.down_hosts.lock().contains(&endpoint.host) => Availability::HostDown,
+        true => Availability::NotReady,
+        false => Availability::Ready,
+    };
     Some(DnsEndpoint {
         id: endpoint.id.clone(),
         name: endpoint.name.to_string(),
@@ -43,6 +48,7 @@ pub(super) fn dns_endpoint(
         namespace: endpoint.container.namespace.as_ref().map(Name::to_string),
         network: network.name.to_string(),
         addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
+        availability,
         internal: is_internal(network),
         sandbox: is_in_sandbox.then(|| endpoint.attachment.namespace.clone()),
         restricted: restricted_names(endpoint),

@@ -11,14 +11,14 @@ use crate::system::now;
 use ipnet::IpNet;
 use kernel::Netns;
 use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
-use model::{Endpoint, EndpointId, Network, NetworkId, Settings};
+use model::{Endpoint, EndpointId, HostId, Network, NetworkId, Settings};
 use plan::LinkTag;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Interval for polling the data that is not in the change feed: leases, IPv6 addresses and network settings.
+/// Interval for polling what is not in the change feed: leases, IPv6 addresses, network settings and down hosts.
 const POLL_INTERVAL: Duration = Duration::from_millis(900);
 
 /// Age up to which an endpoint's interface is read in every poll. Routers advertise within seconds (RFC 4861).
@@ -39,6 +39,7 @@ pub struct DnsSubscriber {
     /// The polled records and settings as of the last poll.
     records: BTreeMap<EndpointId, DnsEndpoint>,
     settings: BTreeMap<NetworkId, Settings>,
+    down_hosts: BTreeSet<HostId>,
     /// The network of each local endpoint, which the registry no longer has after a detach.
     networks: BTreeMap<EndpointId, String>,
     /// The networks whose local endpoints changed in the latest batch. `None` after a snapshot or a poll.
@@ -61,6 +62,7 @@ impl DnsSubscriber {
             observed: BTreeMap::new(),
             records: BTreeMap::new(),
             settings: BTreeMap::new(),
+            down_hosts: BTreeSet::new(),
             networks: BTreeMap::new(),
             affected: None,
         }
@@ -147,7 +149,11 @@ impl DnsSubscriber {
         let is_updated = |n: &&Network| self.settings.get(&n.id).is_some_and(|before| *before != n.settings);
         let members = |n: &Network| registry.endpoints.on(&n.id).into_iter().chain(registry.remote.on(&n.id));
         let reconfigured = registry.ready_networks().filter(is_updated).flat_map(members).map(|e| &e.id);
-        let changed = updated.chain(reconfigured).cloned().collect();
+        let mut changed: Vec<EndpointId> = updated.chain(reconfigured).cloned().collect();
+        let down_hosts = self.manager.down_hosts();
+        let moved = down_hosts.symmetric_difference(&self.down_hosts).flat_map(|host| registry.remote.on_host(host));
+        changed.extend(moved.map(|endpoint| endpoint.id));
+        self.down_hosts = down_hosts;
         self.settings = registry.ready_networks().map(|n| (n.id.clone(), n.settings.clone())).collect();
         self.records = records;
         changed

@@ -125,7 +125,7 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
     let mut registry = cx.registry.lock();
     if registry.endpoints.written(&endpoint.id).is_some() {
         drop(registry);
-        // Without an intent, the endpoint must become ready so that the audit can remove it as abandoned.
+        // Without an intent, the endpoint must become ready so that it can be removed as abandoned.
         cx.intents
             .write(&Intent::endpoint(network, endpoint))
             .inspect_err(|_| cx.registry.lock().endpoints.enter(&endpoint.id, Phase::Ready))?;

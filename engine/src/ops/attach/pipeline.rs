@@ -3,6 +3,7 @@
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::events::EventKind;
+use crate::failed_starts::FailedStarts;
 use crate::locks::Lock;
 use crate::managers::dhcp::acquire::{release_unused_lease, schedule_renewal};
 use crate::managers::probe::addresses::free_abandoned;
@@ -22,9 +23,9 @@ use crate::registry::phase::Phase;
 use crate::system::entropy;
 use crate::{Error, ObjectKind, schema};
 use kernel::LinkRef;
-use model::EndpointId;
-use model::request::ConnectRequest;
+use model::request::{ConnectRequest, Target};
 use model::view::EndpointView;
+use model::{EndpointId, Runtime};
 use std::time::{Duration, Instant};
 
 /// The highest route priority value to try when a sandbox already has unmanaged default routes.
@@ -38,6 +39,23 @@ const BACKOFF_STEP: Duration = Duration::from_millis(5);
 
 /// Attaches a namespace to a network.
 pub(crate) fn connect_for(
+    cx: &Context,
+    managers: &Managers,
+    caller: Caller,
+    network: &str,
+    request: &ConnectRequest,
+) -> Result<EndpointView, Error> {
+    connect(cx, managers, caller, network, request).inspect_err(|error| {
+        let is_podman = request.endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Podman);
+        if let (Target::Path(namespace), true) = (&request.target, is_podman && caller.is_root()) {
+            let (failed, error) =
+                (FailedStarts::new(cx.intents.path(), Runtime::Podman), error.code().annotate(&error.to_string()));
+            failed.insert_for_podman(&request.endpoint.container, namespace, &error);
+        }
+    })
+}
+
+fn connect(
     cx: &Context,
     managers: &Managers,
     caller: Caller,

@@ -6,6 +6,7 @@
 
 use crate::context::Context;
 use crate::events::EventKind;
+use crate::managers::dns::down_hosts::set_down_hosts;
 use crate::managers::egress::bridge::refresh_egress_rules;
 use crate::managers::overlay::limits::mtu_findings;
 use crate::managers::set::Managers;
@@ -91,6 +92,38 @@ fn probe_failed_host(cx: &Context, managers: &Managers) {
     }
 }
 
+/// Updates the hosts that DNS avoids. Probes only the one whose turn it is in `round`, because a probe can block.
+///
+/// A host cannot be marked as failed without the store, which may have run on that host. DNS only prefers other
+/// answers, so it needs less: the store does not vouch for the host, and it responds to neither gossip nor a probe.
+fn track_down_hosts(cx: &Context, managers: &Managers, cluster: &ClusterRecords, round: usize) {
+    let mut down = managers.dns.down_hosts();
+    let state = cluster.reachability.state();
+    let has_lease = |known: &HostState| match &state {
+        _ if known.missing_since.is_some() => false,
+        // A store that recovers extends every lease, including those of hosts that failed during the outage.
+        ConnectionState::Reachable { since } => {
+            !down.contains(&known.host.id) || since.elapsed() > 2 * cx.this_host.lease_ttl
+        }
+        ConnectionState::Unreachable { .. } => false,
+    };
+    let mut suspects: Vec<HostState> = {
+        let registry = cx.registry.lock();
+        registry.hosts().values().filter(|h| h.host.id != cx.this_host.id && !has_lease(h)).cloned().collect()
+    };
+    suspects.retain(|known| known.failed || !is_alive_in_gossip(cx, &known.host.name));
+    down.retain(|id| suspects.iter().any(|known| known.host.id == *id));
+    let (failed, silent): (Vec<_>, Vec<_>) = suspects.into_iter().partition(|known| known.failed);
+    down.extend(failed.into_iter().map(|known| known.host.id));
+    if let Some(HostState { host, .. }) = silent.get(round % silent.len().max(1)).filter(|_| cx.gossip.is_attached()) {
+        match is_reachable(cx, managers, host) {
+            true => down.remove(&host.id),
+            false => down.insert(host.id.clone()),
+        };
+    }
+    set_down_hosts(&managers.dns, cx, &down);
+}
+
 /// Returns whether `host` responds at its VTEP or, as a host behind NAT can only do, through the WireGuard tunnel.
 fn is_reachable(cx: &Context, managers: &Managers, host: &Host) -> bool {
     answers_probe(cx, &host.id) || probe_peer(&managers.wireguard, cx, &host.id, PROBE_TIMEOUT) == Some(Ok(()))
@@ -124,12 +157,13 @@ fn restore_host(cx: &Context, managers: &Managers, id: &HostId) {
 /// Checks the liveness of the other hosts periodically, until shutdown.
 pub(crate) fn detect_failures(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
     let interval = (cx.this_host.lease_ttl / 4).clamp(MIN_CHECK_INTERVAL, Duration::from_secs(1));
-    let (signal, mut next) = (&cx.threads.signal, Instant::now() + interval);
+    let (signal, mut next, mut round) = (&cx.threads.signal, Instant::now() + interval, 0);
     while signal.wait(signal.wakes(), next.saturating_duration_since(Instant::now())) {
         if Instant::now() >= next {
             check_liveness(cx, managers, cluster);
+            track_down_hosts(cx, managers, cluster, round);
             refresh_egress_rules(&managers.egress, cx);
-            next = Instant::now() + interval;
+            (next, round) = (Instant::now() + interval, round.wrapping_add(1));
         }
     }
 }

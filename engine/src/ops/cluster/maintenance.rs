@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::ops::cluster::epoch::announce_epoch;
+use crate::persist::publish_endpoints;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::epoch::epoch_changed;
 use ipam::Order;
@@ -26,15 +27,21 @@ impl Periodic {
     }
 }
 
-/// Tracks how far the store has come, announces its epoch and compacts its history, until shutdown.
+/// Publishes changed endpoints, tracks how far the store has come, announces its epoch and compacts its history, until
+/// shutdown.
 pub(crate) fn maintain_store(cx: &Context, cluster: &ClusterRecords) {
     let (signal, ttl) = (&cx.threads.signal, cx.this_host.lease_ttl);
-    let [mut check, mut save, mut announce, mut compact] = [(); 4].map(|()| Periodic(Instant::now()));
+    let [mut check, mut save, mut announce, mut compact, mut publish] = [(); 5].map(|()| Periodic(Instant::now()));
     let mut revision = None;
     while signal.wait(signal.wakes(), ttl / CHECKS_PER_LEASE) {
         let is_usable = cx.records.outage().is_none();
         if is_usable && check.is_due(ttl / CHECKS_PER_LEASE) {
             follow_writes(cx, cluster, &mut revision);
+        }
+        // The interval limits the writes that a flapping health check causes.
+        let has_unpublished = !cx.registry.lock().endpoints.unpublished().is_empty();
+        if is_usable && has_unpublished && publish.is_due(ttl / 3) {
+            publish_endpoints(cx);
         }
         if !save.is_due(ttl / 3) {
             continue;

@@ -222,13 +222,26 @@ fn check_live(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<()
 }
 
 /// Removes endpoints that their runtime has abandoned, and handoff records that have no endpoint.
-pub(crate) fn sweep_handoff(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
+///
+/// A container can take any time to start, and the clock can jump. Age is therefore enough only if an operator has
+/// asked (`is_requested`). Otherwise, the container must have left, or the host must have rebooted.
+pub(crate) fn sweep_handoff(
+    cx: &Context,
+    managers: &Managers,
+    dry_run: bool,
+    is_requested: bool,
+) -> Result<Vec<Finding>, Error> {
     let (abandoned, orphans): (Vec<EndpointId>, Vec<Handoff>) = {
         let registry = cx.registry.lock();
         if registry.sync.first_pending() {
             return Ok(Vec::new());
         }
-        let stale = |h: &&Handoff| h.stage != Stage::Live && is_stale(cx, h.since);
+        let has_rebooted = |e: &Endpoint| e.attachment.namespace.boot != cx.this_host.namespace.boot;
+        let stale = |h: &&Handoff| match h.stage {
+            Stage::Live => false,
+            _ if registry.endpoints.get(&h.endpoint).is_some_and(has_rebooted) => true,
+            stage => (is_requested || stage == Stage::Returned) && is_stale(cx, h.since),
+        };
         let is_idle = |id: &EndpointId| !registry.endpoints.is_changing(id);
         let known = |id: &&EndpointId| registry.endpoints.contains_key(id);
         let old = registry.runtimes.handoffs().values().filter(stale).map(|h| &h.endpoint).filter(|id| is_idle(id));
@@ -269,4 +282,43 @@ pub(crate) fn sweep_handoff(cx: &Context, managers: &Managers, dry_run: bool) ->
 fn interface_missing(network: &Network) -> Problem {
     let message = format!("interface on network {} is missing; hint: restart the container", network.name);
     Problem::new(FindingCode::InterfaceMissing, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_host::TestHost;
+    use crate::{RuntimeEndpoint, RuntimeNetwork};
+    use model::Runtime::Docker;
+
+    #[test]
+    fn old_handoff_is_removed_only_with_evidence_or_on_request() {
+        for (stage, has_rebooted, is_requested, is_kept) in [
+            (Stage::Reserved, false, false, true),
+            (Stage::Staged, false, false, true),
+            (Stage::Staged, false, true, false),
+            (Stage::Staged, true, false, false),
+            (Stage::Returned, false, false, false),
+        ] {
+            let host = TestHost::new();
+            let (cx, id) = (&host.engine.cx, "1".repeat(64));
+            let spec = model::NetworkSpec {
+                driver: "macvlan".into(),
+                subnets: vec!["10.9.0.0/24".into()],
+                options: [("parent".into(), "eth0".into())].into(),
+                ..Default::default()
+            };
+            host.engine.bind_network(Docker, &RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
+            host.engine.create_endpoint(Docker, &id, &id, &RuntimeEndpoint::default()).unwrap();
+            let mut registry = cx.registry.lock();
+            let handoff = registry.runtimes.handoffs().values().next().unwrap().clone();
+            if has_rebooted {
+                registry.endpoints.get_mut(&handoff.endpoint).unwrap().attachment.namespace.boot = "earlier".into();
+            }
+            registry.runtimes.put_handoff(Handoff { stage, since: model::Timestamp(0), ..handoff });
+            drop(registry);
+            sweep_handoff(cx, &host.engine.managers, false, is_requested).unwrap();
+            assert_eq!(host.engine.endpoints().len(), usize::from(is_kept), "{stage:?} {has_rebooted} {is_requested}");
+        }
+    }
 }

@@ -70,7 +70,7 @@ fn remove_if_unused(cx: &Context, managers: &Managers, network: &Network) -> Res
     let _guard = cx.locks.take([Lock::Definition(network.name.to_string())]);
     await_endpoints(cx, network);
     let is_bound = cx.registry.lock().runtimes.bindings().values().any(|binding| binding.network == network.id);
-    if is_bound || podman::networks().contains_key(network.name.as_str()) {
+    if is_bound || podman::networks()?.contains_key(network.name.as_str()) {
         return Ok(false);
     }
     // The removal checks these too, but it makes attaches on other hosts fail while it does.

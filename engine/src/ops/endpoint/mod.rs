@@ -7,6 +7,7 @@ pub(crate) mod links;
 pub(crate) mod offline_ipam;
 pub(crate) mod outbox;
 pub(crate) mod permission;
+pub(crate) mod readiness;
 pub(crate) mod reservations;
 pub(crate) mod sandbox;
 pub(crate) mod sticky;

@@ -19,7 +19,7 @@ use model::{ErrorCode, Network};
 
 /// Removes a network and the parents that only it uses. Fails if it has endpoints or a runtime's network depends on it.
 pub(crate) fn remove_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
-    let podman_networks = podman::networks();
+    let podman_networks = podman::networks()?;
     let (network, reason) = {
         let registry = cx.registry.lock();
         let network = registry.network(reference)?;
@@ -102,7 +102,7 @@ pub(crate) fn await_endpoints(cx: &Context, network: &Network) {
 /// may still need them.
 pub(crate) fn prune_networks(cx: &Context, managers: &Managers) -> Result<Pruned, Error> {
     let mut pruned = Pruned::default();
-    let podman_networks = podman::networks();
+    let podman_networks = podman::networks()?;
     let unwatched = cx.records.unwatched_endpoints();
     let idle: Vec<_> = {
         let registry = cx.registry.lock();

@@ -30,7 +30,7 @@ const NETWORKS_PER_AUDIT: usize = 64;
 /// `dry_run`, only reports what it would do.
 pub(crate) fn gc(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
     // Clean up locally first, so that interfaces are removed before their addresses are released.
-    let local = collect_local(cx, managers, dry_run);
+    let local = collect_local(cx, managers, dry_run, true);
     if !dry_run {
         collect_networks(cx, managers);
     }
@@ -39,8 +39,9 @@ pub(crate) fn gc(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec
     local.map(|local| local.into_iter().chain(orphans).chain(invalid).collect())
 }
 
-/// Removes this host's unused resources. The cost is independent of the cluster size.
-fn collect_local(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec<Finding>, Error> {
+/// Removes this host's unused resources. The cost is independent of the cluster size. `is_requested` is set
+/// if an operator has asked for it.
+fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested: bool) -> Result<Vec<Finding>, Error> {
     let stale = stale_intents(cx)?;
     let mut done: Vec<Finding> = stale.iter().map(interrupted_operation).collect();
     // Defer a rollback error, so that the remaining cleanup still runs.
@@ -48,7 +49,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool) -> Result<Vec
     done.extend(collect_parents(cx, dry_run)?);
     done.extend(managers.findings(|manager| manager.collect(cx, dry_run))?);
     done.extend(collect_orphaned_links(cx, dry_run)?);
-    done.extend(sweep_handoff(cx, managers, dry_run)?);
+    done.extend(sweep_handoff(cx, managers, dry_run, is_requested)?);
     done.extend(sweep_claims(cx, dry_run)?);
     done.extend(sweep_pools(cx, dry_run)?);
     if !dry_run {
@@ -128,7 +129,7 @@ pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding
 ///
 /// `round` counts the periodic audits, and selects the networks whose turn it is. `None` inspects all of them.
 pub(super) fn audit(cx: &Context, managers: &Managers, round: Option<usize>) {
-    let mut collected = collect_local(cx, managers, false);
+    let mut collected = collect_local(cx, managers, false, false);
     if cx.records.take_due_sweep() {
         collect_networks(cx, managers);
         collected = collect_orphans(cx, false).and(collected);

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::failed_starts::FailedStarts;
 use crate::findings::{container_drift_problem, host_drift_problem, with_gc_hint};
 use crate::host::drift::host_drift;
 use crate::managers::dns::check::check_names;
@@ -23,8 +24,8 @@ use crate::ops::reconcile::repair::{dependency_problem, endpoint_drift, parent_p
 use crate::ops::view::duplicates::duplicate_findings;
 use crate::ops::view::hosts::check_hosts;
 use crate::persist::handoff_stage;
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Runtime};
 use std::collections::BTreeSet;
 
 /// Reports inconsistencies between the store, IPAM and the kernel without repairing them.
@@ -92,6 +93,9 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     }
     found.extend(check_updates(cx));
     found.extend(check_evicted(cx)?);
+    for runtime in [Runtime::Docker, Runtime::Podman] {
+        found.extend(FailedStarts::new(cx.intents.path(), runtime).findings());
+    }
     found.extend(check_plugin(cx));
     found.extend(check_conflicts(cx));
     let behind_nat = hosts_behind_nat(&managers.wireguard, cx);

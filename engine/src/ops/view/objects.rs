@@ -219,6 +219,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         container: endpoint.container.clone(),
         labels: endpoint.labels.clone(),
         identity_unknown: !endpoint.is_identified(),
+        not_ready: endpoint.not_ready,
         network_id: network.id.clone(),
         network: network.name.to_string(),
         addresses: endpoint.ep_iface.addresses().collect(),

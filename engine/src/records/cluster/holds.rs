@@ -29,7 +29,7 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
     if store_outage(cluster).is_some() {
         return Ok(());
     }
-    let podman_networks = podman::networks();
+    let podman_networks = podman::networks()?;
     let desired: BTreeMap<String, Binding> = {
         let registry = cluster.registry.lock();
         let bound = registry.runtimes.bindings().values().map(|bound| (bound.engine, &bound.id, &bound.network));

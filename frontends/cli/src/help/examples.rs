@@ -265,6 +265,15 @@ trunkline endpoint ls --filter network=backend --filter host=host2
 trunkline endpoint ls --filter ip=192.168.1.224/27",
     ),
     (
+        "endpoint update",
+        r"
+# Send the clients of a shared name to the other replicas
+trunkline endpoint update --ready=false web1
+
+# Bring the replica back
+trunkline endpoint update --ready web1",
+    ),
+    (
         "address ls",
         r"
 # Find the owner of an IP address

@@ -1,124 +1,32 @@
-//! A read-only client for the parts of the Docker Engine API that reveal names and labels.
+//! A read-only client for the parts of the Docker Engine API that reveal names, labels and health.
 
+use crate::docker::objects::{ContainerDetails, ContainerSummary, Event, NetworkDetails};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
-use std::collections::BTreeMap;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// The timeout of each read. Docker accepts connections, but does not respond, until it has started its containers.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long after a ping Docker counts as booting. It accepts connections, but does not respond, until it has started
+/// its containers.
+const PING_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
-/// The URL-encoded filter `{"type":["container","network"],"event":["create","connect","rename"]}`.
+/// The URL-encoded filter `{"type":["container","network"],"event":["create","connect",...]}`.
 const EVENTS: &str = "/events?filters=%7B%22type%22:%5B%22container%22,%22network%22%5D,\
-                      %22event%22:%5B%22create%22,%22connect%22,%22rename%22%5D%7D";
+                      %22event%22:%5B%22create%22,%22connect%22,%22rename%22,%22health_status%22,\
+                      %22start%22,%22update%22,%22destroy%22%5D%7D";
 
-/// Deserializes `null`, which Go writes for an empty map or list, as the default value.
-fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
-}
+/// A request whose response is not needed, only its arrival.
+#[derive(Debug)]
+pub(super) struct PendingRequest(UnixStream);
 
-/// A container in a listing. Docker serves listings from a snapshot, without locking containers.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct ContainerSummary {
-    pub(super) id: String,
-    #[serde(deserialize_with = "or_empty")]
-    names: Vec<String>,
-    pub(super) state: String,
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) labels: BTreeMap<String, String>,
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) network_settings: NetworkSettings,
-}
-
-impl ContainerSummary {
-    /// Returns the container's own name. Legacy links add names of the form `/PARENT/ALIAS`.
-    pub(super) fn name(&self) -> Option<&str> {
-        self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'))
-    }
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct ContainerDetails {
-    pub(super) id: String,
-    pub(super) name: String,
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) config: ContainerConfig,
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) network_settings: NetworkSettings,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct ContainerConfig {
-    pub(super) hostname: String,
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) labels: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct NetworkSettings {
-    /// Keyed by the network's name or, until the container first starts, by whatever the user specified.
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) networks: BTreeMap<String, EndpointSettings>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct EndpointSettings {
-    #[serde(rename = "EndpointID")]
-    pub(super) endpoint: String,
-    #[serde(rename = "Aliases", deserialize_with = "or_empty")]
-    pub(super) aliases: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct NetworkDetails {
-    pub(super) name: String,
-    #[serde(deserialize_with = "or_empty")]
-    pub(super) containers: BTreeMap<String, NetworkEndpoint>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct NetworkEndpoint {
-    /// The container's name.
-    #[serde(rename = "Name")]
-    pub(super) name: String,
-    #[serde(rename = "EndpointID")]
-    pub(super) endpoint: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct Event {
-    #[serde(rename = "Type")]
-    pub(super) object: String,
-    pub(super) action: String,
-    pub(super) actor: Actor,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Actor {
-    #[serde(rename = "ID")]
-    pub(super) id: String,
-    #[serde(rename = "Attributes", deserialize_with = "or_empty")]
-    pub(super) attributes: BTreeMap<String, String>,
-}
-
-/// An inspection of a container whose response is not needed, only its arrival.
-pub(super) struct PendingInspection(UnixStream);
-
-impl PendingInspection {
+impl PendingRequest {
     /// Returns whether Docker has responded or closed the connection. Does not block.
     pub(super) fn is_answered(&self) -> bool {
         !(&self.0).read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
@@ -131,11 +39,39 @@ pub(super) struct Client {
     pub(super) socket: PathBuf,
     /// Whether the last request timed out, other than one that may have waited for a container's lock.
     stalled: AtomicBool,
+    /// Whether Docker's event stream is open, which proves that it has finished booting.
+    pub(super) is_subscribed: Arc<AtomicBool>,
+    /// The latest ping, and when it was sent.
+    ping: Mutex<Option<(Instant, PendingRequest)>>,
 }
 
 impl Client {
     pub(super) fn new(socket: PathBuf) -> Self {
-        Self { socket, stalled: AtomicBool::new(false) }
+        Self { socket, stalled: AtomicBool::new(false), is_subscribed: Arc::default(), ping: Mutex::default() }
+    }
+
+    /// Starts finding out whether Docker is booting, unless that is known or in progress. Does not block.
+    pub(super) fn send_ping(&self) {
+        let mut ping = self.ping.lock();
+        // A response to an earlier ping may have come from an earlier Docker process.
+        if ping.as_ref().is_none_or(|(_, request)| request.is_answered()) {
+            let request = (!self.is_subscribed.load(Ordering::Relaxed)).then(|| self.start_request("/_ping").ok());
+            *ping = request.flatten().map(|request| (Instant::now(), request));
+        }
+    }
+
+    /// Returns whether Docker does not serve its API yet. All calls during one boot share one ping and its timeout.
+    pub(super) fn is_booting(&self) -> bool {
+        self.send_ping();
+        while !self.is_subscribed.load(Ordering::Relaxed) {
+            let sent = self.ping.lock().as_ref().filter(|(_, request)| !request.is_answered()).map(|(sent, _)| *sent);
+            match sent {
+                Some(sent) if sent.elapsed() > PING_TIMEOUT => return true,
+                Some(_) => std::thread::sleep(POLL_INTERVAL),
+                None => break,
+            }
+        }
+        false
     }
 
     /// Returns whether Docker has stopped responding, in which case plugin requests should not wait for it.
@@ -159,11 +95,15 @@ impl Client {
     }
 
     /// Sends the request of [`Self::container`] without waiting for the response.
-    pub(super) fn start_inspection(&self, id: &model::Name) -> io::Result<PendingInspection> {
+    pub(super) fn start_inspection(&self, id: &model::Name) -> io::Result<PendingRequest> {
+        self.start_request(&format!("/containers/{id}/json"))
+    }
+
+    fn start_request(&self, path: &str) -> io::Result<PendingRequest> {
         let mut stream = UnixStream::connect(&self.socket)?;
         stream.set_nonblocking(true)?;
-        stream.write_all(format!("GET /containers/{id}/json HTTP/1.0\r\n\r\n").as_bytes())?;
-        Ok(PendingInspection(stream))
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
+        Ok(PendingRequest(stream))
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
@@ -181,7 +121,7 @@ impl Client {
     }
 }
 
-/// Subscribes to the events that can change a name. Blocks until Docker responds. The events end with the connection.
+/// Subscribes to the events that the daemon follows. Blocks until Docker responds. The events end with the connection.
 pub(super) fn events(stream: UnixStream) -> io::Result<impl Iterator<Item = Event>> {
     let body = BufReader::new(api::get(stream, EVENTS)?);
     Ok(serde_json::Deserializer::from_reader(body).into_iter().map_while(Result::ok))

@@ -1,13 +1,15 @@
-//! Copies the names of containers and networks, and the labels of containers, from Docker's API to the engine.
+//! Copies the names of containers and networks, and the labels and health of containers, from Docker's API to the
+//! engine.
 //!
 //! If Docker's API is absent or does not respond, containers start without their names, and [`super::watch`] adds them
 //! later. Only a network that may join another one needs its name first.
 
-use crate::docker::client::{Client, Event};
+use crate::docker::client::Client;
+use crate::docker::objects::Event;
 use crate::docker::starting::StartingContainers;
-use engine::{BoundNetwork, Engine};
+use engine::{BoundNetwork, Caller, Engine, FailedStarts};
 use model::Runtime::Docker;
-use model::{Container, Name};
+use model::{Container, ErrorCode, Name};
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -18,6 +20,8 @@ use std::sync::{Arc, mpsc};
 pub(super) enum Message {
     /// Docker called the plugin, so it is running.
     DockerActive,
+    /// A container could not be attached. Docker emits no event for that.
+    AttachFailed,
     /// The event stream was opened. Earlier events were missed.
     Subscribed,
     Event(Event),
@@ -32,6 +36,7 @@ pub(crate) struct DockerNames {
     pub(super) engine: Arc<Engine>,
     pub(super) client: Client,
     pub(super) watcher: mpsc::Sender<Message>,
+    pub(super) failed_starts: FailedStarts,
     starting: StartingContainers,
 }
 
@@ -39,7 +44,8 @@ impl DockerNames {
     /// Returns the lookups for Docker's API `socket`, and their messages to the watcher.
     pub(super) fn new(engine: Arc<Engine>, socket: PathBuf) -> (Self, mpsc::Receiver<Message>) {
         let (watcher, messages) = mpsc::channel();
-        (Self { engine, client: Client::new(socket), watcher, starting: StartingContainers::default() }, messages)
+        let (client, failed_starts) = (Client::new(socket), FailedStarts::new(engine.run_dir(), Docker));
+        (Self { engine, client, watcher, failed_starts, starting: StartingContainers::default() }, messages)
     }
 
     /// Returns Docker's name of `network`, or `None` if it is unusable or Docker does not have the network.
@@ -51,11 +57,14 @@ impl DockerNames {
         Ok(found.and_then(|found| Container::sanitized_field(&found.name)))
     }
 
-    /// Records the names and labels of the container `id` in its endpoints. Waits until it has started.
+    /// Records the names, labels and health of the container `id`, or why it is stopped. Waits until it has started.
     pub(super) fn update_container(&self, id: &str) -> io::Result<()> {
         let found = match self.client.container(id) {
             // A missing socket must be retried, because policies isolate the container until it is identified.
-            Err(error) if error.kind() == ErrorKind::NotFound && self.client.socket.exists() => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound && self.client.socket.exists() => {
+                self.failed_starts.remove(id);
+                return Ok(());
+            }
             found => found?,
         };
         // Docker's default hostname is the short ID, which it also adds as an alias.
@@ -66,7 +75,17 @@ impl DockerNames {
             hostname: Container::field(&found.config.hostname).filter(|_| !is_short_id(&found.config.hostname)),
             ..Container::default()
         };
-        for settings in found.network_settings.networks.values() {
+        match found.attach_error() {
+            Some(error) => self.failed_starts.insert(&container, error),
+            None => self.failed_starts.remove(id),
+        }
+        for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
+            // Health comes first, so that a starting replica never has its service's name without it.
+            match found.is_healthy().map(|ready| self.engine.set_ready(Caller::ROOT, &settings.endpoint, ready)) {
+                // An endpoint that is not found belongs to another driver.
+                Some(Err(error)) if error.code() != ErrorCode::EndpointNotFound => return Err(io::Error::other(error)),
+                _ => {}
+            }
             let aliases: Vec<String> = settings.aliases.iter().filter(|alias| !is_short_id(alias)).cloned().collect();
             let labels = Some(&found.config.labels);
             self.engine
@@ -98,9 +117,9 @@ impl DockerNames {
             .map_err(io::Error::other)
     }
 
-    /// Runs `lookup` for a plugin request, unless Docker has stopped responding.
+    /// Runs `lookup` for a plugin request, unless Docker is booting or has stopped responding.
     fn try_lookup<T: Default>(&self, lookup: impl FnOnce() -> io::Result<T>) -> T {
-        let result = if self.client.is_stalled() { Ok(T::default()) } else { lookup() };
+        let result = if self.client.is_stalled() || self.client.is_booting() { Ok(T::default()) } else { lookup() };
         // The channel is closed only during shutdown.
         let _ = self.watcher.send(Message::DockerActive);
         result.inspect_err(|error| tracing::debug!(%error, "failed to look up a name in Docker")).unwrap_or_default()
@@ -114,6 +133,16 @@ impl docker::Lookup for DockerNames {
 
     fn network_name(&self, network: &BoundNetwork) -> Option<Name> {
         self.try_lookup(|| self.read_network_name(network))
+    }
+
+    fn plugin_activated(&self) {
+        // At boot, the ping's timeout then passes while Docker prepares its containers.
+        self.client.send_ping();
+        let _ = self.watcher.send(Message::DockerActive);
+    }
+
+    fn attach_failed(&self) {
+        let _ = self.watcher.send(Message::AttachFailed);
     }
 
     fn network_created(&self) {

@@ -5,7 +5,8 @@
 //! `ContainerInspect` in moby). The daemon therefore inspects every container that could be connecting, and eliminates
 //! those for which Docker responds.
 
-use crate::docker::client::{Client, ContainerSummary, PendingInspection};
+use crate::docker::client::{Client, POLL_INTERVAL, PendingRequest};
+use crate::docker::objects::ContainerSummary;
 use engine::BoundNetwork;
 use model::{Container, Name};
 use parking_lot::Mutex;
@@ -20,7 +21,6 @@ const LONG_WAIT: Duration = Duration::from_millis(250);
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 /// How long containers that were found starting together are assumed to still be starting.
 const BATCH_LIFETIME: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Finds starting containers, and remembers the last batch so that only its first container waits long.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl StartingContainers {
         if possible.len() < 2 {
             return Ok(possible);
         }
-        let mut pending: Vec<(Container, PendingInspection)> = Vec::new();
+        let mut pending: Vec<(Container, PendingRequest)> = Vec::new();
         for container in possible.into_iter().take(MAX_INSPECTIONS) {
             let Some(id) = &container.id else { continue };
             let inspection = client.start_inspection(id)?;

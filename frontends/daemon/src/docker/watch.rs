@@ -1,23 +1,28 @@
-//! Keeps names current by following Docker's events.
+//! Keeps names, health and failed starts current by following Docker's events.
 //!
 //! With socket activation, connecting to Docker's socket starts Docker. The watcher therefore connects only after
-//! Docker has called the plugin or while it has endpoints without a name, so that a stopped Docker stays stopped.
+//! Docker has called the plugin, if it was running when the daemon started, or while it has endpoints without a name,
+//! so that a stopped Docker stays stopped.
 
-use crate::docker::client::{self, Event};
+use crate::docker::client;
 use crate::docker::names::{DockerNames, Message};
+use crate::docker::objects::{ContainerSummary, Event, is_stopped};
 use engine::BoundContainer;
 use model::ErrorCode;
 use model::Runtime::Docker;
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Interval between searches for endpoints that Docker has abandoned.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The watcher thread, which stops when this value is dropped.
 pub(crate) struct Watcher {
@@ -28,12 +33,7 @@ pub(crate) struct Watcher {
 impl Watcher {
     pub(super) fn start(names: Arc<DockerNames>, messages: mpsc::Receiver<Message>) -> io::Result<Self> {
         let sender = names.watcher.clone();
-        let run = move || {
-            let should_connect = !names.engine.endpoints_of(Docker).is_empty();
-            let containers = VecDeque::new();
-            let (is_subscribed, should_list, warned) = (false, false, false);
-            Work { names, stream: None, is_subscribed, should_connect, should_list, containers, warned }.run(&messages);
-        };
+        let run = move || Work::new(names).run(&messages);
         Ok(Self { messages: sender, thread: Some(thread::Builder::new().name("docker-names".into()).spawn(run)?) })
     }
 }
@@ -58,23 +58,42 @@ struct Work {
     /// Whether all containers must be listed, because events may have been missed.
     should_list: bool,
     /// The IDs of the containers to inspect.
-    containers: VecDeque<String>,
+    containers: BTreeSet<String>,
+    /// When the last search for abandoned endpoints ran, and the endpoints that Docker did not list then.
+    swept: (Instant, BTreeSet<String>),
     /// Whether the current failure has been logged.
     warned: bool,
 }
 
 impl Work {
+    fn new(names: Arc<DockerNames>) -> Self {
+        // dockerd keeps `docker.pid` next to its socket while it runs.
+        let is_running = names.client.socket.with_extension("pid").exists();
+        let should_connect = !names.engine.endpoints_of(Docker).is_empty()
+            || !names.failed_starts.ids().is_empty()
+            || is_running && !names.engine.networks_of(Docker).is_empty();
+        Self {
+            names,
+            stream: None,
+            is_subscribed: false,
+            should_connect,
+            should_list: false,
+            containers: BTreeSet::new(),
+            swept: (Instant::now(), BTreeSet::new()),
+            warned: false,
+        }
+    }
+
     fn run(mut self, messages: &mpsc::Receiver<Message>) {
         let mut backoff = MIN_BACKOFF;
         loop {
             let first = match self.update() {
-                Ok(()) => {
-                    // An attempt to subscribe does not count as a success until Docker responds.
-                    if self.is_subscribed {
-                        (backoff, self.warned) = (MIN_BACKOFF, false);
-                    }
-                    messages.recv().ok()
+                Ok(()) if self.is_subscribed => {
+                    (backoff, self.warned) = (MIN_BACKOFF, false);
+                    messages.recv_timeout(SWEEP_INTERVAL).ok()
                 }
+                // An attempt to subscribe does not count as a success until Docker responds.
+                Ok(()) => messages.recv().ok(),
                 Err(error) => {
                     backoff = (backoff * 2).min(MAX_BACKOFF);
                     // A container that starts slowly causes a timeout, so the first failures are expected.
@@ -88,9 +107,10 @@ impl Work {
             for message in first.into_iter().chain(messages.try_iter()) {
                 match message {
                     Message::DockerActive => self.should_connect = self.stream.is_none(),
+                    Message::AttachFailed => (self.should_connect, self.should_list) = (self.stream.is_none(), true),
                     Message::Subscribed => (self.is_subscribed, self.should_list) = (true, true),
-                    Message::Event(event) => self.containers.extend(affected_container(event)),
-                    Message::Unsubscribed => (self.stream, self.is_subscribed) = (None, false),
+                    Message::Event(event) => self.handle_event(event),
+                    Message::Unsubscribed => self.forget_docker(),
                     Message::Stop => {
                         // This ends the thread that reads the events.
                         let _ = self.stream.map(|stream| stream.shutdown(Shutdown::Both));
@@ -108,7 +128,7 @@ impl Work {
             let is_unnamed = |bound: &BoundContainer| bound.container.id.is_none() || !bound.is_identified;
             let has_unnamed = || names.engine.endpoints_of(Docker).values().any(is_unnamed);
             if std::mem::take(&mut self.should_connect) {
-                self.subscribe()?;
+                self.subscribe().inspect_err(|_| self.forget_docker())?;
             } else if has_unnamed() {
                 // Wait before reconnecting, in case Docker closes every connection.
                 self.should_connect = true;
@@ -119,19 +139,69 @@ impl Work {
             return Ok(());
         }
         if self.should_list || names.client.is_stalled() {
-            let (listed, endpoints) = (names.client.containers(false)?, names.engine.endpoints_of(Docker));
-            let attached = listed.into_iter().filter(|container| {
-                container.network_settings.networks.values().any(|settings| endpoints.contains_key(&settings.endpoint))
-            });
-            self.containers.extend(attached.map(|container| container.id));
-            self.should_list = false;
+            self.list_containers()?;
         }
-        let networks = self.name_networks();
-        while let Some(id) = self.containers.pop_front() {
-            // A container that starts slowly must not hold up the others.
-            names.update_container(&id).inspect_err(|_| self.containers.push_back(id.clone()))?;
+        let mut result = self.name_networks();
+        // A container that starts slowly must not hold up the others.
+        self.containers.retain(|id| names.update_container(id).map_err(|error| result = Err(error)).is_err());
+        if self.swept.0.elapsed() >= SWEEP_INTERVAL {
+            self.remove_abandoned_endpoints();
         }
-        networks
+        result
+    }
+
+    /// Queues the containers that have an endpoint or may have failed to get one.
+    fn list_containers(&mut self) -> io::Result<()> {
+        let (listed, endpoints) = (self.names.client.containers(true)?, self.names.engine.endpoints_of(Docker));
+        let is_relevant = |container: &ContainerSummary| {
+            container.network_settings.networks.iter().any(|(network, settings)| {
+                let is_built_in = matches!(network.as_str(), "bridge" | "host" | "none");
+                endpoints.contains_key(&settings.endpoint) || is_stopped(&container.state) && !is_built_in
+            })
+        };
+        self.containers.extend(listed.into_iter().filter(is_relevant).map(|container| container.id));
+        self.containers.extend(self.names.failed_starts.ids());
+        self.should_list = false;
+        Ok(())
+    }
+
+    fn handle_event(&mut self, mut event: Event) {
+        let is_own_driver = event.actor.attributes.get("type").is_some_and(|driver| driver.starts_with("trunkline-"));
+        // Health events have the form `health_status: STATUS`.
+        match (event.object.as_str(), event.action.split(':').next().unwrap_or_default()) {
+            ("container", "rename" | "update" | "health_status") => _ = self.containers.insert(event.actor.id),
+            ("container", "start" | "destroy") => self.names.failed_starts.remove(&event.actor.id),
+            ("network", "connect") if is_own_driver => {
+                self.containers.extend(event.actor.attributes.remove("container"))
+            }
+            _ => {}
+        }
+    }
+
+    /// Forgets what only a running Docker can confirm. It starts its containers again when it returns.
+    fn forget_docker(&mut self) {
+        (self.stream, self.is_subscribed) = (None, false);
+        self.names.failed_starts.ids().iter().for_each(|id| self.names.failed_starts.remove(id));
+    }
+
+    /// Deletes the unused endpoints that Docker's network does not have, because Docker lost a response or crashed.
+    ///
+    /// Docker lists an endpoint only once it has processed the response, so it must be missing twice in a row.
+    fn remove_abandoned_endpoints(&mut self) {
+        let DockerNames { engine, client, .. } = &*self.names;
+        let is_unlisted = |(id, bound): &(String, BoundContainer)| {
+            let network = bound.pending_on.as_ref().and_then(|network| client.network(network).ok());
+            network.is_some_and(|network| network.containers.values().all(|listed| listed.endpoint != *id))
+        };
+        let unlisted: BTreeSet<String> =
+            engine.endpoints_of(Docker).into_iter().filter(is_unlisted).map(|(id, _)| id).collect();
+        for endpoint in unlisted.intersection(&self.swept.1) {
+            match engine.delete_endpoint(Docker, endpoint) {
+                Ok(()) => tracing::info!(endpoint, "removed an endpoint that Docker does not have"),
+                Err(error) => tracing::warn!(endpoint, %error, "failed to remove an abandoned endpoint; will retry"),
+            }
+        }
+        self.swept = (Instant::now(), unlisted);
     }
 
     /// Applies the names of new networks. A network that fails does not hold up the others.
@@ -156,27 +226,21 @@ impl Work {
     fn subscribe(&mut self) -> io::Result<()> {
         let stream = UnixStream::connect(&self.names.client.socket)?;
         let (reader, watcher) = (stream.try_clone()?, self.names.watcher.clone());
+        // This thread is not joined, so it must not keep the engine alive.
+        let is_subscribed = Arc::clone(&self.names.client.is_subscribed);
         thread::Builder::new().name("docker-events".into()).spawn(move || {
             match client::events(reader) {
                 Ok(events) => {
+                    is_subscribed.store(true, Ordering::Relaxed);
                     let mut messages = std::iter::once(Message::Subscribed).chain(events.map(Message::Event));
                     let _ = messages.try_for_each(|message| watcher.send(message));
                 }
                 Err(error) => tracing::debug!(%error, "failed to subscribe to Docker's events"),
             }
+            is_subscribed.store(false, Ordering::Relaxed);
             let _ = watcher.send(Message::Unsubscribed);
         })?;
         self.stream = Some(stream);
         Ok(())
-    }
-}
-
-/// Returns the ID of the container whose endpoints need new names after `event`.
-fn affected_container(mut event: Event) -> Option<String> {
-    let is_own_driver = event.actor.attributes.get("type").is_some_and(|driver| driver.starts_with("trunkline-"));
-    match (event.object.as_str(), event.action.as_str()) {
-        ("container", "rename") => Some(event.actor.id),
-        ("network", "connect") if is_own_driver => event.actor.attributes.remove("container"),
-        _ => None,
     }
 }

@@ -6,7 +6,7 @@ use model::cluster::{
     ClusterView, InitRequest, JoinRequest, JoinToken, LeaveRequest, Outcome, RecoverRequest, TokenRequest, TokenView,
 };
 use model::encryption::{EncryptionSettings, EncryptionView};
-use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, ExitReport, SandboxRequest};
+use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
 use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView, ParentView,
@@ -131,6 +131,11 @@ fn endpoints(api: &mut Builder) {
     api.operation("get", path::ENDPOINTS, "listEndpoints", "List endpoints")
         .public()
         .response::<Vec<EndpointView>>(200, "The endpoints of all networks.");
+    api.operation("patch", path::ENDPOINT, "updateEndpoint", "Mark a container on this host as ready or not ready")
+        .reference("container")
+        .body::<EndpointUpdate>()
+        .response::<Vec<EndpointView>>(200, "The container's endpoints.")
+        .error(403, NOT_OWNER);
     api.operation("post", path::CAPTURE, "capturePackets", "Capture the packets of a container or network")
         .description("The stream ends with an `end` message, or with an `ErrorBody` line if the capture fails.")
         .body::<capture::CaptureRequest>()

@@ -1,0 +1,94 @@
+//! Remembers the containers that stay stopped because they could not be attached.
+//!
+//! Docker and Podman try to start a container only once at boot, and nobody sees the error. A container that has never
+//! run is not recorded, because whoever created it got the error, and no runtime starts it at boot.
+//!
+//! The records are files in the runtime directory, so they survive a restart of the daemon and need no disk space.
+
+use crate::podman::LastRun;
+use crate::schema;
+use model::view::Finding;
+use model::{Container, FindingCode, Name, Runtime, split_hint};
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The failed starts of one runtime's containers on this host.
+#[derive(Debug)]
+pub struct FailedStarts {
+    runtime: Runtime,
+    directory: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FailedStart {
+    id: Name,
+    name: Name,
+    cause: String,
+    /// Set for Podman, which does not report that a container was started or removed.
+    last_run: Option<LastRun>,
+}
+
+impl FailedStarts {
+    /// Opens the records in the engine's runtime directory.
+    pub fn new(run_dir: &Path, runtime: Runtime) -> Self {
+        Self { runtime, directory: run_dir.join("failed-starts").join(runtime.to_string()) }
+    }
+
+    /// Records that `container` failed to start with `error`. Ignores a container without an ID.
+    pub fn insert(&self, container: &Container, error: &str) {
+        self.write(container, error, None);
+    }
+
+    /// Records a failed attach of a Podman container to `namespace`, if it was a start that was not the first.
+    pub(crate) fn insert_for_podman(&self, container: &Container, namespace: &Path, error: &str) {
+        if let Some(last_run) = container.id.as_ref().and_then(|id| LastRun::before(id, namespace)) {
+            self.write(container, error, Some(last_run));
+        }
+    }
+
+    /// Forgets the container with the full ID `id`.
+    pub fn remove(&self, id: &str) {
+        if let Some(id) = Container::field(id) {
+            // Most containers have no record.
+            let _ = fs::remove_file(self.directory.join(id.as_str()));
+        }
+    }
+
+    /// Returns the IDs of the recorded containers.
+    pub fn ids(&self) -> Vec<String> {
+        self.records().map(|record| record.id.to_string()).collect()
+    }
+
+    /// Reports the containers that are still stopped.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let finding = |FailedStart { name, cause, .. }| {
+            let (runtime, product) = (self.runtime, self.runtime.product_name());
+            let message = format!(
+                "{product} could not start the container and will not try again: {cause}; hint: once the cause is \
+                 gone, run `{runtime} start {name}`"
+            );
+            Finding::new(FindingCode::ContainerStartFailed, "container", name, message)
+        };
+        let is_current = |record: &FailedStart| record.last_run.as_ref().is_none_or(LastRun::is_latest);
+        let mut found: Vec<Finding> = self.records().filter(is_current).map(finding).collect();
+        found.sort_by(|a, b| a.name.cmp(&b.name));
+        found
+    }
+
+    fn records(&self) -> impl Iterator<Item = FailedStart> {
+        let files = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        files.filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok())
+    }
+
+    fn write(&self, container: &Container, error: &str, last_run: Option<LastRun>) {
+        let Some(id) = container.id.clone() else { return };
+        let (path, name) = (self.directory.join(id.as_str()), container.name.clone().unwrap_or_else(|| id.clone()));
+        // The error's hint may be outdated by the time it is read. Another attempt gives a current one.
+        let cause = split_hint(error).0.replace(char::is_control, " ");
+        let record = schema::json(&FailedStart { id, name, cause, last_run });
+        if let Err(error) = fs::create_dir_all(&self.directory).and_then(|()| fs::write(path, record)) {
+            tracing::warn!(%error, "failed to record that a container could not start");
+        }
+    }
+}

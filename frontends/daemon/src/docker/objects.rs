@@ -1,0 +1,186 @@
+//! The fields that the daemon reads from the objects of the Docker Engine API.
+
+use serde::{Deserialize, Deserializer};
+use std::collections::BTreeMap;
+
+/// Deserializes `null`, which Go writes for an empty map or list, as the default value.
+fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
+}
+
+/// A container in a listing. Docker serves listings from a snapshot, without locking containers.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ContainerSummary {
+    pub(super) id: String,
+    #[serde(deserialize_with = "or_empty")]
+    names: Vec<String>,
+    pub(super) state: String,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) network_settings: NetworkSettings,
+}
+
+impl ContainerSummary {
+    /// Returns the container's own name. Legacy links add names of the form `/PARENT/ALIAS`.
+    pub(super) fn name(&self) -> Option<&str> {
+        self.names.iter().map(|name| name.trim_start_matches('/')).find(|name| !name.contains('/'))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ContainerDetails {
+    pub(super) id: String,
+    pub(super) name: String,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) config: ContainerConfig,
+    #[serde(deserialize_with = "or_empty")]
+    host_config: HostConfig,
+    #[serde(deserialize_with = "or_empty")]
+    state: ContainerState,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) network_settings: NetworkSettings,
+}
+
+impl ContainerDetails {
+    /// Returns whether the container's health check passes, or `None` if it has none.
+    pub(super) fn is_healthy(&self) -> Option<bool> {
+        match self.state.health.status.as_str() {
+            "healthy" => Some(true),
+            "starting" | "unhealthy" => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Returns the error of the last start, if Docker should keep the container running but could not attach it.
+    pub(super) fn attach_error(&self) -> Option<&str> {
+        let ContainerState { status, error, .. } = &self.state;
+        let should_run = !matches!(self.host_config.restart_policy.name.as_str(), "" | "no");
+        let has_code = model::ErrorCode::ALL.iter().any(|code| error.contains(&format!(" [{code}]")));
+        // Docker could not reach the plugin, or could not move its interface.
+        let fragments = ["plugin \"trunkline", "plugins/trunkline", "driver trunkline", "add interface tl"];
+        let is_ours = has_code || fragments.iter().any(|fragment| error.contains(fragment));
+        (should_run && is_stopped(status) && is_ours).then_some(error.as_str())
+    }
+}
+
+/// Returns whether a container in `state` has run before, and is not running now.
+pub(super) fn is_stopped(state: &str) -> bool {
+    matches!(state, "exited" | "restarting")
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ContainerState {
+    status: String,
+    /// Why the last start failed. Docker clears it when the container starts.
+    error: String,
+    #[serde(deserialize_with = "or_empty")]
+    health: Health,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Health {
+    status: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct HostConfig {
+    #[serde(deserialize_with = "or_empty")]
+    restart_policy: RestartPolicy,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct RestartPolicy {
+    name: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ContainerConfig {
+    pub(super) hostname: String,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct NetworkSettings {
+    /// Keyed by the network's name or, until the container first starts, by whatever the user specified.
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) networks: BTreeMap<String, EndpointSettings>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct EndpointSettings {
+    #[serde(rename = "EndpointID")]
+    pub(super) endpoint: String,
+    #[serde(rename = "Aliases", deserialize_with = "or_empty")]
+    pub(super) aliases: Vec<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct NetworkDetails {
+    pub(super) name: String,
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) containers: BTreeMap<String, NetworkEndpoint>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct NetworkEndpoint {
+    /// The container's name.
+    #[serde(rename = "Name")]
+    pub(super) name: String,
+    #[serde(rename = "EndpointID")]
+    pub(super) endpoint: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Event {
+    #[serde(rename = "Type")]
+    pub(super) object: String,
+    pub(super) action: String,
+    pub(super) actor: Actor,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Actor {
+    #[serde(rename = "ID")]
+    pub(super) id: String,
+    #[serde(rename = "Attributes", deserialize_with = "or_empty")]
+    pub(super) attributes: BTreeMap<String, String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_failed_attaches_of_containers_that_should_run_are_errors() {
+        let ours = "failed to create endpoint web on network lan: remote: no DHCP offer received [dhcp_no_lease]";
+        for (status, policy, error, expected) in [
+            ("exited", "always", ours, true),
+            ("exited", "unless-stopped", "plugin \"trunkline-macvlan\" not found", true),
+            ("exited", "no", ours, false),
+            ("created", "always", ours, false),
+            ("exited", "always", "", false),
+            ("exited", "always", "error mounting /srv/trunkline: no such file or directory", false),
+        ] {
+            let state = json!({ "Status": status, "Error": error, "Health": null });
+            let details = json!({ "State": state, "HostConfig": { "RestartPolicy": { "Name": policy } } });
+            let details: ContainerDetails = serde_json::from_value(details).unwrap();
+            assert_eq!(details.attach_error().is_some(), expected, "{status} {policy} {error}");
+        }
+    }
+}
