@@ -34,6 +34,7 @@ use crate::ops::docker::pool::{
 use crate::ops::docker::release::unbind_network;
 use crate::ops::endpoint::detach::disconnect_for;
 use crate::ops::endpoint::readiness::set_ready;
+use crate::ops::endpoint::retained::release_removed;
 use crate::ops::export::export;
 use crate::ops::local_view::LocalView;
 use crate::ops::metrics::{Gauges, gauges};
@@ -360,6 +361,11 @@ impl Engine {
     /// cannot be removed.
     pub fn remove_sandbox(&self, caller: Caller, reference: &str) -> Result<SandboxView, Error> {
         remove_sandbox(&self.cx, &self.managers, caller, reference)
+    }
+
+    /// Releases the addresses that this host has kept for a stopped container, because its runtime has removed it.
+    pub fn container_removed(&self, id: &str) {
+        release_removed(&self.cx, &|endpoint| endpoint.container.id.as_ref().is_some_and(|own| own.as_str() == id));
     }
 
     /// Returns the containers of a runtime's endpoints on this host, by the runtime's endpoint ID.

@@ -24,7 +24,7 @@ use crate::ops::reconcile::watch::watch_kernel;
 use crate::records::Records;
 use crate::records::cluster::epoch::EpochState;
 use crate::records::cluster::reachability::Reachability;
-use crate::records::cluster::{ClusterRecords, clone_detection, epoch_guard};
+use crate::records::cluster::{ClusterRecords, clone_detection, epoch_guard, retention_guard};
 use crate::records::local::LocalRecords;
 use crate::registry::Registry;
 use crate::registry::watch_scope::Subscription;
@@ -102,8 +102,9 @@ pub(crate) fn wire(
     }
     let epoch = Arc::new(EpochState::load(&*local).map_err(Error::store("read", "the store's epoch"))?);
     let cluster = config.shared.clone().map(|shared| {
+        let shared = epoch_guard::wrap(shared, &epoch, &this_host.id);
         Arc::new(ClusterRecords {
-            store: guard::wrap(epoch_guard::wrap(shared, &epoch, &this_host.id)),
+            store: guard::wrap(retention_guard::wrap(shared, &registry, &this_host.id)),
             kernel: Arc::clone(&kernel),
             local: Arc::clone(&local),
             registry: Arc::clone(&registry),
@@ -113,6 +114,7 @@ pub(crate) fn wire(
             signal: Arc::clone(&threads.signal),
             reachability: Reachability::new(),
             epoch,
+            retention_lock: Mutex::default(),
             subscriptions,
         })
     });

@@ -1,7 +1,9 @@
-//! Access to the system clock and random number generator.
+//! Access to the system clock, the random number generator and the state of the service manager.
 
 use crate::Error;
 use model::Timestamp;
+use std::path::Path;
+use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch.
@@ -16,4 +18,11 @@ pub(crate) fn entropy<const N: usize>() -> Result<[u8; N], Error> {
     getrandom::fill(&mut bytes)
         .map_err(|e| Error::Internal(format!("failed to get random bytes from the kernel: {e}")))?;
     Ok(bytes)
+}
+
+/// Returns whether the machine is neither booting nor shutting down. Without systemd, it is assumed to be running.
+pub(crate) fn is_fully_running() -> bool {
+    let state = || Command::new("systemctl").arg("is-system-running").output();
+    !Path::new("/run/systemd/system").exists()
+        || state().is_ok_and(|output| matches!(output.stdout.trim_ascii(), b"running" | b"degraded"))
 }

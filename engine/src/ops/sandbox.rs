@@ -12,6 +12,7 @@ use crate::ops::attach::pipeline::attach;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::endpoint_has_link;
 use crate::ops::endpoint::permission::{authorize_target, check_sandbox_owner};
+use crate::ops::endpoint::retained::release_removed;
 use crate::ops::endpoint::target::{locate, locate_process, locate_registered};
 use crate::ops::view::objects::get_sandbox;
 use crate::registry::phase::Phase;
@@ -31,6 +32,7 @@ pub(super) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sand
         let _guard = cx.locks.endpoint(&id);
         detach(cx, managers, &id)?;
     }
+    release_removed(cx, &|endpoint| endpoint.attachment.sandbox.as_ref() == Some(&sandbox.id));
     commit_to(&*cx.local, "remove sandbox", &sandbox.name, schema::delete_sandbox(sandbox))?;
     let mut registry = cx.registry.lock();
     registry.sandboxes.remove(&sandbox.id);

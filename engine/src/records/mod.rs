@@ -22,6 +22,7 @@ use crate::{Error, schema};
 use model::view::{StoreEpoch, StoreState};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId, ProvisionedLink, Timestamp, Vni};
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::time::Instant;
 use store::{Commit, Entry, Pending, Store, Txn};
 
@@ -145,6 +146,20 @@ pub(crate) trait Records: Send + Sync {
         removal: EndpointRemoval<'_>,
         unlink: &dyn Fn() -> Result<(), Error>,
     ) -> Result<(), Error>;
+
+    /// Makes the addresses of stopped containers available for an allocation on `network`: this host's during an
+    /// outage, and otherwise those of `wanted` that other hosts retain. Fails if such a host does not respond.
+    fn prepare_allocation(&self, _network: &Network, _wanted: &[IpAddr]) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Frees up to `count` addresses per subnet that other hosts retain. Returns `false` if there are none.
+    fn recall_oldest(&self, _network: &Network, _count: usize) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    /// Releases the addresses that this host retains for the removed endpoints that `filter` selects.
+    fn release_retained(&self, _filter: &dyn Fn(&Endpoint) -> bool) {}
 
     /// Saves `entry` and updates its copy in the registry.
     fn update_outbox(&self, entry: &OutboxEntry) -> Result<(), Error>;

@@ -18,6 +18,7 @@ use crate::registry::watch_scope::Listed;
 use crate::registry::{Registry, network_record, reserved_addresses};
 use crate::schema;
 use crate::schema::keys::{endpoint_id, log_invalid_record, network_id};
+use crate::schema::retained::RetainedClaim;
 use crate::schema::sticky::PREVIOUS_ASSIGNMENTS;
 use crate::schema::{host_addresses, sticky, validate};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId};
@@ -74,7 +75,8 @@ pub(crate) fn adopt(registry: &mut Registry, local_host: &HostId, listed: &Liste
     let hosts = registry.hosts.values().filter(|h| h.missing_since.is_none()).map(|h| schema::host_key(&h.host.id));
     let hosts = hosts.chain(registry.hosts.keys().map(schema::known_key));
 
-    let known = gone_networks.chain(endpoints).chain(claims).chain(hosts);
+    let retained = registry.retained.values().flat_map(|container| container.claims.iter().cloned());
+    let known = gone_networks.chain(endpoints).chain(claims).chain(retained).chain(hosts);
     let known = known.filter(|key| parts.covers(key)).chain(remote_keys);
     let gone = known.filter(|key| !present.contains(key.as_str()));
     let gone = gone.map(|key| Event { key, kind: EventKind::Delete, revision }).collect::<Vec<_>>();
@@ -113,6 +115,12 @@ pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Even
     for event in gone(schema::ENDPOINTS) {
         endpoint_deleted(registry, event, &mut changes);
     }
+    for event in last.values().filter(|event| event.key.starts_with(schema::CLAIMS)) {
+        let value = if let EventKind::Put(value) = &event.kind { Some(value.as_slice()) } else { None };
+        if !registry.retained.agrees_with(local_host, &event.key, value) {
+            registry.retained.doubt(event.key.clone());
+        }
+    }
     for event in gone(schema::CLAIMS) {
         claim_deleted(registry, event, &mut changes);
     }
@@ -130,7 +138,10 @@ pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Even
         network_put(registry, event, value, &mut changes);
     }
     for (event, value) in put(schema::CLAIMS) {
-        claim_put(registry, event, value);
+        match RetainedClaim::read(value).filter(|retained| retained.host == *local_host) {
+            Some(_) => own_claim_retained(registry, event),
+            None => claim_put(registry, event, value),
+        }
     }
     // Load hosts before endpoints, because traffic for an endpoint is sent to its host's address.
     for (event, value) in put(schema::KNOWN_HOSTS) {
@@ -308,6 +319,16 @@ fn network_deleted(registry: &mut Registry, key: &str, changes: &mut SyncActions
     // Ignore the event if this host is removing the network or has already removed it.
     if let Some(network) = registry.networks.get(&id).filter(|_| registry.networks.is_ready(&id)).cloned() {
         changes.removed.push(network);
+    }
+}
+
+/// Frees an address that this host retains, in case the cached snapshot showed an earlier state of its claim.
+fn own_claim_retained(registry: &mut Registry, event: &Event) {
+    registry.addresses.remove_remote_claim(&event.key);
+    if registry.addresses.reserved().get(&event.key).is_some_and(|reserved| reserved.revision < event.revision)
+        && let Some(reserved) = registry.addresses.unreserve(&event.key)
+    {
+        registry.release_claim(&reserved.network, reserved.address, reserved.fixed);
     }
 }
 

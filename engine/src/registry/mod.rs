@@ -31,6 +31,7 @@ pub(crate) mod quarantine;
 mod remote;
 pub(crate) mod request;
 pub(crate) mod reserved_addresses;
+pub(crate) mod retained;
 pub(crate) mod reuse;
 pub(crate) mod runtime_networks;
 pub(crate) mod runtimes;
@@ -57,6 +58,7 @@ use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::quarantine::Quarantine;
 use crate::registry::remote::RemoteEndpoints;
 use crate::registry::reserved_addresses::ReservedAddress;
+use crate::registry::retained::Retained;
 use crate::registry::runtimes::RuntimeObjects;
 use crate::registry::sandboxes::Sandboxes;
 use crate::registry::sweep::SweepSchedule;
@@ -64,7 +66,9 @@ use crate::registry::sync::SyncState;
 use crate::this_host::ThisHost;
 use crate::{Error, ObjectKind, reference, schema};
 use ipam::Family;
-use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, ProvisionedLink, Sandbox, Timestamp, Vni};
+use model::{
+    Endpoint, EndpointId, Host, HostId, LinkName, Network, NetworkId, ProvisionedLink, Sandbox, Timestamp, Vni,
+};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -91,6 +95,9 @@ pub(crate) struct Registry {
     pub(crate) sandboxes: Sandboxes,
     /// Endpoint changes that have not been written to the shared store yet.
     pub(crate) outbox: Outbox,
+    pub(crate) retained: Retained,
+    /// Another running host that has replaced this one's registration, because it has the same ID.
+    pub(crate) twin: Option<Host>,
     pub(crate) sync: SyncState,
     pub(crate) sweeps: SweepSchedule,
     pub(crate) runtimes: RuntimeObjects,

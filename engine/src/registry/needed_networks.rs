@@ -16,6 +16,7 @@ pub(crate) fn is_always_needed(network: &Network, local_host: &HostId) -> bool {
 pub(crate) fn needed_networks(registry: &Registry) -> BTreeSet<NetworkId> {
     let endpoints = registry.endpoints.values().chain(registry.sync.local_copies().values()).map(|e| &e.network);
     let queued = registry.outbox.values().map(|entry| &entry.departed.network);
+    let queued = queued.chain(registry.retained.values().map(|container| &container.endpoint.network));
     let reserved = registry.addresses.reserved().values().map(|claim| &claim.network);
     let local_host = registry.this_host.as_ref().map(|(local_host, _)| local_host);
     let permanent = registry

@@ -26,13 +26,16 @@ pub(crate) struct OutboxEntry {
     /// The departed endpoint's addresses that a runtime has reserved for a future endpoint.
     #[serde(rename = "lent", default, skip_serializing_if = "Option::is_none")]
     pub(crate) reservation: Option<OfflineReservation>,
+    /// When the container stopped, if that was before the outage and its addresses were retained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stopped: Option<Timestamp>,
 }
 
 impl OutboxEntry {
     /// Creates an entry that removes `departed` and has no successor.
     pub(crate) fn new(network: &Network, departed: &Endpoint, claim_confirmed: bool) -> Self {
         let (network, departed) = (network.clone(), departed.clone());
-        Self { network, departed, successor: None, claim_confirmed, sent: Vec::new(), reservation: None }
+        Self { network, departed, successor: None, claim_confirmed, sent: Vec::new(), reservation: None, stopped: None }
     }
 
     /// Returns the entry to persist before sending, which stays valid whether or not the commit succeeds.
@@ -46,6 +49,13 @@ impl OutboxEntry {
             None => entry.claim_confirmed = false,
         }
         entry
+    }
+
+    /// Returns a key that sorts vacant entries for a container, best first. The containers that stopped last are the
+    /// most likely to start again, so their entries come first for a possible owner, and last for any other container.
+    pub(crate) fn rank(&self, may_be_owner: bool) -> (bool, u64) {
+        let stopped = self.stopped.map_or(u64::MAX, |stopped| stopped.0);
+        (!may_be_owner, if may_be_owner { u64::MAX - stopped } else { stopped })
     }
 
     pub(crate) fn is_successor(&self, id: &EndpointId) -> bool {

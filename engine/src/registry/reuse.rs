@@ -5,7 +5,7 @@ use crate::registry::Registry;
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::request::EndpointRequest;
 use crate::schema::sticky::Holder;
-use model::{EndpointId, EndpointInterface, Network};
+use model::{EndpointId, EndpointInterface, Network, Runtime};
 use std::net::IpAddr;
 
 /// Returns the departed endpoints whose addresses satisfy `request`.
@@ -26,7 +26,8 @@ fn reusable(registry: &Registry, network: &Network, request: &EndpointRequest) -
             && satisfies(iface, network, request)
     };
     let mut fitting: Vec<&OutboxEntry> = registry.outbox.values().filter(fits).collect();
-    fitting.sort_by_key(|entry| !is_same(entry));
+    let is_unidentified = holder.runtime == Some(Runtime::Docker) && request.candidates.is_empty();
+    fitting.sort_by_key(|entry| entry.rank(is_unidentified || is_same(entry)));
     fitting.into_iter().map(|entry| entry.departed.id.clone()).collect()
 }
 

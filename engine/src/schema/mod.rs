@@ -12,7 +12,7 @@
 //! - `removed-host/<hid>/` marks a host as evicted until that host has processed the eviction.
 //! - `epoch/`, `last-write/` and `host-epoch/<hid>/` identify the store and reveal a restore. See [`epoch`].
 //!
-//! Keys in each host's local store include `parent/<link>/`, `sandbox/<id>/`, `outbox/` and `view/`.
+//! Keys in each host's local store include `parent/<link>/`, `sandbox/<id>/`, `outbox/`, `retained/` and `view/`.
 
 pub(crate) mod access;
 pub(crate) mod epoch;
@@ -21,6 +21,7 @@ pub(crate) mod host_addresses;
 pub(crate) mod keys;
 pub(crate) mod network;
 pub(crate) mod origin;
+pub(crate) mod retained;
 pub(crate) mod rewrite;
 pub(crate) mod sticky;
 #[cfg(test)]

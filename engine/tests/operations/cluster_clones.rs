@@ -1,7 +1,7 @@
 //! Tests that a host takes a new identity only if another running host has the same one.
 
-use crate::fixture::cluster::{Cluster, TestHost};
-use model::{ErrorCode, HostId};
+use crate::fixture::cluster::{Cluster, Condition, TestHost};
+use model::{ErrorCode, FindingCode, HostId};
 use store::Txn;
 use testkit::until;
 
@@ -67,7 +67,28 @@ fn original_keeps_its_state_if_the_clone_started_first() {
     clone.start();
     until("the original refuses to start", || {
         original.stop();
+        let registration = || cluster.server.store().get(&format!("host/{before}/")).unwrap();
+        until!(registration().is_some_and(|entry| String::from_utf8_lossy(&entry.value).contains(&clone.name)));
         original.try_start().is_err_and(|error| error.code() == ErrorCode::HostConflict)
     });
     assert_eq!(id(original), before);
+}
+
+#[test]
+fn clone_that_started_without_the_store_is_reported() {
+    let cluster = Cluster::new(2);
+    let [original, clone] = &cluster.hosts[..] else { unreachable!() };
+    copy_disk(original, clone);
+    clone.connection.set(Condition::Disconnected);
+    clone.start();
+    clone.reconnect_store();
+    let reports =
+        |host: &TestHost| host.engine().check().unwrap().iter().any(|f| f.code == FindingCode::DuplicateHostId);
+    until!(reports(original) || reports(clone));
+    until("the clone takes a new ID, as the hint says", || {
+        clone.power_off();
+        clone.start();
+        id(clone) != id(original)
+    });
+    until!(!reports(original) && !reports(clone));
 }

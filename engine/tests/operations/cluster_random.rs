@@ -1,10 +1,13 @@
-//! Runs random operations on three hosts with intermittent store outages. Afterward, every host's peer tables must
-//! match the store, and no address may have two owners.
+//! Runs random operations on three hosts with intermittent store outages and power cuts. No address may ever be in use
+//! twice. Afterward, every host's peer tables must match the store.
 
 use crate::fixture::cluster::{Cluster, Condition, TestHost};
-use model::EndpointId;
+use ipnet::IpNet;
 use model::request::EndpointSpec;
+use model::view::EndpointView;
+use model::{EndpointId, Owner, Runtime};
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 use testkit::until;
 
@@ -23,8 +26,30 @@ impl Random {
 /// The endpoints that should still be attached, keyed by network and sandbox.
 type Running = BTreeMap<(&'static str, String), EndpointId>;
 
-/// Performs one random action on `host`. Errors are ignored, because only the final state is checked.
-fn step(host: &TestHost, random: &mut Random, running: &mut Running) {
+/// The endpoint that uses each address, on any host.
+#[derive(Default)]
+struct InUse(Mutex<BTreeMap<IpNet, EndpointId>>);
+
+impl InUse {
+    fn add(&self, endpoint: &EndpointView) {
+        for address in &endpoint.addresses {
+            let other = self.0.lock().unwrap().insert(*address, endpoint.id.clone());
+            assert_eq!(other, None, "{address} is in use twice");
+        }
+    }
+
+    /// Forgets the `running` endpoints that are about to stop, because another host may get their addresses at once.
+    fn stop(&self, running: &mut Running, is_stopping: impl Fn(&str, &str) -> bool) {
+        running.retain(|(network, sandbox), id| {
+            let stops = is_stopping(network, sandbox);
+            self.0.lock().unwrap().retain(|_, user| !stops || user != id);
+            !stops
+        });
+    }
+}
+
+/// Performs one random action on `host`. Errors are ignored, because outages and full pools cause them.
+fn step(host: &TestHost, random: &mut Random, running: &mut Running, in_use: &InUse) {
     let sandbox = format!("s{}", random.below(6));
     let network = ["n", "m"][random.below(2) as usize];
     match random.below(20) {
@@ -33,24 +58,27 @@ fn step(host: &TestHost, random: &mut Random, running: &mut Running) {
             let ip = (choice == 8).then(|| format!("10.{subnet}.0.{}", 2 + random.below(8)));
             // Draw from a small set of names so that re-created containers reuse them.
             let name = if choice < 5 { format!("{}-e{}", host.name, random.below(5)) } else { String::new() };
-            if let Ok(endpoint) =
-                host.attach_as(network, &sandbox, EndpointSpec { ip, name, ..EndpointSpec::default() })
-            {
+            // The addresses of a runtime's container are retained when it stops.
+            let owner = Owner { engine: Runtime::Podman, container: name.clone(), ifname: "eth0".into() };
+            let owner = (choice < 3).then_some(owner);
+            let is_free = !running.contains_key(&(network, sandbox.clone()));
+            let request = EndpointSpec { ip, name, owner, ..EndpointSpec::default() };
+            if is_free && let Ok(endpoint) = host.attach_as(network, &sandbox, request) {
+                in_use.add(&endpoint);
                 running.insert((network, sandbox), endpoint.id);
             }
         }
         9..=14 => {
+            in_use.stop(running, |on, name| on == network && name == sandbox);
             let _ = host.detach(network, &sandbox);
-            running.remove(&(network, sandbox));
         }
         15 => host.connection.set(Condition::Disconnected),
         16 => host.connection.lose_next_response(random.below(2) == 0),
         17 => host.connection.set(Condition::Slow(Duration::from_millis(3))),
         18 => host.connection.set(Condition::Healthy),
         _ => {
-            let id = host.kernel_namespace(&sandbox);
-            id.iter().for_each(|id| host.kernel.destroy_namespace(id));
-            running.retain(|(_, name), _| *name != sandbox);
+            in_use.stop(running, |_, name| name == sandbox);
+            host.kernel_namespace(&sandbox).iter().for_each(|id| host.kernel.destroy_namespace(id));
         }
     }
 }
@@ -61,14 +89,20 @@ fn run(seed: u64) {
     let cluster = Cluster::new(3);
     cluster.overlay("n", &["10.9.0.0/28"], &[]);
     cluster.overlay("m", &["10.10.0.0/24", "fd00:10::/64"], &[]);
+    let in_use = &InUse::default();
     let running: Vec<Running> = std::thread::scope(|scope| {
         let one = |(n, host): (usize, _)| {
             scope.spawn(move || {
                 let (host, mut running): (&TestHost, _) = (host, Running::new());
                 let mut random = Random(seed * 31 + n as u64);
                 for round in 0..60 {
-                    step(host, &mut random, &mut running);
-                    if round % 20 == 19 {
+                    step(host, &mut random, &mut running, in_use);
+                    if round == 29 {
+                        in_use.stop(&mut running, |_, _| true);
+                        host.power_off();
+                        host.connection.set(Condition::Disconnected);
+                        host.start();
+                    } else if round % 20 == 19 {
                         host.restart();
                     }
                 }

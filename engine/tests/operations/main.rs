@@ -7,6 +7,7 @@ mod fixture;
 
 mod address_spaces;
 mod cluster;
+mod cluster_boot;
 mod cluster_clones;
 mod cluster_cost;
 mod cluster_data_loss;

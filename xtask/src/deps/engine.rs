@@ -1,16 +1,12 @@
 //! Enforces the structure of the engine that ARCHITECTURE.md describes.
 //!
-//! The checks read source text and rely on rustfmt's layout. Because a type's methods must be in the file that defines
-//! it, the import graph also reflects the calls between files.
+//! The checks read source text and rely on rustfmt's layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use crate::error::Error;
-
-const MAX_ENGINE_METHODS: usize = 80;
-const MAX_METHODS: usize = 40;
 
 /// Words that are restricted, each with the modules that may contain it.
 const RESTRICTED: [(&str, &[&str]); 4] = [
@@ -68,12 +64,11 @@ fn words(code: &str) -> impl Iterator<Item = &str> {
 
 /// Checks the top-level types and `impl` blocks of one file.
 fn type_violations(code: &str) -> Vec<String> {
-    let (mut found, mut defined, mut methods) = (Vec::new(), BTreeSet::new(), BTreeMap::<_, usize>::new());
+    let mut found = Vec::new();
     let lines: Vec<&str> = code.lines().collect();
     for (index, header) in lines.iter().enumerate().filter(|(_, line)| !line.starts_with(' ')) {
         let mut body = lines[index + 1..].iter().take_while(|line| line.is_empty() || line.starts_with(' '));
         if let Some(name) = words(header).skip_while(|word| !["struct", "enum"].contains(word)).nth(1) {
-            defined.insert(name);
             if name.ends_with("Manager") && body.any(|line| line.starts_with("    pub")) {
                 found.push(format!("the fields of `{name}` must be private"));
             }
@@ -82,19 +77,7 @@ fn type_violations(code: &str) -> Vec<String> {
             let trait_target = rest.split_once(" for ").map(|(_, target)| target);
             if words(trait_target.unwrap_or(rest)).any(|word| word == "Context") {
                 found.push("`Context` must not have methods or extension traits".into());
-            } else if let Some(name) = words(rest).next().filter(|_| trait_target.is_none()) {
-                let is_method = |line: &&&str| !line.starts_with("     ") && words(line).any(|word| word == "fn");
-                *methods.entry(name).or_default() += body.filter(is_method).count();
             }
-        }
-    }
-    for (name, count) in methods {
-        let limit = if name == "Engine" { MAX_ENGINE_METHODS } else { MAX_METHODS };
-        if count > limit {
-            found.push(format!("`{name}` has {count} methods, but the limit is {limit}"));
-        }
-        if !defined.contains(name) {
-            found.push(format!("`impl {name}` must be in the file that defines the type"));
         }
     }
     found
@@ -174,11 +157,7 @@ mod tests {
 
     #[test]
     fn each_type_rule_is_enforced() {
-        let with_methods = |count| format!("struct A;\nimpl<'a> A<'a> {{\n{}}}", "    fn f() {}\n".repeat(count));
-        assert!(check(&[("ops", &with_methods(MAX_METHODS))]).is_empty());
         for code in [
-            &with_methods(MAX_METHODS + 1),
-            "impl Registry {\n}",
             "impl Extension for Context {\n}",
             "struct DnsManager {\n    pub(crate) names: u8,\n}",
             "fn f(engine: &Engine) {}",

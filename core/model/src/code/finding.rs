@@ -178,6 +178,9 @@ codes! {
         HostNotResynced = "host_not_resynced",
             "A host has not rewritten its records since the shared store was restored.",
             "Connect its daemon to the store. If the host is permanently gone, run `trunkline host rm`.";
+        DuplicateHostId = "duplicate_host_id",
+            "Another running host has this host's ID, because it was cloned and started during a store outage.",
+            "Reboot the clone while the original is running.";
         DuplicateHostName = "duplicate_host_name",
             "Several running hosts have the same name, so gossip cannot tell them apart.",
             "Give each host a unique `host_name` and restart its daemon.";

@@ -6,7 +6,6 @@ use crate::events::EventKind;
 use crate::failed_starts::FailedStarts;
 use crate::locks::Lock;
 use crate::managers::dhcp::acquire::{release_unused_lease, schedule_renewal};
-use crate::managers::probe::addresses::free_abandoned;
 use crate::managers::set::Managers;
 use crate::ops::attach::commit::{commit_reservation, roll_back, roll_back_handoff};
 use crate::ops::attach::prepare::{acquire_addresses, prepare};
@@ -15,6 +14,7 @@ use crate::ops::attach::retry::{AttachFailure, Retry, classify_failure};
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::outbox::{OutageRetry, flush_network_outbox};
 use crate::ops::endpoint::permission::authorize_target;
+use crate::ops::endpoint::retained::FullPool;
 use crate::ops::endpoint::sticky::await_replaced_replica;
 use crate::ops::endpoint::target::locate;
 use crate::ops::network::define::{ensure_network, labeled};
@@ -92,7 +92,7 @@ pub(crate) fn attach(
 ) -> Result<EndpointView, Error> {
     await_replaced_replica(cx, network, &workload.request);
     let (mut priority, mut retries) = (0, 0);
-    let (mut first_conflict, mut outage) = (None, OutageRetry::start());
+    let (mut first_conflict, mut outage, mut pool) = (None, OutageRetry::start(), FullPool::default());
     loop {
         let AttachFailure { error, retry } = match try_attach(cx, managers, network, workload, priority) {
             Ok(view) => return Ok(view),
@@ -113,7 +113,7 @@ pub(crate) fn attach(
                 flush_network_outbox(cx, managers, &id);
                 continue;
             }
-            _ if retries == 0 && error.is_network_full() => free_abandoned(&managers.probe, cx, network),
+            _ if error.is_network_full() => pool.make_room(cx, managers, network, error)?,
             _ => {
                 let name = cx.registry.lock().network(network).map(|network| network.name.to_string());
                 return Err(cx.records.map_store_error(name.as_deref().unwrap_or(network), error));

@@ -15,6 +15,7 @@ use crate::ops::endpoint::failover::release_failed_holders;
 use crate::ops::endpoint::links::endpoint_has_link;
 use crate::ops::endpoint::offline_ipam::reusable_mac;
 use crate::ops::endpoint::outbox::drain_outbox;
+use crate::ops::endpoint::retained::recall_previous_addresses;
 use crate::ops::endpoint::sticky::{probe_sticky_addresses, restore_dhcp_identity};
 use crate::ops::network::default_parent::with_local_parent;
 use crate::ops::network::first_use::prepare_network;
@@ -128,6 +129,8 @@ pub(super) fn prepare(
         siblings.iter().try_for_each(|network| cx.records.watch_network(network))?;
     }
     release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
+    cx.records.prepare_allocation(&network, &workload.addresses())?;
+    recall_previous_addresses(cx, &network, &workload.request);
     reject_unrecorded_addresses(cx, &network, &workload.addresses())?;
     managers.deliver_changes(cx);
     managers.iter().try_for_each(|manager| manager.prepare(cx, &network, &workload.namespace))?;

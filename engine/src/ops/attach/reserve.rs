@@ -170,6 +170,10 @@ fn allocate_for_handoff<'a>(
         network,
         if addresses.is_empty() { leased.as_slice() } else { &addresses },
     );
+    // Without an IPAM driver, the runtime has not asked for the addresses in advance.
+    let is_unassigned = addresses.is_empty() && leased.is_none() && cx.records.outage().is_some();
+    let reuse = || reuse_addresses(registry, &cx.locks, network, request).map(|(_, entry, lock)| (entry, lock));
+    let reused = if is_unassigned { reuse() } else { reused };
     let bound = match (&reused, cx.records.outage()) {
         (Some(_), _) => BTreeMap::new(),
         (None, Some(reason)) => return Err(Error::NoOfflineAddress { network: network.name.to_string(), reason }),
@@ -187,7 +191,10 @@ fn allocate_for_handoff<'a>(
             let mac = request.mac.or(derived).or_else(previous).unwrap_or_else(|| MacAddr::from_entropy(random));
             EndpointInterface { mac: network.settings.driver.traits().has_own_mac.then_some(mac), ..assigned.clone() }
         }
-        Some((entry, _)) => EndpointInterface { mac: request.mac, ..entry.departed.ep_iface.clone() },
+        Some((entry, _)) => {
+            let previous = entry.departed.ep_iface.clone();
+            EndpointInterface { mac: request.mac.or(previous.mac), ..previous }
+        }
         None => {
             request_previous_addresses(registry, network, request);
             claim(registry, network, request, random)?

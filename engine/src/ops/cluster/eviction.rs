@@ -15,6 +15,7 @@ use crate::records::cluster::local_copies::joined_at;
 use crate::registry::hosts::Eviction;
 use crate::registry::sticky::departure;
 use crate::schema::access::{commit_to, stored_endpoints, stored_networks};
+use crate::schema::retained::RetainedClaim;
 use crate::schema::{NETWORK_HOLDS, Removal, sticky};
 use crate::system::{entropy, now};
 use crate::{Error, ObjectKind, reference, schema};
@@ -146,6 +147,12 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
         let txn = sticky::add(txn, &network.id, departure.as_ref());
         commit_release(cx, id, name, txn)?;
         released.push(endpoint);
+    }
+    for claim in cx.store.list(schema::CLAIMS).map_err(Error::store("list", schema::CLAIMS))?.0 {
+        if RetainedClaim::read(&claim.value).is_some_and(|retained| retained.host == *id) {
+            let txn = Txn::new().absent(schema::host_key(id)).unchanged(&claim.key, claim.revision).delete(&claim.key);
+            commit_release(cx, id, name, txn)?;
+        }
     }
     release_host_access_for_host(cx, id, &networks)?;
     for hold in cx.store.list(NETWORK_HOLDS).map_err(Error::store("list", NETWORK_HOLDS))?.0 {

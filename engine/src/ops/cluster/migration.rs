@@ -183,7 +183,8 @@ pub(crate) fn delete_snapshot(cx: &Context) -> Result<(), Error> {
     if !exists(COMPLETE)? && !exists(SNAPSHOT_REVISION)? && !exists(schema::epoch::KNOWN)? {
         return Ok(());
     }
-    let (snapshot, _) = cx.local.list(SNAPSHOT).map_err(Error::store("list", SNAPSHOT))?;
+    let list = |prefix: &'static str| cx.local.list(prefix).map_err(Error::store("list", prefix));
+    let snapshot = [list(SNAPSHOT)?.0, list(schema::retained::PREFIX)?.0].concat();
     for part in snapshot.chunks(MAX_OPERATIONS) {
         let txn = part.iter().fold(Txn::new(), |txn, entry| txn.delete(entry.key.clone()));
         commit_to(&*cx.local, "delete", "the cached snapshot of the shared store", txn)?;

@@ -5,6 +5,7 @@ use crate::host::addresses::{local_host_record, underlay_mtu};
 use crate::managers::set::Managers;
 use crate::ops::reconcile::repair::reconcile_all;
 use crate::records::cluster::ClusterRecords;
+use crate::records::cluster::clone_detection::registered_elsewhere;
 use crate::schema;
 use crate::this_host::HostAddress;
 use std::net::{IpAddr, SocketAddr};
@@ -30,6 +31,9 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
                 Some(lease) => cx.store.keep_alive(lease).map(|()| lease),
                 None => register(cx),
             };
+            if renewal.is_ok() {
+                detect_clone(cx);
+            }
             next = Instant::now() + cx.this_host.lease_ttl / 3;
             if let Err(error) = &renewal {
                 cx.records.report_failure(error);
@@ -53,6 +57,16 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
 
         signal.wait(wakes, next.saturating_duration_since(Instant::now()));
     }
+}
+
+/// Notes another daemon that has replaced this host's registration. A clone that starts during a store outage cannot
+/// find out that it is one.
+fn detect_clone(cx: &Context) {
+    let (id, here) = (&cx.this_host.id, &cx.this_host.namespace);
+    let is_suspect = cx.registry.lock().hosts().get(id).is_some_and(|known| known.host.runs_in.as_ref() != Some(here));
+    // The registry may still have this host's registration from before a reboot.
+    let clone = is_suspect.then(|| registered_elsewhere(&*cx.store, id, here)).flatten();
+    cx.registry.lock().twin = clone.map(|(host, _)| host);
 }
 
 fn register(cx: &Context) -> Result<LeaseId, store::Error> {

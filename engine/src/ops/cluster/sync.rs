@@ -195,6 +195,7 @@ fn poll_watch(
                 return Ok(None);
             }
             restore_lost_endpoints(cx, managers, cluster);
+            cluster.expire_retained();
             renew_locators(cluster)?;
             let removed = cx.registry.lock().sync.pending_eviction();
             removed.into_iter().for_each(|removed| handle_eviction(cx, managers, cluster, removed));
@@ -251,6 +252,7 @@ fn run_sync_actions(cx: &Context, managers: &Managers, cluster: &ClusterRecords,
     for id in &changes.lost {
         restore_lost_endpoint(cluster, id, &|id| detach(cx, managers, id));
     }
+    cluster.verify_retained();
     for network in &changes.removed {
         network_removed_elsewhere(cx, managers, cluster, network);
     }
@@ -301,6 +303,7 @@ fn network_removed_elsewhere(cx: &Context, managers: &Managers, cluster: &Cluste
 pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> Result<(), Error> {
     let (entries, revision) = load_snapshot(cx)?;
     let own = load_own_records(cx, cluster, &entries)?;
+    cluster.load_retained()?;
     for (network, addresses) in own.host_access {
         managers.host_access.set_addresses(cx, &network, Some(addresses));
     }

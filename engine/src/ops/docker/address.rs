@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::host_access::addresses::reject_host_access_address;
 use crate::managers::probe::addresses::{
-    check_final_probe, ensure_addresses_unused, exclude_used_addresses, filter_unprobed, free_abandoned, probe_next,
+    check_final_probe, ensure_addresses_unused, exclude_used_addresses, filter_unprobed, probe_next,
     probe_vacant_addresses, send_final_probe,
 };
 use crate::managers::set::Managers;
@@ -17,6 +17,7 @@ use crate::ops::endpoint::detach::detach_stale;
 use crate::ops::endpoint::failover::release_failed_holders;
 use crate::ops::endpoint::offline_ipam::reserve_offline;
 use crate::ops::endpoint::outbox::flush_network_outbox;
+use crate::ops::endpoint::retained::FullPool;
 use crate::registry::allocate::{claim_address, claim_if_contended};
 use crate::registry::docker_assignments::docker_assignment;
 use crate::registry::reserved_addresses::{AddressRequest, ReservedAddress, owner, read_owner};
@@ -55,6 +56,7 @@ pub(super) fn reserve_address(
     reject_host_access_address(&managers.host_access, &record, static_address.as_slice(), false)?;
     release_failed_holders(cx, &record, static_address.as_slice(), None)?;
     if let Some(reason) = cx.records.outage() {
+        cx.records.prepare_allocation(&record, &[])?;
         probe_vacant_addresses(&managers.probe, cx, &record, static_address.as_slice())?;
         let name = record.name.to_string();
         return reserve_offline(cx, network, request, candidates)?
@@ -64,18 +66,18 @@ pub(super) fn reserve_address(
     let record = cx.registry.lock().network(network.as_str())?.clone();
     cx.records.watch_network(&record)?;
     if let AddressRequest::Address(address) = request {
+        cx.records.prepare_allocation(&record, &[address])?;
         // The address may still belong to a container that exited without the daemon being notified.
         let holders = cx.registry.lock().holders(&record, address);
         detach_stale(cx, managers, holders)?;
     }
     let mut preferred = previous_address(cx, managers, &record, request, candidates);
-    for attempt in 0..MAX_ATTEMPTS {
+    let mut pool = FullPool::default();
+    for _ in 0..MAX_ATTEMPTS {
         match try_claim(cx, managers, runtime, network, request, preferred.take()) {
             Ok(Some(claimed)) => return Ok(claimed),
             Ok(None) => {}
-            Err(error) if attempt == 0 && error.is_network_full() => {
-                free_abandoned(&managers.probe, cx, network.as_str())
-            }
+            Err(error) if error.is_network_full() => pool.make_room(cx, managers, network.as_str(), error)?,
             Err(error) => return Err(error),
         }
     }

@@ -9,6 +9,7 @@ pub(crate) mod outbox;
 pub(crate) mod permission;
 pub(crate) mod readiness;
 pub(crate) mod reservations;
+pub(crate) mod retained;
 pub(crate) mod sandbox;
 pub(crate) mod sticky;
 pub(crate) mod target;

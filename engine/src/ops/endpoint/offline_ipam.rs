@@ -1,8 +1,8 @@
 //! Reserves addresses for Docker while the shared store is unreachable.
 //!
-//! After a power failure, Docker starts its containers once, whether or not the store is available. This host still
-//! holds the claims of endpoints that were detached during the outage ([`crate::records::cluster::outbox`]), so it can
-//! reserve their addresses until Docker creates the new endpoints.
+//! At boot, Docker starts its containers once, whether or not the store is available. This host still holds the claims
+//! of the endpoints in its outbox ([`crate::records::cluster::outbox`]), so it can reserve their addresses until Docker
+//! creates the new endpoints.
 
 use crate::Error;
 use crate::context::Context;
@@ -60,7 +60,10 @@ pub(crate) fn reusable_mac(
     if let Some(own) = vacant().find(|entry| is_candidate(candidates, &entry.departed.container)) {
         return own.departed.ep_iface.mac;
     }
-    let macs: Vec<MacAddr> = vacant().filter_map(|entry| entry.departed.ep_iface.mac).collect();
+    let rank = |entry: &OutboxEntry| entry.rank(candidates.is_empty());
+    let best = vacant().map(rank).min();
+    let macs: Vec<MacAddr> =
+        vacant().filter(|entry| Some(rank(entry)) == best).filter_map(|entry| entry.departed.ep_iface.mac).collect();
     macs.get(plan::LinkTag::of(new.as_str()).0 as usize / 2 % macs.len().max(1)).copied()
 }
 
@@ -88,7 +91,8 @@ fn vacant(
             !reserved.contains(&a.addr()) && registry.addresses.excluded().device_at(&entry.network, a.addr()).is_none()
         };
         let free = entry.departed.ep_iface.addresses().find(|a| fits(a) && is_free(a));
-        let rank = (reserved.is_empty(), !is_candidate(candidates, &entry.departed.container));
+        let may_be_owner = candidates.is_empty() || is_candidate(candidates, &entry.departed.container);
+        let rank = (reserved.is_empty(), entry.rank(may_be_owner));
         found.extend(free.map(|address| (rank, entry.departed.id.clone(), address)));
     }
     found.sort_by_key(|(rank, _, address)| (*rank, *address));

@@ -23,10 +23,11 @@ impl OutageRetry {
         Self { started: Instant::now(), retries: 0 }
     }
 
-    /// Waits for the store if the outage is likely to be short. Returns whether to retry.
+    /// Waits for the store if the outage is likely to be short. Returns whether to retry. The first failure is always
+    /// retried, because it may have started the outage, during which this host can reuse the addresses that it holds.
     pub(crate) fn wait(&mut self, cx: &Context) -> bool {
         self.retries += 1;
-        self.retries <= MAX_OUTAGE_RETRIES && cx.records.await_store(self.started)
+        self.retries <= MAX_OUTAGE_RETRIES && (cx.records.await_store(self.started) || self.retries == 1)
     }
 }
 

@@ -8,6 +8,7 @@ use crate::registry::outbox::OutboxEntry;
 use crate::registry::pools::PendingPool;
 use crate::registry::runtime_networks::Binding;
 use crate::registry::{network_record, reserved_addresses};
+use crate::schema::retained::{self, RetainedClaim, StoppedContainer};
 use crate::schema::{SNAPSHOT, host_addresses, read, sticky, validate};
 use crate::{Error, schema};
 use model::{Endpoint, EndpointId, Handoff, Network, NetworkId, ProvisionedLink, Sandbox};
@@ -41,6 +42,7 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         "endpoint-name/" => require(text().parse::<EndpointId>().is_ok(), "expected an endpoint ID"),
         schema::CLAIMS => {
             let owned = matches!(text().split_once(' '), Some(("endpoint" | "host" | "shim", _)));
+            let owned = owned || RetainedClaim::read(value).is_some();
             require(owned || reserved_addresses::read_owner(value).is_some(), "expected the owner of an IP address")
         }
         schema::PARENTS => matches_key(read::<ProvisionedLink>(key, value)?.name.as_str()),
@@ -52,7 +54,7 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         schema::EVICTED => matches_key(read::<Endpoint>(key, value)?.id.as_str()),
         schema::PENDING_POOLS => read::<PendingPool>(key, value).map(drop),
         outbox::PREFIX => matches_key(read::<OutboxEntry>(key, value)?.departed.id.as_str()),
-
+        retained::PREFIX => matches_key(read::<StoppedContainer>(key, value)?.endpoint.id.as_str()),
         SNAPSHOT => key
             .strip_prefix(SNAPSHOT)
             .filter(|cached| matches!(kind(cached), schema::NETWORKS | schema::ENDPOINTS | schema::HOST_ACCESS))

@@ -7,6 +7,7 @@ use crate::ops::endpoint::sticky::delete_orphaned_sticky_records;
 use crate::ops::integrity::validate::validate_record;
 use crate::registry::reserved_addresses;
 use crate::schema::host_addresses;
+use crate::schema::retained::RetainedClaim;
 use crate::{Error, schema};
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network};
@@ -115,7 +116,11 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
             false => hosts.contains(host.as_str()),
         })
     };
-    let owned = |claim: &Entry| owners.contains(&*String::from_utf8_lossy(&claim.value)) || is_reserved(claim);
+    let is_retained =
+        |claim: &Entry| RetainedClaim::read(&claim.value).is_some_and(|kept| hosts.contains(kept.host.as_str()));
+    let owned = |claim: &Entry| {
+        owners.contains(&*String::from_utf8_lossy(&claim.value)) || is_reserved(claim) || is_retained(claim)
+    };
     // An invalid record may belong to a running container. `integrity::cleanup` handles those.
     let is_valid = |entry: &Entry| validate_record(&entry.key, &entry.value).is_ok();
     for claim in below(schema::CLAIMS).filter(|e| !owned(e) && is_valid(e)) {

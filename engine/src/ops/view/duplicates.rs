@@ -62,5 +62,13 @@ pub(crate) fn duplicate_findings(registry: &Registry, of: Option<&Host>) -> Vec<
         );
         Finding::new(FindingCode::DuplicateHostAddress, "host", vtep, problem)
     });
-    names.chain(addresses).collect()
+    let clone = registry.twin.iter().map(|clone| {
+        let problem = format!(
+            "the host at {} has the same host ID as this one, so other hosts cannot tell them apart; hint: reboot the \
+             one that is a copy while the other is running, and it takes a new ID",
+            clone.vtep
+        );
+        Finding::new(FindingCode::DuplicateHostId, "host", &clone.name, problem)
+    });
+    names.chain(addresses).chain(clone).collect()
 }

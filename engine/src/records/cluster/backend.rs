@@ -19,6 +19,7 @@ use crate::{Error, schema};
 use model::view::{StoreEpoch, StoreState};
 use model::{Endpoint, HostId, Network, NetworkId, ProvisionedLink, Vni};
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 use store::{Entry, Pending, Txn};
@@ -162,6 +163,7 @@ impl Records for ClusterRecords {
     }
 
     fn delete_local_records(&self, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error> {
+        self.release_stopped(&|endpoint| endpoint.network == network.id);
         let txn = schema::delete_parents(delete_origin_marker(Txn::new(), network), parents);
         if txn.changes.is_empty() {
             return Ok(());
@@ -208,6 +210,18 @@ impl Records for ClusterRecords {
         release_endpoint(self, removal)
     }
 
+    fn prepare_allocation(&self, network: &Network, wanted: &[IpAddr]) -> Result<(), Error> {
+        if self.outage().is_some() { self.offer_retained(network) } else { self.recall_addresses(network, wanted) }
+    }
+
+    fn recall_oldest(&self, network: &Network, count: usize) -> Result<bool, Error> {
+        self.recall_oldest_claims(network, count)
+    }
+
+    fn release_retained(&self, filter: &dyn Fn(&Endpoint) -> bool) {
+        self.release_stopped(filter);
+    }
+
     fn update_outbox(&self, entry: &OutboxEntry) -> Result<(), Error> {
         update(self, entry)
     }
@@ -225,13 +239,23 @@ fn rank(registry: &Registry, host: &HostId) -> usize {
 /// Deletes an endpoint's records, or queues the deletion if the store is unreachable.
 fn release_endpoint(cluster: &ClusterRecords, removal: EndpointRemoval<'_>) -> Result<(), Error> {
     let EndpointRemoval { network, endpoint, mut claimed, .. } = removal;
+    // Only a container can start again. With `failover`, its addresses are never reused without the store.
+    let is_container = endpoint.owner.is_some() || endpoint.attachment.sandbox.is_some();
+    let is_retained = is_container && removal.departure.is_some() && !network.settings.failover;
+    // The local copy goes first, because after a power cut it would let this host reuse addresses that it has released.
+    let local = match is_retained {
+        true => cluster.retain(network, endpoint),
+        false => delete_local_copy(cluster, endpoint).wait().map(drop),
+    };
+    local.map_err(Error::store("delete endpoint", endpoint.display_name()))?;
     // An endpoint that is still in the outbox must also be removed through the outbox.
     let is_direct = store_outage(cluster).is_none() && !cluster.registry.lock().outbox.is_queued(&endpoint.id);
-    let local = delete_local_copy(cluster, endpoint);
-    let removed = is_direct.then(|| removed_at(cluster.store.commit(removal.txn())));
-    local.wait().map_err(Error::store("delete endpoint", endpoint.display_name()))?;
-    match removed {
+    match is_direct.then(|| removed_at(cluster.store.commit(removal.txn()))) {
         Some(Ok(revision)) => {
+            if is_retained && revision.is_none() {
+                // Another host deleted the record, so the claims may no longer be this host's.
+                cluster.release_stopped(&|stopped| stopped.id == endpoint.id);
+            }
             removal.finish(&mut cluster.registry.lock(), revision);
             return Ok(());
         }

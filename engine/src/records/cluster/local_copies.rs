@@ -51,6 +51,6 @@ pub(crate) fn joined_at(cluster: &ClusterRecords) -> Result<Timestamp, store::Er
     Ok(Timestamp(since.unwrap_or_default()))
 }
 
-fn local_copy_key(endpoint: &Endpoint) -> String {
+pub(super) fn local_copy_key(endpoint: &Endpoint) -> String {
     format!("{SNAPSHOT}{}", schema::endpoint_key(endpoint))
 }

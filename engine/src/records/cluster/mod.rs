@@ -13,7 +13,10 @@ pub(crate) mod locators;
 pub(crate) mod outage;
 pub(crate) mod outbox;
 pub(crate) mod reachability;
+mod recall;
 pub(crate) mod restore;
+pub(crate) mod retention;
+pub(crate) mod retention_guard;
 pub(crate) mod snapshot;
 pub(crate) mod verdict;
 pub(crate) mod watch;
@@ -44,6 +47,8 @@ pub(crate) struct ClusterRecords {
     pub(crate) signal: Arc<Signal>,
     pub(crate) reachability: Reachability,
     pub(crate) epoch: Arc<EpochState>,
+    /// Keeps a stopped container from being offered for reuse while its record is being deleted.
+    pub(crate) retention_lock: Mutex<()>,
     /// The store prefixes that managers want watched.
     pub(crate) subscriptions: Vec<Subscription>,
 }

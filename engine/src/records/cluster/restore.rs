@@ -11,6 +11,7 @@ use crate::records::cluster::local_copies::{endpoint_record, save_local_copy};
 use crate::records::cluster::outage::store_failed;
 use crate::records::cluster::snapshot::network_record;
 use crate::registry::reserved_addresses::read_owner;
+use crate::schema::retained::RetainedClaim;
 use crate::{Error, schema};
 use model::{Endpoint, EndpointId, ErrorCode, Name, Network};
 use store::{Entry, Txn};
@@ -235,6 +236,10 @@ fn write_missing(
 fn has_owner(cluster: &ClusterRecords, entry: &Entry) -> Result<bool, store::Error> {
     if cluster.registry.lock().outbox.is_departed(entry) {
         // The owner was detached, and its removal is still in the outbox.
+        return Ok(false);
+    }
+    if RetainedClaim::read(&entry.value).is_some() {
+        // A running container takes precedence over a stopped one.
         return Ok(false);
     }
     if read_owner(&entry.value).is_some() {

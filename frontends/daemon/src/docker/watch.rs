@@ -170,7 +170,11 @@ impl Work {
         // Health events have the form `health_status: STATUS`.
         match (event.object.as_str(), event.action.split(':').next().unwrap_or_default()) {
             ("container", "rename" | "update" | "health_status") => _ = self.containers.insert(event.actor.id),
-            ("container", "start" | "destroy") => self.names.failed_starts.remove(&event.actor.id),
+            ("container", "start") => self.names.failed_starts.remove(&event.actor.id),
+            ("container", "destroy") => {
+                self.names.failed_starts.remove(&event.actor.id);
+                self.names.engine.container_removed(&event.actor.id);
+            }
             ("network", "connect") if is_own_driver => {
                 self.containers.extend(event.actor.attributes.remove("container"))
             }

@@ -1,0 +1,199 @@
+//! Tests that a stopped container's addresses stay with its host, so that the host can boot without the store.
+
+use crate::assert_error;
+use crate::fixture::cluster::{Cluster, Condition, TestHost};
+use crate::fixture::spec;
+use ipnet::IpNet;
+use model::Runtime::{Cni, Docker, Podman};
+use model::request::EndpointSpec;
+use model::view::HostState;
+use model::{Container, ErrorCode, Owner, Runtime};
+use std::path::Path;
+use testkit::until;
+use trunkline_engine::{Error, PoolId, RuntimeEndpoint, RuntimeNetwork};
+
+const DUAL_STACK: &[&str] = &["10.9.0.0/24", "fd00:9::/64"];
+
+fn start_as(host: &TestHost, runtime: Runtime, name: &str, ip: Option<&str>) -> Result<Vec<IpNet>, Error> {
+    let endpoint = EndpointSpec {
+        owner: Some(Owner { engine: runtime, container: name.into(), ifname: "eth0".into() }),
+        container: Container { id: Container::field(name), name: Container::field(name), ..Container::default() },
+        ip: ip.map(Into::into),
+        ..EndpointSpec::default()
+    };
+    host.attach_as("n", name, endpoint).map(|view| view.addresses)
+}
+
+fn start(host: &TestHost, name: &str, ip: Option<&str>) -> Result<Vec<IpNet>, Error> {
+    start_as(host, Podman, name, ip)
+}
+
+fn start_and_stop(host: &TestHost, name: &str, ip: Option<&str>) -> Vec<IpNet> {
+    let addresses = start(host, name, ip).unwrap();
+    host.detach("n", name).unwrap();
+    addresses
+}
+
+fn boot_alone(host: &TestHost) {
+    host.power_off();
+    host.connection.set(Condition::Disconnected);
+    host.start();
+}
+
+fn claims(cluster: &Cluster) -> usize {
+    cluster.server.store().list("claim/").unwrap().0.len()
+}
+
+#[test]
+fn containers_get_their_addresses_without_the_store_after_any_kind_of_shutdown() {
+    for (driver, options) in
+        [("overlay", &[][..]), ("macvlan", &[("parent", "eth0")]), ("ipvlan", &[("parent", "eth0")])]
+    {
+        let cluster = Cluster::new(2);
+        let [a, b] = &cluster.hosts[..] else { unreachable!() };
+        a.engine().create_network(&spec(driver, "n", DUAL_STACK, options)).unwrap();
+        cluster.await_network("n");
+        start_and_stop(a, "job", None);
+        let containers = [(Podman, "web", None), (Cni, "db", None), (Podman, "dns", Some("10.9.0.53"))];
+        let before = containers.map(|(runtime, name, ip)| start_as(a, runtime, name, ip).unwrap());
+        for (round, (is_clean, has_store)) in [(true, true), (false, true), (true, false)].into_iter().enumerate() {
+            if !has_store {
+                a.disconnect_store();
+            }
+            containers.iter().filter(|_| is_clean).for_each(|(_, name, _)| drop(a.detach("n", name).unwrap()));
+            a.power_off();
+            let newcomer = start(b, &format!("new{round}"), None).unwrap();
+            assert!(before.iter().flatten().all(|address| !newcomer.contains(address)), "{driver}");
+            // The second boot finds what the first one wrote without the store.
+            for _ in 0..2 {
+                boot_alone(a);
+                for ((runtime, name, ip), addresses) in containers.iter().zip(&before).rev() {
+                    assert_eq!(&start_as(a, *runtime, name, *ip).unwrap(), addresses, "{driver} {round} {name}");
+                }
+            }
+            a.reconnect_store();
+            until!(a.local.list("outbox/").unwrap().0.is_empty() && cluster.records().len() == 4 + round);
+            cluster.assert_claims();
+        }
+        until!(a.findings().is_empty());
+    }
+}
+
+#[test]
+fn docker_container_gets_its_address_without_the_store() {
+    const NETWORK: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
+    let (pool, subnets): (PoolId, _) = ("10.9.0.0/24".parse().unwrap(), &DUAL_STACK[..1]);
+    for has_ipam_driver in [true, false] {
+        let cluster = Cluster::new(1);
+        let host = &cluster.hosts[0];
+        cluster.overlay("n", subnets, &[]);
+        let spec = spec("overlay", "", subnets, &[]);
+        let binding = RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec };
+        host.engine().bind_network(Docker, &binding).unwrap();
+        let start = |id: &str| {
+            let addr = has_ipam_driver.then(|| host.engine().request_address(Docker, &pool, None, false).unwrap());
+            let request = RuntimeEndpoint { addr: addr.map(|a| a.to_string().parse().unwrap()), ..Default::default() };
+            let address = host.engine().create_endpoint(Docker, NETWORK, id, &request).unwrap().addr.unwrap();
+            host.engine().join_endpoint(Docker, id, Path::new("/run/netns/absent")).unwrap();
+            address
+        };
+        let stop = |id: &str, address: ipnet::Ipv4Net| {
+            host.engine().delete_endpoint(Docker, id).unwrap();
+            if has_ipam_driver {
+                host.engine().release_address(&pool, address.addr().into()).unwrap();
+            }
+        };
+        let (job, web) = (start("job"), start("web"));
+        stop("job", job);
+        std::thread::sleep(std::time::Duration::from_millis(2));
+        stop("web", web);
+        boot_alone(host);
+        // Docker does not say which container starts, and the one that stopped last is the most likely.
+        assert_eq!(start("web2"), web, "IPAM driver: {has_ipam_driver}");
+        host.reconnect_store();
+        until!(host.local.list("outbox/").unwrap().0.is_empty() && cluster.records().len() == 1);
+        cluster.assert_claims();
+        until!(host.findings().is_empty());
+    }
+}
+
+#[test]
+fn container_restarts_when_its_attach_discovers_the_outage() {
+    let cluster = Cluster::new(1);
+    cluster.overlay("n", DUAL_STACK, &[]);
+    let host = &cluster.hosts[0];
+    let before = start_and_stop(host, "web", None);
+    host.connection.set(Condition::Disconnected);
+    assert_eq!(start(host, "web", None).unwrap(), before);
+    host.reconnect_store();
+    until!(host.local.list("outbox/").unwrap().0.is_empty() && cluster.records().len() == 1);
+    cluster.assert_claims();
+}
+
+#[test]
+fn address_moves_only_if_its_host_releases_it_or_is_removed() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    cluster.overlay("n", DUAL_STACK, &[]);
+    start(b, "other", None).unwrap();
+    let dynamic = start_and_stop(a, "web", None);
+    start_and_stop(a, "dns", Some("10.9.0.53"));
+    start_and_stop(a, "db", Some("10.9.0.54"));
+    cluster.await_sync();
+    until!(start(b, "dns", Some("10.9.0.53")).is_ok());
+    assert_eq!(start(b, "web", None).unwrap(), dynamic);
+
+    boot_alone(a);
+    assert_error(&start(a, "dns", Some("10.9.0.53")).unwrap_err(), ErrorCode::StoreUnreachable, &[]);
+    let status = || b.engine().hosts().into_iter().find(|host| host.name == "host1").unwrap().status;
+    // At first, the host is still registered.
+    for _ in 0..2 {
+        let error = start(b, "db", Some("10.9.0.54")).unwrap_err();
+        assert_error(&error, ErrorCode::AddressInUse, &["stopped container", "host rm host1"]);
+        until!(status() == HostState::Failed);
+    }
+    a.stop();
+    b.engine().remove_host("host1").unwrap();
+    until!(start(b, "db", Some("10.9.0.54")).is_ok());
+    cluster.assert_claims();
+}
+
+#[test]
+fn full_pool_takes_the_oldest_address_of_a_host_that_responds() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    cluster.overlay("n", &["10.9.0.0/29"], &[]);
+    let stopped = ["a1", "a2", "a3", "a4", "a5"].map(|name| start_and_stop(a, name, None));
+    assert_eq!(claims(&cluster), 5);
+    assert_eq!(start(a, "a6", None).unwrap(), stopped[0]);
+    until!(start(b, "b1", None).is_ok());
+    assert_eq!(b.local_endpoints()[0].addresses, stopped[1]);
+
+    boot_alone(a);
+    assert_error(&start(b, "b2", None).unwrap_err(), ErrorCode::PoolExhausted, &["stopped containers", "host1"]);
+    assert_eq!(start(a, "a5", None).unwrap(), stopped[4]);
+}
+
+#[test]
+fn removing_the_container_or_the_network_releases_its_addresses() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    cluster.overlay("n", &DUAL_STACK[..1], &[]);
+    for (host, name) in [(a, "web"), (a, "db"), (b, "dns")] {
+        start_and_stop(host, name, None);
+    }
+    a.engine().gc(false).unwrap();
+    assert_eq!(claims(&cluster), 3);
+    a.engine().container_removed("web");
+    until!(claims(&cluster) == 2);
+    until!(a.engine().remove_network("n").is_ok());
+    cluster.assert_no_leaks();
+}
+
+#[test]
+fn failover_network_retains_nothing() {
+    let cluster = Cluster::new(1);
+    cluster.overlay("n", DUAL_STACK, &[("failover", "true")]);
+    start_and_stop(&cluster.hosts[0], "web", None);
+    assert_eq!(claims(&cluster), 0);
+}
