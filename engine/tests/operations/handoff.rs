@@ -140,9 +140,11 @@ fn gc_removes_abandoned_reservations_after_grace_period() {
             until("gc removes the reservations", || {
                 fixture.engine.gc(false).unwrap();
                 let left = fixture.keys();
-                left.iter().all(|key| {
-                    ["network", "network-name", "vni", "former"].iter().any(|k| key.starts_with(&format!("{k}/")))
-                })
+                let count = |kind: &str| left.iter().filter(|key| key.starts_with(&format!("{kind}/"))).count();
+                // In a cluster, the container's address stays with its host.
+                let retained = count("retained");
+                let permanent: usize = ["network", "network-name", "vni", "former"].map(count).iter().sum();
+                count("claim") == retained && left.len() == permanent + 2 * retained
             });
             // Only the runtime or an operator may remove the network itself.
             let networks: Vec<_> = fixture.engine.networks().into_iter().map(|n| n.name).collect();

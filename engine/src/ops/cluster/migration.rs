@@ -151,7 +151,7 @@ pub(crate) fn migrate_to_standalone(cx: &Context) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether an endpoint's interface is in its recorded namespace, or that namespace no longer exists.
+/// Returns `false` only if the kernel confirms that an endpoint's interface is not in its recorded namespace.
 fn has_link(cx: &Context, endpoint: &Endpoint) -> bool {
     if handoff_stage(cx, &endpoint.id).is_some() {
         // Docker endpoints have a local handoff record, which is trusted because no other host can write it.
@@ -160,10 +160,7 @@ fn has_link(cx: &Context, endpoint: &Endpoint) -> bool {
     match netns_of(&endpoint.attachment) {
         Netns::Sandbox(sandbox) if sandbox.id != cx.this_host.namespace => {
             let tag = LinkTag::of(endpoint.id.as_str());
-            match cx.kernel.observe(&Netns::Sandbox(sandbox), Some(&[tag])) {
-                Ok(observed) => !observed.is_empty(),
-                Err(error) => error.is_namespace_gone(),
-            }
+            !cx.kernel.observe(&Netns::Sandbox(sandbox), Some(&[tag])).is_ok_and(|observed| observed.is_empty())
         }
         _ => false,
     }

@@ -23,11 +23,12 @@ impl OutageRetry {
         Self { started: Instant::now(), retries: 0 }
     }
 
-    /// Waits for the store if the outage is likely to be short. Returns whether to retry. The first failure is always
-    /// retried, because it may have started the outage, during which this host can reuse the addresses that it holds.
+    /// Waits for the store if the outage is likely to be short. Returns whether to retry. The first failure may
+    /// have started the outage, so it is also retried if this host retains addresses that it can now reuse.
     pub(crate) fn wait(&mut self, cx: &Context) -> bool {
         self.retries += 1;
-        self.retries <= MAX_OUTAGE_RETRIES && (cx.records.await_store(self.started) || self.retries == 1)
+        let may_reuse = self.retries == 1 && cx.registry.lock().retained.values().next().is_some();
+        self.retries <= MAX_OUTAGE_RETRIES && (cx.records.await_store(self.started) || may_reuse)
     }
 }
 

@@ -116,8 +116,12 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
             false => hosts.contains(host.as_str()),
         })
     };
-    let is_retained =
-        |claim: &Entry| RetainedClaim::read(&claim.value).is_some_and(|kept| hosts.contains(kept.host.as_str()));
+    let is_retained = |claim: &Entry| {
+        RetainedClaim::read(&claim.value).is_some_and(|retained| match retained.host == cx.this_host.id {
+            true => cx.registry.lock().retained.holder(&claim.key).is_some(),
+            false => hosts.contains(retained.host.as_str()),
+        })
+    };
     let owned = |claim: &Entry| {
         owners.contains(&*String::from_utf8_lossy(&claim.value)) || is_reserved(claim) || is_retained(claim)
     };

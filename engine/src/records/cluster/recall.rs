@@ -51,6 +51,9 @@ impl ClusterRecords {
         let mut chosen = Vec::new();
         for prefix in schema::claim_prefixes(network) {
             let (claims, _) = self.store.list(&prefix).map_err(|error| self.recall_error(network, error))?;
+            if self.drop_stale_claims(&prefix, &claims) {
+                return Ok(true);
+            }
             let mut claims: Vec<Foreign> = claims.into_iter().filter_map(|claim| self.foreign(claim)).collect();
             claims.sort_by_cached_key(|(claim, host)| (is_missing(host), claim.revision));
             chosen.extend(claims.into_iter().take(count));
@@ -61,6 +64,18 @@ impl ClusterRecords {
             return Err(Error::Conflict(ErrorCode::PoolExhausted, self.describe_silence(network, problem, &silent)));
         }
         Ok(!chosen.is_empty())
+    }
+
+    /// Forgets the claims of other hosts under `prefix` that are not in the store, and returns whether there were any.
+    ///
+    /// A claim that this host learned from a conflict stays in the registry if its deletion preceded the watch.
+    fn drop_stale_claims(&self, prefix: &str, stored: &[Entry]) -> bool {
+        let stored: BTreeSet<&String> = stored.iter().map(|claim| &claim.key).collect();
+        let mut registry = self.registry.lock();
+        let is_stale = |key: &&String| key.starts_with(prefix) && !stored.contains(key);
+        let stale: Vec<String> = registry.addresses.remote_claims().filter(is_stale).cloned().collect();
+        stale.iter().for_each(|key| registry.addresses.remove_remote_claim(key));
+        !stale.is_empty()
     }
 
     fn foreign(&self, claim: Entry) -> Option<Foreign> {
