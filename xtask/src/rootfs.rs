@@ -55,6 +55,19 @@ const NEWEST: Rootfs = Rootfs {
 /// registry. The tests locate it by name.
 const IMAGE_BASE: Rootfs = Rootfs { name: "image-base", suite: "trixie", packages: "apt", extra: ("trixie", &[]) };
 
+/// A system that can boot on its own, for the test that reboots a real kernel. The test locates it by name.
+const BOOTABLE: Rootfs = Rootfs {
+    name: "vm-trixie",
+    suite: "trixie",
+    packages: "systemd,systemd-sysv,udev,kmod,busybox-static,nftables,iproute2",
+    extra: ("trixie", &["dbus", "docker.io", "docker-cli", "etcd-server"]),
+};
+
+/// Creates the bootable root file system unless it is cached.
+pub(crate) fn install_bootable() -> Result<(), Error> {
+    BOOTABLE.install().map(drop)
+}
+
 /// Creates the base of the container image unless it is cached.
 pub(crate) fn install_image_base() -> Result<(), Error> {
     IMAGE_BASE.install().map(drop)

@@ -37,6 +37,7 @@ mod host_access;
 mod hostile;
 mod hosts;
 mod idle_cost;
+mod kernel_reboot;
 mod lab_fixtures;
 mod listings;
 mod matrix;

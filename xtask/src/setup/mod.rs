@@ -16,6 +16,7 @@ pub(crate) fn everything() -> Result<(), Error> {
     packages::install(&[packages::BUILD, packages::WEB, packages::BENCHMARKS])?;
     for_tests()?;
     for_platform_tests()?;
+    rootfs::install_bootable()?;
     rootfs::newest()?;
     [cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }

@@ -47,6 +47,7 @@ pub(crate) const TESTS: List = &[
     ("kea-dhcp6", "kea-dhcp6-server"),
     // Its service does not start without a configuration file.
     ("keepalived", "keepalived"),
+    ("mkfs.ext4", "e2fsprogs"),
     ("openssl", "openssl"),
     ("radvd", "radvd"),
     ("sysctl", "procps"),

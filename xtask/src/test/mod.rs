@@ -35,7 +35,7 @@ pub(crate) struct Args {
     #[arg(short = 'E', long, value_name = "EXPR")]
     filterset: Option<String>,
     /// Run the extended suite instead: long chaos runs, all differential tests, slow VM tests, a second kernel, power
-    /// loss, a rolling upgrade, Nomad and Kubernetes
+    /// loss, a real reboot, a rolling upgrade, Nomad and Kubernetes
     #[arg(long)]
     extended: bool,
     /// Run all `vm::` tests in a virtual machine with this kernel, even if the host kernel could run them
@@ -63,6 +63,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let latest_runtimes = (!args.skip_latest_runtimes).then(rootfs::newest).transpose()?;
     let queues = if args.extended {
         let has_platforms = setup::for_platform_tests()?;
+        rootfs::install_bootable()?;
         suite::extended(&upgrade::build_old_version(upgrade::BASELINE)?, latest_runtimes.as_deref(), has_platforms)
     } else {
         let vm_tests = match args.vm_kernel.as_slice() {

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use crate::vm::KERNELS;
+use crate::vm::{self, KERNELS};
 
 const FULL_KERNEL: &str = "(package(trunkline-system-tests) & test(/^vm::/))";
 const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::/))";
+const KERNEL_REBOOT: &str = "(package(trunkline-system-tests) & test(/^kernel_reboot::/))";
 const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
 const RUNTIMES: &str =
     "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::|^policy_sandbox::.*::docker_/))";
@@ -83,7 +84,8 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
     let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
-    let on_host = format!("not ({in_vm} | {POWER_LOSS} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL})");
+    let on_host =
+        format!("not ({in_vm} | {POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     let runtime_tests = format!("{RUNTIMES} | {DIFFERENTIAL} | {MATRIX}");
     let latest = Suite::new("latest runtimes", Kind::Host("default"), &runtime_tests);
@@ -108,12 +110,14 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_pl
     let policies = Suite::new("random policies", Kind::Host("extended"), RANDOM_POLICIES);
     queues.push(vec![policies.with_env("TRUNKLINE_POLICY_SEED", 2).with_env("TRUNKLINE_POLICY_ROUNDS", 200)]);
     queues.push(vec![Suite::new("multicast membership", Kind::Host("extended"), MEMBERSHIP_INTERVAL)]);
+    let reboot = Suite::new("kernel reboot", Kind::Host("extended"), KERNEL_REBOOT);
     // Each emulated machine saturates a core, so they share one queue.
     queues.push(vec![
         upgrade(old_binary),
         Suite::new("power loss", Kind::PowerLoss, POWER_LOSS),
         Suite::in_vm(KERNELS[0], SLOW_IN_VM),
         Suite::in_vm(KERNELS[1], "all()"),
+        reboot.with_env("TRUNKLINE_QEMU_CPU", vm::steady_cpu()),
     ]);
     let differential =
         |name| Suite::new(name, Kind::Host("extended"), DIFFERENTIAL).with_env("TRUNKLINE_COMBINATIONS", "all");

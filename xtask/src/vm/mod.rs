@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::{apt, probe, process, setup};
 
 pub(crate) use guest::{Output, boot_and_run};
+pub(crate) use qemu::steady_cpu;
 
 /// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];

@@ -32,6 +32,16 @@ pub(super) fn accelerators(requested: Accel) -> Vec<Accel> {
     }
 }
 
+/// Returns the space-separated QEMU arguments for a CPU that is fast enough for a whole system's default timeouts.
+///
+/// Under emulation, the guest's clock advances by one nanosecond per instruction, however slow or busy the host is.
+pub(crate) fn steady_cpu() -> String {
+    if kvm_runs_stock_kernels() {
+        return "-accel kvm -cpu host".to_owned();
+    }
+    format!("-accel tcg,tb-size=256 -icount shift=0 -cpu {CPU_MODEL}")
+}
+
 /// Returns whether hardware-assisted KVM is usable. The software-only kvm_pvm cannot boot stock kernels.
 fn kvm_runs_stock_kernels() -> bool {
     let module = |name: &str| Path::new("/sys/module").join(name).exists();
