@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use crate::node::Node;
 use crate::records::{self, Member};
 use crate::state::State;
-use crate::system::{create_directory, now, timestamp, write_file};
+use crate::system::{create_directory, file_timestamp, write_file};
 use crate::trust::authority::Authority;
 use crate::trust::signed::Unverified;
 use model::ErrorCode;
@@ -59,7 +59,10 @@ impl Backup {
         let mut voters: Vec<&Member> = state.directory.voters().collect();
         voters.sort_by_key(|voter| voter.serial != state.host.serial);
         let unreachable = |error| Error::new(ErrorCode::ClusterUnreachable, format!("failed to {error}"));
-        Self::new(&state, first_response(&voters, |voter| node.admin.dump(&voter.endpoint()).map_err(unreachable))?)
+        Self::new(
+            &state,
+            first_response(&voters, |voter| node.admin.dump(&state.endpoint(voter)).map_err(unreachable))?,
+        )
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
@@ -87,7 +90,7 @@ pub(crate) fn snapshot_if_due(node: &Node) -> Result<()> {
 
 pub(crate) fn save_snapshot(directory: &Path, backup: &Backup) -> Result<()> {
     create_directory(directory, 0o700)?;
-    let time = timestamp(now()).to_string().replace([':', '-'], "").replace(".000", "");
+    let time = file_timestamp();
     write_file(&directory.join(format!("{time}.json")), &serde_json::to_vec(backup)?, None)?;
     let mut obsolete = snapshots(directory).into_iter().rev().skip(SNAPSHOTS_KEPT);
     obsolete.try_for_each(|path| fs::remove_file(&path).map_err(Error::io("remove", &path)))

@@ -8,6 +8,7 @@
 //! | `agent` | Background threads that follow the store, reconcile its membership and serve other hosts |
 //! | `admission`, `removal` | Add a host to the cluster, and revoke its access |
 //! | `tokens` | Creates, lists and revokes join tokens |
+//! | `health` | Explains why a member is down, and requests the rebuild of unusable data |
 //! | `node` | This host's part in the cluster, which it applies to etcd and the store client |
 //! | `backup`, `state`, `control` | The backup format, the state file and the protocols between hosts |
 //! | `records`, `plan` | The cluster's records in the store, and the pure membership policy |
@@ -27,6 +28,7 @@ mod commands;
 mod control;
 mod error;
 mod etcd;
+mod health;
 mod node;
 mod plan;
 mod records;

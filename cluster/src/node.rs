@@ -7,6 +7,7 @@ use crate::control::client::Remote;
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
 use crate::etcd::settings::Inputs;
+use crate::etcd::trouble::Trouble;
 use crate::records::{self, Directory, Enrollment, Invitation, Member};
 use crate::state::{Paths, Phase, State};
 use crate::trust::authority::{Authority, Identity};
@@ -37,7 +38,8 @@ pub(crate) enum Restart {
 pub(crate) type Attached = (Arc<Engine>, Arc<dyn Fn(&str) + Send + Sync>);
 
 struct Process {
-    etcd: Etcd,
+    /// The process that systemd ran at the last check.
+    pid: Option<u32>,
     /// The inputs of etcd's current configuration, or `None` if etcd must be configured and started.
     applied: Option<Inputs>,
     checked: Instant,
@@ -49,6 +51,9 @@ pub(crate) struct Node {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) admin: EtcdAdmin,
     servers: ServerList,
+    /// Starting or stopping it requires the lock on `process`.
+    etcd: Etcd,
+    trouble: Mutex<Trouble>,
     /// Lock order: `process`, then `state`.
     process: Mutex<Process>,
     state: Mutex<Arc<State>>,
@@ -84,7 +89,9 @@ impl Node {
             admin: EtcdAdmin::new(&options)?,
             paths,
             servers,
-            process: Mutex::new(Process { etcd, applied: None, checked: Instant::now(), restart_at: None }),
+            etcd,
+            trouble: Mutex::default(),
+            process: Mutex::new(Process { pid: None, applied: None, checked: Instant::now(), restart_at: None }),
             state: Mutex::new(Arc::new(state)),
             server_identity: Mutex::default(),
             engine: Mutex::default(),
@@ -160,6 +167,12 @@ impl Node {
             .ok_or_else(|| Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again"))
     }
 
+    /// Returns this host's current advertised and local address.
+    pub(crate) fn addresses(&self) -> Result<(IpAddr, IpAddr)> {
+        let (engine, _) = self.engine()?;
+        engine.addresses().ok_or_else(|| Error::state("this host has no address"))
+    }
+
     /// Adopts the valid directory, enrollments and tokens among `entries`.
     pub(crate) fn merge_entries<'e>(&self, entries: impl IntoIterator<Item = &'e Entry>) -> Result<()> {
         let (state, mut directories, mut hosts, mut tokens) = (self.state(), Vec::new(), Vec::new(), Vec::new());
@@ -223,26 +236,46 @@ impl Node {
     pub(crate) fn with_etcd<T>(&self, inspect: impl FnOnce(&Etcd) -> T) -> T {
         let mut process = self.process.lock();
         process.applied = None;
-        inspect(&process.etcd)
+        inspect(&self.etcd)
+    }
+
+    /// Returns etcd for questions about its files. Use [`Node::with_etcd`] to start or stop it.
+    pub(crate) fn etcd_files(&self) -> &Etcd {
+        &self.etcd
+    }
+
+    pub(crate) fn trouble(&self) -> Trouble {
+        self.trouble.lock().clone()
     }
 
     /// Starts, reconfigures, restarts or retires etcd, as the state requires.
     pub(crate) fn sync_etcd(&self, restart: Restart) -> Result<()> {
         let mut process = self.process.lock();
         self.ensure_open()?;
+        let outcome = self.apply_to_etcd(&mut process, restart);
+        self.trouble.lock().error = outcome.clone().err();
+        outcome
+    }
+
+    fn apply_to_etcd(&self, process: &mut Process, restart: Restart) -> Result<()> {
         let state = self.state();
         let membership = state.own_member().zip(state.authority.as_ref());
         let (incarnation, revoked) = (membership.map(|(member, _)| member.incarnation), state.revoked().len());
         if state.data_of != incarnation {
-            if state.host.revoked { process.etcd.erase() } else { process.etcd.retire() }?;
+            if state.host.revoked { self.etcd.erase() } else { self.etcd.retire() }?;
             (process.applied, *self.server_identity.lock()) = (None, None);
+            *self.trouble.lock() = Trouble::default();
             self.update(|state| (state.data_of, state.enforced) = (incarnation, revoked))?;
         }
         let Some((member, authority)) = membership else { return Ok(()) };
         let inputs = inputs(&state, member, authority, process.applied.as_ref())?;
+        if process.applied.take_if(|applied| applied.local != inputs.local).is_some() {
+            // etcd reads its listen addresses only when it starts.
+            self.etcd.stop()?;
+        }
         let mut must_start = process.applied.is_none();
         if process.applied.as_ref() != Some(&inputs) {
-            process.etcd.configure(&inputs.settings()?)?;
+            self.etcd.configure(&inputs.settings()?)?;
             *self.server_identity.lock() = Some(authority.member_identity(&state.directory.subject(&state.host))?);
         }
         if revoked > self.state().enforced {
@@ -251,7 +284,7 @@ impl Node {
             if restart == Restart::Now || Instant::now() >= due {
                 tracing::info!("restarting etcd to disconnect removed hosts");
                 (process.applied, process.restart_at, must_start) = (None, None, true);
-                process.etcd.stop()?;
+                self.etcd.stop()?;
                 // The member that removed the host did not wait for this restart before it replaced the gossip key.
                 self.update(|state| {
                     state.enforced = revoked;
@@ -260,11 +293,15 @@ impl Node {
             }
         }
         if must_start {
-            process.checked = Instant::now();
-            process.etcd.start()?;
+            (process.checked, process.pid) = (Instant::now(), None);
+            self.etcd.start()?;
         } else if process.checked.elapsed() >= RESPAWN_INTERVAL {
             process.checked = Instant::now();
-            process.etcd.supervise()?;
+            match self.etcd.has_exited(&mut process.pid).then(|| self.etcd.last_crash()) {
+                Some(crash) => self.trouble.lock().record_exit(crash),
+                None => self.trouble.lock().record_running(),
+            }
+            self.etcd.supervise()?;
         }
         process.applied = Some(inputs);
         Ok(())
@@ -274,11 +311,14 @@ impl Node {
 /// Derives the inputs of etcd's configuration. Keeps the `previous` certificates until they are due for renewal.
 fn inputs(state: &State, member: &Member, authority: &Authority, previous: Option<&Inputs>) -> Result<Inputs> {
     let subject = state.directory.subject(&state.host);
-    let (server, peer) = match previous.filter(|previous| !previous.server.needs_renewal(subject.lifetime)) {
+    let local = state.address_of(member);
+    let is_current = |previous: &&Inputs| previous.local == local && !previous.server.needs_renewal(subject.lifetime);
+    let (server, peer) = match previous.filter(is_current) {
         Some(previous) => (previous.server.clone(), previous.peer.clone()),
-        None => {
-            (authority.server_identity(&subject, member.address)?, authority.peer_identity(&subject, member.address)?)
-        }
+        None => (
+            authority.server_identity(&subject, &[member.address, local])?,
+            authority.peer_identity(&subject, member.address)?,
+        ),
     };
     // Other hosts must not see a recovered store before it has all records.
     let is_hidden = matches!(state.phase, Phase::Founding { recovering: true, .. });
@@ -290,6 +330,7 @@ fn inputs(state: &State, member: &Member, authority: &Authority, previous: Optio
         peer,
         revoked: state.revoked(),
         is_founder: matches!(state.phase, Phase::Founding { .. }),
-        listen: if is_hidden { Ipv4Addr::LOCALHOST.into() } else { member.address },
+        local,
+        listen: if is_hidden { Ipv4Addr::LOCALHOST.into() } else { local },
     })
 }

@@ -8,6 +8,7 @@
 //! | `admissions/` | Rewritten by each admission, so that two hosts cannot race for a name | Members |
 //! | `presence/<serial>/` | [`Presence`] | The host, and the coordinator |
 //! | `departing/<serial>/` | Leased marker of a host that must give up its membership | The member that removes it |
+//! | `rebuild/<serial>/` | Leased [`Member::incarnation`] whose data etcd has rejected | The member |
 //! | `coordinator/` | Leased lock of the member that changes etcd's membership | Members |
 
 use crate::error::Result;
@@ -28,6 +29,7 @@ pub(crate) const TOKENS: &str = "cluster/token/";
 pub(crate) const ADMISSIONS: &str = "cluster/admissions/";
 pub(crate) const PRESENCE: &str = "cluster/presence/";
 pub(crate) const DEPARTING: &str = "cluster/departing/";
+pub(crate) const REBUILD: &str = "cluster/rebuild/";
 pub(crate) const COORDINATOR: &str = "cluster/coordinator/";
 
 /// Seconds for which an expired token is kept, so that it is reported as expired instead of unknown.

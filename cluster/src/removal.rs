@@ -126,7 +126,7 @@ fn ensure_quorum_without(node: &Node, host: &Enrollment) -> Result<()> {
     if target.is_empty() {
         return Ok(());
     }
-    let online = in_parallel(&others, |voter| node.admin.status(&voter.endpoint()).is_ok());
+    let online = in_parallel(&others, |voter| node.admin.status(&state.endpoint(voter)).is_ok());
     let Some((Member { name, .. }, _)) = others.iter().zip(online).find(|(_, online)| !online) else { return Ok(()) };
     let hint = format!("start {name} again, or remove it first");
     Err(Error::state(format!(
@@ -169,8 +169,9 @@ pub(crate) fn apply(node: &Node, update: ClusterUpdate) -> Result<()> {
     node.apply_update(update)?;
     node.sync_etcd(if is_revocation { Restart::Now } else { Restart::Staggered })?;
     if is_revocation {
-        let is_back = || match node.state().own_member().filter(|membership| membership.voter).map(Member::endpoint) {
-            Some(server) => Ok(node.admin.members(&server).map(drop)?),
+        let state = node.state();
+        let is_back = || match node.state().own_member().filter(|membership| membership.voter) {
+            Some(member) => Ok(node.admin.members(&state.endpoint(member)).map(drop)?),
             None => Ok(()),
         };
         // The revoked host is locked out even if etcd does not come back.
@@ -208,7 +209,7 @@ pub(crate) fn release_orphans(node: &Node) -> Result<()> {
         return Err(Error::new(ErrorCode::StoreUnreachable, "this host has not read the current store yet"));
     }
     find_orphans(node)?.intersection(&orphans).try_for_each(|id| match engine.release_host(id, id.short()) {
-        // A host with a valid certificate has changed its ID, for example because it lost its embedded store.
+        // The daemon has registered again, so it has a valid certificate.
         Err(error) if error.code() == ErrorCode::HostActive => Ok(()),
         outcome => Ok(outcome?),
     })
@@ -220,9 +221,17 @@ fn find_orphans(node: &Node) -> Result<BTreeSet<HostId>> {
     let (mut orphans, state) = (engine::record_owners(&*node.store)?, node.load_roster()?);
     // After a recovery, the roster can lack a host whose containers are running. `cluster status` warns about it, and
     // the operator either readmits or removes it.
-    let views = if state.directory.generation == 0 { Vec::new() } else { node.engine()?.0.cached_hosts() };
-    let is_pending =
-        |id: &HostId| views.iter().any(|view| view.id == *id) && !state.roster.values().any(|h| h.id == *id);
+    let (engine, _) = node.engine()?;
+    let views = engine.cached_hosts();
+    let was_lost = |id: &HostId| state.directory.generation > 0 && views.iter().any(|view| view.id == *id);
+    // An enrolled host that lost its embedded store runs under a new ID, and its silence does not show that its
+    // containers have stopped. Only that host running under its enrolled ID shows that the records are not its own.
+    let is_silent = |host: &Enrollment| !views.iter().any(|v| v.id == host.id && v.status == HostState::Alive);
+    let is_renamed = |id: &HostId| {
+        let credential = engine.find_host(&|host| host.id == *id).and_then(|host| host.credential);
+        state.hosts().any(|host| credential == Some(host.serial.to_string()) && is_silent(host))
+    };
+    let is_pending = |id: &HostId| !state.roster.values().any(|h| h.id == *id) && (was_lost(id) || is_renamed(id));
     orphans.retain(|id| !state.hosts().any(|host| host.id == *id) && !is_pending(id));
     Ok(orphans)
 }

@@ -1,7 +1,7 @@
 //! The state file, which is replaced atomically and is the only record of this host's membership.
 
 use crate::error::{Error, Result};
-use crate::records::{Directory, Enrollment, Invitation, Member};
+use crate::records::{self, Directory, Enrollment, Invitation, Member};
 use crate::system::{create_directory, now, write_file};
 use crate::trust::Serial;
 use crate::trust::authority::{Authority, Identity};
@@ -10,6 +10,7 @@ use model::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 /// Returns whether the host whose state is in `state_dir` belongs to a managed cluster.
@@ -80,8 +81,9 @@ pub(crate) enum Phase {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) phase: Phase,
-    /// The `--advertise` flag of the command that joined the cluster.
-    pub(crate) advertise: Option<String>,
+    /// The local address to which one-to-one NAT forwards this host's advertised address.
+    #[serde(default)]
+    pub(crate) translated: Option<IpAddr>,
     /// The cluster CA's certificate, in PEM format.
     pub(crate) ca: String,
     pub(crate) identity: Identity,
@@ -118,7 +120,7 @@ impl State {
         let roster = BTreeMap::from([(host.serial, host.clone())]);
         Self {
             phase,
-            advertise: None,
+            translated: None,
             ca,
             identity,
             host,
@@ -169,7 +171,17 @@ impl State {
 
     /// Returns the servers that this host may connect to.
     pub(crate) fn servers(&self) -> Vec<store::Endpoint> {
-        self.directory.members.iter().filter(|_| !self.host.revoked).map(Member::endpoint).collect()
+        self.directory.members.iter().filter(|_| !self.host.revoked).map(|member| self.endpoint(member)).collect()
+    }
+
+    /// Returns the address at which this host reaches `member`. NAT may not let a host reach its own public address.
+    pub(crate) fn address_of(&self, member: &Member) -> IpAddr {
+        self.translated.filter(|_| member.serial == self.host.serial).unwrap_or(member.address)
+    }
+
+    /// Returns the client port of `member`'s etcd, as this host reaches it.
+    pub(crate) fn endpoint(&self, member: &Member) -> store::Endpoint {
+        records::endpoint(self.address_of(member))
     }
 
     /// Returns the CA keys, or an error that names the hosts on which the operator can run `command`.

@@ -2,11 +2,15 @@
 
 use crate::error::{Error, Result};
 use model::Timestamp;
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
+
+/// Marks the files that [`set_aside`] has renamed.
+pub(crate) const OLD_SUFFIX: &str = ".old-";
 
 /// Returns the Unix time in seconds.
 pub(crate) fn now() -> u64 {
@@ -17,6 +21,21 @@ pub(crate) fn timestamp(seconds: u64) -> Timestamp {
     Timestamp(seconds.saturating_mul(1000))
 }
 
+/// Returns the current time in a form that sorts correctly in file names.
+pub(crate) fn file_timestamp() -> String {
+    timestamp(now()).to_string().replace([':', '-'], "").replace(".000", "")
+}
+
+/// Renames `path` to `PATH.old-TIME` if it exists. Never replaces an earlier copy, even if the clock is wrong.
+pub(crate) fn set_aside(path: &Path) -> Result<()> {
+    let mut target = OsString::from(path);
+    target.push(format!("{OLD_SUFFIX}{}", file_timestamp()));
+    while Path::new(&target).exists() {
+        target.push("+");
+    }
+    ignore_missing(fs::rename(path, target)).map_err(Error::io("rename", path))
+}
+
 pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(Error::internal("generate a random number"))?;
@@ -24,7 +43,13 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
 }
 
 /// Replaces a file atomically and durably. Only its owner and `group` can read it.
+///
+/// A file that is already correct is left alone, so that the daemon can start on a full disk.
 pub(crate) fn write_file(path: &Path, contents: &[u8], group: Option<u32>) -> Result<()> {
+    let has_group = |group| fs::metadata(path).is_ok_and(|metadata| metadata.gid() == group);
+    if group.is_none_or(has_group) && fs::read(path).is_ok_and(|current| current == contents) {
+        return Ok(());
+    }
     let write = || -> io::Result<()> {
         let temporary = path.with_extension("new");
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
@@ -71,4 +96,21 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R 
             .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
             .collect()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setting_aside_keeps_every_copy() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("data");
+        for contents in ["a", "b", "c"] {
+            fs::write(&path, contents).unwrap();
+            set_aside(&path).unwrap();
+        }
+        set_aside(&path).unwrap();
+        assert_eq!((path.exists(), fs::read_dir(directory.path()).unwrap().count()), (false, 3));
+    }
 }

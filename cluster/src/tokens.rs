@@ -11,13 +11,14 @@ use crate::trust::signed::Signed;
 use crate::trust::token::{Secret, Token};
 use model::ErrorCode;
 use model::cluster::{JoinToken, TokenRequest, TokenView};
+use std::net::IpAddr;
 use std::sync::Arc;
 use store::Txn;
 
 const DEFAULT_TTL: u64 = 86_400;
 const MAX_TTL: u64 = 365 * 86_400;
 
-pub(crate) fn create(node: &Node, request: &TokenRequest) -> Result<JoinToken> {
+pub(crate) fn create(node: &Node, request: &TokenRequest, own: &[IpAddr]) -> Result<JoinToken> {
     let state = node.state();
     let authority = state.require_authority("token")?;
     let ttl = request.ttl_seconds.unwrap_or(DEFAULT_TTL);
@@ -25,7 +26,8 @@ pub(crate) fn create(node: &Node, request: &TokenRequest) -> Result<JoinToken> {
         return Err(Error::new(ErrorCode::InvalidArgument, "a token's lifetime must be from 1 second to 365 days"));
     }
     let members = state.own_member().cloned().into_iter().chain(state.other_members());
-    let addresses = members.map(|member| member.address).collect();
+    let mut addresses: Vec<IpAddr> = members.map(|member| member.address).collect();
+    addresses.extend(own.iter().filter(|own| state.directory.members.iter().all(|member| member.address != **own)));
     let token = Token { ca_hash: fingerprint(&state.ca)?, secret: random()?, addresses };
     let (serial, expires) = (Serial::from_secret(&token.secret), now() + ttl);
     let generation = Some(state.directory.generation);

@@ -124,9 +124,11 @@ impl Engine {
         self.cx.registry.lock().sync.gossip_key()
     }
 
-    /// Returns this host's underlay address, or `None` if it is not configured.
-    pub fn vtep(&self) -> Option<IpAddr> {
-        self.cx.this_host.vtep()
+    /// Returns this host's advertised (VTEP) address and the one on which it listens, or `None` if it has none. The two
+    /// differ only behind one-to-one NAT.
+    pub fn addresses(&self) -> Option<(IpAddr, IpAddr)> {
+        let own = self.cx.this_host.address();
+        own.vtep.zip(own.local)
     }
 
     /// Lists an overlay's peers and marks those that differ from the kernel's tables.
@@ -676,8 +678,8 @@ impl Engine {
 
     /// Changes this host's underlay address, for example after a DHCP renewal. Publishes the address to the cluster and
     /// updates the local overlays.
-    pub fn set_address(&self, vtep: IpAddr, gossip: Option<SocketAddr>) {
-        set_address(&self.cx, &self.managers, vtep, gossip)
+    pub fn set_address(&self, vtep: IpAddr, local: IpAddr, gossip: Option<SocketAddr>) {
+        set_address(&self.cx, &self.managers, vtep, local, gossip)
     }
 
     /// Lists the DNS names of the endpoints of all hosts.

@@ -2,6 +2,7 @@
 
 use ipnet::IpNet;
 use model::HostId;
+use model::view::Finding;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,6 +36,12 @@ pub struct EngineConfig {
     pub signer: Option<Arc<dyn HostSigner>>,
     /// The name and addresses that this host advertises to the cluster.
     pub host: HostConfig,
+    /// The address to which one-to-one NAT translates [`HostConfig::vtep`]. If `None`, the two are the same.
+    pub local_address: Option<IpAddr>,
+    /// The underlay's MTU in bytes when the daemon last saw it. It applies until this host's address is assigned.
+    pub last_underlay_mtu: Option<u32>,
+    /// Reports on the store's servers, if Trunkline runs them.
+    pub store_monitor: Option<Arc<dyn StoreMonitor>>,
     /// The [credential](model::Host::credential) that this host publishes in its record.
     pub credential: Option<String>,
     /// The settings for encrypted overlays.
@@ -78,6 +85,9 @@ impl EngineConfig {
             shared: None,
             signer: None,
             host: HostConfig { name: "localhost".into(), vtep: None, gossip: None },
+            local_address: None,
+            last_underlay_mtu: None,
+            store_monitor: None,
             credential: None,
             services: Vec::new(),
             serves_docker: true,
@@ -89,6 +99,15 @@ impl EngineConfig {
             audit_interval: Duration::from_secs(60),
         }
     }
+}
+
+/// Reports the problems of the servers of a managed store.
+pub trait StoreMonitor: std::fmt::Debug + Send + Sync {
+    /// Returns the problems of this host's server, without using the network.
+    fn local_findings(&self) -> Vec<Finding>;
+
+    /// Contacts all servers and returns their problems. Blocks for a few seconds if a host is down.
+    fn findings(&self) -> Vec<Finding>;
 }
 
 /// Signs messages as this host, and verifies the signatures of all hosts in the cluster.

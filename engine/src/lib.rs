@@ -39,7 +39,7 @@ mod threads;
 
 pub use api::Engine;
 pub use caller::Caller;
-pub use config::{EngineConfig, HostConfig, HostSigner, WireguardConfig};
+pub use config::{EngineConfig, HostConfig, HostSigner, StoreMonitor, WireguardConfig};
 pub use error::code::{ObjectKind, store_error_code};
 pub use error::{Error, Kind};
 pub use events::{EVENT_LOG_CAPACITY, EventSubscriber, RecvResult};

@@ -1,7 +1,7 @@
 //! The local host's identity, underlay address and settings.
 
 use crate::Error;
-use crate::config::{EngineConfig, HostConfig, HostSigner, WireguardConfig};
+use crate::config::{EngineConfig, HostConfig, HostSigner, StoreMonitor, WireguardConfig};
 use crate::system::entropy;
 use ipnet::IpNet;
 use model::{HostId, NamespaceId};
@@ -18,6 +18,8 @@ pub(crate) const ID: &str = "host-id/";
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HostAddress {
     pub(crate) vtep: Option<IpAddr>,
+    /// The address on this host's interface, which differs from `vtep` behind one-to-one NAT.
+    pub(crate) local: Option<IpAddr>,
     pub(crate) gossip: Option<SocketAddr>,
 }
 
@@ -29,6 +31,8 @@ pub(crate) struct ThisHost {
     /// The network namespace that the daemon is in.
     pub(crate) namespace: NamespaceId,
     address: Mutex<HostAddress>,
+    pub(crate) last_underlay_mtu: Option<u32>,
+    pub(crate) store_monitor: Option<Arc<dyn StoreMonitor>>,
     pub(crate) credential: Option<String>,
     /// Human-readable name of the store.
     pub(crate) store_name: String,
@@ -55,7 +59,9 @@ impl ThisHost {
             id,
             name,
             namespace,
-            address: Mutex::new(HostAddress { vtep, gossip }),
+            address: Mutex::new(HostAddress { vtep, local: config.local_address.or(vtep), gossip }),
+            last_underlay_mtu: config.last_underlay_mtu,
+            store_monitor: config.store_monitor.clone(),
             credential: config.credential.clone(),
             store_name: config.store_name.clone(),
             store_servers: config.store_servers.clone(),

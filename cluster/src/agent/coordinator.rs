@@ -153,11 +153,11 @@ impl Coordinator<'_> {
     fn list_members(&self, state: &State) -> Result<(Endpoint, Vec<EtcdMember>)> {
         let mut members: Vec<&Member> = state.directory.members.iter().collect();
         let connected = self.shared.node.store.health().endpoint;
-        members.sort_by_key(|member| (member.endpoint().to_string() != connected, !member.voter));
+        members.sort_by_key(|member| (state.endpoint(member).to_string() != connected, !member.voter));
         let (server, mut listed) = first_response(&members, |member| {
-            let listed = self.shared.node.admin.members(&member.endpoint());
+            let listed = self.shared.node.admin.members(&state.endpoint(member));
             Ok((
-                member.endpoint(),
+                state.endpoint(member),
                 listed.map_err(|error| Error::new(ErrorCode::ClusterUnreachable, error.to_string()))?,
             ))
         })?;
@@ -168,6 +168,8 @@ impl Coordinator<'_> {
     fn member_state(&mut self, state: &State, member: Option<&Member>, etcd: &EtcdMember) -> MemberState {
         let is_revoked = |member: &Member| state.roster.get(&member.serial).is_some_and(|host| host.revoked);
         let member = member.filter(|member| !is_revoked(member) && !self.shared.view.is_departing(member.serial));
+        // A member with unusable data departs too, and is then the first candidate for its own place.
+        let member = member.filter(|member| !self.shared.view.needs_rebuild(member));
         let member = match (member, etcd.is_learner) {
             (Some(member), true) => member,
             (Some(_), false) => return MemberState::Voter,
@@ -175,7 +177,7 @@ impl Coordinator<'_> {
             (None, false) => return MemberState::DepartingVoter,
         };
         let has_started = !etcd.name.is_empty();
-        if has_started && self.shared.node.admin.status(&member.endpoint()).is_ok_and(|status| status.has_leader) {
+        if has_started && self.shared.node.admin.status(&state.endpoint(member)).is_ok_and(|status| status.has_leader) {
             self.silent.remove(&etcd.id);
             return MemberState::Learner;
         }

@@ -9,9 +9,9 @@ use crate::records::{self, Enrollment, Presence};
 use crate::state::State;
 use crate::system::in_parallel;
 use crate::trust::Serial;
-use crate::{PEER_PORT, STORE_PORT};
+use crate::{CLUSTER_PORT, PEER_PORT, STORE_PORT};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use store::Txn;
 
@@ -97,7 +97,14 @@ impl Discovery {
 /// Checks that a host can run etcd, and that connections work in both directions. A host behind NAT fails this.
 fn probe(shared: &Shared, state: &State, host: &Enrollment, address: IpAddr) -> Result<()> {
     let request = Request::Probe { directory: state.directory.raw().clone(), etcd: Version::installed()? };
-    shared.node.remote(&host.id, address)?.with_serial(host.serial).call::<()>(&request, REQUEST_TIMEOUT)?;
+    let remote = shared.node.remote(&host.id, address)?.with_serial(host.serial);
+    remote.call::<()>(&request, REQUEST_TIMEOUT).map_err(|error| match error.cause() {
+        // The host's own errors are about the members' addresses.
+        cause if cause.contains(&SocketAddr::new(address, CLUSTER_PORT).to_string()) => {
+            Error::state(format!("{cause}; if that is the wrong address, join again with --advertise"))
+        }
+        _ => error,
+    })?;
     [STORE_PORT, PEER_PORT].into_iter().try_for_each(|port| connect(address, port).map(drop))
 }
 

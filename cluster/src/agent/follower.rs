@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::records::{self, Enrollment, Invitation, Presence};
 use crate::state::State;
 use crate::trust::signed::Signed;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Txn;
@@ -25,20 +26,20 @@ pub(super) fn run(shared: &Shared) {
     }
 }
 
-/// Follows the store until the agent stops, this host's role changes or the store is recovered.
+/// Follows the store until the agent stops, this host's role or address changes or the store is recovered.
 fn follow(shared: &Shared) -> Result<()> {
     let (node, scope) = (&shared.node, |state: &State| (state.authority.is_some(), state.directory.generation));
-    let initial = node.state();
+    let (initial, (address, _)) = (node.state(), node.addresses()?);
     let prefix = if initial.authority.is_some() { records::PREFIX } else { records::DIRECTORY };
     let (entries, revision) = node.store.list(prefix)?;
     let mut watch = node.store.watch(prefix, Some(revision))?;
     node.merge_entries(&entries)?;
     shared.view.replace(entries);
-    announce(shared)?;
+    announce(shared, address)?;
     let mut published: Option<Arc<State>> = None;
     while shared.pause(Duration::ZERO) {
         let state = node.state();
-        if scope(&state) != scope(&initial) {
+        if scope(&state) != scope(&initial) || node.addresses()?.0 != address {
             break;
         }
         if state.authority.is_some() && !published.as_ref().is_some_and(|known| Arc::ptr_eq(known, &state)) {
@@ -54,12 +55,11 @@ fn follow(shared: &Shared) -> Result<()> {
 }
 
 /// Tells the members where this host is, and restores its enrollment if a recovery lost it.
-fn announce(shared: &Shared) -> Result<()> {
+fn announce(shared: &Shared, address: IpAddr) -> Result<()> {
     let state = shared.node.state();
     let key = records::key(records::HOSTS, state.host.serial);
     write(shared, Txn::new().absent(key.clone()).put(key, state.host.to_bytes()))?;
-    let presence =
-        Presence { address: shared.address, generation: state.directory.generation, ineligible_reason: None };
+    let presence = Presence { address, generation: state.directory.generation, ineligible_reason: None };
     write(shared, Txn::new().put(records::key(records::PRESENCE, state.host.serial), serde_json::to_vec(&presence)?))
 }
 

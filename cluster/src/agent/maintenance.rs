@@ -9,7 +9,7 @@ use crate::node::{Node, Restart};
 use crate::records::Member;
 use crate::system::{in_parallel, now};
 use crate::trust::authority::{Identity, SigningRequest, generate_key};
-use crate::{backup, removal, tokens};
+use crate::{backup, health, removal, tokens};
 use model::HostId;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -46,10 +46,11 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
     let (mut renewal, mut search) = (Task::new("renew the certificate", 5), Task::new("find the store", 5));
     let (mut snapshot, mut pruning) = (Task::new("take a snapshot", 60), Task::new("delete expired tokens", 86_400));
     let mut rotation = Task::new("complete the removal of a host", 2);
+    let mut rebuild = Task::new("request a new copy of the store", 2);
     let mut generation = node.state().directory.generation;
     while shared.pause(TICK) {
         listen.run(|| port.maintain());
-        etcd.run(|| node.sync_etcd(Restart::Staggered));
+        etcd.run(|| follow_translation(node).and(node.sync_etcd(Restart::Staggered)));
         let (state, health) = (node.state(), node.store.health());
         if state.host.revoked || node.is_detached() {
             continue;
@@ -59,6 +60,9 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
             renewal.due = Instant::now();
         }
         renewal.run(|| renew(node));
+        if health.reachable {
+            rebuild.run(|| health::request_rebuild(node));
+        }
         if !health.reachable {
             search.run(|| {
                 locate(node);
@@ -75,6 +79,18 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
             pruning.run(|| tokens::prune(node));
         }
     }
+}
+
+/// Records where NAT forwards this host's advertised address, because DHCP can change the private one.
+fn follow_translation(node: &Node) -> Result<()> {
+    let (advertised, local) = node.addresses()?;
+    let translated = (advertised != local).then_some(local);
+    // A member stays at the address in the directory, whatever the host advertises now.
+    let state = node.state();
+    if state.translated == translated || state.own_member().is_some_and(|member| member.address != advertised) {
+        return Ok(());
+    }
+    node.update(|state| state.translated = translated)
 }
 
 /// Replaces the host's key and certificate once half of the certificate's lifetime has passed, and after a

@@ -12,7 +12,6 @@ use crate::control::query::Queries;
 use crate::error::{Error, Result};
 use crate::node::Node;
 use parking_lot::{Condvar, Mutex};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -21,8 +20,6 @@ use view::View;
 /// The data that the agent's threads share.
 struct Shared {
     node: Arc<Node>,
-    /// This host's advertised address.
-    address: IpAddr,
     view: View,
     stopping: Mutex<bool>,
     stopped: Condvar,
@@ -44,12 +41,11 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) fn start(node: Arc<Node>, address: IpAddr, queries: Arc<Queries>) -> Result<Self> {
-        let shared =
-            Shared { node, address, view: View::default(), stopping: Mutex::new(false), stopped: Condvar::new() };
+    pub(crate) fn start(node: Arc<Node>, queries: Arc<Queries>) -> Result<Self> {
+        let shared = Shared { node, view: View::default(), stopping: Mutex::new(false), stopped: Condvar::new() };
         let mut agent = Self { shared: Arc::new(shared), threads: Vec::new() };
         // The port opens first, because the other hosts probe it as soon as the follower has announced this host.
-        let port = requests::Port::open(&agent.shared.node, address, queries);
+        let port = requests::Port::open(&agent.shared.node, queries);
         agent.spawn("cluster-tasks", move |shared| maintenance::run(shared, port))?;
         agent.spawn("cluster-follow", follower::run)?;
         agent.spawn("cluster-members", coordinator::run)?;

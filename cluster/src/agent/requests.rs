@@ -14,10 +14,11 @@ use crate::records::{Directory, Enrollment};
 use crate::trust::authority::Authority;
 use crate::trust::signed::{Signed, Unverified};
 use crate::trust::{Serial, tls};
-use crate::{PEER_PORT, STORE_PORT, admission, removal};
+use crate::{PEER_PORT, STORE_PORT, admission, health, removal};
 use model::ErrorCode;
 use parking_lot::Mutex;
 use serde_json::{Value, to_value};
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,36 +29,29 @@ const PORT_TEST_TIME: Duration = Duration::from_secs(10);
 /// The cluster port.
 pub(super) struct Port {
     requests: Arc<Requests>,
-    server: Option<Server>,
-    /// A second listener for queries, which go to the host's current address even if it has changed since startup.
-    moved: Option<(IpAddr, Server)>,
+    servers: BTreeMap<IpAddr, Server>,
 }
 
 impl Port {
     /// Tries to open the port. [`Port::maintain`] repeats the attempt and reports a failure.
-    pub(super) fn open(node: &Arc<Node>, address: IpAddr, queries: Arc<Queries>) -> Self {
-        let requests = Requests {
-            node: Arc::clone(node),
-            address,
-            queries,
-            port_test: Mutex::default(),
-            admitting: Mutex::new(()),
-        };
-        let mut port = Self { requests: Arc::new(requests), server: None, moved: None };
+    pub(super) fn open(node: &Arc<Node>, queries: Arc<Queries>) -> Self {
+        let requests =
+            Requests { node: Arc::clone(node), queries, port_test: Mutex::default(), admitting: Mutex::new(()) };
+        let mut port = Self { requests: Arc::new(requests), servers: BTreeMap::new() };
         let _ = port.maintain();
         port
     }
 
+    /// Listens on this host's current address, and on the one in the directory if a member has both.
     pub(super) fn maintain(&mut self) -> Result<()> {
         self.requests.port_test.lock().take_if(|(since, _)| since.elapsed() > PORT_TEST_TIME);
-        if self.server.is_none() {
-            self.server = Some(Server::start(self.requests.address, self.requests.clone())?);
-        }
-        let current = self.requests.node.engine().ok().and_then(|(engine, _)| engine.vtep());
-        let current = current.filter(|address| *address != self.requests.address);
-        self.moved.take_if(|(address, _)| Some(*address) != current);
-        if let (Some(address), true) = (current, self.moved.is_none()) {
-            self.moved = Some((address, Server::start(address, self.requests.clone())?));
+        let (state, (_, local)) = (self.requests.node.state(), self.requests.node.addresses()?);
+        let wanted = [local, state.own_member().map_or(local, |member| state.address_of(member))];
+        self.servers.retain(|address, _| wanted.contains(address));
+        for address in wanted {
+            if let Entry::Vacant(entry) = self.servers.entry(address) {
+                entry.insert(Server::start(address, self.requests.clone())?);
+            }
         }
         Ok(())
     }
@@ -65,7 +59,6 @@ impl Port {
 
 struct Requests {
     node: Arc<Node>,
-    address: IpAddr,
     queries: Arc<Queries>,
     /// The sockets that listen on etcd's ports during a probe.
     port_test: Mutex<Option<(Instant, [TcpListener; 2])>>,
@@ -116,6 +109,7 @@ impl Handler for Requests {
             }
             (Request::Leave, Some(serial), _) => to_value(removal::remove_enrolled(node, &self.enrollment(serial)?.0)?),
             (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),
+            (Request::Diagnose, ..) => to_value(health::diagnose(node)),
             (Request::AddMember { directory, authority }, ..) => to_value(self.add_member(directory, authority)?),
         }?)
     }
@@ -146,9 +140,14 @@ impl Requests {
             ));
         }
         state.directory.voters().try_for_each(|voter| connect(voter.address, PEER_PORT).map(drop))?;
+        if let Some(free) = self.node.etcd_files().free_mib().filter(|free| *free < health::NEW_MEMBER_MIB) {
+            let message = format!("its disk has {free} MiB of free space, but etcd needs {}", health::NEW_MEMBER_MIB);
+            return Err(Error::new(ErrorCode::EtcdFailed, message));
+        }
+        let (_, local) = self.node.addresses()?;
         let mut test = self.port_test.lock();
         *test = None;
-        *test = Some((Instant::now(), [listen(self.address, STORE_PORT)?, listen(self.address, PEER_PORT)?]));
+        *test = Some((Instant::now(), [listen(local, STORE_PORT)?, listen(local, PEER_PORT)?]));
         Ok(())
     }
 

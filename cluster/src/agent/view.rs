@@ -1,6 +1,6 @@
 //! An in-memory copy of the watched records, so that the agent never polls the store.
 
-use crate::records::{self, Presence};
+use crate::records::{self, Member, Presence};
 use crate::trust::Serial;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -49,6 +49,12 @@ impl View {
     pub(super) fn presence(&self, serial: Serial) -> Option<(Presence, u64)> {
         let entry = self.get(&records::key(records::PRESENCE, serial))?;
         Some((serde_json::from_slice(&entry.value).ok()?, entry.revision))
+    }
+
+    /// Returns whether etcd has rejected the data of `member`. A request from an earlier membership does not count.
+    pub(super) fn needs_rebuild(&self, member: &Member) -> bool {
+        let request = self.get(&records::key(records::REBUILD, member.serial));
+        request.is_some_and(|request| request.value == member.incarnation.to_string().as_bytes())
     }
 
     pub(super) fn is_departing(&self, serial: Serial) -> bool {

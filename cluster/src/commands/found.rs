@@ -86,7 +86,7 @@ fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised)
     let directory = founding_directory(next_generation(&next.directory), &next.host, advertised.address)?;
     next.identity = issue(&authority, &directory, &next.host, generate_key()?)?;
     next.directory = Signed::new(directory, &authority)?;
-    next.advertise = advertised.choice.or(next.advertise);
+    next.translated = advertised.translated();
     (next.phase, next.authority) = (Phase::Founding { recovering: true, was_standalone: false }, Some(authority));
     node.finish(|state| *state = next)
 }
@@ -95,7 +95,7 @@ fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised)
 fn ensure_no_quorum(node: &Node, state: &State, has_backup: bool) -> Result<()> {
     let voters: Vec<&Member> =
         state.directory.voters().filter(|v| !has_backup || v.serial != state.host.serial).collect();
-    let has_quorum = in_parallel(&voters, |voter| node.admin.members(&voter.endpoint()).is_ok());
+    let has_quorum = in_parallel(&voters, |voter| node.admin.members(&state.endpoint(voter)).is_ok());
     let Some((Member { name, .. }, _)) = voters.iter().zip(has_quorum).find(|(_, works)| *works) else { return Ok(()) };
     let hint = "remove lost hosts with `trunkline cluster remove` instead";
     Err(Error::state(format!("the store on {name} has a quorum and needs no recovery; hint: {hint}")))
@@ -135,9 +135,9 @@ fn restore(state: &mut State, backup: &Backup, authority: &Authority) -> Result<
 
 /// Enrolls this standalone host as the only voter of `directory`.
 fn new_state(cluster: &Cluster, authority: Authority, directory: Directory, advertised: Advertised) -> Result<State> {
-    let Advertised { address, choice } = advertised;
+    let Advertised { address, local } = advertised;
     Version::installed()?;
-    [CLUSTER_PORT, STORE_PORT, PEER_PORT].into_iter().try_for_each(|port| listen(address, port).map(drop))?;
+    [CLUSTER_PORT, STORE_PORT, PEER_PORT].into_iter().try_for_each(|port| listen(local, port).map(drop))?;
     let key = generate_key()?;
     let host = Enrollment {
         serial: Serial::from_secret(&random::<32>()?),
@@ -154,7 +154,7 @@ fn new_state(cluster: &Cluster, authority: Authority, directory: Directory, adve
     let (host, directory) = (Signed::new(host, &authority)?, Signed::new(directory, &authority)?);
     let phase = Phase::Founding { recovering: false, was_standalone: true };
     let state = State::new(phase, authority.cluster.certificate.clone(), identity, host, directory);
-    Ok(State { advertise: choice, authority: Some(authority), ..state })
+    Ok(State { translated: advertised.translated(), authority: Some(authority), ..state })
 }
 
 fn next_generation(old: &Directory) -> Directory {

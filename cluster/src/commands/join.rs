@@ -2,30 +2,33 @@
 
 use crate::agent::maintenance::renew;
 use crate::commands::{Advertised, Cluster, already_joined};
-use crate::control::client::{Remote, connect, first_response};
+use crate::control::client::{Remote, connect, connect_error, first_response, try_connect};
 use crate::control::server::listen;
 use crate::control::{Admission, Application, ClusterUpdate, Preview, Request};
 use crate::error::{Error, Result};
 use crate::etcd::Version;
 use crate::node::Node;
 use crate::state::{Paths, Phase, State};
-use crate::system::{create_directory, now, write_file};
+use crate::system::{create_directory, in_parallel, now, write_file};
 use crate::trust::authority::{Identity, SigningRequest, fingerprint, generate_key};
 use crate::trust::token::Token;
 use crate::{CLUSTER_PORT, STORE_PORT};
+use model::ErrorCode;
+use std::io::ErrorKind;
+use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 use store::Entry;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn join(cluster: &Cluster, token: &Token, advertised: Advertised) -> Result<()> {
-    let Advertised { address, choice } = advertised;
-    drop(listen(address, CLUSTER_PORT)?);
+    let Advertised { address, local } = advertised;
+    drop(listen(local, CLUSTER_PORT)?);
     let key = join_key(&cluster.paths)?;
     let (id, name) = (engine::transfer::host_id(&*cluster.local)?, cluster.settings.host_name.clone());
     let application =
         Application { secret: token.secret, id, name, address, time: now(), request: SigningRequest::new(&key)? };
-    let (member, preview) = first_response(&token.addresses, |address| {
+    let (member, preview) = first_response(&reachable(token)?, |address| {
         let member = Remote::member(token.ca_hash, *address)?;
         member.call(&Request::Preview(application.clone()), REQUEST_TIMEOUT).map(|preview| (member, preview))
     })?;
@@ -36,7 +39,46 @@ pub(super) fn join(cluster: &Cluster, token: &Token, advertised: Advertised) -> 
     }
     let (host, directory) = (host.verify(&ca)?, directory.verify(&ca)?);
     let state = State::new(Phase::Joining, ca, Identity { certificate, key }, host, directory);
-    State { advertise: choice, ..state }.save(&cluster.paths)
+    State { translated: advertised.translated(), ..state }.save(&cluster.paths)
+}
+
+/// Tries all of a token's addresses at once, and returns those that accept connections on the cluster port.
+fn reachable(token: &Token) -> Result<Vec<IpAddr>> {
+    let outcomes = in_parallel(&token.addresses, |address| {
+        // Hosts behind different NATs can have the same address, with which this host would reach only itself.
+        if is_local(*address) {
+            Err(ErrorKind::AddrInUse)
+        } else {
+            try_connect(*address, CLUSTER_PORT).map(drop).map_err(|error| error.kind())
+        }
+    });
+    let tried: Vec<_> = token.addresses.iter().copied().zip(outcomes).collect();
+    let open: Vec<IpAddr> = tried.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(address, _)| *address).collect();
+    let [(advertised, Err(failure)), others @ ..] = &tried[..] else { return Ok(open) };
+    if !open.is_empty() {
+        return Ok(open);
+    }
+    // A host listens only on its advertised address, so a refusal shows which other address would work.
+    let refused = others.iter().find(|(_, outcome)| *outcome == Err(ErrorKind::ConnectionRefused));
+    let choice = refused.map_or_else(|| "ADDRESS".to_owned(), |(address, _)| address.to_string());
+    let remedy = format!("run `trunkline cluster leave` and `trunkline cluster init --advertise {choice}` on it");
+    let message = match failure {
+        ErrorKind::AddrInUse => {
+            format!("the inviting host advertises {advertised}, which this host has too; hint: {remedy}")
+        }
+        _ => format!(
+            "{}. If the inviting host must be reached at another address, such as a public one, {remedy}",
+            connect_error(*advertised, CLUSTER_PORT, *failure)
+        ),
+    };
+    Err(Error::new(ErrorCode::ClusterUnreachable, message))
+}
+
+/// Returns whether the kernel routes `address` to this host. Connecting a UDP socket sends no packets.
+fn is_local(address: IpAddr) -> bool {
+    let any = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0u16; 8]) };
+    let source = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((address, 9)).and(socket.local_addr()));
+    source.is_ok_and(|source| source.ip() == address)
 }
 
 /// Returns the key for this host's first certificate. It is saved, so that an interrupted join can be repeated.
@@ -69,7 +111,7 @@ pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Resu
     }
     let locate =
         |address: &_| Remote::own_member(&state.ca, &state.identity, *address)?.call(&Request::Locate, REQUEST_TIMEOUT);
-    node.apply_update(first_response::<_, ClusterUpdate>(&token.addresses, locate)?)?;
+    node.apply_update(first_response::<_, ClusterUpdate>(&reachable(token)?, locate)?)?;
     let state = node.state();
     state.require_access()?;
     if renew(node).is_err() {
@@ -77,5 +119,5 @@ pub(super) fn rejoin(node: &Node, token: &Token, advertised: Advertised) -> Resu
         first_response(&state.other_members(), |member| node.member(member)?.call::<()>(&request, REQUEST_TIMEOUT))?;
         renew(node)?;
     }
-    node.finish(|state| state.advertise = advertised.choice.or(state.advertise.take()))
+    node.finish(|state| state.translated = advertised.translated())
 }

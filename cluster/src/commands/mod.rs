@@ -17,11 +17,12 @@ use crate::backup::Backup;
 use crate::control::query::{Queries, Service};
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
+use crate::health::Monitor;
 use crate::node::{Node, store_address, store_options};
 use crate::state::Paths;
 use crate::trust::token::Token;
 use crate::{removal, tokens};
-use engine::{Engine, HostSigner};
+use engine::{Engine, HostSigner, StoreMonitor};
 use model::ErrorCode;
 use model::cluster::{ClusterView, JoinToken, Outcome, RecoverRequest, SwitchError, TokenRequest, TokenView};
 use parking_lot::Mutex;
@@ -44,12 +45,18 @@ pub struct Settings {
 }
 
 /// The address at which other hosts reach this host.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 pub struct Advertised {
-    /// The current IP address.
+    /// The address that other hosts connect to.
     pub address: IpAddr,
-    /// The interface or address that the operator chose, if any. It is saved for the daemon's next starts.
-    pub choice: Option<String>,
+    /// The address on which this host listens. It differs from `address` only behind one-to-one NAT.
+    pub local: IpAddr,
+}
+
+impl Advertised {
+    fn translated(self) -> Option<IpAddr> {
+        (self.local != self.address).then_some(self.local)
+    }
 }
 
 /// The store that the engine must use while this host is in a managed cluster.
@@ -61,8 +68,6 @@ pub struct ManagedStore {
     pub address: store::Address,
     /// Signs and verifies WireGuard keys with the hosts' certificates.
     pub signer: Option<Arc<dyn HostSigner>>,
-    /// The saved [`Advertised::choice`].
-    pub advertise: Option<String>,
 }
 
 #[derive(Default)]
@@ -115,17 +120,11 @@ impl Cluster {
     pub fn resume(&self) -> Result<Option<ManagedStore>> {
         let (node, error) = switch::resume(self)?;
         *self.switch.lock() = Switch { error, ..Switch::default() };
-        let node = node.map(Arc::new);
         self.node.lock().clone_from(&node);
         Ok(node.map(|node| {
             let state = node.state();
             let address = store_address(state.directory.members.iter().map(|member| member.endpoint()).collect());
-            ManagedStore {
-                store: Arc::clone(&node.store),
-                address,
-                signer: signer::of(&node),
-                advertise: state.advertise.clone(),
-            }
+            ManagedStore { store: Arc::clone(&node.store), address, signer: signer::of(&node) }
         }))
     }
 
@@ -133,6 +132,16 @@ impl Cluster {
     /// host. Call this after [`Cluster::resume`].
     pub fn credential(&self) -> Result<Option<String>> {
         queries::credential(self)
+    }
+
+    /// Returns the source of the next engine's findings about the store's members. Call this after [`Cluster::resume`].
+    pub fn monitor(&self) -> Option<Arc<dyn StoreMonitor>> {
+        self.node.lock().clone().map(|node| Arc::new(Monitor(node)) as _)
+    }
+
+    /// Returns whether this host is in a managed cluster.
+    pub fn is_managed(&self) -> bool {
+        self.paths.state().exists()
     }
 
     /// Starts serving queries with `service` if the store is shared, and the background threads of a managed cluster.
@@ -145,9 +154,9 @@ impl Cluster {
     ) -> Result<()> {
         *self.queries.lock() = queries::start(self, engine, Box::new(service))?;
         let node = self.node.lock().clone();
-        let (Some(node), Some(address), Some(queries)) = (node, engine.vtep(), self.queries()) else { return Ok(()) };
+        let (Some(node), Some(queries)) = (node, self.queries()) else { return Ok(()) };
         node.attach((Arc::clone(engine), Arc::new(on_removed)));
-        *self.agent.lock() = Some(Agent::start(node, address, queries)?);
+        *self.agent.lock() = Some(Agent::start(node, queries)?);
         Ok(())
     }
 
@@ -192,8 +201,10 @@ impl Cluster {
     }
 
     /// Creates a join token. Fails unless this host is a member and the store has a quorum.
-    pub fn token(&self, request: &TokenRequest) -> Result<JoinToken> {
-        tokens::create(&*self.node()?, request)
+    ///
+    /// `addresses` are all of this host's addresses, which the token lists after those of the members.
+    pub fn token(&self, request: &TokenRequest, addresses: &[IpAddr]) -> Result<JoinToken> {
+        tokens::create(&*self.node()?, request, addresses)
     }
 
     /// Lists the tokens that can still admit a host. Fails unless this host is a member and the store has a quorum.
@@ -261,8 +272,8 @@ impl Cluster {
     }
 
     fn ensure_not_external(&self) -> Result<()> {
-        let message = "this host uses an external store; hint: manage that store with its own tools and hosts with \
-                       `trunkline host`, or remove the `store` setting";
+        let message = "this host uses an external store; hint: manage that store with its own tools, or \
+                       remove the `store` setting";
         if self.settings.has_external_store { Err(Error::state(message)) } else { Ok(()) }
     }
 

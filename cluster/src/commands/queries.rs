@@ -46,6 +46,6 @@ pub(super) fn start(cluster: &Cluster, engine: &Arc<Engine>, service: Box<dyn Se
     }
     let Some(identity) = self_signed(cluster)?.map(Arc::new) else { return Ok(None) };
     let queries = Queries::new(identity.clone(), find_host, service);
-    let port = Port::open(identity, Arc::clone(&queries), move || engine.vtep())?;
+    let port = Port::open(identity, Arc::clone(&queries), move || engine.addresses().map(|(_, local)| local))?;
     Ok(Some(Running { queries, _port: Some(port) }))
 }

@@ -1,13 +1,15 @@
 //! Describes the cluster and the failures that it survives.
 
+use crate::health::{self, Health};
 use crate::node::{Node, store_address};
 use crate::plan::VOTERS;
 use crate::records::{self, Enrollment, Member, Presence};
 use crate::state::State;
-use crate::system::{in_parallel, now, timestamp};
+use crate::system::{now, timestamp};
 use crate::trust::authority::{Details, fingerprint};
 use crate::trust::{Serial, hex};
 use engine::Engine;
+use model::FindingCode::StoreDiskFull;
 use model::cluster::{ClusterHost, ClusterMode, ClusterView, StoreRole};
 use model::view::{HostView, StoreState};
 use std::collections::BTreeMap;
@@ -38,6 +40,7 @@ pub(super) fn unmanaged(engine: &Engine, is_external: bool) -> ClusterView {
         role: StoreRole::Client,
         status: Some(view.status).filter(|_| quorum),
         store_online: None,
+        store_problem: None,
         note: None,
     };
     let mode = if is_external { ClusterMode::External } else { ClusterMode::Standalone };
@@ -64,7 +67,8 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
     };
     let presence: BTreeMap<Serial, Presence> = entries.iter().filter_map(presence).collect();
     let views = engine.cached_hosts();
-    let mut hosts = hosts(node, &state, &presence);
+    let health = health::survey(node, &state);
+    let mut hosts = hosts(&state, &health, &presence);
     for host in hosts.iter_mut().filter(|_| quorum) {
         host.status = views.iter().find(|view| view.id == host.id).map(|view| view.status);
     }
@@ -82,6 +86,8 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
              token, or run `trunkline cluster remove {id}`"
         )
     });
+    let faults = health.into_iter().filter(|health| health.reported.is_some()).filter_map(|health| health.finding);
+    let faults = faults.map(|found| format!("{}; hint: {}", found.problem, found.hint.unwrap_or_default()));
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
     ClusterView {
         mode: ClusterMode::Managed,
@@ -95,22 +101,22 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
             && is_converged(&state, &presence, &hosts),
         hosts,
         certificate_expires: Some(timestamp(expiry)),
-        warnings: warnings(&state, engine, expiry).into_iter().chain(orphans).collect(),
+        warnings: warnings(&state, engine, expiry).into_iter().chain(faults).chain(orphans).collect(),
         ..ClusterView::default()
     }
 }
 
-fn hosts(node: &Node, state: &State, presence: &BTreeMap<Serial, Presence>) -> Vec<ClusterHost> {
+fn hosts(state: &State, health: &[Health], presence: &BTreeMap<Serial, Presence>) -> Vec<ClusterHost> {
     let members = &state.directory.members;
-    let online = in_parallel(members, |member| node.admin.status(&member.endpoint()).is_ok());
-    let member = |(member, online): (&Member, bool)| ClusterHost {
+    let member = |(member, health): (&Member, &Health)| ClusterHost {
         id: member.id.clone(),
         name: member.name.clone(),
         this: member.serial == state.host.serial,
         address: Some(member.address),
         role: if member.voter { StoreRole::Voter } else { StoreRole::Learner },
         status: None,
-        store_online: Some(online),
+        store_online: Some(health.online),
+        store_problem: health.reported,
         note: None,
     };
     let client = |host: &Enrollment| ClusterHost {
@@ -121,6 +127,7 @@ fn hosts(node: &Node, state: &State, presence: &BTreeMap<Serial, Presence>) -> V
         role: StoreRole::Client,
         status: None,
         store_online: None,
+        store_problem: None,
         note: match presence.get(&host.serial) {
             _ if host.client_only => Some("joined with a client-only token".to_owned()),
             presence => {
@@ -129,7 +136,7 @@ fn hosts(node: &Node, state: &State, presence: &BTreeMap<Serial, Presence>) -> V
         },
     };
     let clients = state.hosts().filter(|host| state.directory.member(host.serial).is_none()).map(|host| client(host));
-    let mut hosts: Vec<ClusterHost> = members.iter().zip(online).map(member).chain(clients).collect();
+    let mut hosts: Vec<ClusterHost> = members.iter().zip(health).map(member).chain(clients).collect();
     hosts.sort_by(|a, b| a.name.cmp(&b.name));
     hosts
 }
@@ -158,7 +165,15 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
         (names(StoreRole::Voter, true), names(StoreRole::Voter, false), names(StoreRole::Learner, true));
     let spare = up.len().checked_sub((up.len() + down.len()) / 2 + 1);
     let (voters, lost) = (up.join(" or "), down.join(" and "));
+    let reporting = |host: &&ClusterHost| host.role == StoreRole::Voter && host.store_problem.is_some();
+    let full = hosts.iter().filter(reporting).filter(|host| host.store_problem == Some(StoreDiskFull));
+    let full = full.map(|host| host.name.as_str()).collect::<Vec<_>>().join(" and ");
     let summary = match spare {
+        // The data is intact, so a recovery could only lose changes.
+        _ if !full.is_empty() => {
+            let effect = if quorum { "which puts the store at risk" } else { "and the store has no quorum" };
+            format!("The disk on {full} is full, {effect}. {TRAFFIC}. Free some space there.")
+        }
         _ if !quorum => {
             let copies = [&up[..], &learners].concat().join(" or ");
             let place = if copies.is_empty() {
@@ -174,6 +189,9 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
         }
         Some(1..) => "The cluster survives the loss of any one host.".to_owned(),
         None => format!("This host is connected to the store, but {lost} did not accept a new connection."),
+        _ if hosts.iter().any(|host| reporting(&host)) => {
+            format!("The store on {lost} is down, so the cluster does not survive the loss of {voters}.")
+        }
         _ if !down.is_empty() => format!(
             "The store on {lost} is unreachable, so the cluster does not survive the loss of {voters}. If {lost} is \
              gone permanently, run `trunkline cluster remove {lost}`."
@@ -204,12 +222,6 @@ fn warnings(state: &State, engine: &Engine, expiry: u64) -> Vec<String> {
     } else if expiry - now() < state.directory.cert_lifetime / 4 {
         warnings.push("this host's certificate could not be renewed; hint: see the daemon's log".to_owned());
     }
-    if let Some(Member { address, .. }) =
-        state.own_member().filter(|membership| Some(membership.address) != engine.vtep())
-    {
-        let hint = "restore that address, or leave and join again. On the only voter, run `trunkline cluster recover`";
-        warnings.push(format!("this host's etcd needs its former address {address}; hint: {hint}"));
-    }
     warnings
 }
 
@@ -218,15 +230,17 @@ mod tests {
     use super::*;
 
     /// Parses hosts such as `V`, an online voter, or `l`, an offline learner. They are named a, b and c.
+    /// `F` is a voter with a full disk.
     fn hosts(text: &str) -> Vec<ClusterHost> {
         let host = |(letter, name): (char, char)| ClusterHost {
             id: model::HostId::from_entropy([0; 32]),
             name: name.into(),
             this: false,
             address: None,
-            role: if letter.eq_ignore_ascii_case(&'v') { StoreRole::Voter } else { StoreRole::Learner },
+            role: if letter.eq_ignore_ascii_case(&'l') { StoreRole::Learner } else { StoreRole::Voter },
             status: None,
             store_online: Some(letter.is_uppercase()),
+            store_problem: letter.eq_ignore_ascii_case(&'f').then_some(StoreDiskFull),
             note: None,
         };
         text.chars().zip('a'..).map(host).collect()
@@ -244,6 +258,8 @@ mod tests {
             ("vvV", false, 0, "Bring back a and b"),
             ("vvv", false, 0, "with a backup"),
             ("v", true, 0, "a did not accept a new connection"),
+            ("fL", false, 0, "The disk on a is full"),
+            ("FL", true, 0, "The disk on a is full"),
             ("VVV", false, 0, "check the network"),
         ] {
             let (count, summary) = tolerance(&hosts(members), quorum);

@@ -7,27 +7,31 @@ use crate::etcd::Etcd;
 use crate::node::{Node, Restart};
 use crate::records::{self, Member};
 use crate::state::{Phase, State};
-use crate::system::{ignore_missing, retry};
+use crate::system::{ignore_missing, retry, set_aside};
 use crate::trust::signed::Signed;
 use model::ErrorCode;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::net::Ipv4Addr;
+use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
 use store::EtcdMember;
 use store::transfer::{self, ImportMode};
 
 /// Time for a new etcd to serve requests.
 const START_TIMEOUT: Duration = Duration::from_secs(45);
+/// Time for which the engine waits for etcd to be started.
+const LAUNCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the node if the host is in a cluster, and the error if the pending command failed.
-pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Node>, Option<Error>)> {
+pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Arc<Node>>, Option<Error>)> {
     let mut failure = None;
     while let Some(state) = State::load(&cluster.paths)? {
         let phase = state.phase;
         if let Phase::Leaving { was_last } = phase {
             engine::transfer::to_standalone(&*cluster.local, was_last)?;
-            erase(cluster)?;
+            cluster.etcd().erase()?;
             ignore_missing(fs::remove_dir_all(&cluster.paths.root))
                 .map_err(Error::io("remove", &cluster.paths.root))?;
             tracing::info!("left the cluster");
@@ -40,7 +44,8 @@ pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Node>, Option<Error>)>
             }
             Phase::Joining => carry_over(cluster, &node),
             _ => {
-                start(&node);
+                let node = Arc::new(node);
+                start(Arc::clone(&node))?;
                 return Ok((Some(node), failure));
             }
         };
@@ -49,7 +54,7 @@ pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Node>, Option<Error>)>
             failure = Some(error);
             // A host that was in the cluster stays in it, and repeats the recovery when it next starts.
             if !matches!(phase, Phase::Founding { was_standalone: false, .. }) {
-                erase(cluster)?;
+                roll_back(cluster)?;
             }
         }
     }
@@ -57,12 +62,22 @@ pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Node>, Option<Error>)>
 }
 
 /// Starts etcd if this host is a member. The agent retries and reports a failure.
-fn start(node: &Node) {
-    // After a reboot, a former voter must learn of a recovery before it brings the old store back.
-    if node.state().data_of.is_some() && !node.with_etcd(Etcd::is_running) {
-        locate(node);
-    }
-    let _ = node.sync_etcd(Restart::Staggered);
+fn start(node: Arc<Node>) -> Result<()> {
+    let (done, finished) = mpsc::channel::<()>();
+    let launch = move || {
+        // After a reboot, a former voter must learn of a recovery before it brings the old store back.
+        node.with_etcd(|etcd| {
+            if node.state().data_of.is_some() && !etcd.is_running() {
+                locate(&node);
+            }
+        });
+        let _ = node.sync_etcd(Restart::Staggered);
+        drop(done);
+    };
+    thread::Builder::new().name("cluster-start".into()).spawn(launch).map_err(Error::internal("start a thread"))?;
+    // Hosts that are off take seconds to time out, which must not delay this host's containers.
+    let _ = finished.recv_timeout(LAUNCH_TIMEOUT);
+    Ok(())
 }
 
 /// Creates a new store.
@@ -72,7 +87,7 @@ fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool)
         return Err(Error::state("this host is not in the directory of the store that it should create"));
     };
     node.sync_etcd(Restart::Now)?;
-    let address = if recovering { Ipv4Addr::LOCALHOST.into() } else { member.address };
+    let address = if recovering { Ipv4Addr::LOCALHOST.into() } else { state.address_of(member) };
     let etcd_id = await_etcd(node, address)?.first().map_or(0, |etcd| etcd.id);
     if recovering {
         let (store, path) = (cluster.connect(address)?, node.paths.seed());
@@ -94,13 +109,14 @@ fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool)
     node.update(|state| (state.phase, state.directory) = (phase, directory))?;
     let _ = fs::remove_file(node.paths.seed());
     node.sync_etcd(Restart::Now)?;
-    await_etcd(node, member.address).map(drop)
+    await_etcd(node, state.address_of(member)).map(drop)
 }
 
 fn await_etcd(node: &Node, address: std::net::IpAddr) -> Result<Vec<EtcdMember>> {
     retry(START_TIMEOUT, || Ok(node.admin.members(&records::endpoint(address))?)).map_err(|error| {
-        let hint = node.with_etcd(Etcd::log_hint);
-        Error::new(ErrorCode::EtcdFailed, format!("etcd did not start: {}; {hint}", error.cause()))
+        let etcd = node.etcd_files();
+        let cause = etcd.last_crash().map_or_else(|| error.cause().to_owned(), |crash| crash.message);
+        Error::new(ErrorCode::EtcdFailed, format!("etcd did not start: {cause}; hint: see {}", etcd.log_location()))
     })
 }
 
@@ -111,7 +127,7 @@ fn carry_over(cluster: &Cluster, node: &Node) -> Result<()> {
     let mut attempts = 0..3;
     while let Err(error) = engine::transfer::to_cluster(&*cluster.local, &*node.store) {
         attempts.next().ok_or(error)?;
-        std::thread::sleep(Duration::from_secs(1));
+        thread::sleep(Duration::from_secs(1));
     }
     node.update(|state| state.phase = Phase::Joined)?;
     let _ = fs::remove_file(node.paths.join_key());
@@ -119,10 +135,13 @@ fn carry_over(cluster: &Cluster, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Deletes etcd's data and the cluster's keys, which makes the host standalone. The key for repeating a join stays.
-fn erase(cluster: &Cluster) -> Result<()> {
-    cluster.etcd().erase()?;
+/// Makes the host standalone after a failed command. The key for repeating a join stays.
+///
+/// The failure may be only a timeout, so etcd's data and the state file are renamed instead of deleted.
+fn roll_back(cluster: &Cluster) -> Result<()> {
+    cluster.etcd().retire()?;
     let paths = &cluster.paths;
-    let mut files = [paths.seed(), paths.identity(), paths.ca(), paths.state()].into_iter();
-    files.try_for_each(|path| ignore_missing(fs::remove_file(&path)).map_err(Error::io("remove", &path)))
+    set_aside(&paths.state())?;
+    let mut copies = [paths.seed(), paths.identity(), paths.ca()].into_iter();
+    copies.try_for_each(|path| ignore_missing(fs::remove_file(&path)).map_err(Error::io("remove", &path)))
 }

@@ -93,14 +93,17 @@ impl Remote {
 
 /// Opens a TCP connection. The error names the port that must be open.
 pub(crate) fn connect(address: IpAddr, port: u16) -> Result<TcpStream> {
+    try_connect(address, port).map_err(|error| connect_error(address, port, error.kind()))
+}
+
+pub(crate) fn try_connect(address: IpAddr, port: u16) -> io::Result<TcpStream> {
+    TcpStream::connect_timeout(&SocketAddr::new(address, port), CONNECT_TIMEOUT)
+}
+
+pub(crate) fn connect_error(address: IpAddr, port: u16, cause: io::ErrorKind) -> Error {
+    let hint = format!("check that Trunkline is running there and that TCP port {port} is open");
     let address = SocketAddr::new(address, port);
-    TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map_err(|error| {
-        let hint = format!("check that Trunkline is running there and that TCP port {port} is open");
-        Error::new(
-            ErrorCode::ClusterUnreachable,
-            format!("failed to connect to {address}: {}; hint: {hint}", error.kind()),
-        )
-    })
+    Error::new(ErrorCode::ClusterUnreachable, format!("failed to connect to {address}: {cause}; hint: {hint}"))
 }
 
 /// Calls `attempt` for each host until one responds, and returns that response even if it is an error.

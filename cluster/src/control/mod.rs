@@ -38,6 +38,8 @@ pub(crate) enum Request {
     /// Asks whether the host can run etcd together with the members. If so, it listens on etcd's ports for a moment,
     /// so that the caller can test them.
     Probe { directory: Unverified, etcd: Version },
+    /// Asks a member why its etcd is down. Returns a `Fault`, or null if it knows of none.
+    Diagnose,
     /// Makes the host a member.
     AddMember { directory: Unverified, authority: Authority },
 }

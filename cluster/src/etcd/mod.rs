@@ -3,12 +3,15 @@
 //! Its files are in `STATE_DIR/store`. etcd's user cannot enter the state directory, so etcd starts with the store
 //! directory as its working directory, and finds its files through `/proc/self/cwd`.
 
+pub(crate) mod crash;
 mod process;
 pub(crate) mod settings;
 mod tree;
+pub(crate) mod trouble;
 
 use crate::error::{Error, Result};
-use crate::system::{create_directory, write_file};
+use crate::system::{OLD_SUFFIX, create_directory, set_aside, write_file};
+use crash::Crash;
 use model::ErrorCode;
 use process::{Account, Runner};
 use rustix::fs::{Mode, OFlags};
@@ -89,6 +92,16 @@ impl Etcd {
         self.runner.start(&self.directory, self.account)
     }
 
+    /// Returns whether etcd has exited since the last call. `pid` remembers the process that systemd runs.
+    pub(crate) fn has_exited(&self, pid: &mut Option<u32>) -> bool {
+        self.runner.has_exited(&self.directory, pid)
+    }
+
+    /// Returns the reason for etcd's last exit, if its log has one.
+    pub(crate) fn last_crash(&self) -> Option<Crash> {
+        Crash::find(&self.runner.read_log(&self.directory))
+    }
+
     /// Restarts etcd if it has died and systemd does not manage it.
     pub(crate) fn supervise(&self) -> Result<()> {
         if self.runner == Runner::Detached { self.start() } else { Ok(()) }
@@ -103,13 +116,12 @@ impl Etcd {
         self.runner.stop(&self.directory)
     }
 
-    /// Stops etcd, deletes its keys and moves its data to `data.old`, which it replaces.
+    /// Stops etcd, deletes its keys and renames its data to `data.old-TIME`.
     pub(crate) fn retire(&self) -> Result<()> {
         self.stop()?;
-        let (data, old) = (self.directory.join("data"), self.directory.join("data.old"));
-        if data.exists() {
-            remove_tree(&old)?;
-            fs::rename(&data, old).map_err(Error::io("rename", &data))?;
+        let data = self.directory.join("data");
+        if fs::remove_dir(&data).is_err() {
+            set_aside(&data)?;
         }
         remove_tree(&self.directory.join("tls"))
     }
@@ -135,11 +147,29 @@ impl Etcd {
         Ok(store::read_etcd_database(&file, store::DEFAULT_PREFIX)?)
     }
 
-    /// Returns a hint that says where etcd's log is.
-    pub(crate) fn log_hint(&self) -> String {
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns the space that etcd's user can still use, in MiB, or `None` if it is unknown.
+    pub(crate) fn free_mib(&self) -> Option<u64> {
+        let disk = self.directory.ancestors().find_map(|directory| rustix::fs::statvfs(directory).ok())?;
+        // Btrfs has no limit on inodes, and reports none.
+        let has_inodes = disk.f_files == 0 || disk.f_favail > 0;
+        Some(if has_inodes { disk.f_bavail.saturating_mul(disk.f_frsize) >> 20 } else { 0 })
+    }
+
+    /// Returns the number of data directories that [`Etcd::retire`] has kept.
+    pub(crate) fn old_copies(&self) -> usize {
+        let files = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        files.filter(|file| file.file_name().to_string_lossy().contains(OLD_SUFFIX)).count()
+    }
+
+    /// Returns the path of etcd's log, or the command that shows it.
+    pub(crate) fn log_location(&self) -> String {
         match self.runner {
-            Runner::Systemd => "hint: see `journalctl -u trunkline-store`".to_owned(),
-            Runner::Detached => format!("hint: see {}", self.directory.join(process::LOG_FILE).display()),
+            Runner::Systemd => "`journalctl -u trunkline-store`".to_owned(),
+            Runner::Detached => self.directory.join(process::LOG_FILE).display().to_string(),
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::system::{ignore_missing, retry, write_file};
 use model::ErrorCode;
 use rustix::process::{Pid, Signal, getegid, geteuid, kill_process};
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command};
@@ -16,6 +16,8 @@ pub(super) const LOG_FILE: &str = "etcd.log";
 const PID_FILE: &str = "etcd.pid";
 /// Size at which the log of a detached etcd is emptied.
 const MAX_LOG_BYTES: u64 = 8 << 20;
+/// How much of the log's end is searched for a crash, in bytes and in lines. Go prints the stacks of all goroutines.
+const LOG_TAIL: (u64, &str) = (256 << 10, "3000");
 
 const UNIT: &str = "trunkline-store.service";
 /// The symbolic link through which the unit finds the store directory.
@@ -78,6 +80,33 @@ impl Runner {
             Self::Systemd => systemctl("is-active").is_ok(),
             Self::Detached => File::open(directory).is_ok_and(|handle| handle.try_lock().is_err()),
         }
+    }
+
+    /// Returns whether etcd is not running, or is no longer the process `pid`, which is then updated.
+    pub(super) fn has_exited(self, directory: &Path, pid: &mut Option<u32>) -> bool {
+        if self == Self::Detached {
+            return !self.is_running(directory);
+        }
+        // This spares a healthy member from running systemctl every few seconds.
+        if pid.is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists()) {
+            return false;
+        }
+        let current = output("systemctl", &["show", "--value", "--property=MainPID", UNIT]).trim().parse().ok();
+        // systemd reports 0 while the unit has no process.
+        std::mem::replace(pid, current).is_some_and(|last| last != 0) || current == Some(0)
+    }
+
+    /// Returns the end of etcd's log, which is empty if it cannot be read.
+    pub(super) fn read_log(self, directory: &Path) -> String {
+        if self == Self::Systemd {
+            return output("journalctl", &["--boot", "--all", "--output=cat", "--lines", LOG_TAIL.1, "--unit", UNIT]);
+        }
+        let mut tail = Vec::new();
+        let _ = File::open(directory.join(LOG_FILE)).and_then(|mut log| {
+            log.seek(SeekFrom::Start(log.metadata()?.len().saturating_sub(LOG_TAIL.0)))?;
+            log.take(LOG_TAIL.0).read_to_end(&mut tail)
+        });
+        String::from_utf8_lossy(&tail).into_owned()
     }
 
     pub(super) fn start(self, directory: &Path, account: Account) -> Result<()> {
@@ -153,6 +182,12 @@ fn spawn_without_new_privileges(command: &mut Command) -> io::Result<Child> {
         })?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+/// Returns what a program prints, which is nothing if it cannot be run.
+fn output(program: &str, arguments: &[&str]) -> String {
+    let output = Command::new(program).args(arguments).env_remove("NOTIFY_SOCKET").output();
+    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 
 fn systemctl(verb: &str) -> Result<()> {

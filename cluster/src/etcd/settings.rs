@@ -54,6 +54,8 @@ pub(crate) struct Inputs {
     pub(crate) revoked: Vec<Serial>,
     /// Whether etcd creates a new cluster if it has no data. Otherwise it joins the other members.
     pub(crate) is_founder: bool,
+    /// The address on which etcd accepts its peers. Behind one-to-one NAT, it is not the member's address.
+    pub(crate) local: IpAddr,
     /// The address on which etcd accepts clients.
     pub(crate) listen: IpAddr,
 }
@@ -66,7 +68,7 @@ impl Inputs {
             ("NAME", self.member.etcd_name()),
             ("LISTEN_CLIENT_URLS", client_url(self.listen)),
             ("ADVERTISE_CLIENT_URLS", client_url(self.member.address)),
-            ("LISTEN_PEER_URLS", peer_url(self.member.address)),
+            ("LISTEN_PEER_URLS", peer_url(self.local)),
             ("INITIAL_ADVERTISE_PEER_URLS", peer_url(self.member.address)),
             ("INITIAL_CLUSTER", self.directory.members.iter().map(peer).collect::<Vec<_>>().join(",")),
             ("INITIAL_CLUSTER_STATE", if self.is_founder { "new" } else { "existing" }.to_owned()),

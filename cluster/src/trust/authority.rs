@@ -162,8 +162,8 @@ impl Authority {
     }
 
     /// Issues a member's certificate for etcd's client port.
-    pub(crate) fn server_identity(&self, subject: &Subject, address: IpAddr) -> Result<Identity> {
-        let names = vec![address.to_string(), Ipv4Addr::LOCALHOST.to_string()];
+    pub(crate) fn server_identity(&self, subject: &Subject, addresses: &[IpAddr]) -> Result<Identity> {
+        let names = addresses.iter().map(IpAddr::to_string).chain([Ipv4Addr::LOCALHOST.to_string()]).collect();
         self.cluster.issue_with_key(subject, names, &[ExtendedKeyUsagePurpose::ServerAuth])
     }
 

@@ -124,7 +124,7 @@ mod tests {
         for (case, certificate, chain, accepted) in [
             ("member", member(&ours), &ours, true),
             ("client of the same cluster", client, &ours, false),
-            ("etcd", ours.server_identity(&subject, [192, 0, 2, 1].into()).unwrap().certificate, &ours, false),
+            ("etcd", ours.server_identity(&subject, &[[192, 0, 2, 1].into()]).unwrap().certificate, &ours, false),
             ("other cluster", member(&theirs), &theirs, false),
             ("other cluster that sends our CA", member(&theirs), &ours, false),
         ] {

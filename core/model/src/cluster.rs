@@ -1,7 +1,7 @@
 //! API types for a managed cluster, which is one that `trunkline cluster init` created.
 
 use crate::view::HostState;
-use crate::{ErrorCode, HostId, Timestamp};
+use crate::{ErrorCode, FindingCode, HostId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::{fmt, net::IpAddr, path::PathBuf};
 
@@ -202,6 +202,10 @@ pub struct ClusterHost {
     pub status: Option<HostState>,
     /// Whether the host's etcd responds. Null for a client.
     pub store_online: Option<bool>,
+    /// The problem that the host's daemon reports about its etcd, which a warning describes. Null if there is none, or
+    /// if the daemon does not respond.
+    #[serde(default)]
+    pub store_problem: Option<FindingCode>,
     /// The reason that a client cannot run the store.
     pub note: Option<String>,
 }

@@ -57,7 +57,8 @@ pub(crate) fn refresh_host_addresses(cx: &Context) -> Result<(), Error> {
 
 /// Returns the MTU of the underlay interface in bytes.
 pub(crate) fn underlay_mtu(cx: &Context) -> u32 {
-    cx.this_host.vtep().and_then(|vtep| mtu_of_address(cx, vtep)).unwrap_or(DEFAULT_MTU)
+    let current = cx.this_host.address().local.and_then(|local| mtu_of_address(cx, local));
+    current.or(cx.this_host.last_underlay_mtu).unwrap_or(DEFAULT_MTU)
 }
 
 /// Returns the MTU of the host interface that has `address`, or of the default route if that is the loopback interface.

@@ -39,7 +39,9 @@ pub(crate) fn open_test_link(cx: &Context, end: &TestEnd) -> Result<TestLink, Er
     let path = test_directory(cx).join(format!("{}-{}", end.vni.get(), end.address.addr()));
     let id = cx.kernel.create_namespace(&path, true).map_err(Error::kernel("create a test tunnel to", end.remote))?;
     let link = TestLink { kernel: Arc::clone(&cx.kernel), path: path.clone() };
-    if let Some(plan) = plan::test_link(end) {
+    let own = cx.this_host.address();
+    let local = own.local.filter(|_| own.vtep == Some(end.local)).unwrap_or(end.local);
+    if let Some(plan) = plan::test_link(&TestEnd { local, ..*end }) {
         let netns = Netns::Overlay(SandboxPath { path, id });
         cx.kernel.apply(&netns, plan.link.tag, &plan::delta(&plan, None)).map_err(failed)?;
     }

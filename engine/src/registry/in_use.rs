@@ -32,11 +32,11 @@ pub(crate) fn describe(registry: &Registry, network: &Network, endpoints: &[&End
                 }
                 known => {
                     let name = known.map_or(host.short(), |known| known.host.name.as_str());
-                    // Until the host is marked as failed, its containers may be running, so `host rm` needs `--force`.
+                    // Until the host is marked as failed, its containers may be running, so removal needs `--force`.
                     let force = if known.is_some_and(|known| !known.failed) { "--force " } else { "" };
                     (
                         format!("on unreachable host {name} ({names})"),
-                        format!("if {name} is permanently gone, run `trunkline host rm {force}{name}`"),
+                        format!("if {name} is permanently gone, run `trunkline cluster remove {force}{name}`"),
                     )
                 }
             }
@@ -66,8 +66,8 @@ pub(crate) fn release_hint(registry: &Registry, holder: &Endpoint) -> String {
     let name = &host.host.name;
     match (host.failed, network.settings.failover) {
         (true, _) => format!(
-            "; hint: {name} has failed, so run `trunkline host rm {name}`, or let addresses move automatically with \
-             `trunkline network update -o failover=true {}`",
+            "; hint: {name} has failed, so run `trunkline cluster remove {name}`, or let addresses move \
+             automatically with `trunkline network update -o failover=true {}`",
             network.name
         ),
         (false, true) => {
@@ -76,8 +76,8 @@ pub(crate) fn release_hint(registry: &Registry, holder: &Endpoint) -> String {
             )
         }
         (false, false) => format!(
-            "; hint: the daemon on {name} is unreachable; if its containers are stopped, run `trunkline host rm \
-             --force {name}`"
+            "; hint: the daemon on {name} is unreachable; if its containers are stopped, run `trunkline cluster \
+             remove --force {name}`"
         ),
     }
 }

@@ -109,7 +109,7 @@ pub(crate) fn processed_eviction_key(removal: &Removal) -> String {
     format!("honoured-removal/{}/", removal.nonce)
 }
 
-/// The record with which `host rm` notifies a host of its eviction.
+/// The record with which `cluster remove` notifies a host of its eviction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Removal {
     /// A unique ID for this eviction.

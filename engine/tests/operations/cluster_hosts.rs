@@ -67,14 +67,18 @@ fn host_fails_only_when_lease_gossip_and_probe_all_fail() {
     // The VTEP responds again, as it would after a brief partition with the containers still running.
     a.kernel.set_answering(b.vtep, true);
     let error = a.engine().remove_host(&b.name).unwrap_err();
-    assert_error(&error, ErrorCode::HostActive, &["host rm --force"]);
+    assert_error(&error, ErrorCode::HostActive, &["cluster remove --force"]);
     until("the peer entries of b are restored", || a.has_peer("n", &d0) && status(a, b) == Some(HostState::Unknown));
     a.kernel.set_answering(b.vtep, false);
     until("b is failed again", || status(a, b) == Some(HostState::Failed));
     let found = a.engine().check().unwrap();
     assert!(found.iter().any(|found| found.code == FindingCode::HostUnreachable && found.name == b.name), "{found:?}");
     let error = a.engine().remove_network("n").unwrap_err();
-    assert_error(&error, ErrorCode::NetworkInUse, &[&format!("`trunkline host rm {}`", b.name), d0.name.as_str()]);
+    assert_error(
+        &error,
+        ErrorCode::NetworkInUse,
+        &[&format!("`trunkline cluster remove {}`", b.name), d0.name.as_str()],
+    );
     // The address of the failed host's endpoint stays claimed.
     let requested = EndpointSpec { ip: Some(d0.addresses[0].addr().to_string()), ..EndpointSpec::default() };
     assert_eq!(a.attach_as("n", "c1", requested).unwrap_err().kind(), Kind::Conflict);
@@ -120,7 +124,7 @@ fn removed_host_loses_claims_and_detaches_on_return() {
     b.stop();
     until("b is unknown", || status(a, b) == Some(HostState::Unknown));
     let error = a.engine().remove_host(&b.name).unwrap_err();
-    assert_error(&error, ErrorCode::HostActive, &["host rm --force"]);
+    assert_error(&error, ErrorCode::HostActive, &["cluster remove --force"]);
     a.engine().force_remove_host(&b.name).unwrap();
     until("all hosts remove b and its endpoint", || {
         cluster.records().len() == 1

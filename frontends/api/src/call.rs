@@ -158,14 +158,9 @@ pub fn hosts() -> Call<Vec<HostView>> {
     call(Method::GET, path::HOSTS)
 }
 
-/// Removes a permanently failed host and releases its resources.
-pub fn remove_host(reference: &str) -> Call<HostView> {
-    call(Method::DELETE, path::fill(path::HOST, reference))
-}
-
-/// Removes a host and releases its resources, even if only its daemon is down.
-pub fn force_remove_host(reference: &str) -> Call<HostView> {
-    call(Method::DELETE, format!("{}?force=true", path::fill(path::HOST, reference)))
+/// Removes a host and releases its resources. With `force`, its containers may still be running.
+pub fn remove_host(reference: &str, force: bool) -> Call<Outcome> {
+    call(Method::DELETE, format!("{}?force={force}", path::fill(path::HOST, reference)))
 }
 
 /// Lists the network policies.
@@ -301,11 +296,6 @@ pub fn revoke_token(id: &str) -> Call<TokenView> {
 /// Gets a backup of the cluster's store and keys.
 pub fn backup_cluster() -> Call<Box<serde_json::value::RawValue>> {
     call(Method::GET, path::CLUSTER_BACKUP)
-}
-
-/// Revokes a host's access to the cluster and releases its resources.
-pub fn remove_cluster_host(reference: &str, force: bool) -> Call<Outcome> {
-    call(Method::DELETE, format!("{}?force={force}", path::fill(path::CLUSTER_HOST, reference)))
 }
 
 /// Removes orphaned resources and lists them. With `dry_run`, only lists them.

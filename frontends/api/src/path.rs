@@ -64,8 +64,6 @@ pub const CLUSTER_TOKENS: &str = "/v1/cluster/tokens";
 pub const CLUSTER_TOKEN: &str = "/v1/cluster/tokens/{reference}";
 /// GET returns a backup of the store and the cluster's keys.
 pub const CLUSTER_BACKUP: &str = "/v1/cluster/backup";
-/// DELETE revokes a host's access and releases its resources. Use `?force=true` if its containers may be running.
-pub const CLUSTER_HOST: &str = "/v1/cluster/hosts/{reference}";
 /// GET lists the endpoints of all networks.
 pub const ENDPOINTS: &str = "/v1/endpoints";
 /// PATCH takes a [`model::request::EndpointUpdate`] and returns the container's [`model::view::EndpointView`]s.

@@ -1,10 +1,10 @@
 //! `trunkline host ls` and `trunkline host rm`.
 
+use crate::cluster::{self, RemoveArgs};
 use crate::error::Error;
 use crate::filter::{self, Filtered};
 use crate::listing::{Listing, Row};
-use crate::output;
-use crate::session::{self, Session};
+use crate::session::Session;
 use api::call;
 use model::Timestamp;
 use model::view::{HostState, HostView};
@@ -17,9 +17,7 @@ pub(crate) enum Command {
     /// it is not, and `failed` if the host itself has also stopped responding.
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Remove failed hosts and release their IP addresses
-    ///
-    /// A removed host can still reconnect. To revoke its access to a managed cluster, use `trunkline cluster remove`.
+    /// Another name for `trunkline cluster remove`
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
 }
@@ -28,16 +26,6 @@ pub(crate) enum Command {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     listing: Listing,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct RemoveArgs {
-    /// Remove a host whose status is `unknown`. This releases IP addresses that its containers may still be using
-    #[arg(short, long)]
-    force: bool,
-    /// Host names or IDs
-    #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
-    hosts: Vec<String>,
 }
 
 impl Filtered for HostView {
@@ -82,16 +70,8 @@ pub(crate) fn state_name(state: HostState) -> &'static str {
 }
 
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
-    let mut daemon = session.daemon()?;
     match command {
-        Command::Ls(args) => {
-            args.listing.print(&daemon.send(&call::hosts())?)?;
-            Ok(0)
-        }
-        Command::Rm(args) => session::for_all(&args.hosts, |host| {
-            let remove = if args.force { call::force_remove_host } else { call::remove_host };
-            let removed = daemon.send(&remove(host))?;
-            output::line(&removed.name)
-        }),
+        Command::Ls(args) => args.listing.print(&session.daemon()?.send(&call::hosts())?).map(|()| 0),
+        Command::Rm(args) => cluster::remove(args, session),
     }
 }

@@ -15,6 +15,7 @@ use axum::routing::{MethodRouter, delete, get, patch, post};
 use axum::{Extension, Router};
 use engine::{Caller, Engine};
 use model::NetworkSpec;
+use model::cluster::Outcome;
 use model::encryption::EncryptionSettings;
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
 use model::view::{Status, VersionView};
@@ -291,10 +292,18 @@ async fn hosts(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.hosts()))
 }
 
-async fn remove_host(State(app): State<App>, path: Reference, RawQuery(query): RawQuery) -> ApiResult {
+async fn remove_host(
+    State(app): State<App>,
+    caller: Extension<Caller>,
+    path: Reference,
+    RawQuery(query): RawQuery,
+) -> ApiResult {
     let (reference, query) = (reference(path)?, body::query(query.as_deref(), &["force"])?);
     let force = body::flag(&query, "force")?;
     app.call(|engine| {
+        if app.managed.as_ref().is_some_and(|managed| managed.cluster.is_managed()) {
+            return Ok(cluster::authorize(&app, caller)?.cluster.remove(&reference, force)?);
+        }
         let removed = match force {
             true => engine.force_remove_host(&reference)?,
             false => engine.remove_host(&reference)?,
@@ -304,7 +313,7 @@ async fn remove_host(State(app): State<App>, path: Reference, RawQuery(query): R
         if let Some(membership) = app.membership.as_ref().filter(|_| is_name_free) {
             membership.force_leave(&removed.name);
         }
-        Ok(removed)
+        Ok(Outcome::default())
     })
 }
 

@@ -3,19 +3,20 @@
 use crate::app::{App, Payload, bytes};
 use crate::config::{Config, Setting, parse_advertise};
 use crate::response::{ApiError, json};
-use crate::{Error, body, vtep};
-use ::cluster::{Advertised, Cluster, ManagedStore, STORE_PORT, Token};
+use crate::vtep::{self, Address};
+use crate::{Error, body};
+use ::cluster::{Advertised, Cluster, ManagedStore, Token};
 use api::path;
 use axum::Extension;
 use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{MethodRouter, delete, get, post};
 use engine::Caller;
 use kernel::Kernel;
 use model::ErrorCode;
-use model::cluster::{InitRequest, JoinRequest, LeaveRequest, RecoverRequest};
+use model::cluster::{InitRequest, JoinRequest, LeaveRequest, Outcome, RecoverRequest};
 use serde::de::DeserializeOwned;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -41,32 +42,45 @@ impl Managed {
     pub(crate) fn configure(&self, store: &ManagedStore) -> Config {
         let mut config = self.config.clone();
         config.store.address = store.address.clone();
-        // The daemon must still start after the host has been renumbered, so that it can leave or recover.
-        let is_usable = |saved: &Setting<_>| {
-            let resolved = vtep::resolve_advertise(saved, &*self.kernel);
-            resolved.inspect_err(|error| tracing::warn!(%error, "detecting this host's address instead")).is_ok()
-        };
-        let saved = || store.advertise.as_deref().and_then(|choice| choice_setting(choice).ok()).filter(is_usable);
-        config.advertise = config.advertise.or_else(saved);
         config
     }
 
-    /// Chooses this host's address: the operator's `choice`, the configured one, or the one that reaches `peers`.
-    fn advertised(&self, choice: Option<&str>, peers: &[IpAddr]) -> Result<Advertised, ApiError> {
-        let resolve = |setting: &Setting<_>| vtep::resolve_advertise(setting, &*self.kernel);
+    /// Runs a command that needs this host's address, and remembers the address if the command succeeds.
+    fn with_address(
+        &self,
+        choice: Option<&str>,
+        peers: &[IpAddr],
+        command: impl FnOnce(Advertised) -> Result<Outcome, ::cluster::Error>,
+    ) -> ApiResult {
+        let address = self.choose_address(choice, peers)?;
+        let Address { advertised, local, .. } = address;
+        let mut outcome = command(Advertised { address: advertised, local })?;
+        address.remember(&self.config);
+        if address.is_translated() {
+            outcome.warnings.push(format!(
+                "{advertised} is on none of this host's interfaces, so it must be forwarded to {local}; hint: if this \
+                 host is not behind one-to-one NAT, run `trunkline cluster leave` and correct --advertise"
+            ));
+        }
+        Ok(json(StatusCode::ACCEPTED, &outcome))
+    }
+
+    /// Returns the operator's `choice`, the configured address, the one in use, or the one that reaches `peers`.
+    fn choose_address(&self, choice: Option<&str>, peers: &[IpAddr]) -> Result<Address, ApiError> {
+        let kernel = &*self.kernel;
+        let resolve = |setting: &Setting<_>| vtep::resolve(setting, kernel);
         let chosen = choice.map(|choice| resolve(&choice_setting(choice)?)).transpose()?;
-        let address = match (chosen, self.config.advertise.as_ref().map(resolve).transpose()?) {
-            (Some(chosen), Some(configured)) if chosen != configured => {
-                let message = format!("the daemon is configured to advertise {configured}; hint: omit --advertise");
-                return Err(ApiError::invalid(message).with_code(ErrorCode::InvalidConfig));
+        match (chosen, self.config.advertise.as_ref().map(resolve).transpose()?) {
+            (Some(chosen), Some(Address { advertised, .. })) if chosen.advertised != advertised => {
+                let message = format!("the daemon is configured to advertise {advertised}; hint: omit --advertise");
+                Err(ApiError::invalid(message).with_code(ErrorCode::InvalidConfig))
             }
-            (Some(address), _) | (_, Some(address)) => address,
+            (Some(address), _) | (_, Some(address)) => Ok(address),
             (None, None) => {
-                let peers: Vec<_> = peers.iter().map(|peer| (peer.to_string(), STORE_PORT)).collect();
-                vtep::detect(&peers).map_or_else(|| vtep::only_address(&*self.kernel), Ok)?
+                let in_use = Address::remembered(&self.config).and_then(|last| last.follow(kernel));
+                Ok(in_use.or_else(|| vtep::detect(kernel, peers)).map_or_else(|| vtep::only_address(kernel), Ok)?)
             }
-        };
-        Ok(Advertised { address, choice: choice.map(str::to_owned) })
+        }
     }
 }
 
@@ -98,7 +112,7 @@ impl From<Error> for ApiError {
     }
 }
 
-pub(crate) fn handlers() -> [(&'static str, MethodRouter<App>); 9] {
+pub(crate) fn handlers() -> [(&'static str, MethodRouter<App>); 8] {
     [
         (path::CLUSTER, get(status)),
         (path::CLUSTER_INIT, post(init)),
@@ -108,11 +122,10 @@ pub(crate) fn handlers() -> [(&'static str, MethodRouter<App>); 9] {
         (path::CLUSTER_TOKENS, get(tokens).post(token)),
         (path::CLUSTER_TOKEN, delete(revoke_token)),
         (path::CLUSTER_BACKUP, get(backup)),
-        (path::CLUSTER_HOST, delete(remove)),
     ]
 }
 
-fn authorize(app: &App, caller: Extension<Caller>) -> Result<&Managed, ApiError> {
+pub(crate) fn authorize(app: &App, caller: Extension<Caller>) -> Result<&Managed, ApiError> {
     if !caller.is_root() {
         let message = "permission denied: cluster commands require root; hint: run the command with sudo";
         return Err(ApiError::new(StatusCode::FORBIDDEN, message));
@@ -131,15 +144,14 @@ async fn status(State(app): State<App>, caller: Extension<Caller>) -> ApiResult 
 
 async fn init(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let (managed, request) = (authorize(&app, caller)?, parse::<InitRequest>(body)?);
-    let advertised = managed.advertised(request.advertise.as_deref(), &[])?;
-    Ok(json(StatusCode::ACCEPTED, &managed.cluster.init(advertised, request.cert_expiry_seconds)?))
+    managed
+        .with_address(request.advertise.as_deref(), &[], |own| managed.cluster.init(own, request.cert_expiry_seconds))
 }
 
 async fn join(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let (managed, request) = (authorize(&app, caller)?, parse::<JoinRequest>(body)?);
     let token: Token = request.token.parse()?;
-    let advertised = managed.advertised(request.advertise.as_deref(), token.addresses())?;
-    Ok(json(StatusCode::ACCEPTED, &managed.cluster.join(&token, advertised)?))
+    managed.with_address(request.advertise.as_deref(), token.addresses(), |own| managed.cluster.join(&token, own))
 }
 
 async fn leave(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
@@ -149,13 +161,13 @@ async fn leave(State(app): State<App>, caller: Extension<Caller>, body: Payload)
 
 async fn recover(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let (managed, request) = (authorize(&app, caller)?, parse::<RecoverRequest>(body)?);
-    // The route to this host's own address selects that address.
-    let advertised = managed.advertised(request.advertise.as_deref(), app.engine.vtep().as_slice())?;
-    Ok(json(StatusCode::ACCEPTED, &managed.cluster.recover(&request, advertised)?))
+    managed.with_address(request.advertise.as_deref(), &[], |own| managed.cluster.recover(&request, own))
 }
 
 async fn token(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
-    Ok(json(StatusCode::CREATED, &authorize(&app, caller)?.cluster.token(&parse(body)?)?))
+    let managed = authorize(&app, caller)?;
+    let addresses: Vec<IpAddr> = vtep::candidates(&*managed.kernel)?.iter().map(|found| found.local).collect();
+    Ok(json(StatusCode::CREATED, &managed.cluster.token(&parse(body)?, &addresses)?))
 }
 
 async fn tokens(State(app): State<App>, caller: Extension<Caller>) -> ApiResult {
@@ -173,15 +185,4 @@ async fn revoke_token(
 
 async fn backup(State(app): State<App>, caller: Extension<Caller>) -> ApiResult {
     Ok(json(StatusCode::OK, &authorize(&app, caller)?.cluster.backup()?))
-}
-
-async fn remove(
-    State(app): State<App>,
-    caller: Extension<Caller>,
-    path: Result<Path<String>, PathRejection>,
-    RawQuery(query): RawQuery,
-) -> ApiResult {
-    let Path(reference) = path.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
-    let force = body::flag(&body::query(query.as_deref(), &["force"])?, "force")?;
-    Ok(json(StatusCode::OK, &authorize(&app, caller)?.cluster.remove(&reference, force)?))
 }

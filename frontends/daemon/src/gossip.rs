@@ -1,7 +1,7 @@
 //! Connects the engine to the Serf gossip cluster.
 //!
 //! The daemon does not leave the cluster on shutdown, because other hosts must not mistake a restart for a departure.
-//! `trunkline host rm` announces that a host has been removed permanently.
+//! `trunkline cluster remove` announces that a host has been removed permanently.
 
 mod backoff;
 mod hosts;
@@ -10,9 +10,9 @@ mod membership;
 pub(crate) use membership::Membership;
 
 use crate::Error;
-use crate::config::Config;
+use crate::config::{Bind, Config};
 use crate::peer_checks;
-use crate::vtep;
+use crate::vtep::{self, Address};
 use engine::{Engine, Gossip, GossipKey, PEER_LOOKUP};
 use kernel::Kernel;
 use serf_net::{Change, Event, Member, Query, Transport};
@@ -43,18 +43,40 @@ pub(crate) fn forget_members(config: &Config) {
     let _ = std::fs::remove_file(config.state_dir.join(SNAPSHOT_FILE));
 }
 
+/// This host's advertised and local address.
+type Addresses = (IpAddr, IpAddr);
+
+/// Returns the bind address and the advertised address for gossip.
+fn sockets(bind: Option<Bind>, (vtep, local): Addresses) -> (SocketAddr, SocketAddr) {
+    let listen = bind.map_or(local, |bind| bind.address);
+    let port = bind.and_then(|bind| bind.port).unwrap_or(crate::config::GOSSIP_PORT);
+    let advertised = if listen.is_unspecified() || listen == local { vtep } else { listen };
+    (SocketAddr::new(listen, port), SocketAddr::new(advertised, port))
+}
+
+fn bind_setting(config: &Config) -> Option<Bind> {
+    config.bind.as_ref().map(|bind| bind.value)
+}
+
+/// Returns whether gossip must wait, because the address `local` is not usable yet.
+fn is_pending(local: IpAddr) -> bool {
+    UdpSocket::bind((local, 0)).is_err()
+}
+
 /// Verifies that the gossip address can be bound, so that startup can fail early. Returns the advertised address.
-pub(crate) fn check_bind_address(config: &Config, vtep: IpAddr) -> Result<SocketAddr, Error> {
-    let (address, advertised) = vtep::gossip_addresses(config.bind.as_ref().map(|b| b.value), vtep);
+pub(crate) fn check_bind_address(config: &Config, own: &Address) -> Result<SocketAddr, Error> {
+    let (address, advertised) = sockets(bind_setting(config), (own.advertised, own.local));
     let failed = |protocol| move |source| serf_net::Error::Bind { protocol, address, source };
-    TcpListener::bind(address).map_err(failed("TCP"))?;
-    UdpSocket::bind(address).map_err(failed("UDP"))?;
+    if !is_pending(own.local) {
+        TcpListener::bind(address).map_err(failed("TCP"))?;
+        UdpSocket::bind(address).map_err(failed("UDP"))?;
+    }
     Ok(advertised)
 }
 
-fn transport(config: &Config, vtep: IpAddr, key: Option<GossipKey>) -> Result<(Transport, Receiver<Event>), Error> {
-    let (listen, advertised) = vtep::gossip_addresses(config.bind.as_ref().map(|b| b.value), vtep);
-    let tags = [(VERSION_TAG, env!("CARGO_PKG_VERSION").to_owned()), ("vtep", vtep.to_string())];
+fn transport(config: &Config, own: Addresses, key: Option<GossipKey>) -> Result<(Transport, Receiver<Event>), Error> {
+    let (listen, advertised) = sockets(bind_setting(config), own);
+    let tags = [(VERSION_TAG, env!("CARGO_PKG_VERSION").to_owned()), ("vtep", own.0.to_string())];
     let settings = serf_net::Config {
         bind: listen,
         advertise: Some(advertised),
@@ -71,23 +93,28 @@ fn transport(config: &Config, vtep: IpAddr, key: Option<GossipKey>) -> Result<(T
 /// Starts gossip and connects it to the engine. Joins the other members in the background.
 pub(crate) fn start(
     config: &Config,
-    vtep: IpAddr,
+    address: Address,
     engine: &Arc<Engine>,
     kernel: Arc<dyn Kernel>,
 ) -> Result<GossipService, Error> {
     let key = engine.gossip_key();
-    let (transport, events) = transport(config, vtep, key)?;
+    let bound = Some((address.advertised, address.local)).filter(|_| !is_pending(address.local));
+    if bound.is_none() {
+        tracing::warn!(address = %address.local, "this host's address is not assigned yet; continuing without it");
+    }
+    let (transport, events) = bound.map(|own| transport(config, own, key)).transpose()?.unzip();
     let membership = Arc::new(Membership::new(transport));
     engine.attach_gossip(Box::new(GossipAdapter(Arc::clone(&membership))));
     let mut service = GossipService { membership: Arc::clone(&membership), stop: Vec::new(), threads: Vec::new() };
     let (thread_engine, thread_config) = (Arc::clone(engine), config.clone());
     let responder = Responder::default();
     let event_loop =
-        EventLoop { engine: thread_engine, membership, events, key, vtep, config: thread_config, responder };
+        EventLoop { engine: thread_engine, membership, events, key, bound, config: thread_config, responder };
     service.thread("gossip-events", move |stopped| event_loop.run(stopped))?;
     let (thread_config, thread_engine) = (config.clone(), Arc::clone(engine));
-    service
-        .thread("underlay-address", move |stopped| watch_address(&thread_config, &thread_engine, &*kernel, stopped))?;
+    service.thread("underlay-address", move |stopped| {
+        watch_address(&thread_config, address, &thread_engine, &*kernel, stopped);
+    })?;
     let (engine, membership, has_seeds) =
         (Arc::clone(engine), Arc::clone(&service.membership), !config.join.is_empty());
     service.thread("gossip-hosts", move |stopped| {
@@ -132,10 +159,12 @@ fn wait_for_stop(stopped: &Receiver<()>, wait: Duration) -> bool {
 struct EventLoop {
     engine: Arc<Engine>,
     membership: Arc<Membership>,
-    events: Receiver<Event>,
+    /// `None` until the transport has started.
+    events: Option<Receiver<Event>>,
     /// The signing key that the transport currently uses.
     key: Option<GossipKey>,
-    vtep: IpAddr,
+    /// The addresses that the transport uses, or `None` if it is not running.
+    bound: Option<Addresses>,
     config: Config,
     responder: Responder,
 }
@@ -148,16 +177,16 @@ impl EventLoop {
                 self.membership.set_key(new);
                 self.key = key;
             }
-            if let Some(vtep) = self.engine.vtep().filter(|vtep| *vtep != self.vtep)
-                && let Err(error) = self.rebind(vtep)
-            {
-                tracing::warn!(%vtep, %error, "gossip: failed to switch to this host's new IP address; will retry");
+            if let Err(error) = self.rebind() {
+                tracing::warn!(%error, "gossip: failed to switch to this host's new IP address; will retry");
+            }
+            let Some(events) = &self.events else {
                 if wait_for_stop(stopped, RETRY_INTERVAL) {
                     return;
                 }
                 continue;
-            }
-            match self.events.recv_timeout(EVENT_POLL_TIMEOUT) {
+            };
+            match events.recv_timeout(EVENT_POLL_TIMEOUT) {
                 Ok(event) => self.handle_event(event),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -165,10 +194,13 @@ impl EventLoop {
         }
     }
 
-    /// Restarts the transport on this host's new address.
-    fn rebind(&mut self, vtep: IpAddr) -> Result<(), Error> {
-        self.events = self.membership.replace(|| transport(&self.config, vtep, self.key))?;
-        self.vtep = vtep;
+    /// Starts the transport once this host's address is usable, and restarts it when that address changes.
+    fn rebind(&mut self) -> Result<(), Error> {
+        let current = self.engine.addresses();
+        let Some(own) = current.filter(|own| current != self.bound && !is_pending(own.1)) else { return Ok(()) };
+        (self.events, self.bound) = (None, None);
+        self.events = Some(self.membership.replace(|| transport(&self.config, own, self.key))?);
+        self.bound = current;
         Ok(())
     }
 
@@ -213,7 +245,7 @@ impl EventLoop {
             // Underlay tests open sockets, so they require a signed query.
             underlay_check::QUERY if request.is_signed => {
                 let open = peer_checks::tunnel_opener(&self.engine);
-                self.engine.vtep().and_then(|vtep| self.responder.handle_query(vtep, &request.text, &open))
+                self.engine.addresses().and_then(|(vtep, _)| self.responder.handle_query(vtep, &request.text, &open))
             }
             _ => None,
         };
@@ -225,13 +257,17 @@ impl EventLoop {
 
 /// Polls this host's underlay address and reports changes to the engine. A new address must be observed twice in a row,
 /// because a DHCP renewal can briefly remove the interface's address.
-fn watch_address(config: &Config, engine: &Engine, kernel: &dyn Kernel, stopped: &Receiver<()>) {
+fn watch_address(config: &Config, mut current: Address, engine: &Engine, kernel: &dyn Kernel, stopped: &Receiver<()>) {
     let mut last = None;
     while !wait_for_stop(stopped, ADDRESS_POLL_INTERVAL) {
-        let observed = vtep::vtep(config, kernel).ok().flatten().filter(|observed| engine.vtep() != Some(*observed));
-        if let Some(observed) = observed.filter(|_| observed == last) {
-            let (_, gossip) = vtep::gossip_addresses(config.bind.as_ref().map(|bind| bind.value), observed);
-            engine.set_address(observed, Some(gossip));
+        let observed = vtep::successor(config, kernel, &current).filter(|observed| *observed != current);
+        if let Some(new) = observed.clone().filter(|_| observed == last) {
+            let own = (new.advertised, new.local);
+            if own != (current.advertised, current.local) {
+                engine.set_address(new.advertised, new.local, Some(sockets(bind_setting(config), own).1));
+            }
+            new.remember(config);
+            current = new;
         }
         last = observed;
     }
@@ -252,5 +288,24 @@ impl Gossip for GossipAdapter {
 
     fn query(&self, name: &str, payload: &[u8], timeout: Duration) -> Option<Vec<u8>> {
         self.0.query_all(name, payload, timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gossip_listens_on_the_local_address_and_advertises_the_vtep() {
+        let bind = |address: [u8; 4], port| Some(Bind { address: address.into(), port });
+        for (bind, expected) in [
+            (None, "10.0.0.1:7946 192.0.2.1:7946"),
+            (bind([0, 0, 0, 0], Some(1)), "0.0.0.0:1 192.0.2.1:1"),
+            (bind([10, 0, 0, 1], None), "10.0.0.1:7946 192.0.2.1:7946"),
+            (bind([10, 0, 0, 2], None), "10.0.0.2:7946 10.0.0.2:7946"),
+        ] {
+            let (listen, advertised) = sockets(bind, ([192, 0, 2, 1].into(), [10, 0, 0, 1].into()));
+            assert_eq!(format!("{listen} {advertised}"), expected);
+        }
     }
 }

@@ -7,7 +7,8 @@ use crate::gossip;
 use crate::listen::{self, Socket, SocketFile};
 use crate::metrics::{InstrumentedStore, Metrics};
 use crate::serve::{Limits, Server};
-use crate::{Error, dns_feed, docker, logs, peer_checks, public, remote, sandbox_logs, vtep};
+use crate::vtep::{self, Address};
+use crate::{Error, dns_feed, docker, logs, peer_checks, public, remote, sandbox_logs};
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
 use model::ResolvConf;
@@ -32,7 +33,7 @@ pub fn run(config: &Config) -> Result<(), Error> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let kernel = Rtnl::open()?;
     // Validate the settings before creating any files.
-    let vtep = vtep::vtep(config, &kernel)?;
+    let address = vtep::at_startup(config, &kernel)?;
     let shared = if config.is_shared() { Some(config.store.open()?) } else { None };
     let metrics = config.metrics.as_ref().map(listen::tcp).transpose()?;
     // Check the socket and lock the store before changing any state, so that two daemons never reconcile concurrently.
@@ -40,7 +41,7 @@ pub fn run(config: &Config) -> Result<(), Error> {
     if inherited.api.is_none() {
         listen::ensure_not_in_use(&config.socket)?;
     }
-    gossip_address(config, vtep)?;
+    gossip_address(config, address.as_ref())?;
     ensure_directory(&config.state_dir, 0o700)?;
     // Other users can reach the sockets but cannot list the directory.
     ensure_directory(&config.run_dir, 0o711)?;
@@ -62,16 +63,16 @@ pub fn run(config: &Config) -> Result<(), Error> {
     let (public, file) = public.map(|Socket { listener, file }| (listener, file)).unzip();
     let files = api.file.into_iter().chain(file.flatten()).chain(dns_feed.file).chain(plugins);
     let listeners = Listeners { api: api.listener, public, docker, metrics };
-    let resources =
-        Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, signer: None, vtep, gossip: None };
+    let (kernel, local) = (Arc::new(kernel), Arc::new(local));
+    let resources = Resources { kernel, local, shared, signer: None, address, gossip: None };
     let outcome = serve_all_modes(config, resources, &listeners, &dns_feed.listener);
     files.for_each(SocketFile::remove);
     outcome
 }
 
 /// Returns the gossip address to advertise if the store is shared. Fails if it cannot be bound.
-fn gossip_address(config: &Config, vtep: Option<IpAddr>) -> Result<Option<SocketAddr>, Error> {
-    vtep.filter(|_| config.is_shared()).map(|vtep| gossip::check_bind_address(config, vtep)).transpose()
+fn gossip_address(config: &Config, address: Option<&Address>) -> Result<Option<SocketAddr>, Error> {
+    address.filter(|_| config.is_shared()).map(|address| gossip::check_bind_address(config, address)).transpose()
 }
 
 /// Runs one engine after another until a signal arrives, because joining or leaving a cluster needs a new engine.
@@ -93,8 +94,10 @@ fn serve_all_modes(
         if !config.is_shared() {
             gossip::forget_members(&config);
         }
-        let vtep = vtep::vtep(&config, &*resources.kernel)?;
-        let resources = Resources { shared, signer, vtep, gossip: gossip_address(&config, vtep)?, ..resources.clone() };
+        let address = vtep::at_startup(&config, &*resources.kernel)?;
+        let gossip = gossip_address(&config, address.as_ref())?;
+        address.iter().for_each(|address| address.remember(&config));
+        let resources = Resources { shared, signer, address, gossip, ..resources.clone() };
         let sockets = listeners.try_clone().and_then(|listeners| Ok((listeners, dns_feed.try_clone()?)));
         let (listeners, dns_feed) = sockets.map_err(server("duplicate the sockets"))?;
         if serve(&config, resources, listeners, dns_feed, &mut process)? == Exit::Signal {
@@ -164,7 +167,7 @@ struct Resources {
     local: Arc<Redb>,
     shared: Option<Arc<dyn Store>>,
     signer: Option<Arc<dyn engine::HostSigner>>,
-    vtep: Option<IpAddr>,
+    address: Option<Address>,
     /// The gossip address advertised to other hosts.
     gossip: Option<SocketAddr>,
 }
@@ -200,7 +203,11 @@ fn serve(
     } else if config.is_shared() {
         settings.closed_ports = vec![cluster::CLUSTER_PORT];
     }
-    settings.host = HostConfig { name: config.host_name.clone(), vtep: resources.vtep, gossip: resources.gossip };
+    let vtep = resources.address.as_ref().map(|address| address.advertised);
+    settings.host = HostConfig { name: config.host_name.clone(), vtep, gossip: resources.gossip };
+    settings.local_address = resources.address.as_ref().map(|address| address.local);
+    settings.last_underlay_mtu = resources.address.as_ref().and_then(|address| address.mtu);
+    settings.store_monitor = managed.cluster.monitor();
     settings.credential = managed.cluster.credential()?;
     settings.services = host_dns_servers();
     settings.serves_docker = !listeners.docker.is_empty();
@@ -229,7 +236,8 @@ fn serve(
     let docker_socket = config.docker_socket.clone().filter(|_| !listeners.docker.is_empty());
     let docker = docker_socket.map(|socket| docker::start_names(Arc::clone(&engine), socket));
     let (docker_names, docker) = docker.transpose().inspect_err(|_| engine.stop())?.unzip();
-    let gossip = resources.vtep.filter(|_| config.is_shared()).map(|vtep| gossip::start(config, vtep, &engine, kernel));
+    let gossip =
+        resources.address.filter(|_| config.is_shared()).map(|own| gossip::start(config, own, &engine, kernel));
     let gossip = gossip.transpose().inspect_err(|_| engine.stop())?;
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
     engine.start_monitor(membership.clone().map(peer_checks::background_query)).inspect_err(|_| engine.stop())?;

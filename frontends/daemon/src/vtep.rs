@@ -1,20 +1,96 @@
-//! Determines this host's underlay (VTEP) address from `--advertise` or from the route to the store.
+//! Chooses this host's underlay (VTEP) address, and keeps that choice across reboots.
+//!
+//! The first choice comes from `--advertise` or from the route to the store, and is saved in the state directory. It
+//! changes only when another address has taken its place. A missing address is no such evidence, because a VPN or a
+//! DHCP server can be late, so the daemon then starts with the saved one.
 
 use crate::Error;
-use crate::config::{Advertise, Bind, Config, Setting, setting};
-use kernel::Kernel;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use crate::config::{Advertise, Config, Setting, setting};
+use kernel::{HostAddress, Kernel};
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+
+/// The file in the state directory that holds the [`Address`], together with its [`origin`].
+const FILE: &str = "address.json";
 
 /// Documentation addresses (RFC 5737, RFC 3849), used to look up the default routes.
 const DEFAULT_ROUTE_PROBES: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 
-/// Returns the address at which other hosts reach this host. If none can be detected, returns an error with a shared
+/// The address and gateway that every VM gets from the NAT of VirtualBox and QEMU, and from that of Lima.
+const SHARED_BY_VMS: [([u8; 4], [u8; 4]); 2] = [([10, 0, 2, 15], [10, 0, 2, 2]), ([192, 168, 5, 15], [192, 168, 5, 2])];
+
+/// This host's place in the underlay.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Address {
+    /// The address at which other hosts reach this host.
+    pub(crate) advertised: IpAddr,
+    /// The address on the interface. It differs from `advertised` only behind one-to-one NAT.
+    pub(crate) local: IpAddr,
+    link: String,
+    /// The interface's MTU in bytes, or `None` for the loopback interface.
+    pub(crate) mtu: Option<u32>,
+}
+
+impl Address {
+    pub(crate) fn is_translated(&self) -> bool {
+        self.advertised != self.local
+    }
+
+    /// Returns the address that was last used with the same settings.
+    pub(crate) fn remembered(config: &Config) -> Option<Self> {
+        let (saved, address): (String, _) =
+            serde_json::from_slice(&fs::read(config.state_dir.join(FILE)).ok()?).ok()?;
+        (origin(config)? == saved).then_some(address)
+    }
+
+    /// Saves the address for the next start. A failure is only logged, because the disk may be full.
+    pub(crate) fn remember(&self, config: &Config) {
+        let Some(origin) = origin(config).filter(|_| Self::remembered(config).as_ref() != Some(self)) else { return };
+        let path = config.state_dir.join(FILE);
+        let save = || {
+            let temporary = path.with_extension("new");
+            let mut file = File::create(&temporary)?;
+            file.write_all(&serde_json::to_vec(&(origin, self))?)?;
+            file.sync_all()?;
+            fs::rename(temporary, &path)?;
+            File::open(&config.state_dir)?.sync_all()
+        };
+        if let Err(error) = save() {
+            tracing::warn!(%error, path = %path.display(), "failed to save this host's address");
+        }
+    }
+
+    /// Returns this address if it is still assigned, or else the one that replaced it on its interface.
+    pub(crate) fn follow(&self, kernel: &dyn Kernel) -> Option<Self> {
+        assigned(kernel, self.advertised).or_else(|| {
+            let found = assigned(kernel, self.local).or_else(|| on_link(kernel, &self.link, Some(self.local)))?;
+            Some(if self.is_translated() { Self { advertised: self.advertised, ..found } } else { found })
+        })
+    }
+}
+
+/// Describes the settings that a choice depends on. Returns `None` for a standalone host that only guesses.
+fn origin(config: &Config) -> Option<String> {
+    match config.advertise.as_ref().map(|advertise| &advertise.value) {
+        Some(Advertise::Address(address)) => Some(format!("address {address}")),
+        Some(Advertise::Link(link)) => Some(format!("interface {link}")),
+        None if ::cluster::is_configured(&config.state_dir) => Some("managed cluster".to_owned()),
+        None => config.is_shared().then(|| format!("store {}", config.store.address)),
+    }
+}
+
+/// Returns the address with which the engine starts. If this host has never had one, returns an error with a shared
 /// store and `None` otherwise.
-pub(crate) fn vtep(config: &Config, kernel: &dyn Kernel) -> Result<Option<IpAddr>, Error> {
+pub(crate) fn at_startup(config: &Config, kernel: &dyn Kernel) -> Result<Option<Address>, Error> {
+    if let Some(last) = Address::remembered(config) {
+        return Ok(successor(config, kernel, &last).or(Some(last)));
+    }
     match &config.advertise {
-        Some(advertise) => resolve_advertise(advertise, kernel).map(Some),
-        None => match detect(&config.store.servers()) {
+        Some(advertise) => resolve(advertise, kernel).map(Some),
+        None => match detect(kernel, &store_servers(config)) {
             None if config.is_shared() => {
                 let reason = "failed to detect this host's IP address: no route to the store and no default route; \
                               hint: add a route, or set --advertise to an interface or IP address";
@@ -25,59 +101,97 @@ pub(crate) fn vtep(config: &Config, kernel: &dyn Kernel) -> Result<Option<IpAddr
     }
 }
 
-pub(crate) fn resolve_advertise(advertise: &Setting<Advertise>, kernel: &dyn Kernel) -> Result<IpAddr, Error> {
-    let invalid = |reason: String| setting("advertise", &advertise.place, reason);
-    match &advertise.value {
-        // Bind a socket to let the kernel verify that the address is local.
-        Advertise::Address(address) => match UdpSocket::bind(SocketAddr::new(*address, 0)) {
-            Ok(_) => Ok(*address),
-            Err(error) => Err(invalid(format!(
-                "{address} is not assigned to this host: {error}; hint: list addresses with `ip address`"
-            ))),
-        },
-        Advertise::Link(link) => {
-            let failed = |error: kernel::Error| invalid(error.to_string());
-            let interface = kernel.host_link(link).map_err(failed)?;
-            let interface = interface
-                .ok_or_else(|| invalid(format!("interface {link} not found; hint: list interfaces with `ip link`")))?;
-            let addresses = kernel.host_addresses(Some(interface.index)).map_err(failed)?;
-            let mut addresses: Vec<IpAddr> = addresses.into_iter().map(|observed| observed.address.addr()).collect();
-            addresses.retain(|address| is_routable(*address));
-            addresses.sort_by_key(IpAddr::is_ipv6);
-            let reason = || {
-                format!("interface {link} has no routable IP address; hint: assign one, or use a different interface")
-            };
-            addresses.first().copied().ok_or_else(|| invalid(reason()))
+/// Returns `last` or the address that has replaced it. Returns `None` if neither is assigned.
+pub(crate) fn successor(config: &Config, kernel: &dyn Kernel, last: &Address) -> Option<Address> {
+    match config.advertise.as_ref().map(|advertise| &advertise.value) {
+        Some(Advertise::Address(address)) => last.follow(kernel).filter(|found| found.advertised == *address),
+        Some(Advertise::Link(link)) => {
+            let kept = assigned(kernel, last.local).filter(|found| found.link == link.as_str());
+            kept.or_else(|| on_link(kernel, link.as_str(), Some(last.local)))
+        }
+        None => {
+            // Another interface takes over only if it is on the store's network. A default route proves nothing.
+            let routes = store_servers(config).into_iter().filter_map(|server| kernel.route_to(server).ok()?);
+            let direct = routes.filter(|route| route.via.is_none()).find_map(|route| stable(kernel, route.source?));
+            // In a managed cluster, `last` may be the operator's choice.
+            let is_better = |kept: &Address| direct.as_ref().is_some_and(|direct| direct.link != kept.link);
+            last.follow(kernel)
+                .filter(|kept| !is_better(kept) || ::cluster::is_configured(&config.state_dir))
+                .or(direct)
         }
     }
 }
 
-/// Returns the source address of the route to the first routable server, falling back to the default route.
-pub(crate) fn detect(servers: &[(String, u16)]) -> Option<IpAddr> {
-    let servers = resolve_servers(servers);
-    let probes = DEFAULT_ROUTE_PROBES.into_iter().map(|address| SocketAddr::new(address, 9));
-    servers.chain(probes).find_map(source).filter(|address| is_routable(*address))
+/// Resolves an `--advertise` setting. An address that lies beyond a router is taken for one-to-one NAT.
+pub(crate) fn resolve(advertise: &Setting<Advertise>, kernel: &dyn Kernel) -> Result<Address, Error> {
+    let invalid = |reason: String| setting("advertise", &advertise.place, reason);
+    match &advertise.value {
+        Advertise::Address(address) => {
+            let translated = || {
+                let route = kernel.route_to(*address).ok()?.filter(|route| route.via.is_some())?;
+                Some(Address { advertised: *address, ..stable(kernel, route.source?)? })
+            };
+            assigned(kernel, *address).or_else(translated).ok_or_else(|| {
+                invalid(format!("{address} is not assigned to this host; hint: list addresses with `ip address`"))
+            })
+        }
+        Advertise::Link(link) => on_link(kernel, link.as_str(), None).ok_or_else(|| {
+            invalid(match kernel.host_link(link) {
+                Ok(Some(_)) => format!(
+                    "interface {link} has no routable IP address; hint: assign one, or use a different interface"
+                ),
+                Ok(None) => format!("interface {link} not found; hint: list interfaces with `ip link`"),
+                Err(error) => error.to_string(),
+            })
+        }),
+    }
 }
 
-/// Returns the host's address if there is no doubt about it, for a host without a default route. Prefers IPv4, and
-/// ignores the bridges of container runtimes and Trunkline's own interfaces.
-pub(crate) fn only_address(kernel: &dyn Kernel) -> Result<IpAddr, Error> {
+/// Returns the address from which this host reaches the first routable peer, falling back to the default route.
+pub(crate) fn detect(kernel: &dyn Kernel, peers: &[IpAddr]) -> Option<Address> {
+    peers.iter().chain(&DEFAULT_ROUTE_PROBES).find_map(|peer| {
+        let route = kernel.route_to(*peer).ok()??;
+        let found = stable(kernel, route.source?)?;
+        let is_shared = |(address, gateway): &([u8; 4], [u8; 4])| {
+            found.local == IpAddr::from(*address) && route.via == Some(IpAddr::from(*gateway))
+        };
+        if !SHARED_BY_VMS.iter().any(is_shared) {
+            return Some(found);
+        }
+        let others = candidates(kernel).ok()?.into_iter().filter(|other| other.link != found.link);
+        single(others.collect()).or(Some(found))
+    })
+}
+
+/// Returns the host's address if there is no doubt about it, for a host without a default route.
+pub(crate) fn only_address(kernel: &dyn Kernel) -> Result<Address, Error> {
+    single(candidates(kernel)?).ok_or_else(|| {
+        let reason = "this host has no default route, and several addresses or none; hint: pass --advertise with an \
+                      interface or IP address";
+        setting("advertise", "the defaults", reason.into())
+    })
+}
+
+/// Returns the only IPv4 address among `addresses`, or the only IPv6 address if there is no IPv4 address.
+fn single(addresses: Vec<Address>) -> Option<Address> {
+    let (v4, v6): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|address| address.local.is_ipv4());
+    match (&v4[..], &v6[..]) {
+        ([address], _) | ([], [address]) => Some(address.clone()),
+        _ => None,
+    }
+}
+
+/// Returns the addresses at which other hosts may reach this host, IPv4 first. Ignores the bridges of container
+/// runtimes and Trunkline's own interfaces.
+pub(crate) fn candidates(kernel: &dyn Kernel) -> Result<Vec<Address>, Error> {
     const BRIDGES: [&str; 5] = ["docker", "br-", "podman", "cni", "virbr"];
     let mut links = kernel.host_links()?;
     links.retain(|link| link.up && !BRIDGES.iter().any(|prefix| link.name.starts_with(prefix)));
     links.retain(|link| !link.alias.as_ref().is_some_and(|alias| alias.starts_with("trunkline ")));
-    let found =
-        kernel.host_addresses(None)?.into_iter().filter(|found| links.iter().any(|link| link.index == found.link));
-    let (v4, v6): (Vec<IpAddr>, _) =
-        found.map(|found| found.address.addr()).filter(|a| is_routable(*a)).partition(IpAddr::is_ipv4);
-    match (&v4[..], &v6[..]) {
-        ([address], _) | ([], [address]) => Ok(*address),
-        _ => {
-            let reason = "this host has no default route, and several addresses or none; hint: pass --advertise with \
-                          an interface or IP address";
-            Err(setting("advertise", "the defaults", reason.into()))
-        }
-    }
+    let mut found = kernel.host_addresses(None)?;
+    found.retain(|found| is_usable(found) && links.iter().any(|link| link.index == found.link));
+    found.sort_by_key(|found| found.address.addr().is_ipv6());
+    Ok(found.iter().filter_map(|found| describe(kernel, found)).collect())
 }
 
 /// Resolves the servers' host names, skipping any that fail to resolve.
@@ -85,74 +199,66 @@ pub(crate) fn resolve_servers(servers: &[(String, u16)]) -> impl Iterator<Item =
     servers.iter().filter_map(|(host, port)| (host.as_str(), *port).to_socket_addrs().ok()).flatten()
 }
 
-/// Returns the source address that the kernel selects for `address`. Connecting a UDP socket sends no packets.
-fn source(address: SocketAddr) -> Option<IpAddr> {
-    let any: SocketAddr = match address {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(any).ok()?;
-    socket.connect(address).ok()?;
-    let source = socket.local_addr().ok()?.ip().to_canonical();
-    // A store on this host may yield a loopback address, which other hosts cannot use.
-    is_routable(source).then_some(source)
+fn store_servers(config: &Config) -> Vec<IpAddr> {
+    resolve_servers(&config.store.servers()).map(|server| server.ip().to_canonical()).collect()
 }
 
-/// Returns whether `address` is a unicast address that other hosts can route to.
-fn is_routable(address: IpAddr) -> bool {
-    let link_local = match address {
-        IpAddr::V4(v4) => v4.is_link_local(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local(),
-    };
-    !(address.is_unspecified() || address.is_loopback() || address.is_multicast() || link_local)
+fn find(kernel: &dyn Kernel, address: IpAddr) -> Option<HostAddress> {
+    kernel.host_addresses(None).ok()?.into_iter().find(|found| found.address.addr() == address)
 }
 
-/// Returns the bind address and the advertised address for gossip.
-pub(crate) fn gossip_addresses(bind: Option<Bind>, vtep: IpAddr) -> (SocketAddr, SocketAddr) {
-    let listen = bind.map_or(vtep, |bind| bind.address);
-    let port = bind.and_then(|bind| bind.port).unwrap_or(crate::config::GOSSIP_PORT);
-    let advertised = if listen.is_unspecified() { vtep } else { listen };
-    (SocketAddr::new(listen, port), SocketAddr::new(advertised, port))
+fn assigned(kernel: &dyn Kernel, address: IpAddr) -> Option<Address> {
+    describe(kernel, &find(kernel, address)?)
+}
+
+/// Returns `source` if it is usable. The kernel prefers temporary IPv6 sources, which are replaced with their peers.
+fn stable(kernel: &dyn Kernel, source: IpAddr) -> Option<Address> {
+    let source = find(kernel, source)?;
+    let mut found =
+        if source.temporary { kernel.host_addresses(Some(source.link)).ok()? } else { vec![source.clone()] };
+    found.retain(|found| is_usable(found) && found.address.addr().is_ipv6() == source.address.addr().is_ipv6());
+    describe(kernel, found.iter().min_by_key(|found| !source.address.contains(&found.address.addr()))?)
+}
+
+/// Returns the first usable address of an interface in the family of `like`. Without `like`, prefers IPv4.
+fn on_link(kernel: &dyn Kernel, link: &str, like: Option<IpAddr>) -> Option<Address> {
+    let mut found = kernel.host_addresses(Some(kernel.host_link(&link.parse().ok()?).ok()??.index)).ok()?;
+    // At boot, SLAAC often finishes before DHCP. Following it would separate this host from its peers.
+    found.retain(|found| is_usable(found) && like.is_none_or(|like| like.is_ipv6() == found.address.addr().is_ipv6()));
+    describe(kernel, found.iter().min_by_key(|found| found.address.addr().is_ipv6())?)
+}
+
+fn describe(kernel: &dyn Kernel, found: &HostAddress) -> Option<Address> {
+    let (link, local) = (kernel.host_link_by_index(found.link).ok()??, found.address.addr());
+    Some(Address { advertised: local, local, mtu: (link.name != "lo").then_some(link.mtu), link: link.name })
+}
+
+/// Returns whether other hosts can route to an address, also after a reboot.
+fn is_usable(found: &HostAddress) -> bool {
+    let is_routable = match found.address.addr() {
+        // 192.0.0.0/29 is the same on all hosts that use 464XLAT (RFC 7335).
+        IpAddr::V4(v4) => !(v4.is_loopback() || v4.is_link_local() || matches!(v4.octets(), [192, 0, 0, 0..8])),
+        IpAddr::V6(v6) => !(v6.is_loopback() || v6.is_unicast_link_local()),
+    };
+    is_routable && !found.temporary
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kernel::fake::FakeKernel;
-
-    fn advertise(text: &str) -> Setting<Advertise> {
-        Setting { value: crate::config::parse_advertise(text).unwrap(), place: "the command line".into() }
-    }
 
     #[test]
-    fn advertise_requires_local_address_or_configured_interface() {
-        let kernel = FakeKernel::new();
-        kernel.add_physical("eth0");
-        assert_eq!(resolve_advertise(&advertise("127.0.0.1"), &kernel).unwrap(), IpAddr::from([127, 0, 0, 1]));
-        let error = |text: &str| resolve_advertise(&advertise(text), &kernel).unwrap_err().to_string();
-        assert!(error("192.0.2.77").contains("192.0.2.77 is not assigned to this host"), "{}", error("192.0.2.77"));
-        assert!(error("eth0").contains("eth0 has no routable"), "{}", error("eth0"));
-        assert!(error("eth7").contains("eth7 not found"), "{}", error("eth7"));
-    }
-
-    #[test]
-    fn gossip_addresses_default_to_vtep() {
-        let vtep = IpAddr::from([10, 0, 0, 1]);
-        let text = |bind| {
-            let (listen, advertised) = gossip_addresses(bind, vtep);
-            (listen.to_string(), advertised.to_string())
-        };
-        assert_eq!(text(None), ("10.0.0.1:7946".into(), "10.0.0.1:7946".into()));
-        let any = Bind { address: [0, 0, 0, 0].into(), port: Some(1) };
-        assert_eq!(text(Some(any)), ("0.0.0.0:1".into(), "10.0.0.1:1".into()));
-        let other = Bind { address: [10, 0, 0, 2].into(), port: None };
-        assert_eq!(text(Some(other)), ("10.0.0.2:7946".into(), "10.0.0.2:7946".into()));
-    }
-
-    #[test]
-    fn loopback_and_link_local_are_not_routable() {
-        for (address, expected) in [("127.0.0.1", false), ("fe80::1", false), ("10.0.0.1", true), ("fd00::1", true)] {
-            assert_eq!(is_routable(address.parse().unwrap()), expected, "{address}");
+    fn only_lasting_routable_addresses_are_usable() {
+        for (address, temporary, expected) in [
+            ("127.0.0.1/8", false, false),
+            ("fe80::1/64", false, false),
+            ("192.0.0.4/32", false, false),
+            ("fd00::1/64", true, false),
+            ("10.0.0.1/8", false, true),
+            ("fd00::1/64", false, true),
+        ] {
+            let found = HostAddress { link: 1, address: address.parse().unwrap(), leased: false, temporary };
+            assert_eq!(is_usable(&found), expected, "{address}");
         }
     }
 }

@@ -35,6 +35,8 @@ pub struct HostAddress {
     pub address: IpNet,
     /// Whether the address has a finite lifetime, as with DHCP or SLAAC.
     pub leased: bool,
+    /// Whether it is a temporary IPv6 address (RFC 8981), which is replaced daily and at each boot.
+    pub temporary: bool,
 }
 
 /// The link that [`Kernel::apply`] created or modified.

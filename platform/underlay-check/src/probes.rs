@@ -44,7 +44,12 @@ pub(crate) fn send(
     sizes: &[u16],
     fragmentation: Fragmentation,
 ) -> io::Result<()> {
-    let socket = UdpSocket::bind(SocketAddr::new(from, 0))?;
+    let any = if from.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0u16; 8]) };
+    let socket = match UdpSocket::bind(SocketAddr::new(from, 0)) {
+        // Behind one-to-one NAT, a router sets the source address.
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => UdpSocket::bind(SocketAddr::new(any, 0)),
+        bound => bound,
+    }?;
     // `IP_PMTUDISC_PROBE` sets the DF bit and ignores the cached path MTU (ip(7)).
     let (ipv4, ipv6) = match fragmentation {
         Fragmentation::Allowed => (Ipv4PathMtuDiscovery::DONT, Ipv6PathMtuDiscovery::WANT),

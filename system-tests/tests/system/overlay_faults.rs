@@ -191,9 +191,9 @@ fn failed_host_keeps_addresses_until_removed() {
     underlay.connect(2, false);
     until!(cluster.host_status(0, 2) == "failed" && cluster.host_status(1, 2) == "failed");
     assert_eq!(cluster.peers(0, "net"), ["10.9.0.11"]);
-    // The failed host's address stays reserved until `host rm`.
+    // The failed host's address stays reserved until `cluster remove`.
     cluster.assert_fails(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600", &["10.9.0.12"]);
-    cluster.ok(1, "host rm h2");
+    cluster.ok(1, "cluster remove h2");
     until!(cluster.cli(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600").success());
     cluster.converge("net", 3);
     assert_no_packet_loss(ping);

@@ -305,6 +305,14 @@ fn cluster_store_runs_as_its_own_unprivileged_unit() {
     fixture.ok("systemctl stop trunkline.service trunkline-store.service && rm /run/trunkline/store");
     fixture.ok("systemctl start trunkline.service");
     until!(attaches());
+    // The daemon reads etcd's verdict from the journal.
+    let wal = "/var/lib/trunkline/store/data/member/wal";
+    fixture.ok(&format!("systemctl stop trunkline-store && truncate -s 0 {wal}/*.wal"));
+    fixture.ok("systemctl start trunkline-store");
+    until!({
+        let found = fixture.ok("trunkline check --format json || true");
+        found.contains("store_member_damaged") && found.contains("journalctl -u trunkline-store")
+    });
     // The daemon's capabilities suffice to read, replace and delete etcd's files.
     fixture.ok("systemctl stop trunkline-store.service && trunkline cluster recover --yes");
     fixture.ok("trunkline cluster leave && test ! -e /var/lib/trunkline/store");

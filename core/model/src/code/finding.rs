@@ -164,20 +164,20 @@ codes! {
             "An overlay has so many local endpoints that the kernel drops some copies of each broadcast.",
             "Raise `net.core.netdev_max_backlog`.";
         UnderlayDown = "underlay_down",
-            "The interface through which this host reaches the other hosts is down or has no carrier.",
-            "Bring the interface up, and check the cable and the switch port.";
+            "The interface through which this host reaches the other hosts is down, has no carrier or has no address.",
+            "Bring the interface up, and check the cable, the switch port and the `advertise` setting.";
         HostUnreachable = "host_unreachable",
             "Another host is down, and its endpoints were removed from the forwarding tables.",
-            "Bring the host back online, or remove it with `trunkline host rm`.";
+            "Bring the host back online, or remove it with `trunkline cluster remove`.";
         HostDaemonUnreachable = "host_daemon_unreachable",
             "The daemon on another host is unreachable, but its containers may still be running.",
-            "Start that daemon. If the host is permanently gone, run `trunkline host rm --force`.";
+            "Start that daemon. If the host is permanently gone, run `trunkline cluster remove --force`.";
         HostHeartbeatMissing = "host_heartbeat_missing",
             "Another host is registered in the store, but no gossip is received from it.",
             "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.";
         HostNotResynced = "host_not_resynced",
             "A host has not rewritten its records since the shared store was restored.",
-            "Connect its daemon to the store. If the host is permanently gone, run `trunkline host rm`.";
+            "Connect its daemon to the store. If the host is permanently gone, run `trunkline cluster remove`.";
         DuplicateHostId = "duplicate_host_id",
             "Another running host has this host's ID, because it was cloned and started during a store outage.",
             "Reboot the clone while the original is running.";
@@ -187,6 +187,15 @@ codes! {
         DuplicateHostAddress = "duplicate_host_address",
             "Several running hosts advertise the same IP address, so overlay traffic cannot reach all of them.",
             "Set `advertise` on each host to an interface with a unique address, and restart its daemon.";
+        StoreMemberDown = "store_member_down",
+            "The etcd of a voter or learner is down, so the managed store survives fewer failures.",
+            "Follow the hint in the message. If the host is permanently gone, run `trunkline cluster remove`.";
+        StoreMemberDamaged = "store_member_damaged",
+            "The etcd of a voter or learner cannot start, because its data is damaged or outdated.",
+            "While the other voters have a quorum, wait for the automatic rebuild. Otherwise follow the hint.";
+        StoreDiskFull = "store_disk_full",
+            "The disk on which a voter or learner keeps the managed store is full.",
+            "Free some space. etcd then continues by itself.";
         StoreFull = "store_full",
             "etcd has reached its space quota and rejects all changes.",
             "Compact and defragment etcd, then clear its alarm. The hint in the message has the commands.";

@@ -2,8 +2,8 @@
 //!
 //! On a single host, the addresses are part of the network record. With a shared store, each host writes a record
 //! (`shim/<nid>/<hid>/`) and claims when it attaches its first endpoint or joins an overlay, and they are deleted with
-//! the network or by `host rm`. IPAM treats these claims as foreign: no local endpoint owns them, and the store watch
-//! releases them.
+//! the network or by `cluster remove`. IPAM treats these claims as foreign: no local endpoint owns them, and the store
+//! watch releases them.
 
 use crate::context::Context;
 use crate::locks::{Lock, LockGuard};

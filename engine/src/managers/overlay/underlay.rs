@@ -29,7 +29,8 @@ pub(crate) struct PlainUnderlay;
 
 impl Underlay for PlainUnderlay {
     fn local_address(&self, cx: &Context, network: &Network) -> Option<IpAddr> {
-        cx.this_host.vtep().filter(|vtep| fixed_remote(network).is_none_or(|remote| remote.is_ipv6() == vtep.is_ipv6()))
+        let local = cx.this_host.address().local;
+        local.filter(|local| fixed_remote(network).is_none_or(|remote| remote.is_ipv6() == local.is_ipv6()))
     }
 
     fn payload_mtu(&self, cx: &Context, network: &Network) -> u32 {

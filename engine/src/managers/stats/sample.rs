@@ -151,7 +151,7 @@ fn read_parents(cx: &Context, networks: &[Network]) -> Vec<InterfaceTraffic> {
 
 /// Returns the interface that has this host's VTEP address.
 fn underlay_link(cx: &Context) -> Option<LinkInfo> {
-    let vtep = cx.this_host.vtep()?;
+    let vtep = cx.this_host.address().local?;
     let local = cx.kernel.host_addresses(None).ok()?.into_iter().find(|local| local.address.addr() == vtep)?;
     cx.kernel.host_link_by_index(local.link).ok()?
 }

@@ -83,8 +83,8 @@ fn put_this_host(cx: &Context, lease: LeaseId) -> Result<(), store::Error> {
 }
 
 /// Changes this host's underlay address, publishes it to the cluster and updates the local overlays.
-pub(crate) fn set_address(cx: &Context, managers: &Managers, vtep: IpAddr, gossip: Option<SocketAddr>) {
-    let old = cx.this_host.replace_address(HostAddress { vtep: Some(vtep), gossip });
+pub(crate) fn set_address(cx: &Context, managers: &Managers, vtep: IpAddr, local: IpAddr, gossip: Option<SocketAddr>) {
+    let old = cx.this_host.replace_address(HostAddress { vtep: Some(vtep), local: Some(local), gossip });
     tracing::warn!(old = old.vtep.map(tracing::field::display), new = %vtep, "underlay address changed");
     cx.records.reregister();
     reconcile_all(cx, managers);

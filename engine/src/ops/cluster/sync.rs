@@ -46,6 +46,8 @@ use store::{Batch, Txn, Watch};
 /// Initial delay between attempts to reach the store. It doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// Time for which startup waits for a store that cannot be reached. It lets an etcd on this host start.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open store watch, with the times at which networks were last loaded and the periodic checks last ran.
 struct ActiveWatch {
@@ -321,6 +323,7 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
         tracing::warn!(%error, "shared store is unreachable; using the cached snapshot");
     };
     let load = || -> Result<(), store::Error> {
+        await_first_contact(cx)?;
         // Recovering from a restore is slow, so leave it to the watcher thread and use the snapshot until then.
         if verify_epoch(cx, cluster)? != Standing::Current {
             return Ok(());
@@ -330,6 +333,21 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
     };
     load().unwrap_or_else(report_outage);
     Ok(())
+}
+
+/// Waits briefly for the store. A request would be retried for longer, while this host's containers wait to start.
+fn await_first_contact(cx: &Context) -> Result<(), store::Error> {
+    let (start, limit) = (Instant::now(), cx.this_host.store_startup_timeout);
+    loop {
+        match cx.store.health() {
+            health if health.reachable => return Ok(()),
+            store::Health { error: Some(reason), .. } if start.elapsed() >= FIRST_CONTACT_TIMEOUT.min(limit) => {
+                return Err(store::Error::Unavailable { operation: "read", object: "the store".into(), reason });
+            }
+            _ if start.elapsed() >= limit => return Ok(()),
+            _ => std::thread::sleep(Duration::from_millis(5)),
+        }
+    }
 }
 
 fn merge_batches(mut first: Batch, more: Batch) -> Batch {

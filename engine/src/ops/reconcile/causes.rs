@@ -7,7 +7,8 @@ use plan::LinkInfo;
 use std::collections::BTreeSet;
 
 /// The findings that a host reports about others when it is itself cut off.
-const ISOLATION_SYMPTOMS: [Code; 7] = [
+const ISOLATION_SYMPTOMS: [Code; 8] = [
+    Code::StoreMemberDown,
     Code::HostUnreachable,
     Code::HostDaemonUnreachable,
     Code::HostHeartbeatMissing,
@@ -26,11 +27,11 @@ pub(super) fn keep_causes(cx: &Context, networks: &[Network], found: &mut Vec<Fi
     }
     networks.iter().for_each(|network| remove_lan_symptoms(cx, network, found));
     let is_isolated = |f: &Finding| f.code == Code::StoreUnreachable || ISOLATION_SYMPTOMS.contains(&f.code);
-    if let Some(link) = found.iter().any(is_isolated).then(|| disconnected_underlay(cx)).flatten() {
+    if let Some(cause) = found.iter().any(is_isolated).then(|| disconnected_underlay(cx)).flatten() {
         found.retain(|finding| !ISOLATION_SYMPTOMS.contains(&finding.code));
-        let mut users = networks.iter().filter(|n| n.parent.as_ref().is_some_and(|name| name.as_str() == link.name));
+        let mut users = networks.iter().filter(|n| n.parent.as_ref().is_some_and(|name| name.as_str() == cause.name));
         if !users.any(|network| has_parent_problem(network, found)) {
-            found.push(underlay_down(&link));
+            found.push(cause);
         }
     }
     // A lost WireGuard session is noticed both by inspection and by the background check.
@@ -68,18 +69,23 @@ fn remove_lan_symptoms(cx: &Context, network: &Network, found: &mut Vec<Finding>
     });
 }
 
-/// Returns the interface that has this host's underlay address, if it is down or has no carrier.
-fn disconnected_underlay(cx: &Context) -> Option<LinkInfo> {
-    let vtep = cx.this_host.vtep()?;
-    let address = cx.kernel.host_addresses(None).ok()?.into_iter().find(|own| own.address.addr() == vtep)?;
-    cx.kernel.host_link_by_index(address.link).ok()?.filter(|link| !(link.up && link.carrier))
-}
-
-fn underlay_down(LinkInfo { name, up, .. }: &LinkInfo) -> Finding {
-    let (state, hint) = match up {
-        true => ("has no carrier", "check the cable and the switch port".to_owned()),
-        false => ("is down", format!("run `ip link set {name} up`")),
+/// Reports that this host's underlay address is missing, or that its interface is down or has no carrier.
+fn disconnected_underlay(cx: &Context) -> Option<Finding> {
+    let local = cx.this_host.address().local.filter(|local| !local.is_loopback())?;
+    let addresses = cx.kernel.host_addresses(None).ok()?;
+    let Some(address) = addresses.iter().find(|own| own.address.addr() == local) else {
+        // A remembered MTU shows that the address was assigned before.
+        cx.this_host.last_underlay_mtu?;
+        let hint = "bring up its interface, or choose another address with the daemon's --advertise setting";
+        let problem = format!("{local} is on no interface, so this host cannot reach other hosts; hint: {hint}");
+        return Some(Finding::new(Code::UnderlayDown, "host", &cx.this_host.name, problem));
+    };
+    let LinkInfo { name, up, carrier, .. } = cx.kernel.host_link_by_index(address.link).ok()??;
+    let (state, hint) = match (up, carrier) {
+        (true, true) => return None,
+        (true, false) => ("has no carrier", "check the cable and the switch port".to_owned()),
+        (false, _) => ("is down", format!("run `ip link set {name} up`")),
     };
     let problem = format!("interface {name} {state}, so this host cannot reach other hosts; hint: {hint}");
-    Finding::new(Code::UnderlayDown, "link", name, problem)
+    Some(Finding::new(Code::UnderlayDown, "link", name, problem))
 }

@@ -101,6 +101,10 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     let behind_nat = hosts_behind_nat(&managers.wireguard, cx);
     let is_expected = |f: &Finding| f.code == FindingCode::HostHeartbeatMissing && behind_nat.contains(&f.name);
     found.extend(check_hosts(cx).into_iter().filter(|finding| !is_expected(finding)));
+    found.extend(cx.this_host.store_monitor.iter().flat_map(|monitor| match claims {
+        ClaimSource::Store => monitor.findings(),
+        ClaimSource::Watch => monitor.local_findings(),
+    }));
     found.extend(check_late_hosts(cx));
     found.extend(duplicate_findings(&cx.registry.lock(), None));
     found.extend(managers.findings(|manager| manager.check(cx))?);

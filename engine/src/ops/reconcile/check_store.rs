@@ -27,8 +27,8 @@ pub(super) fn check_late_hosts(cx: &Context) -> Vec<Finding> {
         let name = host_name(&cx.registry.lock(), id).unwrap_or_else(|| id.short().into());
         let problem = format!(
             "host has not rewritten its records since the store was restored, so its containers may have IP addresses \
-             that appear free; hint: connect its daemon to the store, or run `trunkline host rm {}` if the host is \
-             permanently gone",
+             that appear free; hint: connect its daemon to the store, or run `trunkline cluster remove {}` if the \
+             host is permanently gone",
             id.short()
         );
         Finding::new(FindingCode::HostNotResynced, "host", name, problem)

@@ -33,7 +33,7 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
                     FindingCode::HostUnreachable,
                     format!(
                         "host is unreachable, so traffic is not forwarded to its containers; hint: if the host is \
-                         permanently gone, run `trunkline host rm {name}`"
+                         permanently gone, run `trunkline cluster remove {name}`"
                     ),
                 ));
             }
@@ -42,7 +42,7 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
                     FindingCode::HostDaemonUnreachable,
                     format!(
                         "daemon is unreachable, but its containers may still be running; hint: start the daemon, \
-                         or run `trunkline host rm --force {name}` if the host is permanently gone"
+                         or run `trunkline cluster remove --force {name}` if the host is permanently gone"
                     ),
                 ));
             }

@@ -127,8 +127,8 @@ impl ClusterRecords {
         let name = |host: &HostId| host_name(&self.registry.lock(), host).unwrap_or_else(|| host.short().into());
         let host = silent.first().map(name).unwrap_or_default();
         format!(
-            "network {}: {problem} on host {host}, which does not respond; hint: start {host}, or run `trunkline host \
-             rm {host}` if it is permanently gone",
+            "network {}: {problem} on host {host}, which does not respond; hint: start {host}, or run `trunkline \
+             cluster remove {host}` if it is permanently gone",
             network.name
         )
     }

@@ -1,6 +1,6 @@
 //! Restores records of local endpoints that are missing from the shared store, without interrupting traffic.
 //!
-//! An endpoint is detached only if an older endpoint has its address or this host was evicted. `host rm` records an
+//! An endpoint is detached only if an older endpoint has its address or this host was evicted. A removal records an
 //! eviction in `removed-host/<hid>/`, and the evicted host deletes that key after releasing its resources.
 
 use crate::events::EventKind;

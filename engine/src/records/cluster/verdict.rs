@@ -7,7 +7,7 @@ use crate::schema::epoch::{Epoch, KnownEpoch, Progress};
 pub(crate) struct Stored {
     /// `None` if the key is missing or invalid.
     pub(crate) epoch: Option<(Epoch, Progress)>,
-    /// The revision of this host's key under `host-epoch/`, which `host rm` deletes.
+    /// The revision of this host's key under `host-epoch/`, which `cluster remove` deletes.
     pub(crate) own_write: Option<u64>,
     /// Whether an operator has asked for a new epoch.
     pub(crate) is_promoted: bool,

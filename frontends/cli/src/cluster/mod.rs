@@ -9,10 +9,10 @@ mod wait;
 pub(crate) use wait::with_progress;
 
 use crate::error::Error;
-use crate::session::Session;
+use crate::session::{self, Session};
 use crate::{clock, output};
 use api::call;
-use model::cluster::{InitRequest, JoinRequest, LeaveRequest, TokenRequest};
+use model::cluster::{ClusterMode, InitRequest, JoinRequest, LeaveRequest, TokenRequest};
 use std::io::{self, BufRead, IsTerminal, Read};
 use token::TokenOutput;
 use wait::switch;
@@ -51,9 +51,10 @@ pub(crate) enum Command {
     ///
     /// The host becomes standalone. It keeps its containers, and the networks that it uses or created.
     Leave(LeaveArgs),
-    /// Remove another host and revoke its access
+    /// Remove other hosts and release their IP addresses
     ///
-    /// This also releases the host's IP addresses. Run it on a voter or learner. The store pauses for a few seconds.
+    /// In a managed cluster, run this on a voter or learner. It also revokes the hosts' access and reassigns their
+    /// roles, and the store pauses for a few seconds. With your own etcd or Consul, stop the hosts' daemons first.
     #[command(visible_alias = "rm")]
     Remove(RemoveArgs),
     /// Save the store and the cluster's keys to a file
@@ -69,7 +70,8 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AddressArgs {
-    /// IP address that other hosts use to reach this host, or the interface that has this address [default: detected]
+    /// IP address that other hosts use to reach this host, or the interface that has this address. Behind one-to-one
+    /// NAT, this is the public address [default: detected]
     #[arg(long, value_name = "INTERFACE|IP")]
     advertise: Option<String>,
 }
@@ -109,9 +111,9 @@ pub(crate) struct RemoveArgs {
     /// Remove a host whose containers may be running. This releases IP addresses that they may still be using
     #[arg(short, long)]
     force: bool,
-    /// Host name or ID
-    #[arg(value_name = "HOST", add = crate::complete::hosts())]
-    host: String,
+    /// Host names or IDs
+    #[arg(required = true, value_name = "HOST", add = crate::complete::hosts())]
+    hosts: Vec<String>,
 }
 
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
@@ -126,7 +128,7 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
             switch(session, "Leaving the cluster", &call::leave_cluster(&LeaveRequest { force: args.force }))?;
             output::line("This host left the cluster and is now standalone.")
         }
-        Command::Remove(args) => remove(args, session),
+        Command::Remove(args) => return remove(args, session),
         Command::Backup(args) => recovery::backup(args, session),
         Command::Recover(args) => recovery::recover(args, session),
     }
@@ -159,13 +161,18 @@ fn join(args: &JoinArgs, session: &Session) -> Result<(), Error> {
     status::print_summary(&view)
 }
 
-fn remove(args: &RemoveArgs, session: &Session) -> Result<(), Error> {
-    let (mut daemon, call) = (session.daemon()?, call::remove_cluster_host(&args.host, args.force));
-    let outcome = with_progress("Revoking access", || daemon.send(&call))?;
-    outcome.warnings.iter().for_each(|warning| output::warn(warning));
-    let view = wait::until_converged(session)?;
-    output::line(&format!("Removed {}.", args.host))?;
-    status::print_summary(&view)
+pub(crate) fn remove(args: &RemoveArgs, session: &Session) -> Result<u8, Error> {
+    session::for_all(&args.hosts, |host| {
+        let mut daemon = session.daemon()?;
+        let outcome = with_progress("Removing the host", || daemon.send(&call::remove_host(host, args.force)))?;
+        outcome.warnings.iter().for_each(|warning| output::warn(warning));
+        output::line(&format!("Removed {host}."))?;
+        // Only root can read the cluster's status, and only an external store lets other users remove a host.
+        match daemon.send(&call::cluster()) {
+            Ok(view) if view.mode == ClusterMode::Managed => status::print_summary(&wait::until_converged(session)?),
+            _ => Ok(()),
+        }
+    })
 }
 
 /// Reads one line from standard input. Shows `prompt` if that is a terminal.

@@ -6,6 +6,7 @@ use crate::session::Session;
 use crate::status::Style;
 use crate::{listing, output};
 use api::call;
+use model::FindingCode;
 use model::cluster::{ClusterHost, ClusterMode, ClusterView};
 
 /// Width at which the summary is wrapped, in columns.
@@ -56,6 +57,14 @@ fn row(host: &ClusterHost) -> Vec<String> {
         host.address.map(|address| address.to_string()).unwrap_or_default(),
         host.role.to_string(),
         host.status.map_or("-", state_name).into(),
-        host.store_online.map_or("-", |online| if online { "online" } else { "unreachable" }).into(),
+        match (host.store_problem, host.store_online) {
+            (Some(FindingCode::StoreDiskFull), _) => "disk full",
+            (Some(FindingCode::StoreMemberDamaged), _) => "damaged",
+            (Some(_), _) => "down",
+            (None, Some(true)) => "online",
+            (None, Some(false)) => "unreachable",
+            (None, None) => "-",
+        }
+        .into(),
     ]
 }

@@ -175,7 +175,7 @@ fn migration() -> Section {
         text(
             "After that, containers on this host can no longer reach other hosts over overlay networks. The import \
              includes all of the cluster's networks, so remove the ones you do not need. Finally, run \
-             `trunkline host rm --force HOST` on one of the remaining hosts.",
+             `trunkline cluster remove --force HOST` on one of the remaining hosts.",
         ),
     ];
     Section { title: "Migrating between stores", blocks }

@@ -10,8 +10,9 @@ pub struct Flags {
     /// The store.
     #[command(flatten)]
     pub store: StoreFlags,
-    /// IP address that other hosts use to reach this host, or the interface that has this address [env:
-    /// TRUNKLINE_ADVERTISE] [default: the source address of the route to the store]
+    /// IP address that other hosts use to reach this host, or the interface that has this address. Behind one-to-one
+    /// NAT, this is the public address [env: TRUNKLINE_ADVERTISE] [default: the source address of the route to the
+    /// store]
     #[arg(long, value_name = "INTERFACE|IP", help_heading = "Cluster options")]
     pub advertise: Option<String>,
     /// Listen address for gossip (TCP and UDP). Requires a shared store [env: TRUNKLINE_BIND] [default: port 7946 on

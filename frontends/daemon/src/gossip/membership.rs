@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// This host's handle to the gossip cluster.
 pub(crate) struct Membership {
-    /// `None` while the transport is restarting on a new address.
+    /// `None` until this host's address is assigned, and while the transport is restarting on a new one.
     transport: RwLock<Option<Transport>>,
 }
 
@@ -32,8 +32,8 @@ pub(crate) struct DecodedQuery {
 }
 
 impl Membership {
-    pub(crate) fn new(transport: Transport) -> Self {
-        Self { transport: RwLock::new(Some(transport)) }
+    pub(crate) fn new(transport: Option<Transport>) -> Self {
+        Self { transport: RwLock::new(transport) }
     }
 
     /// Shuts down the current transport, then replaces it with the one that `start` returns.

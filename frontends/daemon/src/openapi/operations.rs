@@ -196,9 +196,10 @@ fn hosts(api: &mut Builder) {
         .response::<Vec<HostView>>(200, "All hosts that share the store.");
     api.operation("delete", path::HOST, "removeHost", "Remove a host and release its IP addresses")
         .reference("host")
-        .query::<bool>("force", "Remove a host whose daemon is unreachable even if its containers may be running.")
-        .response::<HostView>(200, "The removed host.")
-        .error(409, "The host is, or may be, still running.");
+        .query::<bool>("force", "Remove the host even if its containers may be running.")
+        .response::<Outcome>(200, "The host was removed. In a managed cluster, it also lost its role and its access.")
+        .error(403, "The cluster is managed, and the caller is not root.")
+        .error(409, "The host may still be running, or the store cannot do without it.");
     api.operation("get", path::PARENTS, "listParents", "List parent interfaces")
         .response::<Vec<ParentView>>(200, "The interfaces on this host that can be used as a parent.");
 }
@@ -266,11 +267,6 @@ fn cluster(api: &mut Builder) {
         .error(409, CONFLICT);
     api.operation("get", path::CLUSTER_BACKUP, "backUpCluster", "Back up the store and the cluster's keys")
         .response::<Object>(200, "The file that `trunkline cluster recover --backup` reads.")
-        .error(409, CONFLICT);
-    api.operation("delete", path::CLUSTER_HOST, "removeClusterHost", "Remove a host and revoke its access")
-        .reference("host")
-        .query::<bool>("force", "Remove the host even if its containers may be running.")
-        .response::<Outcome>(200, "The host was removed.")
         .error(409, CONFLICT);
 }
 

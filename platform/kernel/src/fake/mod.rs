@@ -267,7 +267,7 @@ impl Kernel for FakeKernel {
             there
                 .addresses
                 .iter()
-                .map(|a| HostAddress { link: there.info.index, address: *a, leased: false })
+                .map(|a| HostAddress { link: there.info.index, address: *a, leased: false, temporary: false })
                 .collect::<Vec<_>>()
         };
         Ok(state.host().filter(desired).flat_map(addresses).collect())

@@ -4,7 +4,7 @@ use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_core::Parseable;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
-    address::{AddressAttribute, AddressFlags, AddressMessage, AddressProtocol},
+    address::{AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol},
 };
 use std::net::IpAddr;
 
@@ -23,6 +23,8 @@ pub(crate) struct ObservedAddress {
     pub(crate) automatic: bool,
     /// Whether the address has a finite lifetime.
     pub(crate) leased: bool,
+    /// Whether it is a temporary IPv6 address.
+    pub(crate) temporary: bool,
 }
 
 /// Builds an RTM_GETADDR dump request for both families. A nonzero `index` selects one link, which requires
@@ -89,5 +91,7 @@ pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<ObservedAddress> {
         address: IpNet::new(ip, message.header.prefix_len).ok()?,
         automatic,
         leased,
+        // IFA_F_TEMPORARY has the value of IFA_F_SECONDARY (include/uapi/linux/if_addr.h).
+        temporary: ip.is_ipv6() && message.header.flags.contains(AddressHeaderFlags::Secondary),
     })
 }

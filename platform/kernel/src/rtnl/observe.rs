@@ -131,6 +131,7 @@ pub(super) fn addresses(socket: &mut Socket, link: Option<u32>) -> Result<Vec<Ho
         link: observed.link,
         address: observed.address,
         leased: observed.leased,
+        temporary: observed.temporary,
     };
     Ok(observed.into_iter().map(convert).collect())
 }

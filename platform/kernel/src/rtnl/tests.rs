@@ -42,7 +42,10 @@ fn address_messages_round_trip() {
     for text in ["10.0.0.2/24", "10.0.0.2/31", "fd00::2/64"] {
         let address = text.parse().unwrap();
         let read = addresses::read(addresses::RTM_NEWADDR, &body(addresses::add(7, address, false))).unwrap();
-        assert_eq!(read, addresses::ObservedAddress { link: 7, address, automatic: false, leased: false });
+        assert_eq!(
+            read,
+            addresses::ObservedAddress { link: 7, address, automatic: false, leased: false, temporary: false }
+        );
     }
 }
 

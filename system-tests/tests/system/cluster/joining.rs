@@ -133,6 +133,8 @@ fn interrupted_join_is_rolled_back_or_completed() {
     filter_input(&cluster, 0, "iifname eth0 tcp dport 7948 tcp flags & psh == psh reject with tcp reset");
     cluster.assert_fails(1, &join, &["store_unreachable"]);
     assert_eq!(mode(&cluster, 1), "standalone");
+    let mut kept = std::fs::read_dir(cluster.daemons[1].state_dir().join("cluster")).unwrap().flatten();
+    assert!(kept.any(|file| file.file_name().to_string_lossy().starts_with("state.json.old-")));
     cluster.ok(1, "run --rm --net lan ping -c 1 -W 60 10.8.0.2");
 
     // The same host can use the token again. This time its daemon crashes, and finishes the join when it restarts.

@@ -17,9 +17,15 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
     managed::power_off(&mut cluster, 0);
     attach(&cluster, 3);
     assert_eq!(cluster.json(3, "cluster status")["failures_tolerated"], 0);
+    let found = cluster.cli(3, "check --format json").stdout;
+    assert!(
+        ["store_member_down", "does not survive", "cluster remove h0"].iter().all(|p| found.contains(p)),
+        "{found}"
+    );
     cluster.assert_fails(1, "cluster remove --force h2", &["cluster_state", "h0 is down"]);
     cluster.assert_fails(1, "cluster remove h0", &["host_active", "--force"]);
-    let removed = cluster.cli(1, "cluster remove --force h0");
+    // The command's other name must not leave a dead voter behind.
+    let removed = cluster.cli(1, "host rm --force h0");
     assert!(removed.success() && removed.stderr.contains("CA keys"), "{removed}");
     assert_eq!(roles(&cluster, 1), ["h1=voter", "h2=voter", "h3=voter"]);
     until!(cluster.cli(3, "run --rm --net net --ip 10.9.0.10 true").success());

@@ -1,8 +1,10 @@
 //! Tests of the managed cluster, with the real etcd.
 
+mod addresses;
 mod joining;
 mod membership;
 mod recovery;
+mod repair;
 mod revocation;
 mod security;
 

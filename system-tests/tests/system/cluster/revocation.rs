@@ -149,3 +149,21 @@ fn wireguard_key_under_the_id_of_another_host_is_rejected() {
     until!(get(&net, &key).contains(&public_key));
     net.wait_for_traffic(0, 1);
 }
+
+#[test]
+fn removal_spares_a_silent_host_that_runs_under_a_new_id() {
+    let underlay = Underlay::new(3);
+    let mut cluster = voter_and_client(&underlay, "cluster init");
+    cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
+    // h1 loses its embedded store, and with it its ID, but keeps its certificate.
+    cluster.daemons[1].stop().unwrap();
+    let forget = format!("find {} -maxdepth 1 -type f -delete", cluster.daemons[1].state_dir().display());
+    underlay.hosts[1].run("sh", ["-c", &forget]).unwrap();
+    cluster.daemons[1].launch().unwrap();
+    until!(cluster.cli(1, "run -d --net net --ip 10.9.0.11 --name c1 sleep 3600").success());
+    cluster.daemons[1].kill9().unwrap();
+    until!(!cluster.ok(0, "host ls --filter name=h1").contains("alive"));
+    cluster.ok(0, "cluster remove h2");
+    cluster.assert_fails(0, "run --rm --net net --ip 10.9.0.11 true", &["address_in_use"]);
+}

@@ -1,0 +1,188 @@
+//! Explains why a member's etcd is down, and decides whether its data must be rebuilt.
+//!
+//! Each member diagnoses itself, because only it can read its log and its disk. Other hosts ask it on demand.
+
+use crate::control::Request;
+use crate::error::Result;
+use crate::etcd::crash::{Cause, Crash};
+use crate::node::Node;
+use crate::plan::VOTERS;
+use crate::records::{self, Member};
+use crate::state::State;
+use crate::system::in_parallel;
+use crate::{CLUSTER_PORT, STORE_PORT};
+use engine::StoreMonitor;
+use model::ErrorCode;
+use model::FindingCode::{self, StoreDiskFull, StoreMemberDamaged, StoreMemberDown};
+use model::view::Finding;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::UdpSocket;
+use std::sync::Arc;
+use std::time::Duration;
+use store::Txn;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Free space in MiB below which the disk counts as full.
+const FULL_MIB: u64 = 8;
+/// Free space in MiB that a new member needs. etcd preallocates two log files of 64 MB.
+pub(crate) const NEW_MEMBER_MIB: u64 = 160;
+/// The number of old data directories at which rebuilds stop, so that a failing disk is not filled with them.
+const MAX_OLD_COPIES: usize = 5;
+/// Lifetime of a request for a rebuild, which the member repeats for as long as it needs one.
+const REBUILD_TTL: Duration = Duration::from_secs(20);
+
+/// A member's report on why its etcd does not work.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fault {
+    pub(crate) code: FindingCode,
+    /// Completes the sentence "etcd ...".
+    state: String,
+    hint: String,
+    wants_rebuild: bool,
+}
+
+impl Fault {
+    fn new(code: FindingCode, state: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { code, state: state.into(), hint: hint.into(), wants_rebuild: false }
+    }
+
+    /// Describes the fault of `member`, with its effect on the cluster.
+    fn finding(&self, node: &Node, member: &Member) -> Finding {
+        let (name, Self { code, state: condition, hint, .. }) = (&member.name, self);
+        let (role, effect) = match (member.voter, node.state().directory.voters().count()) {
+            (false, _) => ("learner", "its copy of the store cannot be relied on"),
+            (true, 0..=2) => ("voter", "the store cannot accept changes without it"),
+            (true, _) if !node.store.health().reachable => ("voter", "the store is unavailable"),
+            (true, _) => ("voter", "the cluster does not survive the loss of another voter"),
+        };
+        Finding::new(*code, "host", name, format!("etcd on {role} {name} {condition}; {effect}; hint: {hint}"))
+    }
+}
+
+/// Returns what is wrong with this host's etcd, without using the network. Returns `None` on a client.
+pub(crate) fn diagnose(node: &Node) -> Option<Fault> {
+    let (state, etcd, trouble) = (node.state(), node.etcd_files(), node.trouble());
+    let member = state.own_member()?;
+    let log = format!("see {} on {}", etcd.log_location(), member.name);
+    let crash = trouble.crash.as_ref().filter(|_| trouble.is_looping());
+    // A full disk comes first, because it can cause any other error.
+    if etcd.free_mib().is_some_and(|free| free < FULL_MIB) || crash.is_some_and(|crash| crash.cause == Cause::NoSpace) {
+        let hint = format!("free space for {} on {}, and etcd continues", etcd.directory().display(), member.name);
+        return Some(Fault::new(StoreDiskFull, "has a full disk", format!("{hint}; {log}")));
+    }
+    let address = state.address_of(member);
+    if UdpSocket::bind((address, 0)).is_err() {
+        let remedy = match state.directory.voters().any(|voter| voter != member) {
+            true => "leave and join again",
+            false => "run `trunkline cluster recover`",
+        };
+        let hint = format!("restore that address on {}. If it has changed permanently, {remedy} there", member.name);
+        return Some(Fault::new(StoreMemberDown, format!("needs the host's former address {address}"), hint));
+    }
+    match (crash, &trouble.error) {
+        (Some(crash), _) if crash.cause != Cause::Other => Some(unusable_data(node, member, crash, &log)),
+        (Some(crash), _) => Some(Fault::new(StoreMemberDown, format!("keeps crashing ({})", crash.message), log)),
+        (None, Some(error)) => Some(Fault::new(StoreMemberDown, format!("cannot start ({})", error.cause()), log)),
+        (None, None) => trouble.is_looping().then(|| Fault::new(StoreMemberDown, "is stopped or keeps exiting", log)),
+    }
+}
+
+fn unusable_data(node: &Node, member: &Member, crash: &Crash, log: &str) -> Fault {
+    let (etcd, name) = (node.etcd_files(), &member.name);
+    let directory = etcd.directory().display();
+    let obstacle = if member.voter && node.state().directory.voters().count() < VOTERS {
+        let snapshots = node.paths.snapshots();
+        let from_snapshot = format!("on {name} with --backup and a file from {}", snapshots.display());
+        Some(format!("run `trunkline cluster recover` on another member, or {from_snapshot}"))
+    } else if etcd.free_mib().is_none_or(|free| free < NEW_MEMBER_MIB) {
+        Some(format!("it is rebuilt once {directory} on {name} has {NEW_MEMBER_MIB} MiB of free space"))
+    } else if etcd.old_copies() >= MAX_OLD_COPIES {
+        Some(format!("check the disk on {name}, then delete {directory}/data.old-* to allow another rebuild"))
+    } else {
+        None
+    };
+    let adjective = if crash.cause == Cause::Outdated { "outdated" } else { "damaged" };
+    let remedy = obstacle.as_deref().unwrap_or("it is rebuilt automatically while the other voters have a quorum");
+    let state = format!("has {adjective} data ({})", crash.message);
+    Fault { wants_rebuild: obstacle.is_none(), ..Fault::new(StoreMemberDamaged, state, format!("{remedy}; {log}")) }
+}
+
+/// Asks the coordinator to replace this member if etcd has rejected its data.
+///
+/// The write succeeds only if the other voters have a quorum, and so does the removal. This host sets its data aside
+/// only after it has seen a signed directory without its membership.
+pub(crate) fn request_rebuild(node: &Node) -> Result<()> {
+    let state = node.state();
+    // The recorded crashes concern the data directory, which can lag behind the membership.
+    let Some(member) = state.own_member().filter(|own| state.data_of == Some(own.incarnation)) else { return Ok(()) };
+    let Some(fault) = diagnose(node).filter(|fault| fault.wants_rebuild) else { return Ok(()) };
+    let (key, lease) = (records::key(records::REBUILD, member.serial), node.store.grant(REBUILD_TTL)?);
+    node.store.commit(Txn::new().put_leased(key, member.incarnation.to_string(), lease))?;
+    tracing::warn!("this host's etcd {}; requested a new copy from the other members", fault.state);
+    Ok(())
+}
+
+/// The state of a member, as this host sees it.
+pub(crate) struct Health {
+    /// Whether its etcd responds.
+    pub(crate) online: bool,
+    /// The problem that its daemon reports.
+    pub(crate) reported: Option<FindingCode>,
+    pub(crate) finding: Option<Finding>,
+}
+
+/// Contacts the etcd and the daemon of each member, and returns the results in the order of the directory.
+pub(crate) fn survey(node: &Node, state: &State) -> Vec<Health> {
+    // If the members reject this host, their silence says nothing about them.
+    let has_access = !state.host.revoked && state.has_store_certificate();
+    let ask = |member: &Member| match member.serial == state.host.serial {
+        true => Ok(diagnose(node)),
+        false => node.member(member)?.call::<Option<Fault>>(&Request::Diagnose, REQUEST_TIMEOUT),
+    };
+    in_parallel(&state.directory.members, |member| {
+        let (online, answer) = std::thread::scope(|scope| {
+            let online = scope.spawn(|| node.admin.status(&state.endpoint(member)).is_ok());
+            let answer = ask(member);
+            (online.join().unwrap_or_default(), answer)
+        });
+        // A report of crashes outlasts the start that ended them.
+        let reported = answer.clone().ok().flatten().filter(|fault| !online || fault.code == StoreDiskFull);
+        let unexplained = || {
+            let name = &member.name;
+            let hint = match &answer {
+                Err(error) if error.code == ErrorCode::ClockSkew => format!("check both clocks: {}", error.cause()),
+                Ok(_) => {
+                    format!("it may be waiting for the other voters; otherwise open TCP port {STORE_PORT} on {name}")
+                }
+                Err(_) => format!(
+                    "start {name} and open its TCP ports {CLUSTER_PORT} and {STORE_PORT}, or run `trunkline cluster \
+                     remove {name}` if it is permanently gone and the store has a quorum"
+                ),
+            };
+            (!online && has_access).then(|| Fault::new(StoreMemberDown, "does not respond", hint))
+        };
+        let finding = reported.clone().or_else(unexplained).map(|fault| fault.finding(node, member));
+        Health { online, reported: reported.map(|fault| fault.code), finding }
+    })
+}
+
+/// Gives the engine the members' problems, for `status` and `check`.
+pub(crate) struct Monitor(pub(crate) Arc<Node>);
+
+impl StoreMonitor for Monitor {
+    fn local_findings(&self) -> Vec<Finding> {
+        let state = self.0.state();
+        Vec::from_iter(diagnose(&self.0).zip(state.own_member()).map(|(fault, member)| fault.finding(&self.0, member)))
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        survey(&self.0, &self.0.state()).into_iter().filter_map(|health| health.finding).collect()
+    }
+}
+
+impl fmt::Debug for Monitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Monitor").finish_non_exhaustive()
+    }
+}
