@@ -9,6 +9,7 @@ use crate::gossip::{Gossip, GossipKey};
 use crate::host::addresses::is_valid_peer_address;
 use crate::host::test_link::{TestLink, open_test_link};
 use crate::managers::bandwidth::drops::{LimitDrops, limit_drops};
+use crate::managers::dhcp::release::container_removed;
 use crate::managers::dns::names::{dns_listeners, list_names};
 use crate::managers::dns::subscriber::DnsSubscriber;
 use crate::managers::overlay::Counters;
@@ -366,7 +367,10 @@ impl Engine {
     }
 
     /// Releases the addresses that this host has kept for a stopped container, because its runtime has removed it.
-    pub fn container_removed(&self, id: &str) {
+    ///
+    /// If `is_automatic` is set (`--rm`), its DHCP leases are kept until new containers displace them.
+    pub fn container_removed(&self, id: &str, is_automatic: bool) {
+        container_removed(&self.managers.dhcp, &self.cx, id, is_automatic);
         release_removed(&self.cx, &|endpoint| endpoint.container.id.as_ref().is_some_and(|own| own.as_str() == id));
     }
 

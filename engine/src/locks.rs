@@ -116,6 +116,11 @@ impl Locks {
         is_free.then(|| self.guard(vec![lock]))
     }
 
+    /// Returns whether a container runtime's request for an endpoint is in progress.
+    pub(crate) fn is_serving_runtime(&self) -> bool {
+        self.held.lock().iter().any(|lock| matches!(lock, Lock::Owner(_)))
+    }
+
     fn guard(&self, held: Vec<Lock>) -> LockGuard<'_> {
         if cfg!(debug_assertions) {
             HELD_RANKS.with_borrow_mut(|ranks| ranks.extend(held.iter().map(Lock::rank)));

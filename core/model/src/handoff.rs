@@ -2,7 +2,8 @@
 //!
 //! The runtime moves the interface into the sandbox, configures it, and moves it back when the container leaves.
 
-use crate::{Attachment, EndpointId, Timestamp};
+use crate::{Attachment, EndpointId, LinkName, Timestamp};
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -35,8 +36,23 @@ pub struct Handoff {
     /// The container's namespace, set once the interface has been moved into it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attachment: Option<Attachment>,
+    /// The interface in the sandbox, as last observed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interface: Option<HandoffInterface>,
+    /// The sysctls that the runtime sets on the interface, as comma-separated `net.FAMILY.conf.IFNAME.KEY=VALUE`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub sysctls: String,
     /// Whether the runtime allocates and releases the addresses through separate IPAM calls.
     pub leased: bool,
     /// The time when the current stage was entered.
     pub since: Timestamp,
+}
+
+/// The choices that a container runtime made when it configured an interface.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandoffInterface {
+    /// The name in the sandbox.
+    pub name: LinkName,
+    /// The destinations of its default routes, at most one per address family.
+    pub default_routes: Vec<IpNet>,
 }

@@ -51,7 +51,7 @@ pub use endpoint::{
     Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteSettings, RouteTarget,
 };
 pub use error::Error;
-pub use handoff::{Handoff, Stage};
+pub use handoff::{Handoff, HandoffInterface, Stage};
 pub use host::Host;
 pub use id::{EndpointId, HostId, NetworkId, SandboxId};
 pub use label::Labels;

@@ -48,7 +48,7 @@ pub fn restore(plan: &LinkPlan, observed: Option<&ObservedLink>) -> Vec<Op> {
 }
 
 /// Returns whether the link's setup was interrupted. Until [`Op::SetUp`], a new link is down and has no alias.
-fn is_unfinished(link: &ObservedLink) -> bool {
+pub fn is_unfinished(link: &ObservedLink) -> bool {
     match link.info.alias.as_deref() {
         None | Some("") => !link.info.up,
         Some(alias) => alias == UNFINISHED,

@@ -72,6 +72,7 @@ use model::{
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The networks, endpoints and hosts that this host knows. One lock guards them, so reservations are atomic.
 #[derive(Debug, Clone, Default)]
@@ -92,6 +93,8 @@ pub(crate) struct Registry {
     pub(crate) previous_assignments: PreviousAssignments,
     /// The parent interfaces that Trunkline created.
     parents: BTreeMap<LinkName, ProvisionedLink>,
+    /// The networks whose parent was missing or down at startup, and until when attaches wait for it.
+    pub(crate) late_parents: BTreeMap<NetworkId, Instant>,
     pub(crate) sandboxes: Sandboxes,
     /// Endpoint changes that have not been written to the shared store yet.
     pub(crate) outbox: Outbox,

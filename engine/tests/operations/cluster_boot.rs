@@ -184,7 +184,7 @@ fn removing_the_container_or_the_network_releases_its_addresses() {
     }
     a.engine().gc(false).unwrap();
     assert_eq!(claims(&cluster), 3);
-    a.engine().container_removed("web");
+    a.engine().container_removed("web", false);
     until!(claims(&cluster) == 2);
     until!(a.engine().remove_network("n").is_ok());
     cluster.assert_no_leaks();
@@ -196,4 +196,28 @@ fn failover_network_retains_nothing() {
     cluster.overlay("n", DUAL_STACK, &[("failover", "true")]);
     start_and_stop(&cluster.hosts[0], "web", None);
     assert_eq!(claims(&cluster), 0);
+}
+
+#[test]
+fn leased_address_returns_without_store_and_router_and_can_move_to_another_host() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    let server = dhcp::fake::Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()]);
+    let server = std::sync::Arc::new(std::sync::Mutex::new(server));
+    for host in [a, b] {
+        let server = server.clone();
+        host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().respond(frame));
+    }
+    a.engine().create_network(&spec("macvlan", "n", &[], crate::dhcp::DHCP)).unwrap();
+    cluster.await_network("n");
+    let before = start_and_stop(a, "web", None);
+    assert_eq!(start_and_stop(a, "web", None), before);
+    // The lease expires, and the server gives the address to a container on the other host.
+    server.lock().unwrap().leases.clear();
+    assert_eq!(start_and_stop(b, "db", None), before);
+    server.lock().unwrap().silent = true;
+    boot_alone(b);
+    assert_eq!(start(b, "db", None).unwrap(), before);
+    boot_alone(a);
+    start(a, "web", None).unwrap_err();
 }

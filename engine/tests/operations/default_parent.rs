@@ -64,6 +64,19 @@ fn each_host_keeps_its_own_parent_while_it_has_endpoints() {
 }
 
 #[test]
+fn host_without_default_route_keeps_the_parent_of_its_network() {
+    let cluster = Cluster::new(1);
+    let host = &cluster.hosts[0];
+    let uplink = add_uplink(host, "eno1", "0.0.0.0/0", 100);
+    attach(host, "a").unwrap();
+    host.detach("n", "a").unwrap();
+    host.kernel.flush_host_addresses("eno1");
+    host.restart();
+    testkit::until!(host.store_reachable());
+    assert_eq!(attach(host, "b").unwrap(), uplink);
+}
+
+#[test]
 fn options_that_keep_a_host_interface_require_explicit_parent() {
     let cluster = Cluster::new(1);
     add_uplink(&cluster.hosts[0], "eno1", "0.0.0.0/0", 100);

@@ -37,7 +37,7 @@ fn leases(server: &Arc<Mutex<Server>>) -> usize {
 }
 
 #[test]
-fn lease_survives_restart_and_is_released_on_detach() {
+fn lease_survives_restart_and_is_released_with_network() {
     let (mut fixture, server) = with_dhcp_server();
     let warnings = fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
     assert_eq!(warnings, ["using subnet 192.0.2.0/24 from DHCP server 192.0.2.1"]);
@@ -55,11 +55,12 @@ fn lease_survives_restart_and_is_released_on_detach() {
     assert_eq!(server.lock().unwrap().received.len(), received + 2);
     fixture.disconnect("n", "web").unwrap();
     fixture.disconnect("n", "db").unwrap();
-    assert_eq!(leases(&server), 0);
+    assert_eq!(leases(&server), 2);
     // A re-created container presents the same MAC address to the server.
     assert_eq!(join(&fixture, "web").unwrap().mac, web.mac);
     fixture.disconnect("n", "web").unwrap();
     fixture.engine.remove_network("n").unwrap();
+    assert_eq!(leases(&server), 0);
     assert!(fixture.process.store.list("last-lease/").unwrap().0.is_empty());
     assert!(fixture.keys().is_empty() && fixture.intents() == 0, "{:?}", fixture.keys());
 }
@@ -95,7 +96,7 @@ fn returning_client_gets_previous_address_with_or_without_server() {
     server.lock().unwrap().silent = true;
     fixture.reopen();
     assert_eq!(join(&fixture, "web").unwrap().addresses, first);
-    assert!(fixture.findings().concat().contains("[dhcp_lease_expired]"), "{:?}", fixture.findings());
+    assert!(fixture.findings().concat().contains("[dhcp_server_unreachable]"), "{:?}", fixture.findings());
     // Another device has taken the address of `db`.
     let mac = "02:00:00:00:00:02".parse().unwrap();
     fixture.kernel().add_neighbor(&"eth0".parse().unwrap(), [192, 0, 2, 100].into(), mac);

@@ -98,6 +98,6 @@ fn learned_subnet_is_limited_and_removed_when_unused() {
         until!(subnets(&fixture) == ["192.0.2.0/24"]);
         fixture.create(&spec("overlay", "back", &["10.7.0.0/24"], &[])).unwrap();
         // The same lease would now capture the overlay's traffic.
-        assert_error(&join(&fixture, "db").unwrap_err(), ErrorCode::DhcpNoLease, &["overlay network back"]);
+        assert_error(&join(&fixture, "web").unwrap_err(), ErrorCode::DhcpNoLease, &["overlay network back"]);
     }
 }

@@ -22,6 +22,8 @@ const IFNAME: &str = "com.docker.network.endpoint.ifname";
 /// Driver option that sets a MAC address, because `docker network connect` has no flag for it.
 const MAC: &str = "mac_address";
 const PORT_MAP: &str = "com.docker.network.portmap";
+/// The option with the sysctls that Docker sets on the interface.
+const SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 
 pub(super) fn create_endpoint(
     engine: &Engine,
@@ -53,6 +55,7 @@ pub(super) fn create_endpoint(
     let identify = |lookup: &dyn Lookup| lookup.starting_containers(&networks, driver_assigned);
     let endpoint_request = RuntimeEndpoint {
         ifname,
+        sysctls: request.options.get(SYSCTLS).and_then(Value::as_str).unwrap_or_default().into(),
         bandwidth,
         mac: endpoint_request.mac.or(option_mac),
         candidates: lookup.map(identify).unwrap_or_default(),

@@ -47,7 +47,12 @@ fn dnsmasq_lease_configures_container() {
     // The lease survives a daemon restart without being renewed.
     fixture.daemon.restart().unwrap();
     assert_eq!(endpoint(&fixture, "web")["lease"], *lease);
-    fixture.ok("rm -f web");
+    // Only the removal releases the lease. The server has handled any earlier message once it has leased to `db`.
+    fixture.ok("stop web");
+    fixture.ok("run -d --net lan --name db sleep 600");
+    until!(server.leases().contains(" db "));
+    assert!(server.leases().contains(" web "), "{}", server.leases());
+    fixture.ok("rm -f web db");
     until("the address is released", || server.leases().is_empty());
     // A recreated container has the same DHCP identity, so it gets the same address.
     fixture.ok("run -d --net lan --name web sleep 600");

@@ -183,6 +183,8 @@ fn dhcp_network_leases_and_releases_address() {
     let again = fixture.network_of("a", "leased");
     assert_eq!((&again["IPAddress"], &again["MacAddress"]), (&known["IPAddress"], &known["MacAddress"]));
     fixture.ok("rm -f -t 0 a");
+    // Podman does not report removals.
+    fixture.daemon.ok(["network", "rm", "--force", "leased"]).unwrap();
     until("the address is released", || server.leases().is_empty());
 }
 

@@ -1,26 +1,25 @@
-//! Obtains and releases DHCPv4 leases.
+//! Obtains DHCPv4 leases.
 //!
 //! The daemon requests a lease before the endpoint's interface exists, so the interface comes up fully configured and
 //! no socket is needed inside the sandbox. IPAM treats a leased address as a static one. The lease is saved in the
-//! local store (`lease/<nid>/<eid>/`) before the address is used, and deleted when it is released.
+//! local store (`lease/<nid>/<eid>/`) before the address is used, and deleted when the endpoint is detached.
 
 use crate::context::Context;
 use crate::host::lan::{lan_interface, lan_interface_on};
 use crate::host::mac_filter::find_gateway;
 use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::claims::release_claim;
 use crate::managers::dhcp::client::{
     describe_failure, describe_silence, hostname_of, new_exchange, no_lease, run_exchange, send_message,
     silence_problem, xid,
 };
-use crate::managers::dhcp::ipv6_autoconf::release_lease6;
 use crate::managers::dhcp::keys::lease_key;
-use crate::managers::dhcp::last_lease::last_lease;
+use crate::managers::dhcp::last_lease::{LastLease, last_lease};
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
+use crate::managers::dhcp::release::{end_unused_lease, release_unless_kept};
+use crate::managers::dhcp::resume::{MIN_TIMEOUT, SHORT_TIMEOUT, find_conflict, patience, resume_lease};
 use crate::managers::dhcp::routes::{awaits_sandbox, may_have_foreign_routes, remove_foreign_routes, routes};
 use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
-use crate::managers::probe::addresses::ensure_addresses_unused;
 use crate::netns::netns_of;
 use crate::registry::request::{EndpointRequest, check_request, endpoint_name};
 use crate::schema::access::commit_to;
@@ -29,16 +28,14 @@ use crate::{Error, schema};
 use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
 use model::{
-    Attachment, Driver, EndpointId, ErrorCode, FindingCode, Lease, LeaseClient, LinkName, Network, Parent, Problem,
-    Resolved, VlanStep,
+    Attachment, Driver, EndpointId, ErrorCode, FindingCode, Lease, LeaseClient, LinkName, Network, Parent, Resolved,
+    VlanStep,
 };
 use plan::LinkInfo;
 use std::net::IpAddr;
 use std::time::Duration;
 use store::Txn;
 
-/// Timeout for an exchange that may fail without harm. Servers can spend three seconds checking an address.
-const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of leases to request when the offered addresses turn out to be in use.
 const MAX_ATTEMPTS: usize = 3;
 /// Minimum MTUs in bytes for IPv4 (RFC 791 section 3.1) and IPv6 (RFC 8200 section 5).
@@ -140,8 +137,8 @@ pub(crate) fn obtain_lease(
     let network = match saved {
         Ok(network) => network,
         Err(error) => {
-            send_message(cx, &lan, dhcp::release(lease, xid()?));
-            release_unused_lease(manager, cx, &network, id);
+            release_unless_kept(cx, &network, lease)?;
+            end_unused_lease(manager, cx, &network, id);
             return Err(error);
         }
     };
@@ -167,35 +164,52 @@ fn obtain_free(
     attachment: &Attachment,
 ) -> Result<HeldLease, Error> {
     let timeout = Duration::from_secs(network.settings.dhcp_client.timeout.into());
-    let mut last = last_lease(cx, network, client).filter(|last| request.ip.is_none_or(|ip| ip == last.address.addr()));
+    // From here on, nothing releases the client's previous lease.
+    manager.stopped.lock().remove(&(network.id.clone(), client.id));
+    let mut last = last_lease(cx, &network.id, client.id)?
+        .filter(|last| request.ip.is_none_or(|ip| ip == last.lease.address.addr()))
+        .map(|last| LastLease { lease: Lease { client: client.clone(), ..last.lease }, ..last });
     // A runtime that gives up on the attach deletes the namespace.
     let netns = netns_of(attachment);
     let is_canceled = || netns.namespace().is_some_and(|at| matches!(cx.kernel.sandbox_exists(at), Ok(false)));
     let mut taken = String::new();
     for _ in 0..MAX_ATTEMPTS {
         let last = last.take();
-        // Docker attaches one container at a time, so only the first should wait long for a server that is down.
-        let timeout = if last.is_some() && has_expired_lease(manager, cx, network) {
-            timeout.min(SHORT_TIMEOUT)
-        } else {
-            timeout
+        let goal = Goal::Obtain(request.ip.or(request.previous_ip).or(last.as_ref().map(|it| it.lease.address.addr())));
+        let ask = |timeout| {
+            let policy = lease_policy(&network.settings, &network.subnets);
+            run_exchange(cx, lan, new_exchange(client.clone(), goal.clone(), policy, timeout)?, &is_canceled)
         };
-        let goal = Goal::Obtain(request.ip.or(request.previous_ip).or(last.as_ref().map(|last| last.address.addr())));
-        let exchange = new_exchange(client.clone(), goal, lease_policy(&network.settings, &network.subnets), timeout)?;
-        let lease = match run_exchange(cx, lan, exchange, &is_canceled)? {
+        let is_silence = |it: &Outcome| *it == Outcome::TimedOut(None) && !cx.threads.is_stopping() && !is_canceled();
+        // Docker attaches one container at a time, so only the first should wait long for a server that is down.
+        let (required, known) = (last.as_ref().map(|last| patience(last, timeout)), manager.silence(&network.id));
+        let wait = required.map_or(timeout, |required| required.saturating_sub(known).max(MIN_TIMEOUT));
+        let mut outcome = ask(wait)?;
+        if let Some((last, required)) = last.zip(required).filter(|_| is_silence(&outcome)) {
+            manager.silence.lock().insert(network.id.clone(), required.max(known));
+            if let Some(resumed) = resume_lease(manager, cx, network, last) {
+                if known.is_zero() {
+                    report_silence(manager, cx, network, lan);
+                }
+                return Ok(resumed);
+            }
+        }
+        if wait < timeout && !matches!(outcome, Outcome::Lease(_)) {
+            outcome = ask(timeout - wait)?;
+        }
+        let lease = match outcome {
             Outcome::Lease(lease) => lease,
-            Outcome::TimedOut(None) if !cx.threads.is_stopping() && !is_canceled() => {
-                let reason = report_silence(manager, cx, network, lan);
-                let resumed = last.and_then(|last| resume_lease(manager, cx, network, last));
-                return resumed.ok_or_else(|| no_lease(&network.name, reason));
+            _ if is_silence(&outcome) => {
+                return Err(no_lease(&network.name, report_silence(manager, cx, network, lan)));
             }
             failed => return Err(no_lease(&network.name, describe_failure(cx, &failed, lan, None))),
         };
+        manager.silence.lock().remove(&network.id);
         manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
         let network = &match ensure_lease_subnet(cx, network, &lease) {
             Ok(network) => network,
             Err(error) => {
-                send_message(cx, lan, dhcp::release(&lease, xid()?));
+                release_unless_kept(cx, network, &lease)?;
                 return Err(error);
             }
         };
@@ -225,42 +239,6 @@ fn report_silence(manager: &DhcpManager, cx: &Context, network: &Network, lan: &
         manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), verdict);
     }
     reason
-}
-
-/// Returns whether an endpoint of `network` has a lease that expired because no server responded.
-fn has_expired_lease(manager: &DhcpManager, cx: &Context, network: &Network) -> bool {
-    let is_expired = |held: &HeldLease| held.problem.as_ref().is_some_and(|p| p.code == FindingCode::DhcpLeaseExpired);
-    manager.leased(&cx.registry.lock(), is_expired).iter().any(|(endpoint, _)| endpoint.network == network.id)
-}
-
-/// Resumes a client's previous lease without a server, unless its address is in use or the network's settings exclude
-/// it. The lease counts as expired, so the renewal thread reclaims it as soon as a server responds.
-fn resume_lease(manager: &DhcpManager, cx: &Context, network: &Network, mut lease: Lease) -> Option<HeldLease> {
-    let policy = lease_policy(&network.settings, &network.subnets);
-    if !policy.allows_server(lease.server) || find_conflict(manager, cx, network, &lease).is_some() {
-        return None;
-    }
-    lease.routes.retain(|route| !policy.ignore_routes || route.destination.prefix_len() == 0);
-    let age = u32::try_from(now().0.saturating_sub(lease.since.0) / 1000).unwrap_or(u32::MAX);
-    (lease.seconds, lease.renew_after) = (lease.seconds.min(age).max(1), 0);
-    let reason = format!("no DHCP server responded, so the container uses its previous address {}", lease.address);
-    tracing::warn!(network = %network.name, "{reason}");
-    Some(HeldLease { problem: Some(Problem::new(FindingCode::DhcpLeaseExpired, reason)), ..HeldLease::new(lease) })
-}
-
-/// Describes the endpoint or device that already uses the address of `lease`, if there is one.
-fn find_conflict(manager: &DhcpManager, cx: &Context, network: &Network, lease: &Lease) -> Option<String> {
-    let address = IpAddr::from(lease.address.addr());
-    let is_assigned = {
-        let registry = cx.registry.lock();
-        // The store may still hold the claim of a local endpoint that was already detached.
-        let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
-        registry.addresses.has_claim(network, address) && !was_released()
-    };
-    match is_assigned {
-        true => Some(format!("address {address} is assigned to another endpoint")),
-        false => ensure_addresses_unused(&manager.probe, cx, network, &[address]).err().map(|error| error.to_string()),
-    }
 }
 
 /// Declines `lease` if its address is in use. Returns a description of the conflict, or `None` if there is none.
@@ -307,43 +285,8 @@ pub(crate) fn schedule_renewal(manager: &DhcpManager, cx: &Context, id: &Endpoin
     }
 }
 
-/// Releases the leases of an endpoint whose interfaces were removed. If the message is lost, the lease just expires.
-pub(super) fn release_lease(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    id: &EndpointId,
-) -> Result<(), Error> {
-    if !network.settings.dhcp {
-        return Ok(());
-    }
-    release_lease6(cx, network, id)?;
-    let key = lease_key(&network.id, id);
-    let Some(entry) = cx.local.get(&key).map_err(Error::store("read", &key))? else { return Ok(()) };
-    let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
-    if let Some(before) = before.filter(|before| before.address.addr() != lease.address.addr()) {
-        // A claim without its endpoint is released by the next audit.
-        let _ = release_claim(cx, network, id, before.address.addr());
-        cx.registry.lock().addresses.release(network, before.address.addr().into());
-    }
-    let same_client = |held: &HeldLease| held.lease.client.id == lease.client.id;
-    // Concurrent attaches with the same name share a lease. Keep it if the other attach succeeded.
-    let is_used_elsewhere = manager.leased(&cx.registry.lock(), same_client).iter().any(|(other, _)| other.id != *id);
-    if let Some(lan) = lan_interface(cx, network).filter(|_| !is_used_elsewhere) {
-        send_message(cx, &lan, dhcp::release(&lease, xid()?));
-    }
-    commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(key))
-}
-
-/// Releases the lease of a failed attach. On error, logs a warning and leaves the lease for the next startup.
-pub(crate) fn release_unused_lease(manager: &DhcpManager, cx: &Context, network: &Network, id: &EndpointId) {
-    if let Err(error) = release_lease(manager, cx, network, id) {
-        tracing::warn!(network = %network.name, %error, "failed to release the DHCP lease");
-    }
-}
-
 /// Returns the MAC address that an endpoint uses on the wire. Fails if the parent is down.
-fn mac_on_lan(
+pub(super) fn mac_on_lan(
     network: impl ToString,
     driver: Driver,
     client_id: model::MacAddr,

@@ -3,24 +3,25 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
-use crate::managers::dhcp::acquire::release_lease;
 use crate::managers::dhcp::confine::{confine_all, confine_siblings};
-use crate::managers::dhcp::ipv6_autoconf::renew_leases6;
-use crate::managers::dhcp::last_lease::{forget_leases, remember_lease};
+use crate::managers::dhcp::ipv6_autoconf::{renew_leases6, restore_address6, resume_lease6};
+use crate::managers::dhcp::last_lease::{forget_leases, last_lease, remember_lease};
+use crate::managers::dhcp::release::{end_lease, load_stopped, make_room, release_network};
 use crate::managers::dhcp::renewal::{load_leases, renew_leases};
 use crate::managers::dhcp::unused_subnets::collect_subnets;
 use crate::managers::dhcp::{DhcpManager, DynamicAddresses};
 use crate::managers::dns::Leases;
 use ipnet::IpNet;
 use model::view::{EndpointView, Finding, Health};
-use model::{Endpoint, EndpointId, Network};
+use model::{Endpoint, EndpointId, Network, NetworkId};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 impl Manager for DhcpManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
-        load_leases(self, cx)
+        load_leases(self, cx)?;
+        load_stopped(self, cx)
     }
 
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
@@ -40,23 +41,49 @@ impl Manager for DhcpManager {
     }
 
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
-        self.lease(&endpoint.id).inspect(|held| remember_lease(cx, network, &held.lease));
+        let Some(held) = self.lease(&endpoint.id) else { return };
+        match last_lease(cx, &network.id, held.lease.client.id) {
+            Ok(Some(last)) => {
+                last.lease6.into_iter().for_each(|lease| resume_lease6(self, cx, network, endpoint, lease))
+            }
+            Ok(None) => {
+                self.endpoints.lock().entry(endpoint.id.clone()).or_default().is_first_run = true;
+                make_room(self, cx, network);
+            }
+            Err(error) => tracing::warn!(%error, "failed to read the previous DHCP lease"),
+        }
+        remember_lease(cx, &network.id, &held.lease);
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        if network.settings.dhcp { forget_leases(cx, |id| *id == network.id) } else { Ok(()) }
+        if !network.settings.dhcp {
+            return Ok(());
+        }
+        self.silence.lock().remove(&network.id);
+        release_network(self, cx, network);
+        forget_leases(cx, |id| *id == network.id).map(drop)
     }
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
         if !dry_run && !cx.registry.lock().sync.first_pending() {
-            forget_leases(cx, |id| cx.registry.lock().networks.get(id).is_none())?;
+            let is_removed = |id: &NetworkId| {
+                let registry = cx.registry.lock();
+                !registry.networks.contains_key(id) && !registry.quarantine.mentions(id.as_str())
+            };
+            for client in forget_leases(cx, is_removed)? {
+                self.stopped.lock().remove(&client);
+            }
         }
         collect_subnets(self, cx, dry_run)
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        self.endpoints.lock().remove(&endpoint.id);
-        release_lease(self, cx, network, &endpoint.id)
+        end_lease(self, cx, network, &endpoint.id, Some(endpoint))
+    }
+
+    fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        restore_address6(self, cx, endpoint);
+        Ok(())
     }
 
     fn reconcile(&self, cx: &Context) {
@@ -72,7 +99,7 @@ impl Manager for DhcpManager {
 
     fn describe_endpoint(&self, view: &mut EndpointView) {
         let endpoints = self.endpoints.lock();
-        let Some(DynamicAddresses { lease, lease6, advertised }) = endpoints.get(&view.id) else { return };
+        let Some(DynamicAddresses { lease, lease6, advertised, .. }) = endpoints.get(&view.id) else { return };
         view.lease = lease.as_ref().map(|held| held.lease.clone());
         view.lease6 = lease6.as_ref().map(|held| held.lease.clone());
         let leased = view.lease6.iter().map(|lease| IpNet::from(IpAddr::V6(lease.address)));
@@ -113,7 +140,7 @@ mod tests {
     use parking_lot::Mutex;
 
     #[test]
-    fn lease_is_recovered_from_store_and_released_on_teardown() {
+    fn lease_is_recovered_from_store_and_released_if_attach_never_completed() {
         let fixture = TestContext::new();
         let cx = &fixture.cx;
         let server = Arc::new(Mutex::new(Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()])));

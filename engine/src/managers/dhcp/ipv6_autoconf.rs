@@ -6,7 +6,7 @@
 use crate::context::Context;
 use crate::host::lan::lan_interface;
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::client::{run_exchange, send_message, xid};
+use crate::managers::dhcp::client::{run_exchange, xid};
 use crate::managers::dhcp::keys::{LEASES6, lease6_key, parse_lease_key};
 use crate::managers::dhcp::lease::MAX_SLEEP;
 use crate::managers::dhcp::lease6::HeldLease6;
@@ -17,7 +17,7 @@ use crate::{Error, schema};
 use dhcp::v6;
 use ipnet::{IpNet, Ipv6Net};
 use kernel::Netns;
-use model::{Endpoint, EndpointId, Lease6, LeaseClient, Network, NetworkId, Timestamp};
+use model::{Endpoint, Lease6, LeaseClient, Network, NetworkId, Timestamp};
 use plan::{LinkTag, ObservedLink, Op};
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -75,12 +75,16 @@ pub(super) fn renew_leases6(manager: &DhcpManager, cx: &Context) -> Duration {
         *manager.last_full_pass6.lock() = Some(started);
     }
     let is_due =
-        |e: &Endpoint| is_full_pass || is_recent(e.created) || manager.lease6(&e.id).is_some_and(|l| l.next <= started);
+        |e: &Endpoint| is_full_pass || is_recent(e.created) || manager.lease6(&e.id).is_some_and(|l| l.is_due(started));
     for (network, endpoint) in autoconf_endpoints(cx, is_due) {
-        if cx.threads.is_stopping() || !network.settings.dhcp || silent.contains(&network.id) {
+        if cx.threads.is_stopping() || !network.settings.dhcp {
             continue;
         }
         let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else { continue };
+        restore_address6(manager, cx, &endpoint);
+        if silent.contains(&network.id) {
+            continue;
+        }
         let Some(link) = observe_link(manager, cx, &endpoint) else { continue };
         let held = manager.lease6(&endpoint.id);
         if held.is_none() && !link.advertised.managed {
@@ -118,13 +122,7 @@ fn maintain_lease6(
     held: Option<HeldLease6>,
 ) -> Result<bool, Error> {
     let goal = match &held {
-        Some(held) if held.next > now() => {
-            // A recreated interface has lost the leased address.
-            if held.link.is_some_and(|known| known != link.info.index) {
-                assign_address6(manager, cx, endpoint, link, None, &held.lease)?;
-            }
-            return Ok(true);
-        }
+        Some(held) if !held.is_due(now()) => return Ok(true),
         Some(held) if held.lease.should_rebind(now()) => v6::Goal::Rebind(held.lease.clone()),
         Some(held) => v6::Goal::Renew(held.lease.clone()),
         None => v6::Goal::Obtain,
@@ -134,10 +132,10 @@ fn maintain_lease6(
     let [_, xid @ ..] = xid()?.to_be_bytes();
     match run_exchange(cx, &lan, v6::Exchange::new(client, goal, xid, now(), EXCHANGE_TIMEOUT), &|| false)? {
         v6::Outcome::Lease(lease) => {
-            let record = Txn::new().put(lease6_key(&network.id, &endpoint.id), schema::json(&lease));
-            commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", endpoint.display_name(), record)?;
+            save_lease6(cx, endpoint, &lease)?;
             let before = held.map(|held| held.lease.address);
-            assign_address6(manager, cx, endpoint, link, before, &lease)?;
+            assign_address6(cx, endpoint, link, before, &lease)?;
+            manager.set_lease6(&endpoint.id, HeldLease6::new(lease));
             Ok(true)
         }
         v6::Outcome::TimedOut(reason) => {
@@ -148,6 +146,41 @@ fn maintain_lease6(
             }
             Ok(reason.is_some())
         }
+    }
+}
+
+fn save_lease6(cx: &Context, endpoint: &Endpoint, lease: &Lease6) -> Result<(), Error> {
+    let record = Txn::new().put(lease6_key(&endpoint.network, &endpoint.id), schema::json(lease));
+    commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", endpoint.display_name(), record)
+}
+
+/// Gives a new endpoint the unexpired lease that its client had when it stopped. The address is used even if no server
+/// confirms it (RFC 8415 section 18.2.3).
+pub(super) fn resume_lease6(
+    manager: &DhcpManager,
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    lease: Lease6,
+) {
+    if !network.settings.accept_ra || lease.expires_at() <= now() {
+        return;
+    }
+    if let Err(error) = save_lease6(cx, endpoint, &lease) {
+        tracing::warn!(%error, "failed to resume a DHCPv6 lease");
+    }
+    manager.set_lease6(&endpoint.id, HeldLease6 { lease, next: now() });
+    cx.threads.signal.wake();
+}
+
+/// Adds the leased address to an interface that is new or was recreated. The caller must hold the endpoint's lock.
+pub(super) fn restore_address6(manager: &DhcpManager, cx: &Context, endpoint: &Endpoint) {
+    let Some(held) = manager.lease6(&endpoint.id).filter(|_| netns_of(&endpoint.attachment) != Netns::Host) else {
+        return;
+    };
+    let Some(link) = observe_link(manager, cx, endpoint).filter(|link| link.info.up) else { return };
+    if let Err(error) = assign_address6(cx, endpoint, &link, None, &held.lease) {
+        tracing::info!(%error, "failed to restore a DHCPv6 address");
     }
 }
 
@@ -162,7 +195,6 @@ fn client6(manager: &DhcpManager, endpoint: &Endpoint, link: &ObservedLink) -> O
 ///
 /// The kernel performs duplicate address detection, as RFC 8415 section 18.2.10.1 requires.
 fn assign_address6(
-    manager: &DhcpManager,
     cx: &Context,
     endpoint: &Endpoint,
     link: &ObservedLink,
@@ -179,43 +211,26 @@ fn assign_address6(
         let failed = Error::kernel("assign an IPv6 address to endpoint", endpoint.display_name());
         cx.kernel.apply(&netns_of(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
     }
-    manager.set_lease6(&endpoint.id, HeldLease6::new(lease.clone(), Some(link.info.index)));
     Ok(())
 }
 
-/// Loads the DHCPv6 leases at startup, and releases any whose endpoint no longer exists.
+/// Loads the DHCPv6 leases at startup, and deletes any whose endpoint no longer exists.
 pub(super) fn load_leases6(manager: &DhcpManager, cx: &Context) -> Result<(), Error> {
     for entry in cx.local.list(LEASES6).map_err(Error::store("list", LEASES6))?.0 {
         let lease: Lease6 = schema::read(&entry.key, &entry.value)?;
         let Some((network, endpoint)) = parse_lease_key(&entry.key) else { continue };
         let registry = cx.registry.lock();
         if registry.endpoints.contains_key(&endpoint) {
-            manager.set_lease6(&endpoint, HeldLease6::new(lease, None));
+            manager.set_lease6(&endpoint, HeldLease6::new(lease));
             continue;
         }
-        if registry.may_be_skipped(&network, &endpoint) {
+        if registry.may_be_skipped(&network, &endpoint) || registry.sync.first_pending() {
             continue;
         }
-        let network = registry.networks.get(&network).cloned();
         drop(registry);
-        match network {
-            Some(network) => release_lease6(cx, &network, &endpoint)?,
-            None => commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?,
-        }
+        commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?;
     }
     Ok(())
-}
-
-/// Releases the DHCPv6 lease of an endpoint whose interfaces were removed.
-pub(super) fn release_lease6(cx: &Context, network: &Network, id: &EndpointId) -> Result<(), Error> {
-    let key = lease6_key(&network.id, id);
-    let Some(entry) = cx.local.get(&key).map_err(Error::store("read", &key))? else { return Ok(()) };
-    let lease: Lease6 = schema::read(&entry.key, &entry.value)?;
-    if let Some(lan) = lan_interface(cx, network) {
-        let [_, xid @ ..] = xid()?.to_be_bytes();
-        send_message(cx, &lan, v6::release(&lease, xid));
-    }
-    commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(key))
 }
 
 #[cfg(test)]
@@ -271,12 +286,40 @@ mod tests {
         assert!(server.lock().unwrap().received.is_empty());
         let mut lease = host.engine.managers.dhcp.lease6(&endpoint.id).unwrap().lease.clone();
         lease.since = Timestamp(lease.since.0 - 1_801_000);
-        host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6::new(lease, None));
+        host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6::new(lease));
         until("the lease is renewed", || {
             renew_leases6(&host.engine.managers.dhcp, &host.engine.cx);
             server.lock().unwrap().received == [MessageType::Renew]
         });
         host.detach(&endpoint);
         assert!(server.lock().unwrap().leases.is_empty());
+    }
+
+    #[test]
+    fn dhcpv6_address_survives_recreated_parent_and_restart_without_router() {
+        let host = TestHost::new();
+        let mut ipv4 = fake::Server::new("10.9.0.1/24".parse().unwrap(), [[10, 9, 0, 100].into()]);
+        let server = Arc::new(Mutex::new(Some(v6::fake::Server::new(["fd00:1::9".parse().unwrap()]))));
+        let (responder, eth0) = (Arc::clone(&server), "eth0".parse().unwrap());
+        host.kernel.add_machine(&eth0, move |frame| ipv4.respond(frame));
+        host.kernel.add_machine(&eth0, move |frame| responder.lock().unwrap().as_mut()?.respond(frame));
+        host.network("macvlan", "n", &[("parent", "eth0"), ("dhcp", "true"), ("accept_ra", "true")]);
+        let start = || {
+            let target = model::request::Target::Path(host.kernel.add_namespace("/run/netns/web".as_ref()).path);
+            let endpoint = model::request::EndpointSpec { name: "web".into(), ..Default::default() };
+            let view = host.engine.connect("n", &model::request::ConnectRequest { target, endpoint, define: None });
+            host.engine.cx.registry.lock().endpoints.get(&view.unwrap().id).unwrap().clone()
+        };
+        let has_both = |endpoint: &Endpoint| host.addresses(endpoint) == ["10.9.0.100/24", "fd00:1::9/128"];
+        let first = start();
+        host.kernel.advertise(&Advertised { addresses: Vec::new(), managed: true });
+        assert_eq!(advertised(&host, &first), ["fd00:1::9/128"]);
+        host.kernel.remove_host_link("eth0");
+        host.kernel.add_physical("eth0");
+        until!(has_both(&first));
+        host.detach(&first);
+        assert_eq!(server.lock().unwrap().take().unwrap().leases.len(), 1);
+        let second = start();
+        until!(has_both(&second));
     }
 }

@@ -1,56 +1,92 @@
-//! Remembers each client's latest lease after its endpoint is gone, in `last-lease/<nid>/<client>/`.
+//! Remembers each client's latest leases after its endpoint is gone, in `last-lease/<nid>/<client>/`.
 //!
 //! A returning client requests the same address. If no server responds, it starts with that address, as dhclient does
-//! with a recorded lease. Docker starts a container only once at boot, which may be long before the router is up.
+//! with a recorded lease. Records never expire, because the clock is least reliable at boot, when they are needed.
 
 use crate::context::Context;
 use crate::managers::dhcp::keys::{LAST_LEASES, last_lease_key};
 use crate::schema::access::commit_to;
-use crate::system::now;
 use crate::{Error, schema};
-use model::{Lease, LeaseClient, Network, NetworkId};
+use model::{Lease, Lease6, MacAddr, NetworkId};
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use store::Txn;
+use store::{Entry, MAX_OPERATIONS, Txn};
 
-/// How long a lease is remembered after it expires.
-const RETENTION_MS: u64 = 7 * 24 * 3600 * 1000;
-/// The number of leases that a host remembers. The most recently renewed ones are kept.
+/// The number of clients that a host remembers.
 const CAPACITY: usize = 4096;
 
-/// Records `lease` as its client's latest. A failure is only logged, because the record is a hint.
-pub(super) fn remember_lease(cx: &Context, network: &Network, lease: &Lease) {
-    let txn = Txn::new().put(last_lease_key(&network.id, lease.client.id), schema::json(lease));
+/// A client's latest leases.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LastLease {
+    #[serde(flatten)]
+    pub(super) lease: Lease,
+    /// The DHCPv6 lease that the client had when it stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) lease6: Option<Lease6>,
+    /// The ID of the stopped container or sandbox, whose removal releases the leases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) container: Option<String>,
+    /// Whether the leases were returned to their servers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_released: bool,
+}
+
+impl LastLease {
+    pub(super) fn new(lease: Lease) -> Self {
+        Self { lease, lease6: None, container: None, is_released: false }
+    }
+
+    /// Extends `txn` to write this record.
+    pub(super) fn put(&self, txn: Txn, network: &NetworkId) -> Txn {
+        txn.put(last_lease_key(network, self.lease.client.id), schema::json(self))
+    }
+}
+
+/// Records `lease` as its client's latest. A failure is only logged, because the lease itself is unaffected.
+pub(super) fn remember_lease(cx: &Context, network: &NetworkId, lease: &Lease) {
+    let txn = LastLease::new(lease.clone()).put(Txn::new(), network);
     if let Err(error) = commit_to(&*cx.local, "remember the lease for", lease.address, txn) {
         tracing::warn!(%error, "failed to remember a DHCP lease");
     }
 }
 
-/// Returns the latest lease of `client`, if it is still in one of the network's subnets.
-pub(super) fn last_lease(cx: &Context, network: &Network, client: &LeaseClient) -> Option<Lease> {
-    let entry = cx.local.get(&last_lease_key(&network.id, client.id)).ok()??;
-    let lease: Lease = schema::read(&entry.key, &entry.value).ok()?;
-    let is_usable = is_recent(&lease) && network.subnet_of(lease.address.addr().into()).is_some();
-    is_usable.then(|| Lease { client: client.clone(), ..lease })
+pub(super) fn last_lease(cx: &Context, network: &NetworkId, client: MacAddr) -> Result<Option<LastLease>, Error> {
+    let key = last_lease_key(network, client);
+    let entry = cx.local.get(&key).map_err(Error::store("read", &key))?;
+    Ok(entry.and_then(|entry| schema::read(&entry.key, &entry.value).ok()))
 }
 
-/// Deletes old leases, and those of the networks for which `is_removed` returns `true`.
-pub(super) fn forget_leases(cx: &Context, is_removed: impl Fn(&NetworkId) -> bool) -> Result<(), Error> {
-    let (mut kept, mut obsolete) = (Vec::new(), Vec::new());
-    for entry in cx.local.list(LAST_LEASES).map_err(Error::store("list", LAST_LEASES))?.0 {
-        let network = entry.key.split('/').nth(1).and_then(|id| id.parse().ok()).filter(|id| !is_removed(id));
-        match network.and(schema::read::<Lease>(&entry.key, &entry.value).ok()).filter(is_recent) {
-            Some(lease) => kept.push((Reverse(lease.since), entry.key)),
-            None => obsolete.push(entry.key),
-        }
+/// Lists the records of all networks: those that are not released first, and the most recently written first.
+pub(super) fn last_leases(cx: &Context) -> Result<Vec<(NetworkId, LastLease)>, Error> {
+    let read = |entry: &Entry| {
+        let network: NetworkId = entry.key.split('/').nth(1)?.parse().ok()?;
+        Some((entry.revision, network, schema::read::<LastLease>(&entry.key, &entry.value).ok()?))
+    };
+    let (entries, _) = cx.local.list(LAST_LEASES).map_err(Error::store("list", LAST_LEASES))?;
+    let mut all: Vec<_> = entries.iter().filter_map(read).collect();
+    all.sort_by_key(|(revision, _, last)| (last.is_released, Reverse(*revision)));
+    Ok(all.into_iter().map(|(_, network, last)| (network, last)).collect())
+}
+
+/// Returns whether the address of `lease` has since been leased to another client on this host.
+pub(super) fn is_superseded(cx: &Context, network: &NetworkId, lease: &Lease) -> Result<bool, Error> {
+    let mut all = last_leases(cx)?.into_iter();
+    let latest = all.find(|(id, last)| id == network && last.lease.address.addr() == lease.address.addr());
+    Ok(latest.is_some_and(|(_, last)| last.lease.client.id != lease.client.id))
+}
+
+/// Deletes the records above the capacity, and those of the networks for which `is_removed` returns `true`. Returns
+/// their networks and clients.
+pub(super) fn forget_leases(
+    cx: &Context,
+    is_removed: impl Fn(&NetworkId) -> bool,
+) -> Result<Vec<(NetworkId, MacAddr)>, Error> {
+    let clients = last_leases(cx)?.into_iter().map(|(network, last)| (network, last.lease.client.id));
+    let (mut obsolete, kept): (Vec<_>, Vec<_>) = clients.partition(|(network, _)| is_removed(network));
+    obsolete.extend(kept.into_iter().skip(CAPACITY));
+    for batch in obsolete.chunks(MAX_OPERATIONS) {
+        let keys = batch.iter().map(|(network, client)| last_lease_key(network, *client));
+        commit_to(&*cx.local, "delete", "old DHCP leases", keys.fold(Txn::new(), Txn::delete))?;
     }
-    kept.sort();
-    obsolete.extend(kept.into_iter().skip(CAPACITY).map(|(_, key)| key));
-    // A transaction holds a limited number of changes.
-    obsolete.chunks(32).try_for_each(|keys| {
-        commit_to(&*cx.local, "delete", "old DHCP leases", keys.iter().fold(Txn::new(), Txn::delete))
-    })
-}
-
-fn is_recent(lease: &Lease) -> bool {
-    lease.expires_at().is_none_or(|end| now().0 < end.0.saturating_add(RETENTION_MS))
+    Ok(obsolete)
 }

@@ -52,8 +52,19 @@ impl HeldLease {
         self.next = Some(self.next.map_or(soon, |next| next.min(soon)));
     }
 
+    /// Returns whether it is time to renew. That is also the case if the clock was set back, which leaves the renewal
+    /// further away than it is ever scheduled.
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
-        self.next.is_some_and(|next| next <= now)
+        self.next.is_some_and(|next| next <= now || next.0 - now.0 > self.max_delay_ms())
+    }
+
+    fn max_delay_ms(&self) -> u64 {
+        (u64::from(self.lease.renew_after) * 1000).max(EXPIRED_RETRY_MS)
+    }
+
+    /// Returns whether the lease was resumed without a server, and no server has confirmed it yet.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.lease.renew_after == 0
     }
 
     /// Returns whether 87.5% of the lease time has passed, after which any server may reply (T2, RFC 2131 section
@@ -69,7 +80,11 @@ impl HeldLease {
     pub(crate) fn postpone(&mut self, now: Timestamp) {
         let left = self.lease.expires_at().map_or(0, |end| end.0.saturating_sub(now.0));
         let delay = if left == 0 || self.problem.is_some() { EXPIRED_RETRY_MS } else { (left / 2).max(MIN_RETRY_MS) };
-        let limit = if self.hostname == self.lease.client.hostname { u64::MAX } else { EXPIRED_RETRY_MS };
+        let limit = match self.hostname == self.lease.client.hostname {
+            _ if self.is_unconfirmed() => MIN_RETRY_MS,
+            true => self.max_delay_ms(),
+            false => EXPIRED_RETRY_MS,
+        };
         self.next = Some(Timestamp(now.0.saturating_add(delay.min(limit))));
     }
 }
@@ -107,6 +122,14 @@ mod tests {
             held.postpone(now);
         }
         assert_eq!(attempts, [(60, false), (90, false), (105, true), (115, true), (125, true), (185, true)]);
+    }
+
+    #[test]
+    fn lease_is_due_once_after_clock_is_set_back() {
+        let mut held = HeldLease::new(lease(3600));
+        assert!(!held.is_due(held.lease.since) && held.is_due(Timestamp(0)));
+        held.postpone(Timestamp(0));
+        assert!(!held.is_due(Timestamp(0)) && held.is_due(Timestamp(1_800_000)));
     }
 
     #[test]

@@ -10,15 +10,18 @@ pub(crate) struct HeldLease6 {
     pub(crate) lease: Lease6,
     /// The time of the next renewal attempt.
     pub(crate) next: Timestamp,
-    /// The index of the interface that has the address, or `None` if it was assigned before the daemon restarted.
-    pub(crate) link: Option<u32>,
 }
 
 impl HeldLease6 {
-    pub(crate) fn new(lease: Lease6, link: Option<u32>) -> Self {
+    pub(crate) fn new(lease: Lease6) -> Self {
         let delay = u64::from(lease.renew_after) * 1000;
         let next = Timestamp(lease.since.0.saturating_add(delay.max(MIN_RETRY_MS)));
-        Self { lease, next, link }
+        Self { lease, next }
+    }
+
+    /// Returns whether it is time to renew, or the clock was set back.
+    pub(crate) fn is_due(&self, now: Timestamp) -> bool {
+        self.next <= now || self.next.0 - now.0 > (u64::from(self.lease.renew_after) * 1000).max(6 * MIN_RETRY_MS)
     }
 
     /// Schedules a retry after half the remaining lease time, clamped to between 10 and 60 seconds.

@@ -10,8 +10,10 @@ pub(crate) mod keys;
 mod last_lease;
 pub(crate) mod lease;
 mod lease6;
+pub(crate) mod release;
 mod renewal;
 mod renumber;
+mod resume;
 mod routes;
 pub(crate) mod server_check;
 pub(crate) mod subnet;
@@ -23,16 +25,21 @@ use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::probe::ProbeManager;
 use crate::registry::Registry;
 use ipnet::IpNet;
-use model::{Endpoint, EndpointId, NetworkId, Timestamp};
+use model::{Endpoint, EndpointId, MacAddr, NetworkId, Timestamp};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Owns the leases of local endpoints, which are stored under `lease/`, `lease6/` and `last-lease/`.
 pub(crate) struct DhcpManager {
     probe: Arc<ProbeManager>,
     alarms: Arc<AlarmManager>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
+    /// The clients that have leases but no endpoint, by network and client identifier.
+    stopped: Mutex<BTreeMap<(NetworkId, MacAddr), Stopped>>,
+    /// How long returning clients have waited for each network's server since it last responded.
+    silence: Mutex<BTreeMap<NetworkId, Duration>>,
     /// The key of one claim in each learned subnet, which proves cheaply that the subnet is still in use.
     subnet_claims: Mutex<BTreeMap<(NetworkId, IpNet), String>>,
     /// When the DHCPv6 thread last read the interfaces of all endpoints.
@@ -45,16 +52,28 @@ struct DynamicAddresses {
     lease6: Option<HeldLease6>,
     /// The addresses from router advertisements, as last observed.
     advertised: Vec<IpNet>,
+    /// Whether the host had never seen the client before this endpoint.
+    is_first_run: bool,
+}
+
+/// A client whose container has stopped, and whose leases are not released.
+struct Stopped {
+    /// The ID by which the removal of the container is reported.
+    container: Option<String>,
+    /// How long the container ran, in milliseconds, if that was its first run and it has no static MAC address.
+    only_run: Option<u64>,
+    /// Whether the container was removed automatically, or its runtime does not report removals.
+    may_be_removed: bool,
 }
 
 impl DhcpManager {
     pub(crate) fn new(probe: Arc<ProbeManager>, alarms: Arc<AlarmManager>) -> Self {
-        let (endpoints, subnet_claims, last_full_pass6) = Default::default();
-        Self { probe, alarms, endpoints, subnet_claims, last_full_pass6 }
+        let (endpoints, stopped, silence, subnet_claims, last_full_pass6) = Default::default();
+        Self { probe, alarms, endpoints, stopped, silence, subnet_claims, last_full_pass6 }
     }
 
     /// Returns the client identifiers of the leases that local endpoints hold.
-    pub(crate) fn client_ids(&self) -> Vec<model::MacAddr> {
+    pub(crate) fn client_ids(&self) -> Vec<MacAddr> {
         self.endpoints.lock().values().filter_map(|held| Some(held.lease.as_ref()?.lease.client.id)).collect()
     }
 
@@ -71,6 +90,10 @@ impl DhcpManager {
     /// Returns whether no endpoint has a dynamic address.
     fn is_idle(&self) -> bool {
         self.endpoints.lock().is_empty()
+    }
+
+    fn silence(&self, network: &NetworkId) -> Duration {
+        self.silence.lock().get(network).copied().unwrap_or_default()
     }
 
     fn lease(&self, id: &EndpointId) -> Option<HeldLease> {

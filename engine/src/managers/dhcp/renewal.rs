@@ -8,12 +8,13 @@ use crate::events::EventKind;
 use crate::host::lan::lan_interface;
 use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::acquire::{release_lease, save_lease};
+use crate::managers::dhcp::acquire::{mac_on_lan, save_lease};
 use crate::managers::dhcp::client::{describe_failure, hostname_of, new_exchange, run_exchange};
 use crate::managers::dhcp::ipv6_autoconf::load_leases6;
 use crate::managers::dhcp::keys::{LEASES, parse_lease_key};
 use crate::managers::dhcp::last_lease::remember_lease;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
+use crate::managers::dhcp::release::end_lease;
 use crate::managers::dhcp::renumber::{change_lease, finish_renumbering, renumber_blocker};
 use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes, routes};
 use crate::managers::dhcp::subnet::lease_policy;
@@ -34,7 +35,7 @@ const RECLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of leases per network that one pass renews concurrently. A silent server delays a pass by one timeout.
 const MAX_CONCURRENT_RENEWALS: usize = 16;
 
-/// Loads the leases of local endpoints at startup, and releases any that an interrupted attach left behind.
+/// Loads the leases of local endpoints at startup, and ends any that an interrupted attach left behind.
 pub(super) fn load_leases(manager: &DhcpManager, cx: &Context) -> Result<(), Error> {
     for entry in cx.local.list(LEASES).map_err(Error::store("list", LEASES))?.0 {
         let Some((network, endpoint)) = parse_lease_key(&entry.key) else { continue };
@@ -50,13 +51,13 @@ pub(super) fn load_leases(manager: &DhcpManager, cx: &Context) -> Result<(), Err
                 manager.set_lease(&endpoint, held);
                 continue;
             }
-            if registry.may_be_skipped(&network, &endpoint) {
+            if registry.may_be_skipped(&network, &endpoint) || registry.sync.first_pending() {
                 continue;
             }
             registry.networks.get(&network).cloned()
         };
         match network {
-            Some(network) => release_lease(manager, cx, &network, &endpoint)?,
+            Some(network) => end_lease(manager, cx, &network, &endpoint, None)?,
             None => commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?,
         }
     }
@@ -123,7 +124,10 @@ fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) {
     let responded = !matches!(outcome, Some(Ok(Outcome::TimedOut(None)) | Err(_)));
     match &outcome {
         Some(Ok(Outcome::TimedOut(None))) => manager.alarms.suspect(Check::DhcpServer, network.id.as_str()),
-        Some(Ok(_)) => manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed),
+        Some(Ok(_)) => {
+            manager.silence.lock().remove(&network.id);
+            manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
+        }
         _ => {}
     }
     let renewed = match (outcome, &held.before) {
@@ -143,7 +147,7 @@ fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) {
                 // The lease is still valid on the server, and is renewed again after a restart.
                 tracing::warn!(%error, "failed to save the renewed DHCP lease");
             }
-            remember_lease(cx, &network, &next.lease);
+            remember_lease(cx, &network.id, &next.lease);
             next
         }
         Err(error) => {
@@ -184,14 +188,17 @@ fn request_renewal(
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<Outcome, Error> {
     let Some(lan) = lan_interface(cx, network) else { return Ok(Outcome::TimedOut(None)) };
+    // ipvlan uses the parent's MAC address, which changes if the parent is recreated.
+    let (client, parent) = (&held.lease.client, cx.kernel.host_link(&lan.parent).ok().flatten());
+    let mac = parent.and_then(|parent| mac_on_lan(&network.name, network.settings.driver, client.id, &parent).ok());
     let request = |goal, timeout| {
-        let client = LeaseClient { hostname: held.hostname.clone(), ..held.lease.client.clone() };
+        let client = LeaseClient { hostname: held.hostname.clone(), mac: mac.unwrap_or(client.mac), id: client.id };
         let exchange = new_exchange(client, goal, lease_policy(&network.settings, &network.subnets), timeout)?;
         run_exchange(cx, &lan, exchange, is_canceled)
     };
     let address = held.lease.address.addr();
     let reclaim = || request(Goal::Reclaim { address, server: held.lease.server }, RECLAIM_TIMEOUT);
-    if held.should_rebind(now()) || held.problem.is_some() {
+    if held.should_rebind(now()) || held.problem.is_some() || held.is_unconfirmed() {
         return reclaim();
     }
     match request(Goal::Extend(address), RENEW_TIMEOUT)? {
@@ -352,6 +359,8 @@ pub(crate) mod tests {
             stage: model::Stage::Live,
             sandbox: None,
             attachment: Some(endpoint.attachment.clone()),
+            interface: None,
+            sysctls: String::new(),
             leased: false,
             since: now(),
         };

@@ -5,7 +5,8 @@ use crate::host::lan::{is_connected, lan_interface};
 use crate::host::mac_filter::find_gateway;
 use crate::managers::alarms::Verdict;
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::client::{new_exchange, run_exchange, send_message, silence_problem, xid};
+use crate::managers::dhcp::client::{new_exchange, run_exchange, silence_problem};
+use crate::managers::dhcp::release::release_unless_kept;
 use crate::managers::dhcp::subnet::lease_policy;
 use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
@@ -59,7 +60,7 @@ fn extends(manager: &DhcpManager, cx: &Context, network: &Network, lan: &LanInte
     let responded = responds(cx, network, lan, lease.client.clone(), Goal::Extend(lease.address.addr()));
     // The request may have revived a lease that a concurrent detach released.
     if !manager.client_ids().contains(&lease.client.id) {
-        send_message(cx, lan, dhcp::release(lease, xid().ok()?));
+        release_unless_kept(cx, network, lease).ok()?;
     }
     responded
 }

@@ -64,7 +64,8 @@ fn create_overlay_namespace(
     let mtu = overlay_mtu(manager, cx, network);
     // Fail on an invalid configuration before creating anything.
     segment_plans(manager, cx, network, mtu)?;
-    let existed = cx.kernel.namespace(&path).is_ok();
+    // A failed lookup does not prove that the namespace of running containers is gone.
+    let existed = cx.kernel.namespace(&path).is_ok() || !cx.registry.lock().ready_endpoints(&network.id).is_empty();
     let id = cx.kernel.create_namespace(&path, true).map_err(failed())?;
     let overlay_ns = OverlayNamespace { namespace: SandboxPath { path, id }, mtu };
     guard_vxlan_ports(manager, cx);

@@ -60,6 +60,8 @@ fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservat
             stage: Stage::Reserved,
             sandbox: None,
             attachment: None,
+            interface: None,
+            sysctls: request.sysctls.clone(),
             leased: !bound.is_empty() || reused.as_ref().is_some_and(|(entry, _)| entry.reservation.is_some()),
             since: now(),
         },

@@ -33,6 +33,8 @@ pub(crate) struct HandoffRequest {
     pub(crate) name: Name,
     /// The addresses that the runtime's IPAM driver has already assigned, if any. The MAC address is unused.
     pub(crate) assigned: EndpointInterface,
+    /// See [`model::Handoff::sysctls`].
+    pub(crate) sysctls: String,
 }
 
 impl Workload {

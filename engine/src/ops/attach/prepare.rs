@@ -19,7 +19,7 @@ use crate::ops::endpoint::retained::recall_previous_addresses;
 use crate::ops::endpoint::sticky::{probe_sticky_addresses, restore_dhcp_identity};
 use crate::ops::network::default_parent::with_local_parent;
 use crate::ops::network::first_use::prepare_network;
-use crate::ops::network::parent::track_parent_altname;
+use crate::ops::network::late_parent::await_parent;
 use crate::registry::index::Key;
 use crate::registry::request::{EndpointRequest, networks_on_segment};
 use crate::schema::sticky::Holder;
@@ -121,7 +121,7 @@ pub(super) fn prepare(
     workload: &Workload,
 ) -> Result<Network, Error> {
     let network = cx.registry.lock().network(reference)?.clone();
-    let network = with_local_parent(cx, track_parent_altname(cx, network))?;
+    let network = with_local_parent(cx, await_parent(cx, network))?;
     cx.records.watch_network(&network)?;
     if workload.request.mac.is_some() {
         // A MAC address must be unique among all networks on the same parent.

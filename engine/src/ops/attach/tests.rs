@@ -133,7 +133,12 @@ fn handoff_rollback_removes_overlay_namespace_after_last_detach() {
     let endpoint = host.attach(&network, "a");
     let id = EndpointId::from_entropy([7; 32]);
     let assigned = EndpointInterface::default();
-    let handoff = Some(HandoffRequest { network: "bound".into(), name: Name::of_endpoint(&id), assigned });
+    let handoff = Some(HandoffRequest {
+        network: "bound".into(),
+        name: Name::of_endpoint(&id),
+        assigned,
+        sysctls: String::new(),
+    });
     let workload =
         Workload { request: EndpointRequest::default(), namespace: host_attachment(&host.engine.cx), handoff };
     let reservation =

@@ -14,6 +14,7 @@ use crate::ops::attach::pipeline::attach;
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::docker::link::{follow_handoff, restore_shared_routes, routed_by_others, shared_routes, stage_link};
 use crate::ops::docker::naming::resolved_network;
+use crate::ops::docker::restore::runtime_routes;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::links::remove_endpoint_links;
 use crate::ops::network::parent::ensure_parent;
@@ -23,7 +24,7 @@ use crate::{Error, ObjectKind};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
     Attachment, Container, Endpoint, EndpointId, EndpointInterface, ErrorCode, Handoff, Labels, LinkName, MacAddr,
-    Name, NameKind, Network, Owner, Runtime, Stage,
+    Name, NameKind, Owner, Runtime, Stage,
 };
 use plan::Route;
 use std::path::Path;
@@ -39,6 +40,8 @@ pub struct RuntimeEndpoint {
     pub mac: Option<MacAddr>,
     /// Requested interface name inside the sandbox.
     pub ifname: Option<LinkName>,
+    /// See [`Handoff::sysctls`].
+    pub sysctls: String,
     /// Bandwidth limits that override the network's defaults.
     pub bandwidth: model::Bandwidth,
     /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
@@ -101,7 +104,7 @@ pub(crate) fn create_endpoint(
             ..EndpointRequest::default()
         },
         namespace: host_attachment(cx),
-        handoff: Some(HandoffRequest { network: network.into(), name, assigned }),
+        handoff: Some(HandoffRequest { network: network.into(), name, assigned, sysctls: request.sysctls.clone() }),
     };
     let attached = attach(cx, managers, record.id.as_str(), &workload)?;
     let mut interface = EndpointInterface { mac: attached.mac, ..EndpointInterface::default() };
@@ -136,7 +139,13 @@ pub(crate) fn join_endpoint(
         // The endpoint left its previous sandbox without a `Leave` call.
         cx.registry.lock().endpoints.move_to(&id, host_attachment(cx));
     }
-    let staged = Handoff { stage: Stage::Staged, sandbox: Some(sandbox.into()), attachment: None, ..handoff.clone() };
+    let staged = Handoff {
+        stage: Stage::Staged,
+        sandbox: Some(sandbox.into()),
+        attachment: None,
+        interface: None,
+        ..handoff.clone()
+    };
     set_handoff(cx, staged)?;
     // The sandbox is known only now. Docker rejects an address whose subnet already contains a route.
     let link = confine_siblings(&managers.dhcp, cx, &id).and_then(|()| stage_link(cx, managers, &network, &endpoint));
@@ -156,15 +165,11 @@ pub(crate) fn join_endpoint(
     let attributes = [("network", network.name.to_string()), ("sandbox", sandbox.display().to_string())];
     cx.events.emit(EventKind::EndpointConnect, id.as_str(), &endpoint.display_name(), &attributes);
     let driver = network.settings.driver;
-    // A dummy parent has no external connectivity, so it must not take the container's only default route.
-    let mut network = network;
-    network.settings.internal |= network.has_own_dummy();
-    let mut routes = plan::endpoint(&network, &endpoint).routes;
+    let mut routes = runtime_routes(&network, &endpoint);
     if !shared_routes(&network, &endpoint).is_empty() {
         let taken = routed_by_others(cx, &id, sandbox);
         routes.retain(|route| !taken.contains(&route.destination) && !plan::multicast::is_in_local_table(route));
     }
-    routes.iter_mut().for_each(|route| add_next_hop(route, &network, &endpoint));
     let ifname = endpoint.ifname;
     Ok(JoinedLink { link, ifname, routes, allows_runtime_gateway: driver.is_overlay() && !network.settings.internal })
 }
@@ -219,22 +224,6 @@ fn find_by_owner(cx: &Context, owner: &Owner) -> Option<Endpoint> {
 /// Returns the attachment of an endpoint that is in the host's namespace instead of a sandbox.
 pub(crate) fn host_attachment(cx: &Context) -> Attachment {
     Attachment { path: HOST.into(), namespace: cx.this_host.namespace.clone(), process: None, sandbox: None }
-}
-
-/// Adds a next hop to a default route that has none.
-///
-/// A routed link does not use ARP and needs no next hop. However, Docker adds a default route without a next hop even
-/// if the container already has one, which the kernel rejects. Among routes with a next hop, Docker picks only one. Any
-/// address in the subnet works, except the endpoint's own.
-fn add_next_hop(route: &mut Route, network: &Network, endpoint: &Endpoint) {
-    if route.destination.prefix_len() > 0 || route.via.is_some() {
-        return;
-    }
-    let family = |a: &IpNet| a.addr().is_ipv6() == route.destination.addr().is_ipv6();
-    let Some(own) = endpoint.ep_iface.addresses().find(family) else { return };
-    let gateway = network.subnet_of(own.addr()).and_then(|s| s.gateway).filter(|g| own.contains(g));
-    let others = || own.hosts().find(|a| *a != own.addr() && *a != own.network());
-    route.via = gateway.or_else(others);
 }
 
 /// Handles a repeated create request: returns the existing endpoint's addresses, or fails if the request differs.

@@ -16,6 +16,7 @@ use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::accept_ra::apply_accept_ra;
 use crate::ops::docker::hold::{UP_TIMEOUT, configure_moved_link, prepare_join};
+use crate::ops::docker::restore::record_interface;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::offline_ipam::is_stale;
 use crate::ops::endpoint::sandbox::sandbox_need;
@@ -105,7 +106,7 @@ pub(crate) fn reconcile_handoff(cx: &Context, managers: &Managers, id: &Endpoint
     match handoff.stage {
         Stage::Reserved | Stage::Returned => None,
         Stage::Staged => reconcile_staged(cx, managers, &network, &endpoint, &handoff).err().map(repair_failed),
-        Stage::Live => reconcile_live(cx, managers, &network, &endpoint).err(),
+        Stage::Live => reconcile_live(cx, managers, &network, &endpoint, &handoff).err(),
     }
 }
 
@@ -161,10 +162,11 @@ fn reconcile_staged(
     let tag = LinkTag::of(endpoint.id.as_str());
     for sandbox in candidate_sandboxes(cx, handoff) {
         let at = Netns::Sandbox(sandbox.clone());
-        let Some(link) = cx.kernel.observe(&at, Some(&[tag])).ok().and_then(|observed| observed.into_iter().next())
-        else {
-            continue;
+        let observed = match cx.kernel.observe(&at, Some(&[tag])) {
+            Err(error) if error.is_namespace_gone() => continue,
+            observed => observed.map_err(Error::kernel("inspect endpoint", endpoint.display_name()))?,
         };
+        let Some(link) = observed.into_iter().next() else { continue };
         apply_accept_ra(cx, network, endpoint, &at)?;
         let attachment = Attachment { path: sandbox.path, namespace: sandbox.id, process: None, sandbox: None };
         set_handoff(cx, Handoff { stage: Stage::Live, attachment: Some(attachment.clone()), ..handoff.clone() })?;
@@ -184,7 +186,13 @@ fn announce_moved_link(cx: &Context, network: &Network, endpoint: &Endpoint, lin
     watch_and_announce(cx, network, endpoint, &link);
 }
 
-fn reconcile_live(cx: &Context, managers: &Managers, network: &Network, endpoint: &Endpoint) -> Result<(), Problem> {
+fn reconcile_live(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    endpoint: &Endpoint,
+    handoff: &Handoff,
+) -> Result<(), Problem> {
     let tag = LinkTag::of(endpoint.id.as_str());
     let failed = Error::kernel("inspect endpoint", endpoint.display_name());
     let observed = match cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])) {
@@ -192,11 +200,16 @@ fn reconcile_live(cx: &Context, managers: &Managers, network: &Network, endpoint
         Err(error) if error.is_namespace_gone() => return detach(cx, managers, &endpoint.id).map_err(repair_failed),
         observed => observed.map_err(|error| Problem::new(FindingCode::InspectionFailed, failed(error)))?,
     };
-    match observed.into_iter().next() {
+    match observed.into_iter().find(|link| !plan::is_unfinished(link)) {
         Some(link) => {
             cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
             let configured = configure_moved_link(cx, managers, network, endpoint, &link.info, Duration::ZERO);
             let repaired = managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint));
+            if !network.settings.driver.is_overlay()
+                && let Err(error) = record_interface(cx, handoff, &link)
+            {
+                tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to record the interface");
+            }
             configured.and(repaired).map_err(repair_failed)
         }
         None => Err(interface_missing(network)),
@@ -249,14 +262,15 @@ pub(crate) fn sweep_handoff(
         (old.filter(known).cloned().collect(), unknown.cloned().collect())
     };
     let mut findings = Vec::new();
-    for id in abandoned {
+    // Docker sets up a container's networks in turn, so a request that waits for a DHCP server holds up the others.
+    for id in abandoned.into_iter().filter(|_| !cx.locks.is_serving_runtime()) {
         let Some((network, endpoint, handoff)) = find_handoff(cx, &id) else { continue };
         let Some(_guard) = cx.locks.try_endpoint(&id) else { continue };
         // The runtime may have moved the link into the sandbox since the last check.
         if !dry_run && handoff.stage == Stage::Staged {
             reconcile_staged(cx, managers, &network, &endpoint, &handoff)?;
         }
-        if handoff_stage(cx, &id) == Some(Stage::Live) {
+        if handoff_stage(cx, &id) == Some(Stage::Live) || may_be_in_unreadable_sandbox(cx, &handoff) {
             continue;
         }
         findings.push(Finding::new(
@@ -279,8 +293,17 @@ pub(crate) fn sweep_handoff(
     Ok(findings)
 }
 
+/// Returns whether a staged link has left the host, and its sandbox's path exists but could not be opened.
+fn may_be_in_unreadable_sandbox(cx: &Context, handoff: &Handoff) -> bool {
+    handoff.stage == Stage::Staged
+        && handoff.sandbox.as_ref().is_some_and(|path| path.try_exists().unwrap_or(true))
+        && candidate_sandboxes(cx, handoff).is_empty()
+        && !matches!(staged_link(cx, &handoff.endpoint), Ok(Some(_)))
+}
+
 fn interface_missing(network: &Network) -> Problem {
-    let message = format!("interface on network {} is missing; hint: restart the container", network.name);
+    let message =
+        format!("interface on network {} is missing; hint: restart the container if it does not return", network.name);
     Problem::new(FindingCode::InterfaceMissing, message)
 }
 

@@ -15,3 +15,4 @@ pub(crate) mod network;
 pub(crate) mod pending_pools;
 pub(crate) mod pool;
 pub(crate) mod release;
+pub(crate) mod restore;

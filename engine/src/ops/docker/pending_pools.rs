@@ -90,12 +90,10 @@ pub(super) fn restore_pools(cx: &Context, pools: Vec<PendingPool>) {
 
 /// Deletes the records of pending pools that now belong to a network.
 pub(super) fn delete_pool_records(cx: &Context, pools: impl Iterator<Item = PoolId>) -> Result<(), Error> {
-    let mut pools = pools.peekable();
-    if pools.peek().is_none() {
-        return Ok(());
-    }
-    let txn = pools.fold(Txn::new(), |txn, id| txn.delete(id.key()));
-    commit_to(&*cx.local, "delete", "the network's address pools", txn)
+    let keys: Vec<String> = pools.map(|id| id.key()).collect();
+    keys.chunks(store::MAX_OPERATIONS).try_for_each(|batch| {
+        commit_to(&*cx.local, "delete", "the network's address pools", batch.iter().fold(Txn::new(), Txn::delete))
+    })
 }
 
 /// Deletes any pending pool records for the subnets of `network`.

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::links::{ADDRESS_IN_USE, staged_link};
+use crate::host::links::{ADDRESS_IN_USE, staged_link, staged_link_name};
 use crate::host::sandbox::candidate_sandboxes;
 use crate::managers::overlay::links::{create_overlay_links, remove_overlay_links, remove_port};
 use crate::managers::set::Managers;
@@ -11,7 +11,7 @@ use crate::ops::endpoint::sandbox::{configure_sandbox, ops_before_configuration}
 use crate::persist::find_handoff;
 use kernel::{LinkRef, Netns};
 use model::{Endpoint, Handoff, Network};
-use plan::{LinkTag, Op};
+use plan::{LinkNameSpec, LinkTag, Op};
 use std::time::Duration;
 
 const RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -84,6 +84,27 @@ fn create_link(
         }
     }
     Ok(None)
+}
+
+/// Makes the `ops` that recreate a macvlan or ipvlan link use its previous name, if the kernel had chosen that.
+///
+/// A sandbox can lose several links at once. If the daemon has not seen this one, they get the free names in the order
+/// in which they were attached.
+pub(crate) fn restore_link_name(cx: &Context, network: &Network, endpoint: &Endpoint, ops: &mut [Op]) {
+    let Some(Op::AddLink(link)) = ops.first_mut().filter(|_| !network.settings.driver.is_overlay()) else { return };
+    let LinkNameSpec::Numbered(prefix) = link.title.clone() else { return };
+    let Ok(present) = cx.kernel.observe(&netns_of(&endpoint.attachment), None) else { return };
+    let is_free = |name: &String| present.iter().all(|link| link.info.name != *name);
+    let is_missing = |it: &Endpoint| !present.iter().any(|link| link.info.has_tag(LinkTag::of(it.id.as_str())));
+    let registry = cx.registry.lock();
+    let siblings = registry.endpoints.inside(&endpoint.attachment.namespace);
+    let earlier = siblings.iter().filter(|it| it.created < endpoint.created && is_missing(it)).count();
+    let seen = registry.endpoints.link(&endpoint.id).map(|link| link.name.clone());
+    let seen = seen.filter(|name| is_free(name) && *name != staged_link_name(&endpoint.id));
+    let name = seen.or_else(|| (0..u16::MAX).map(|n| format!("{prefix}{n}")).filter(is_free).nth(earlier));
+    if let Some(name) = name.and_then(|name| name.parse().ok()) {
+        link.title = LinkNameSpec::Exact(name);
+    }
 }
 
 /// Removes an endpoint's links, wherever they are.

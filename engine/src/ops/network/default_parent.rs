@@ -5,11 +5,14 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::registry::address_space::originates_from;
 use kernel::HostRoute;
 use model::{ErrorCode, LinkName, Network};
 
 /// Returns the interface of the preferred IPv4 default route or, if there is none, of the preferred IPv6 one.
-pub(super) fn default_route_interface(cx: &Context) -> Result<LinkName, Error> {
+///
+/// A host that boots without its router may have no default route. If it created `network`, it keeps the parent.
+pub(super) fn default_route_interface(cx: &Context, network: &str) -> Result<LinkName, Error> {
     let failed = || Error::kernel("inspect", "the host's default route");
     let routes = cx.kernel.host_routes(None).map_err(failed())?;
     let defaults = routes.iter().filter(|found| found.route.destination.prefix_len() == 0);
@@ -18,15 +21,19 @@ pub(super) fn default_route_interface(cx: &Context) -> Result<LinkName, Error> {
         false => (false, route.metric.unwrap_or(0)),
     });
     let links = cx.kernel.host_links().map_err(failed())?;
-    match links.iter().find(|link| preferred.is_some_and(|route| route.link == link.index)) {
-        Some(link) => Ok(link.name.parse()?),
-        None => Err(Error::Invalid(
+    if let Some(link) = links.iter().find(|link| preferred.is_some_and(|route| route.link == link.index)) {
+        return Ok(link.name.parse()?);
+    }
+    let registry = cx.registry.lock();
+    let known = registry.networks.named(network).filter(|it| originates_from(it, cx.records.origin()));
+    known.filter(|it| it.settings.default_parent).and_then(|it| it.parent.clone()).ok_or_else(|| {
+        Error::Invalid(
             ErrorCode::ParentRequired,
             "the network has no parent interface, and this host has no default route; hint: add -o parent=INTERFACE, \
              or `master` in a CNI configuration"
                 .into(),
-        )),
-    }
+        )
+    })
 }
 
 /// The metric of an IPv6 route that specifies none (`IP6_RT_PRIO_USER` in include/net/ip6_route.h).
@@ -38,7 +45,7 @@ pub(crate) fn with_local_parent(cx: &Context, network: Network) -> Result<Networ
         return Ok(network);
     }
     let is_idle = cx.registry.lock().endpoints.count_on(&network.id) == 0;
-    let parent = is_idle.then(|| default_route_interface(cx)).transpose()?;
+    let parent = is_idle.then(|| default_route_interface(cx, network.name.as_str())).transpose()?;
     let mut registry = cx.registry.lock();
     if let Some(parent) = parent.filter(|_| registry.endpoints.count_on(&network.id) == 0) {
         registry.set_default_parent(&network.id, parent);

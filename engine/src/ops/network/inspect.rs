@@ -28,7 +28,7 @@ pub(super) const ALTNAME_LABEL: &str = "trunkline.parent";
 pub(crate) fn resolve_parent_altname(cx: &Context, spec: &NetworkSpec) -> Result<NetworkSpec, Error> {
     let mut spec = spec.clone();
     if spec.default_parent {
-        spec.options.insert("parent".into(), default_route_interface(cx)?.to_string());
+        spec.options.insert("parent".into(), default_route_interface(cx, &spec.name)?.to_string());
     }
     for key in ["parent", "link"] {
         let Some(given) = spec.options.get_mut(key).filter(|name| name.len() > LinkName::MAX) else { continue };

@@ -7,6 +7,7 @@ pub(crate) mod define;
 mod draft;
 pub(crate) mod first_use;
 pub(crate) mod inspect;
+pub(crate) mod late_parent;
 pub(crate) mod parent;
 pub(crate) mod remove;
 pub(crate) mod rollout;

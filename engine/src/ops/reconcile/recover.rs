@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::host::test_link::remove_test_links;
 use crate::managers::set::Managers;
 use crate::ops::docker::pending_pools::load_pools;
+use crate::ops::network::late_parent::note_late_parents;
 use crate::ops::orphans::find_unknown_links;
 use crate::ops::reconcile::audit::collect_parents;
 use crate::ops::reconcile::intents::{intent_kind, intent_name, roll_back_intent};
@@ -41,6 +42,7 @@ pub(crate) fn recover(cx: &Context, managers: &Managers) -> Result<(), Error> {
     reap_sandboxes(cx, managers);
     find_unknown_links(cx)?;
     reconcile_all(cx, managers);
+    note_late_parents(cx);
     watch_sandboxes(cx);
     Ok(())
 }

@@ -12,7 +12,9 @@ use crate::managers::routes::restore_namespace_routes;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::link::reconcile_handoff;
+use crate::ops::docker::restore::lost_interface;
 use crate::ops::endpoint::detach::detach;
+use crate::ops::endpoint::links::restore_link_name;
 use crate::ops::endpoint::sandbox::{configure_sandbox, ops_before_configuration};
 use crate::ops::network::parent::{parent_altname, track_parent_altname};
 use crate::ops::network::rollout::apply_pending_updates;
@@ -21,7 +23,7 @@ use crate::persist::handoff_stage;
 use crate::registry::Registry;
 use crate::registry::request::unsupported;
 use kernel::Netns;
-use model::{Endpoint, FindingCode, LinkName, Network, Problem, ProvisionedLink};
+use model::{Endpoint, EndpointId, FindingCode, LinkName, Network, Problem, ProvisionedLink};
 use plan::{LinkPlan, ObservedLink};
 use std::collections::BTreeMap;
 
@@ -148,7 +150,7 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
         return;
     }
     if handoff_stage(cx, &endpoint.id).is_some() {
-        return update_endpoint_health(cx, endpoint, reconcile_handoff(cx, managers, &endpoint.id));
+        return update_endpoint_health(cx, endpoint, repair_handoff(cx, managers, network, &endpoint.id));
     }
     if netns_of(&endpoint.attachment) == Netns::Host {
         // This container runtime endpoint has lost its handoff record. Recreating the interface would give the host the
@@ -161,7 +163,7 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
     }
     let reason = match endpoint_drift(cx, managers, network, endpoint, plan::restore) {
         Ok(None) => None,
-        Ok(Some(drift)) => repair_endpoint(cx, managers, network, endpoint, &drift),
+        Ok(Some(drift)) => repair_endpoint(cx, managers, network, endpoint, drift),
         Err(error) if error.is_namespace_gone() => {
             if let Err(error) = detach(cx, managers, &endpoint.id) {
                 tracing::error!(
@@ -178,6 +180,21 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
         repaired.and(configure_sandbox(cx, managers, network, endpoint)).err().map(repair_failed)
     });
     update_endpoint_health(cx, endpoint, reason);
+}
+
+/// Reconciles a Docker endpoint, and recreates its interface if it is missing. Returns any problem that remains.
+fn repair_handoff(cx: &Context, managers: &Managers, network: &Network, id: &EndpointId) -> Option<Problem> {
+    let problem = reconcile_handoff(cx, managers, id)?;
+    if problem.code != FindingCode::InterfaceMissing || parent_problem(cx, network).is_some() {
+        return Some(problem);
+    }
+    match lost_interface(cx, id) {
+        Ok(Some((endpoint, drift))) => {
+            repair_endpoint(cx, managers, network, &endpoint, drift).or_else(|| reconcile_handoff(cx, managers, id))
+        }
+        Ok(None) => Some(problem),
+        Err(error) => Some(repair_failed(error)),
+    }
 }
 
 /// Sets or clears an endpoint's problem, and emits an event if its health changed.
@@ -198,8 +215,9 @@ fn repair_endpoint(
     managers: &Managers,
     network: &Network,
     endpoint: &Endpoint,
-    drift: &Drift,
+    mut drift: Drift,
 ) -> Option<Problem> {
+    restore_link_name(cx, network, endpoint, &mut drift.ops);
     let recreated = drift.ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)));
     let apply = |ops: &[plan::Op]| {
         cx.kernel.apply(&netns_of(&endpoint.attachment), drift.plan.link.tag, ops).map_err(repair_failed)

@@ -8,6 +8,7 @@ use crate::managers::overlay::namespace::restore_lost_namespace;
 use crate::managers::probe::background::probe_after_outage;
 use crate::managers::set::Managers;
 use crate::ops::docker::link::{follow_docker_port, follow_handoff};
+use crate::ops::docker::restore::unrecorded_interfaces;
 use crate::ops::reconcile::audit::audit;
 use crate::ops::reconcile::recover::watch_sandboxes;
 use crate::ops::reconcile::repair::{reconcile_endpoint, reconcile_host, reconcile_network, track_parents};
@@ -23,6 +24,8 @@ use std::time::{Duration, Instant};
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between attempts to reserve published ports that another process is using.
 const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which the interfaces of new Docker containers are read, until Docker has configured them.
+const HANDOFF_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Reconciles the endpoint whose staged interface left the host namespace, usually because the runtime moved it.
 fn link_left_host(cx: &Context, managers: &Managers, name: &str) {
@@ -52,13 +55,25 @@ fn retry_ports(cx: &Context, managers: &Managers) -> bool {
     !waiting.is_empty()
 }
 
+/// Reconciles new Docker endpoints, which records their interfaces. Returns `false` if there are none.
+fn follow_new_handoffs(cx: &Context, managers: &Managers) -> bool {
+    let waiting = unrecorded_interfaces(cx);
+    for (network, endpoint, _) in
+        waiting.iter().filter(|(_, is_due)| *is_due).filter_map(|(id, _)| find_handoff(cx, id))
+    {
+        reconcile_endpoint(cx, managers, &network, &endpoint);
+    }
+    !waiting.is_empty()
+}
+
 /// Handles kernel events and runs the periodic audit, until shutdown.
 pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, audit_interval: Duration) {
     let (mut audit_at, mut round, mut disconnected) = (Instant::now() + audit_interval, 0, false);
     // Startup recovery may have found published ports in use.
     let mut ports_at = Some(Instant::now() + PORT_RETRY_INTERVAL);
+    let mut handoffs_at = Some(Instant::now() + HANDOFF_POLL_INTERVAL);
     loop {
-        let next = ports_at.map_or(audit_at, |at| audit_at.min(at));
+        let next = ports_at.into_iter().chain(handoffs_at).fold(audit_at, Instant::min);
         let left = next.saturating_duration_since(Instant::now());
         let event = match disconnected {
             false => events.recv_timeout(left),
@@ -71,7 +86,10 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
             return;
         }
         match event {
-            Ok(event) => handle_events(cx, managers, event, events),
+            Ok(event) => {
+                handle_events(cx, managers, event, events);
+                handoffs_at.get_or_insert_with(|| Instant::now() + HANDOFF_POLL_INTERVAL);
+            }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
                 tracing::error!("kernel event stream closed; falling back to periodic checks");
@@ -84,6 +102,9 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
         }
         if ports_at.is_none_or(|at| Instant::now() >= at) {
             ports_at = retry_ports(cx, managers).then(|| Instant::now() + PORT_RETRY_INTERVAL);
+        }
+        if handoffs_at.is_some_and(|at| Instant::now() >= at) {
+            handoffs_at = follow_new_handoffs(cx, managers).then(|| Instant::now() + HANDOFF_POLL_INTERVAL);
         }
     }
 }
@@ -147,7 +168,8 @@ fn link_changed(cx: &Context, managers: &Managers, link: &plan::LinkInfo) {
     track_parents(cx);
     let affected: Vec<Network> = {
         let registry = cx.registry.lock();
-        let is_degraded = |n: &&Network| registry.networks.problem(&n.id).is_some();
+        let is_degraded =
+            |n: &&Network| registry.networks.problem(&n.id).is_some() || registry.late_parents.contains_key(&n.id);
         registry
             .ready_networks()
             .filter(|n| {

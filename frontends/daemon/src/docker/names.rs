@@ -10,6 +10,8 @@ use crate::docker::starting::StartingContainers;
 use engine::{BoundNetwork, Caller, Engine, FailedStarts};
 use model::Runtime::Docker;
 use model::{Container, ErrorCode, Name};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -38,6 +40,8 @@ pub(crate) struct DockerNames {
     pub(super) watcher: mpsc::Sender<Message>,
     pub(super) failed_starts: FailedStarts,
     starting: StartingContainers,
+    /// The IDs of the containers that Docker removes when they stop.
+    auto_removed: Mutex<BTreeSet<String>>,
 }
 
 impl DockerNames {
@@ -45,7 +49,8 @@ impl DockerNames {
     pub(super) fn new(engine: Arc<Engine>, socket: PathBuf) -> (Self, mpsc::Receiver<Message>) {
         let (watcher, messages) = mpsc::channel();
         let (client, failed_starts) = (Client::new(socket), FailedStarts::new(engine.run_dir(), Docker));
-        (Self { engine, client, watcher, failed_starts, starting: StartingContainers::default() }, messages)
+        let (starting, auto_removed) = Default::default();
+        (Self { engine, client, watcher, failed_starts, starting, auto_removed }, messages)
     }
 
     /// Returns Docker's name of `network`, or `None` if it is unusable or Docker does not have the network.
@@ -67,6 +72,9 @@ impl DockerNames {
             }
             found => found?,
         };
+        if found.host_config.auto_remove {
+            self.auto_removed.lock().insert(found.id.clone());
+        }
         // Docker's default hostname is the short ID, which it also adds as an alias.
         let is_short_id = |name: &String| found.id.get(..12) == Some(name);
         let container = Container {
@@ -93,6 +101,12 @@ impl DockerNames {
                 .map_err(io::Error::other)?;
         }
         Ok(())
+    }
+
+    /// Reports that Docker has removed the container `id`.
+    pub(super) fn container_removed(&self, id: &str) {
+        let is_automatic = self.auto_removed.lock().remove(id);
+        self.engine.container_removed(id, is_automatic);
     }
 
     fn identify(&self, networks: &[BoundNetwork], decides_address: bool) -> io::Result<Vec<Container>> {

@@ -37,7 +37,7 @@ pub(super) struct ContainerDetails {
     #[serde(deserialize_with = "or_empty")]
     pub(super) config: ContainerConfig,
     #[serde(deserialize_with = "or_empty")]
-    host_config: HostConfig,
+    pub(super) host_config: HostConfig,
     #[serde(deserialize_with = "or_empty")]
     state: ContainerState,
     #[serde(deserialize_with = "or_empty")]
@@ -89,7 +89,8 @@ struct Health {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct HostConfig {
+pub(super) struct HostConfig {
+    pub(super) auto_remove: bool,
     #[serde(deserialize_with = "or_empty")]
     restart_policy: RestartPolicy,
 }

@@ -173,7 +173,7 @@ impl Work {
             ("container", "start") => self.names.failed_starts.remove(&event.actor.id),
             ("container", "destroy") => {
                 self.names.failed_starts.remove(&event.actor.id);
-                self.names.engine.container_removed(&event.actor.id);
+                self.names.container_removed(&event.actor.id);
             }
             ("network", "connect") if is_own_driver => {
                 self.containers.extend(event.actor.attributes.remove("container"))

@@ -11,6 +11,7 @@ mod names;
 mod options;
 mod overlay;
 mod overlay_policy;
+mod parent;
 mod routing;
 mod scene;
 mod traffic;
@@ -89,6 +90,7 @@ const FEATURES: &[Feature] = &[
         .except(&[(Docker, PODMAN_ONLY), (Run, PODMAN_ONLY)]),
     feature("Internal network", routing::internal),
     feature("Connect and disconnect while running", routing::second_network),
+    feature("Interfaces return with a recreated parent", parent::recreated),
     feature("Host access", routing::host_access).options(&["host_access"]),
     feature("Host access on an overlay", overlay::host_access),
     feature("Overlay with egress", overlay::egress).options(&["peers"]),

@@ -1,0 +1,82 @@
+//! Starts a returning client with its previous address when no server responds (RFC 2131 sections 3.2 and 3.7).
+//!
+//! Runtimes start a container only once at boot, which may be long before the router is up.
+
+use crate::context::Context;
+use crate::managers::dhcp::DhcpManager;
+use crate::managers::dhcp::last_lease::{LastLease, is_superseded};
+use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
+use crate::managers::probe::addresses::ensure_addresses_unused;
+use crate::system::now;
+use model::{FindingCode, Lease, Network, Problem};
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// Timeout for an exchange that may fail without harm. Servers can spend three seconds checking an address.
+pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for one request to a server that has already been waited for.
+pub(super) const MIN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Returns whether the server still reserves the address. A clock that is behind the lease's start cannot tell.
+fn is_valid(last: &LastLease) -> bool {
+    !last.is_released && last.lease.expires_at().is_none_or(|end| (last.lease.since..end).contains(&now()))
+}
+
+/// Returns how long a server must have been silent before `last` is resumed.
+///
+/// Only a probe shows that the address of an invalid lease is free, so the switch port gets time to start forwarding.
+pub(super) fn patience(last: &LastLease, timeout: Duration) -> Duration {
+    if is_valid(last) { timeout.min(SHORT_TIMEOUT) } else { timeout }
+}
+
+/// Resumes a client's previous lease, unless its address is in use or the network's settings exclude it. The renewal
+/// thread confirms it as soon as a server responds.
+pub(super) fn resume_lease(
+    manager: &DhcpManager,
+    cx: &Context,
+    network: &Network,
+    last: LastLease,
+) -> Option<HeldLease> {
+    let (is_valid, mut lease) = (is_valid(&last), last.lease);
+    let policy = lease_policy(&network.settings, &network.subnets);
+    let is_allowed = policy.allow_other_subnets || network.subnet_of(lease.address.addr().into()).is_some();
+    if !is_allowed || !policy.allows_server(lease.server) || is_superseded(cx, &network.id, &lease).ok()? {
+        return None;
+    }
+    // A learned subnet is removed while its containers are stopped.
+    let network = ensure_lease_subnet(cx, network, &lease).ok()?;
+    if find_conflict(manager, cx, &network, &lease).is_some() {
+        return None;
+    }
+    lease.routes.retain(|route| !policy.ignore_routes || route.destination.prefix_len() == 0);
+    lease.renew_after = 0;
+    if last.is_released {
+        let age = u32::try_from(now().0.saturating_sub(lease.since.0) / 1000).unwrap_or(u32::MAX);
+        lease.seconds = lease.seconds.min(age).max(1);
+    }
+    let reason = format!("no DHCP server responded, so the container uses its previous address {}", lease.address);
+    tracing::warn!(network = %network.name, "{reason}");
+    let problem = (!is_valid).then(|| Problem::new(FindingCode::DhcpLeaseExpired, reason));
+    Some(HeldLease { problem, next: Some(now()), ..HeldLease::new(lease) })
+}
+
+/// Describes the endpoint or device that already uses the address of `lease`, if there is one.
+pub(super) fn find_conflict(manager: &DhcpManager, cx: &Context, network: &Network, lease: &Lease) -> Option<String> {
+    let address = IpAddr::from(lease.address.addr());
+    // Another host may retain the address for a stopped container whose lease has ended.
+    let is_claimed = cx.registry.lock().addresses.has_claim(network, address);
+    if is_claimed && let Err(error) = cx.records.prepare_allocation(network, &[address]) {
+        return Some(error.to_string());
+    }
+    let is_assigned = {
+        let registry = cx.registry.lock();
+        // The store may still hold the claim of a local endpoint that was already detached.
+        let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
+        registry.addresses.has_claim(network, address) && !was_released()
+    };
+    match is_assigned {
+        true => Some(format!("address {address} is assigned to another endpoint")),
+        false => ensure_addresses_unused(&manager.probe, cx, network, &[address]).err().map(|error| error.to_string()),
+    }
+}

@@ -1,0 +1,116 @@
+//! Recreates the macvlan or ipvlan interface of a running Docker container, which is deleted along with its parent.
+//!
+//! Docker finds the interface by name when the container leaves the network, and does not tell the plugin which name it
+//! chose or which network it made the default gateway. Both are therefore observed, and saved in the handoff record.
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::drift::Drift;
+use crate::host::links::{staged_link, staged_link_name};
+use crate::netns::netns_of;
+use crate::persist::{find_handoff, set_handoff};
+use crate::system::now;
+use ipnet::IpNet;
+use model::{Endpoint, EndpointId, Handoff, HandoffInterface, Network, Stage};
+use plan::{LinkNameSpec, ObservedLink, Route, Sysctl, SysctlFamily};
+use std::ops::Range;
+
+/// The time after a change of stage, in milliseconds, at which Docker has probably just finished its configuration.
+const SETTLING_MS: Range<u64> = 250..30_000;
+
+/// Returns the routes that Docker is asked to add for an endpoint, if it is the only one in its sandbox.
+pub(super) fn runtime_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
+    // A dummy parent has no external connectivity, so it must not take the container's only default route.
+    let mut network = network.clone();
+    network.settings.internal |= network.has_own_dummy();
+    let mut routes = plan::endpoint(&network, endpoint).routes;
+    routes.iter_mut().for_each(|route| add_next_hop(route, &network, endpoint));
+    routes
+}
+
+/// Saves what Docker has made of `link`, if that has changed.
+pub(super) fn record_interface(cx: &Context, handoff: &Handoff, link: &ObservedLink) -> Result<(), Error> {
+    let is_final = link.info.up && link.info.name != staged_link_name(&handoff.endpoint);
+    let Some(name) = link.info.name.parse().ok().filter(|_| is_final) else { return Ok(()) };
+    let destinations = link.routes.iter().map(|route| route.destination);
+    let mut default_routes: Vec<IpNet> = destinations.filter(|to| to.prefix_len() == 0).collect();
+    default_routes.dedup();
+    let interface = Some(HandoffInterface { name, default_routes });
+    if interface == handoff.interface { Ok(()) } else { set_handoff(cx, Handoff { interface, ..handoff.clone() }) }
+}
+
+/// Returns the new endpoints whose interface has yet to be recorded, and for each whether it is time to look.
+pub(crate) fn unrecorded_interfaces(cx: &Context) -> Vec<(EndpointId, bool)> {
+    let (registry, now) = (cx.registry.lock(), now());
+    let has_parent = |id: &EndpointId| {
+        let network = registry.endpoints.get(id).and_then(|endpoint| registry.networks.get(&endpoint.network));
+        network.is_some_and(|network| !network.settings.driver.is_overlay())
+    };
+    let age = |handoff: &Handoff| now.0.abs_diff(handoff.since.0);
+    let all = registry.runtimes.handoffs().values().filter(|it| it.interface.is_none() && age(it) < SETTLING_MS.end);
+    let joined = all.filter(|it| matches!(it.stage, Stage::Staged | Stage::Live) && has_parent(&it.endpoint));
+    joined.map(|it| (it.endpoint.clone(), SETTLING_MS.contains(&age(it)))).collect()
+}
+
+/// Returns the operations that give a live endpoint its missing interface back, or `None` if it must not get one.
+pub(crate) fn lost_interface(cx: &Context, id: &EndpointId) -> Result<Option<(Endpoint, Drift)>, Error> {
+    let Some((network, endpoint, handoff)) = find_handoff(cx, id) else { return Ok(None) };
+    let failed = || Error::kernel("inspect endpoint", endpoint.display_name());
+    // An interface on the host was disconnected by Docker while the daemon was down.
+    if network.settings.driver.is_overlay() || staged_link(cx, id).map_err(failed())?.is_some() {
+        return Ok(None);
+    }
+    let mut plan = plan::endpoint(&network, &endpoint);
+    let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), None).map_err(failed())?;
+    let (own, others): (Vec<_>, Vec<_>) = observed.into_iter().partition(|link| link.info.has_tag(plan.link.tag));
+    // Docker's routes have no metric, so only one interface can have each destination.
+    let mut taken = default_routes_of_siblings(cx, &handoff);
+    taken.extend(others.iter().flat_map(|link| &link.routes).map(|route| route.destination));
+    plan.routes = runtime_routes(&network, &endpoint);
+    plan.routes.retain(|route| !taken.contains(&route.destination));
+    if !network.options.contains_key("accept_ra") {
+        // Docker leaves the other settings at the container's defaults.
+        plan.sysctls.retain(|sysctl| sysctl.key == "disable_ipv6");
+    }
+    plan.sysctls.extend(handoff.sysctls.split(',').filter_map(parse_sysctl));
+    if let Some(interface) = handoff.interface {
+        plan.link.title = LinkNameSpec::Exact(interface.name);
+    }
+    let ops = plan::restore(&plan, own.first());
+    Ok(Some((endpoint, Drift { plan, ops })))
+}
+
+fn parse_sysctl(setting: &str) -> Option<Sysctl> {
+    let (name, value) = setting.split_once('=')?;
+    let (family, key) = match name.split('.').collect::<Vec<_>>()[..] {
+        ["net", "ipv4", "conf", _, key] => (SysctlFamily::Ipv4, key),
+        ["net", "ipv6", "conf", _, key] => (SysctlFamily::Ipv6, key),
+        _ => return None,
+    };
+    (!key.contains('/')).then(|| Sysctl { family, key: key.into(), value: value.into() })
+}
+
+/// Returns the default routes that belong to other endpoints in the sandbox, whose interfaces may be missing too.
+fn default_routes_of_siblings(cx: &Context, own: &Handoff) -> Vec<IpNet> {
+    let registry = cx.registry.lock();
+    let is_sibling = |it: &&Handoff| it.stage == Stage::Live && it.attachment == own.attachment;
+    let siblings = registry.runtimes.handoffs().values().filter(is_sibling).filter_map(|it| it.interface.as_ref());
+    let is_own = |to: &IpNet| own.interface.as_ref().is_some_and(|it| it.default_routes.contains(to));
+    siblings.flat_map(|it| &it.default_routes).filter(|to| !is_own(to)).copied().collect()
+}
+
+/// Adds a next hop to a default route that has none.
+///
+/// A routed link does not use ARP and needs no next hop. However, Docker adds a default route without a next hop even
+/// if the container already has one, which the kernel rejects. Among routes with a next hop, Docker picks only one. Any
+/// address in the subnet works, except the endpoint's own.
+fn add_next_hop(route: &mut Route, network: &Network, endpoint: &Endpoint) {
+    if route.destination.prefix_len() > 0 || route.via.is_some() {
+        return;
+    }
+    let family = |a: &IpNet| a.addr().is_ipv6() == route.destination.addr().is_ipv6();
+    let Some(own) = endpoint.ep_iface.addresses().find(family) else { return };
+    let gateway = network.subnet_of(own.addr()).and_then(|s| s.gateway).filter(|g| own.contains(g));
+    let others = || own.hosts().find(|a| *a != own.addr() && *a != own.network());
+    route.via = gateway.or_else(others);
+}

@@ -1,0 +1,50 @@
+//! Lets the first containers wait for a parent interface that appears shortly after boot, such as a USB adapter or a
+//! bond. Runtimes try to start a container only once.
+
+use crate::context::Context;
+use crate::ops::network::parent::track_parent_altname;
+use model::Network;
+use std::time::{Duration, Instant};
+
+/// How long after the daemon's start a parent is expected. Docker serves no commands at boot while a container waits.
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Records the networks whose parent is missing or down at startup.
+pub(crate) fn note_late_parents(cx: &Context) {
+    let networks: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
+    let deadline = Instant::now() + GRACE_PERIOD;
+    let late = networks.into_iter().filter(|network| !is_usable(cx, network)).map(|network| (network.id, deadline));
+    let late = late.collect();
+    cx.registry.lock().late_parents = late;
+}
+
+/// Returns `network` with the current name of its parent, after waiting for a parent that is late.
+pub(crate) fn await_parent(cx: &Context, network: Network) -> Network {
+    let mut network = track_parent_altname(cx, network);
+    let deadline = cx.registry.lock().late_parents.get(&network.id).copied();
+    let must_wait = |network: &Network| {
+        deadline.is_some_and(|at| Instant::now() < at) && !cx.threads.is_stopping() && !is_usable(cx, network)
+    };
+    if must_wait(&network) {
+        tracing::info!(network = %network.name, "waiting for the parent interface");
+    }
+    while must_wait(&network) {
+        std::thread::sleep(POLL_INTERVAL);
+        network = track_parent_altname(cx, network);
+    }
+    network
+}
+
+/// Returns whether the network's parent is up, or is one that the first attach creates.
+fn is_usable(cx: &Context, network: &Network) -> bool {
+    let Some(parent) = network.parent.as_ref().filter(|_| !network.has_own_dummy()) else { return true };
+    let Ok(link) = cx.kernel.host_link(parent) else { return true };
+    if let Some(link) = link {
+        return link.up;
+    }
+    let lower = network.options.get("link").map_or(parent.as_str(), String::as_str).split('.').next();
+    let lower = lower.and_then(|name| cx.kernel.host_link(&name.parse().ok()?).ok()?);
+    let is_recorded = cx.registry.lock().parents().contains_key(parent);
+    cx.records.provisions_on_first_use() && !is_recorded && lower.is_some_and(|lower| lower.up)
+}
