@@ -57,6 +57,9 @@ pub struct EngineConfig {
     /// Time that a container runtime has to use a reserved address or to join a new endpoint. Docker normally takes
     /// milliseconds.
     pub runtime_grace_period: Duration,
+    /// How long a running cluster host keeps the addresses of a stopped container. Not every runtime reports that a
+    /// container was removed, and a host that fails must not keep the addresses of all its former ones.
+    pub address_retention: Duration,
     /// How long after startup an attach waits for the first response from the shared store. After a reboot the store
     /// may come up last, and container runtimes do not retry a failed start. This also limits how long an attach waits
     /// for a leader election.
@@ -94,6 +97,7 @@ impl EngineConfig {
             lease_ttl: Duration::from_secs(15),
             peer_idle_timeout: Duration::from_secs(300),
             runtime_grace_period: Duration::from_secs(60),
+            address_retention: Duration::from_secs(3600),
             store_startup_timeout: Duration::from_secs(20),
             store_recovery_timeout: Duration::from_secs(45),
             audit_interval: Duration::from_secs(60),

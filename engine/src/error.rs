@@ -112,9 +112,9 @@ pub enum Error {
         /// Why the store cannot be used.
         reason: Outage,
     },
-    /// The shared store is unusable, and this host has no released address to reuse.
+    /// The shared store is unusable, and this host has no reserved address to reuse.
     #[error(
-        "network {network}: the store is {} and this host has no released IP address to reuse: {reason}; hint: {}",
+        "network {network}: the store is {} and this host has no reserved IP address to reuse: {reason}; hint: {}",
         .reason.state(), .reason.hint()
     )]
     NoOfflineAddress {

@@ -48,6 +48,7 @@ pub(crate) struct ThisHost {
     pub(crate) lease_ttl: Duration,
     pub(crate) peer_idle_timeout: Duration,
     pub(crate) runtime_grace_period: Duration,
+    pub(crate) address_retention: Duration,
     pub(crate) store_startup_timeout: Duration,
     pub(crate) store_recovery_timeout: Duration,
 }
@@ -76,6 +77,7 @@ impl ThisHost {
             lease_ttl: config.lease_ttl,
             peer_idle_timeout: config.peer_idle_timeout,
             runtime_grace_period: config.runtime_grace_period,
+            address_retention: config.address_retention,
             store_startup_timeout: config.store_startup_timeout,
             store_recovery_timeout: config.store_recovery_timeout,
         }

@@ -1,6 +1,6 @@
 //! Checks the relative links and anchors in all Markdown files. External URLs are not fetched.
 
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,17 +11,17 @@ fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap()
 }
 
-fn markdown_files(directory: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
+fn files(directory: &Path, kind: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() && !["target", ".git", "node_modules"].iter().any(|name| path.ends_with(name)) {
-            files.extend(markdown_files(&path));
-        } else if path.extension().is_some_and(|extension| extension == "md") {
-            files.push(path);
+            found.extend(files(&path, kind));
+        } else if path.extension().is_some_and(|extension| extension == kind) {
+            found.push(path);
         }
     }
-    files
+    found
 }
 
 fn links(file: &Path) -> Vec<String> {
@@ -65,7 +65,7 @@ fn broken_links(file: &Path, root: &Path) -> Vec<String> {
 fn all_links_resolve() {
     let (repository, guide) = (repository(), repository().join("docs"));
     let mut broken = Vec::new();
-    for file in markdown_files(&repository) {
+    for file in files(&repository, "md") {
         // mdBook publishes only docs/, so the guide must not link outside it.
         let root = if file.starts_with(&guide) { &guide } else { &repository };
         broken.extend(broken_links(&file, root).iter().map(|link| format!("{}: {link}", file.display())));
@@ -78,7 +78,7 @@ fn summary_lists_every_page() {
     let guide = repository().join("docs");
     let summary = guide.join("SUMMARY.md");
     let listed: Vec<PathBuf> = links(&summary).iter().map(|link| guide.join(link)).collect();
-    let mut missing = markdown_files(&guide);
+    let mut missing = files(&guide, "md");
     missing.retain(|page| *page != summary && !listed.contains(page));
     assert!(missing.is_empty(), "not in SUMMARY.md: {missing:?}");
 }
@@ -90,4 +90,16 @@ fn checker_detects_missing_files_and_anchors() {
     let page = root.join("page.md");
     fs::write(&page, "# The `run` command\n[a](#the-run-command) [b](page.md#nope) ![c](gone.svg) [d](..)").unwrap();
     assert_eq!(broken_links(&page, &root), ["page.md#nope", "gone.svg", ".."]);
+}
+
+#[test]
+fn each_statement_about_outages_names_existing_tests() {
+    let page = fs::read_to_string(repository().join("docs/operations/outages.md")).unwrap();
+    let sources: String = files(&repository(), "rs").iter().map(|file| fs::read_to_string(file).unwrap()).collect();
+    for item in page.split("\n- ").skip(1) {
+        let names = item.split_once("<!-- tests:").and_then(|(_, rest)| rest.split_once("-->"));
+        for name in names.expect(item).0.split_whitespace() {
+            assert!(sources.contains(&format!("#[test]\nfn {name}(")), "there is no test {name}");
+        }
+    }
 }

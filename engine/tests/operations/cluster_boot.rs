@@ -191,6 +191,19 @@ fn removing_the_container_or_the_network_releases_its_addresses() {
 }
 
 #[test]
+fn reservation_ends_after_the_retention_period() {
+    let cluster = Cluster::new(1);
+    cluster.overlay("n", DUAL_STACK, &[]);
+    let host = &cluster.hosts[0];
+    let before = start_and_stop(host, "web", None);
+    assert_eq!(claims(&cluster), 2);
+    *host.address_retention.lock().unwrap() = Some(std::time::Duration::ZERO);
+    host.restart();
+    until!(claims(&cluster) == 0 && host.local.list("retained/").unwrap().0.is_empty());
+    assert_eq!(start(host, "web", None).unwrap(), before);
+}
+
+#[test]
 fn failover_network_retains_nothing() {
     let cluster = Cluster::new(1);
     cluster.overlay("n", DUAL_STACK, &[("failover", "true")]);

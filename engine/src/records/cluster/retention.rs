@@ -19,12 +19,7 @@ use crate::system::now;
 use crate::{Error, schema};
 use model::{Endpoint, EndpointId, Network};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 use store::Txn;
-
-/// How long a running daemon retains addresses. Only Docker and `trunkline rm` report that a container was removed, and
-/// a host that fails must not take the addresses of all its former containers with it.
-const RETENTION: Duration = Duration::from_secs(3600);
 
 impl ClusterRecords {
     /// Loads the stopped containers into the registry at startup.
@@ -97,7 +92,10 @@ impl ClusterRecords {
             let registry = self.registry.lock();
             let network = |container: &StoppedContainer| registry.networks.get(&container.endpoint.network);
             let unusable = registry.retained.values().filter(|c| network(c).is_none_or(|n| n.settings.failover));
-            unusable.chain(registry.retained.older_than(RETENTION)).map(|c| c.endpoint.id.clone()).collect()
+            unusable
+                .chain(registry.retained.older_than(self.this_host.address_retention))
+                .map(|c| c.endpoint.id.clone())
+                .collect()
         };
         self.release_stopped(&|endpoint| expired.contains(&endpoint.id));
     }
