@@ -1,5 +1,6 @@
 //! Describes why the shared store cannot be used.
 
+use crate::system::now;
 use model::view::{Finding, StoreState};
 use model::{ErrorCode, FindingCode, Timestamp};
 use std::fmt;
@@ -78,10 +79,19 @@ impl Outage {
         }
     }
 
+    /// Returns whether either side found a certificate to be expired or not valid yet, as rustls words it.
+    fn suggests_wrong_clock(&self) -> bool {
+        ["CertificateExpired", "certificate expired", "not valid yet"].iter().any(|words| self.reason.contains(words))
+    }
+
     /// Builds the finding for the store called `store`. `consequence` follows the state, and may be empty.
     pub(crate) fn finding(&self, store: &str, consequence: &str) -> Finding {
         let problem = format!("store is {}{consequence}: {self}", self.state());
         let code = match self.cause {
+            Cause::Unreachable if self.suggests_wrong_clock() => {
+                let hint = format!("check the clocks of this host ({}) and of the store's hosts", now());
+                return Finding::new(FindingCode::StoreUnreachable, "store", store, format!("{problem}; hint: {hint}"));
+            }
             // The reason has its own hint if there is a specific one.
             Cause::Unreachable => return Finding::new(FindingCode::StoreUnreachable, "store", store, problem),
             Cause::Full => FindingCode::StoreFull,

@@ -48,7 +48,7 @@ fn has_parent_problem(network: &Network, found: &[Finding]) -> bool {
     found.iter().any(|finding| PARENT_PROBLEMS.contains(&finding.code) && concerns(finding, network))
 }
 
-/// Removes the findings about the gateway and the DHCP server if the containers of `network` cannot reach the LAN.
+/// Removes the findings that follow from `network` being cut off from the LAN, such as those about its gateway.
 fn remove_lan_symptoms(cx: &Context, network: &Network, found: &mut Vec<Finding>) {
     let Some(parent) = &network.parent else { return };
     let is_port_filter =
@@ -64,6 +64,8 @@ fn remove_lan_symptoms(cx: &Context, network: &Network, found: &mut Vec<Finding>
         Code::GatewayUnreachable | Code::DhcpServerUnreachable | Code::MacAddressFiltered => {
             !concerns(finding, network)
         }
+        // The network's host interfaces were deleted with the parent, and cannot be repaired without it.
+        Code::HostInterfaceDrift => !(is_disconnected && finding.name.ends_with(&format!(" network {}", network.name))),
         Code::DhcpLeaseExpired => !endpoints.contains(&finding.name),
         _ => true,
     });

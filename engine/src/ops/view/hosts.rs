@@ -22,11 +22,16 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
     // Expect a heartbeat only after both hosts have been registered for the grace period.
     let is_past_grace = |h: &HostState| now().0.saturating_sub(h.host.registered.0) > GRACE_PERIOD.as_millis() as u64;
     let too_early = !cx.gossip.is_attached() || hosts.iter().any(|h| h.host.id == cx.this_host.id && !is_past_grace(h));
+    let is_outage = cx.records.outage().is_some();
     let mut name_counts: BTreeMap<&str, usize> = BTreeMap::new();
     hosts.iter().for_each(|h| *name_counts.entry(&h.host.name).or_default() += 1);
     let problem = |h: &HostState| {
         let is_ambiguous = name_counts.get(h.host.name.as_str()) > Some(&1);
         let name = if is_ambiguous { h.host.id.short() } else { h.host.name.as_str() };
+        // Without the store, no host can register, so a missing registration says nothing about a daemon that gossips.
+        if h.host.id == cx.this_host.id || is_outage && is_alive_in_gossip(cx, &h.host.name) {
+            return None;
+        }
         match h.missing_since {
             Some(_) if h.failed => {
                 return Some(Problem::new(
@@ -49,13 +54,13 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
             _ => {}
         }
         let port = h.host.gossip?.port();
-        let is_silent = h.missing_since.is_none() && h.host.id != cx.this_host.id;
+        let is_silent = h.missing_since.is_none();
         (is_silent && !too_early && is_past_grace(h) && !is_alive_in_gossip(cx, &h.host.name)).then(|| {
             Problem::new(
                 FindingCode::HostHeartbeatMissing,
                 format!(
-                    "no heartbeat from {name}; hint: check that TCP and UDP port {port} are open, then run \
-                     `trunkline check --peers`"
+                    "no heartbeat from {name}; hint: check that it is running and that TCP and UDP port {port} are \
+                     open, then run `trunkline check --peers`"
                 ),
             )
         })
