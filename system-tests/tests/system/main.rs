@@ -39,6 +39,7 @@ mod hosts;
 mod idle_cost;
 mod kernel_reboot;
 mod lab_fixtures;
+mod lifecycle;
 mod listings;
 mod matrix;
 mod multicast;

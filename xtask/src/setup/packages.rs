@@ -41,6 +41,7 @@ pub(crate) const TESTS: List = &[
     ("chromium", "chromium"),
     ("debootstrap", "debootstrap"),
     ("dig", "bind9-dnsutils"),
+    ("faketime", "faketime"),
     ("iperf3", "iperf3"),
     ("iptables-nft", "iptables"),
     ("kea-dhcp4", "kea-dhcp4-server"),

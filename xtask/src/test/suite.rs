@@ -16,6 +16,7 @@ const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
 const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^multicast::slow_/))";
+const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::random_/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
 /// Tests that take several minutes each under emulation. Similar tests run on the host with other drivers.
@@ -106,7 +107,9 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_pl
         let suite = Suite::new(&format!("chaos seed {seed}"), Kind::Host("extended"), CHAOS);
         suite.with_env("TRUNKLINE_CHAOS_SEED", seed).with_env("TRUNKLINE_CHAOS_SECONDS", 240)
     };
-    queues.push([2, 3, 4].map(chaos).into());
+    let lifecycle = Suite::new("lifecycle", Kind::Host("extended"), LIFECYCLE);
+    let lifecycle = lifecycle.with_env("TRUNKLINE_LIFECYCLE_SEEDS", "1-20").with_env("TRUNKLINE_LIFECYCLE_STEPS", 8);
+    queues.push([2, 3, 4].map(chaos).into_iter().chain([lifecycle.with_env("TRUNKLINE_LIFECYCLE_JOBS", 2)]).collect());
     let policies = Suite::new("random policies", Kind::Host("extended"), RANDOM_POLICIES);
     queues.push(vec![policies.with_env("TRUNKLINE_POLICY_SEED", 2).with_env("TRUNKLINE_POLICY_ROUNDS", 200)]);
     queues.push(vec![Suite::new("multicast membership", Kind::Host("extended"), MEMBERSHIP_INTERVAL)]);
