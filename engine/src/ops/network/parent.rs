@@ -19,12 +19,8 @@ pub(crate) fn ensure_parent(cx: &Context, network: &Network) -> Result<(), Error
     if cx.registry.lock().parents().contains_key(parent) || cx.kernel.host_link(parent).map_err(failed())?.is_some() {
         return Ok(());
     }
-    let spec = NetworkSpec {
-        name: network.name.to_string(),
-        driver: network.settings.driver.kind().to_string(),
-        options: network.options.clone(),
-        ..NetworkSpec::default()
-    };
+    // Some options are valid only together with the subnets.
+    let spec = NetworkSpec { default_parent: false, ..model::update::spec_of(network) };
     let requested = spec.resolve()?.parent;
     let _guard = cx.locks.take(parent_locks(cx, &requested));
     if cx.registry.lock().parents().contains_key(parent) {

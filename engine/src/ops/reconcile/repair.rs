@@ -107,8 +107,14 @@ fn carrier_problem(cx: &Context, network: &Network) -> Option<Problem> {
 /// Reports a missing or down parent interface, which prevents endpoints from attaching.
 pub(super) fn parent_problem(cx: &Context, network: &Network) -> Option<Problem> {
     let parent = network.parent.as_ref()?;
-    // In a cluster, the parent only needs to exist on hosts that have endpoints on the network.
-    if cx.records.provisions_on_first_use() && cx.registry.lock().endpoints.count_on(&network.id) == 0 {
+    // In a cluster, the parent only needs to exist on hosts that have containers on the network. Stopped ones count,
+    // because the missing parent may be why they have not started.
+    let is_unused = || {
+        let registry = cx.registry.lock();
+        let has_stopped = || registry.retained.values().any(|stopped| stopped.endpoint.network == network.id);
+        registry.endpoints.count_on(&network.id) == 0 && !has_stopped()
+    };
+    if cx.records.provisions_on_first_use() && is_unused() {
         return None;
     }
     match cx.kernel.host_link(parent) {

@@ -53,14 +53,16 @@ pub(super) struct Site<'h> {
     faults: Vec<Fault>,
     /// The containers that had to start without their parent or without disk space. Their runtime may have given up.
     obstructed: BTreeSet<String>,
+    /// The hosts that have started containers since all hosts could last reach the store.
+    unannounced: BTreeSet<usize>,
     baseline: Baseline,
 }
 
 impl<'h> Site<'h> {
     pub(super) fn new(lans: &'h Lans, plan: &'h Plan) -> Self {
         let (nodes, containers) = (lans.hosts.iter().map(|host| Node::new(host, plan)).collect(), Container::all(plan));
-        let (faults, obstructed, baseline) = Default::default();
-        Self { lans, plan, nodes, containers, faults, obstructed, baseline }
+        let (faults, obstructed, unannounced, baseline) = Default::default();
+        Self { lans, plan, nodes, containers, faults, obstructed, unannounced, baseline }
     }
 
     /// Installs the machines, forms the cluster and starts the containers.
@@ -136,6 +138,7 @@ impl<'h> Site<'h> {
 
     /// Records which of a host's containers that are starting now have a reason to fail.
     fn note_start(&mut self, host: usize, is_starting: fn(&Container) -> bool) {
+        self.unannounced.insert(host);
         for container in self.containers.iter().filter(|container| container.host == host && is_starting(container)) {
             let lacks_parent = container.network == Network::Static && self.faults.contains(&Fault::Parent(host));
             if lacks_parent || self.faults.contains(&Fault::Disk(host)) {
@@ -189,6 +192,7 @@ impl<'h> Site<'h> {
         let before = self.obstructed.len();
         for container in self.containers.iter().filter(|container| is_clear(container.host)) {
             if self.obstructed.remove(&container.name) {
+                self.unannounced.insert(container.host);
                 self.nodes[container.host].run(&container.start_command())?;
             }
         }
@@ -196,9 +200,12 @@ impl<'h> Site<'h> {
     }
 
     fn verify(&mut self) -> Result<(), String> {
-        let Self { plan, lans, nodes, containers, faults, obstructed, baseline } = self;
-        let expected = Expected { plan, lans, nodes, containers, faults, obstructed };
-        verify::wait(&expected, baseline)
+        let Self { plan, lans, nodes, containers, faults, obstructed, unannounced, baseline } = self;
+        let expected = Expected { plan, lans, nodes, containers, faults, obstructed, unannounced };
+        if !verify::wait(&expected, baseline)? {
+            unannounced.clear();
+        }
+        Ok(())
     }
 
     pub(super) fn diagnostics(&self) -> String {

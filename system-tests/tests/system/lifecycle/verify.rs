@@ -45,6 +45,7 @@ pub(super) struct Expected<'a> {
     pub(super) containers: &'a [Container],
     pub(super) faults: &'a [Fault],
     pub(super) obstructed: &'a BTreeSet<String>,
+    pub(super) unannounced: &'a BTreeSet<usize>,
 }
 
 /// A running container that has an address on its network.
@@ -54,8 +55,9 @@ struct Attached<'a> {
     address: String,
 }
 
-/// Waits until everything is as expected. A wrong address, a new host ID or a crash fails at once.
-pub(super) fn wait(expected: &Expected<'_>, baseline: &mut Baseline) -> Result<(), String> {
+/// Waits until everything is as expected, and returns whether `check` reports a store outage on any host. A wrong
+/// address, a new host ID or a crash fails at once.
+pub(super) fn wait(expected: &Expected<'_>, baseline: &mut Baseline) -> Result<bool, String> {
     let (started, mut next_report) = (Instant::now(), REPORT_INTERVAL);
     loop {
         let attached = expected.attached()?;
@@ -65,10 +67,11 @@ pub(super) fn wait(expected: &Expected<'_>, baseline: &mut Baseline) -> Result<(
             expected.check_daemons(baseline)?;
         }
         // The traffic comes last, because it takes the most processes.
-        let outcome = running
-            .and_then(|()| expected.check_findings(&attached))
-            .and_then(|()| expected.check_leaks(&attached, baseline))
-            .and_then(|()| expected.check_traffic(&attached));
+        let outcome = running.and_then(|()| {
+            let is_outage = expected.check_findings(&attached)?;
+            expected.check_leaks(&attached, baseline)?;
+            expected.check_traffic(&attached, is_outage).map(|()| is_outage)
+        });
         match outcome {
             Err(reason) if started.elapsed() < TIMEOUT => {
                 if started.elapsed() > next_report {
@@ -157,10 +160,10 @@ impl<'a> Expected<'a> {
         require(names.is_empty(), || format!("stopped or without an address: {}", names.join(", ")))
     }
 
-    fn check_traffic(&self, attached: &[Attached<'_>]) -> Result<(), String> {
+    fn check_traffic(&self, attached: &[Attached<'_>], is_outage: bool) -> Result<(), String> {
         let mut failures = String::new();
         for (host, node) in self.nodes_on() {
-            let output = node.run(&format!("{PROBE}{}wait", self.probes_from(host, attached)))?;
+            let output = node.run(&format!("{PROBE}{}wait", self.probes_from(host, attached, is_outage)))?;
             failures.extend(output.lines().map(|line| format!("{line}\n")));
         }
         let mut script = PROBE.to_owned();
@@ -176,12 +179,18 @@ impl<'a> Expected<'a> {
     }
 
     /// Returns the commands that test the connections of a host and its containers.
-    fn probes_from(&self, host: usize, attached: &[Attached<'_>]) -> String {
+    fn probes_from(&self, host: usize, attached: &[Attached<'_>], is_outage: bool) -> String {
         let mut script = String::new();
         for Attached { container: from, pid, address } in attached.iter().filter(|from| from.container.host == host) {
             for to in attached.iter().filter(|to| to.container.network == from.network) {
                 let name = &to.container.name;
-                for target in [&to.address, &format!("{name}.{}.internal", from.network.name())] {
+                // Hosts learn about each other's containers through the store. A LAN works without that.
+                let there = to.container.host;
+                let is_known =
+                    there == host || !is_outage || ![host, there].iter().any(|n| self.unannounced.contains(n));
+                let by_address = (is_known || from.network != Network::Overlay).then(|| to.address.clone());
+                let by_name = is_known.then(|| format!("{name}.{}.internal", from.network.name()));
+                for target in by_address.into_iter().chain(by_name) {
                     script += &format!("probe {} {pid} {target} {name} &\n", from.name);
                 }
             }
@@ -196,7 +205,9 @@ impl<'a> Expected<'a> {
         script
     }
 
-    fn check_findings(&self, attached: &[Attached<'_>]) -> Result<(), String> {
+    /// Returns whether any host reports that the store is unreachable.
+    fn check_findings(&self, attached: &[Attached<'_>]) -> Result<bool, String> {
+        let mut is_outage = false;
         for (host, node) in self.nodes_on() {
             let report = node.json("check")?;
             let findings: Vec<String> = report.as_array().unwrap().iter().map(describe).collect();
@@ -216,6 +227,7 @@ impl<'a> Expected<'a> {
             if matches!(self.faults, [Fault::Clock(..)]) && self.is_all_on() && says(&["[store_unreachable]"]) {
                 names("the clock", &["clock"])?;
             }
+            is_outage |= says(&["[store_unreachable]"]);
             let blames_itself = says(&[&format!("_unreachable] host h{host}:")]);
             require(!blames_itself, || format!("`check` on h{host} reports its own host as unreachable"))?;
             let mut explained = self.symptoms(host);
@@ -228,7 +240,7 @@ impl<'a> Expected<'a> {
             let unexplained = findings.iter().find(|finding| !explained.iter().any(|part| finding.contains(part)));
             unexplained.map_or(Ok(()), |finding| Err(format!("`check` on h{host} reports {finding}")))?;
         }
-        Ok(())
+        Ok(is_outage)
     }
 
     /// Returns parts of the findings that the present faults can cause on a host.
@@ -255,7 +267,10 @@ impl<'a> Expected<'a> {
         if !self.faults.is_empty() || attached.len() < self.containers.len() {
             return Ok(());
         }
-        baseline.keep("the number of DHCP leases".to_owned(), leases.lines().count())?;
+        // After a full disk, a container that Docker does not identify may get a new MAC address, and another lease.
+        if !self.plan.faults().any(|fault| matches!(fault, Fault::Disk(_))) {
+            baseline.keep("the number of DHCP leases".to_owned(), leases.lines().count())?;
+        }
         let mut in_use: Vec<_> = attached.iter().map(|found| format!("{}/24", found.address)).collect();
         in_use.sort();
         for (host, node) in self.nodes_on() {
