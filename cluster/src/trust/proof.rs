@@ -55,7 +55,7 @@ mod tests {
         let (ours, theirs) = (Authority::generate().unwrap(), Authority::generate().unwrap());
         let subject = |n| Subject { id: HostId::from_entropy([n; 32]), serial: Serial::from_secret(&[n]), lifetime: 0 };
         let identity = |authority: &Authority, n| authority.member_identity(&subject(n)).unwrap();
-        let etcd = ours.server_identity(&subject(1), [192, 0, 2, 1].into()).unwrap();
+        let etcd = ours.server_identity(&subject(1), &[[192, 0, 2, 1].into()]).unwrap();
         for (case, signer, message, accepted) in [
             ("the host, with an expired certificate", identity(&ours, 1), "key", true),
             ("another message", identity(&ours, 1), "other", false),
