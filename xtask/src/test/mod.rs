@@ -73,14 +73,14 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         };
         suite::standard(&vm_tests, latest_runtimes.as_deref())
     };
-    run_queues(&Runner::new(build, args.selection())?, &queues, started)
+    run_queues(&Runner::new(build, args.selection())?, &queues, &[suite::lifecycle(args.extended)], started)
 }
 
 /// Runs the rolling upgrade test from `commit` to the working tree and returns the exit code.
 pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
     let started = Instant::now();
     let runner = Runner::new(prepare(false)?, None)?;
-    run_queues(&runner, &[vec![suite::upgrade(&upgrade::build_old_version(commit)?)]], started)
+    run_queues(&runner, &[vec![suite::upgrade(&upgrade::build_old_version(commit)?)]], &[], started)
 }
 
 /// Builds the tests while their dependencies are being downloaded.
@@ -93,8 +93,8 @@ fn prepare(latest_runtimes: bool) -> Result<Build, Error> {
     installed.and(build)
 }
 
-/// Runs the queues concurrently, and the suites of each queue in order.
-fn run_queues(runner: &Runner, queues: &[Vec<Suite>], started: Instant) -> Result<u8, Error> {
+/// Runs the queues concurrently, and the suites of each queue in order. Then runs the `last` suites.
+fn run_queues(runner: &Runner, queues: &[Vec<Suite>], last: &[Suite], started: Instant) -> Result<u8, Error> {
     let run_queue = |queue: &[Suite]| queue.iter().map(|suite| runner.run(suite)).collect::<Vec<_>>();
     let mut total = Tally::default();
     thread::scope(|scope| {
@@ -104,6 +104,7 @@ fn run_queues(runner: &Runner, queues: &[Vec<Suite>], started: Instant) -> Resul
             tallies.into_iter().for_each(|tally| total.add(tally));
         }
     });
+    run_queue(last).into_iter().for_each(|tally| total.add(tally));
     if total.passed + total.failed == 0 {
         return Err(Error::Usage("no test matches the filters; slow tests need --extended".to_owned()));
     }

@@ -16,7 +16,7 @@ const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
 const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^multicast::slow_/))";
-const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::random_/))";
+const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
 /// Tests that take several minutes each under emulation. Similar tests run on the host with other drivers.
@@ -85,8 +85,8 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
     let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
-    let on_host =
-        format!("not ({in_vm} | {POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL})");
+    let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL}");
+    let on_host = format!("not ({in_vm} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     let runtime_tests = format!("{RUNTIMES} | {DIFFERENTIAL} | {MATRIX}");
     let latest = Suite::new("latest runtimes", Kind::Host("default"), &runtime_tests);
@@ -107,9 +107,7 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_pl
         let suite = Suite::new(&format!("chaos seed {seed}"), Kind::Host("extended"), CHAOS);
         suite.with_env("TRUNKLINE_CHAOS_SEED", seed).with_env("TRUNKLINE_CHAOS_SECONDS", 240)
     };
-    let lifecycle = Suite::new("lifecycle", Kind::Host("extended"), LIFECYCLE);
-    let lifecycle = lifecycle.with_env("TRUNKLINE_LIFECYCLE_SEEDS", "1-20").with_env("TRUNKLINE_LIFECYCLE_STEPS", 8);
-    queues.push([2, 3, 4].map(chaos).into_iter().chain([lifecycle.with_env("TRUNKLINE_LIFECYCLE_JOBS", 2)]).collect());
+    queues.push([2, 3, 4].map(chaos).into());
     let policies = Suite::new("random policies", Kind::Host("extended"), RANDOM_POLICIES);
     queues.push(vec![policies.with_env("TRUNKLINE_POLICY_SEED", 2).with_env("TRUNKLINE_POLICY_ROUNDS", 200)]);
     queues.push(vec![Suite::new("multicast membership", Kind::Host("extended"), MEMBERSHIP_INTERVAL)]);
@@ -129,6 +127,16 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_pl
     let platforms = has_platforms.then(|| Suite::new("platforms", Kind::Host("default"), PLATFORMS));
     queues.push([differential("differential")].into_iter().chain(latest).chain(platforms).collect());
     queues
+}
+
+/// Returns the lifecycle tests, which must run alone. The kernel gives each of their many systemd services as much CPU
+/// time as all other tests together (sched(7), "autogroup"), so a virtual machine would not even boot next to them.
+pub(super) fn lifecycle(is_extended: bool) -> Suite {
+    if !is_extended {
+        return Suite::new("lifecycle", Kind::Host("default"), LIFECYCLE);
+    }
+    let suite = Suite::new("lifecycle", Kind::Host("extended"), &format!("{LIFECYCLE} & test(::random_)"));
+    suite.with_env("TRUNKLINE_LIFECYCLE_SEEDS", "1-20").with_env("TRUNKLINE_LIFECYCLE_STEPS", 8)
 }
 
 /// Returns the suite that upgrades a cluster from `old_binary`.
