@@ -80,7 +80,9 @@ fn repeated_kills_leak_no_resources() {
     router.add_address("eth0", "10.60.0.1/24").unwrap();
     host.add_address("eth0", "10.60.0.2/24").unwrap();
     let arguments: Vec<&str> = ["--advertise", "eth0"].into_iter().chain(PLUGINS).collect();
-    let runtimes = Runtimes::start(TestDaemon::start_with(&host, &arguments).unwrap());
+    // The daemon removes an abandoned endpoint only if Docker's API confirms that it is unused.
+    let daemon = TestDaemon::start_with(&host, &[&arguments[..], &["--docker-socket", "/run/docker.sock"]].concat());
+    let runtimes = Runtimes::start_with(daemon.unwrap(), &["--host", "unix:///run/docker.sock"]);
     for line in [
         "network create -d macvlan -o parent=eth0 --subnet 10.60.0.0/24 --gateway 10.60.0.1 lan",
         "network create -d overlay --internal --subnet 10.61.0.0/24 ov",
