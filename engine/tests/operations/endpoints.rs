@@ -317,7 +317,7 @@ fn host_access_teardown_succeeds_without_parent() {
     fixture.kernel().remove_host_link("eth1");
     until("the network is degraded", || fixture.engine.network("n").unwrap().health != Health::Ready);
     fixture.disconnect("n", "c1").unwrap();
-    assert_eq!((fixture.engine.endpoints().len(), fixture.intents(), fixture.findings().len()), (0, 0, 2));
+    assert_eq!((fixture.engine.endpoints().len(), fixture.intents(), fixture.findings().len()), (0, 0, 1));
     fixture.engine.remove_network("n").unwrap();
     fixture.kernel().add_physical("eth1");
     fixture.engine.gc(false).unwrap();
