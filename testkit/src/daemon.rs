@@ -95,7 +95,7 @@ impl<'h> TestDaemon<'h> {
         Ok(daemon)
     }
 
-    /// Starts the daemon again after [`Self::stop`], [`Self::kill9`] or [`Self::cut_power`] and waits until it is ready.
+    /// Starts the daemon again after [`Self::stop`], [`Self::kill9`] or [`Self::cut_power`], and waits for it.
     pub fn launch(&mut self) -> Result<(), Error> {
         self.host().power_on()?;
         let mut command = self.cli_command(["daemon", "--state-dir"]);

@@ -85,6 +85,11 @@ impl KnownNetworks {
         known.is_some_and(|(network, known)| network.in_delete || known.phase == Phase::Removing)
     }
 
+    /// Returns the names of the networks that this or another host is removing.
+    pub(crate) fn leaving(&self) -> Vec<String> {
+        self.values().map(|network| network.name.to_string()).filter(|name| self.is_leaving(name)).collect()
+    }
+
     /// Returns the ready networks, ordered by name.
     pub(crate) fn ready_by_name(&self) -> impl Iterator<Item = &Network> {
         self.names.values().filter(|id| self.is_ready(id)).filter_map(|id| self.get(id))
