@@ -173,7 +173,7 @@ pub(crate) trait Records: Send + Sync {
 pub(crate) struct EndpointWrite {
     /// The commit that decides who owns the addresses. The interface must not send before it succeeds.
     pub(crate) claims: Option<Pending>,
-    /// The commit that lets a restarted daemon find the endpoint.
+    /// The commit of a standalone host. With `claims`, the caller saves the local copy after they have succeeded.
     pub(crate) local: Option<Pending>,
 }
 

@@ -78,12 +78,12 @@ fn create_link_and_record(
     let Reservation { network, endpoint, allocation, .. } = reservation;
     let EndpointWrite { mut claims, local } = write;
     let failed = || Error::store("record endpoint", endpoint.display_name());
-    let local_is_copy = claims.is_some();
     let mut await_claims = || {
         let Some(pending) = claims.take() else { return Ok(()) };
         let commit = pending.wait().inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
         cx.registry.lock().endpoints.set_written(&endpoint.id, commit.revision);
-        Ok(())
+        // The copy follows the claims, because after a power cut it lets this host reuse the addresses on its own.
+        cx.records.save_local_copy(endpoint).map_err(failed())
     };
     // Replies arrive while the interface is created. A probe may precede the claims, because it has no source address.
     let created = send_final_probe(&managers.probe, cx, network, &allocation.chosen).and_then(|probe| {
@@ -100,7 +100,7 @@ fn create_link_and_record(
     let (claimed, saved) = (await_claims(), local.map(Pending::wait).transpose());
     let (link, probe) = created?;
     claimed?;
-    if let Some(commit) = saved.map_err(failed())?.filter(|_| !local_is_copy) {
+    if let Some(commit) = saved.map_err(failed())? {
         cx.registry.lock().endpoints.set_written(&endpoint.id, commit.revision);
     }
     // Check for replies first, because the announcement would take the address from its owner.

@@ -188,9 +188,8 @@ impl Records for ClusterRecords {
     }
 
     fn submit_endpoint(&self, network: &Network, endpoint: &Endpoint, revision: Option<u64>) -> EndpointWrite {
-        let local = save_local_copy(self, endpoint);
         let claims = self.store.submit(schema::put_endpoint(network, &stored_endpoint(endpoint), revision));
-        EndpointWrite { claims: Some(claims), local: Some(local) }
+        EndpointWrite { claims: Some(claims), local: None }
     }
 
     fn save_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error> {

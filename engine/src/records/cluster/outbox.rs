@@ -65,6 +65,10 @@ pub(super) fn queue_departure(
     claimed: bool,
     reservation: Option<OfflineReservation>,
 ) -> Result<(), Error> {
+    // A teardown that is repeated after a failure must not erase a successor that has taken the addresses since.
+    if cluster.registry.lock().outbox.get(&endpoint.id).is_some_and(|entry| entry.successor.is_some()) {
+        return Ok(());
+    }
     // If the endpoint is a successor, its entry is guarded by the predecessor's lock, which the caller does not hold.
     let predecessor = cluster.registry.lock().outbox.predecessor(&endpoint.id).cloned();
     let _lock = predecessor.as_ref().map(|id| cluster.locks.endpoint(id));
