@@ -1,6 +1,5 @@
 //! Describes why the shared store cannot be used.
 
-use crate::system::now;
 use model::view::{Finding, StoreState};
 use model::{ErrorCode, FindingCode, Timestamp};
 use std::fmt;
@@ -89,7 +88,7 @@ impl Outage {
         let problem = format!("store is {}{consequence}: {self}", self.state());
         let code = match self.cause {
             Cause::Unreachable if self.suggests_wrong_clock() => {
-                let hint = format!("check the clocks of this host ({}) and of the store's hosts", now());
+                let hint = "check the clocks of this host and of the store's hosts";
                 return Finding::new(FindingCode::StoreUnreachable, "store", store, format!("{problem}; hint: {hint}"));
             }
             // The reason has its own hint if there is a specific one.
