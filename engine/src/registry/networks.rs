@@ -85,9 +85,9 @@ impl KnownNetworks {
         known.is_some_and(|(network, known)| network.in_delete || known.phase == Phase::Removing)
     }
 
-    /// Returns the names of the networks that this or another host is removing.
-    pub(crate) fn leaving(&self) -> Vec<String> {
-        self.values().map(|network| network.name.to_string()).filter(|name| self.is_leaving(name)).collect()
+    /// Returns whether this or another host is removing any network.
+    pub(crate) fn is_any_leaving(&self) -> bool {
+        self.values().any(|network| self.is_leaving(network.name.as_str()))
     }
 
     /// Returns the ready networks, ordered by name.

@@ -137,6 +137,8 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
         return if is_ready { join(cx, request, &network, BindingState::Confirmed) } else { Ok(None) };
     }
     reject_default_pool(cx, &spec, request.pools)?;
+    // Docker names a network only after creating it, so its predecessor may be leaving under another name.
+    let may_be_leaving = cx.registry.lock().networks.is_any_leaving();
     let error = match check_pools_unused(cx, &request.definition).and_then(|()| create_network(cx, managers, &spec)) {
         Ok(created) => {
             created.warnings.iter().for_each(|warning| tracing::warn!(network = spec.name, "{warning}"));
@@ -147,8 +149,8 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
     match error.code() {
         ErrorCode::NetworkExists => Ok(None),
         ErrorCode::SubnetOverlap | ErrorCode::VniInUse | ErrorCode::ParentInUse => {
-            if named().is_some() || new_spec(cx, request)?.subnets != spec.subnets {
-                // Another host has just taken the name or the chosen subnet.
+            if may_be_leaving || named().is_some() || new_spec(cx, request)?.subnets != spec.subnets {
+                // Another host has just taken the name or the chosen subnet, or is giving it up.
                 Ok(None)
             } else if spec.labels.contains_key(DOCKER_PROVISIONAL_LABEL) {
                 join_tentatively(cx, request, error)

@@ -44,15 +44,7 @@ pub(crate) fn create_network(cx: &Context, managers: &Managers, spec: &NetworkSp
     await_removal(cx, &spec.name);
     let mut retries = 0;
     loop {
-        let leaving = if retries == 0 { cx.registry.lock().networks.leaving() } else { Vec::new() };
         match try_create(cx, managers, spec) {
-            // Docker names a network only after creating it, so its predecessor may be leaving under another name.
-            Err(error)
-                if !leaving.is_empty() && matches!(error.code(), ErrorCode::SubnetOverlap | ErrorCode::VniInUse) =>
-            {
-                retries += 1;
-                leaving.iter().for_each(|name| await_removal(cx, name));
-            }
             Err(error) if retries < MAX_RETRIES && lost_network_race(cx, &error) => {
                 retries += 1;
                 std::thread::sleep(RETRY_DELAY);
