@@ -56,7 +56,9 @@ pub(crate) fn reusable_mac(
     new: &EndpointId,
     candidates: &[Container],
 ) -> Option<MacAddr> {
-    let vacant = || registry.outbox.values().filter(|entry| entry.network.id == *network && entry.is_vacant());
+    // A MAC address that the user chose must stay free for its container, which may start later.
+    let is_reusable = |entry: &&OutboxEntry| entry.is_vacant() && !entry.departed.static_mac;
+    let vacant = || registry.outbox.values().filter(|entry| entry.network.id == *network).filter(is_reusable);
     if let Some(own) = vacant().find(|entry| is_candidate(candidates, &entry.departed.container)) {
         return own.departed.ep_iface.mac;
     }
