@@ -105,6 +105,6 @@ fn check_routes(player: &mut Player<'_>) -> Result<(), Error> {
 /// Returns whether a frame is an ARP packet, a neighbor solicitation or a broadcast.
 fn is_discovery(frame: &Frame) -> bool {
     let solicits = matches!(&frame.payload, Payload::Ip(datagram)
-        if matches!(datagram.transport, Transport::NeighbourSolicitation { .. }));
+        if matches!(datagram.transport, Transport::NeighborSolicitation { .. }));
     matches!(frame.payload, Payload::Arp(_)) || solicits || frame.destination.0 == [0xff; 6]
 }

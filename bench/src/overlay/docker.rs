@@ -140,7 +140,7 @@ fn measure_sequential(local: &Dockerd<'_>, remote: &Dockerd<'_>, containers: &[S
         let at = await_event(&receiver, |_, event| {
             if let KernelEvent::PeerEntryChanged { entry, .. } = event {
                 match entry {
-                    PeerEntry::Neighbour { address: observed, .. } => neighbor |= *observed == address,
+                    PeerEntry::Neighbor { address: observed, .. } => neighbor |= *observed == address,
                     PeerEntry::Fdb { mac, .. } => fdb |= Some(*mac) == mac_of(address),
                 }
             }
@@ -153,7 +153,7 @@ fn measure_sequential(local: &Dockerd<'_>, remote: &Dockerd<'_>, containers: &[S
         let at = await_event(&receiver, |_, event| {
             if let KernelEvent::PeerEntryGone { key, .. } = event {
                 match key {
-                    PeerKey::Neighbour { address: observed, .. } => neighbor |= *observed == address,
+                    PeerKey::Neighbor { address: observed, .. } => neighbor |= *observed == address,
                     PeerKey::Fdb { mac, .. } => fdb |= Some(*mac) == mac_of(address),
                 }
             }
@@ -175,7 +175,7 @@ fn measure_concurrent(local: &Dockerd<'_>, remote: &Dockerd<'_>, containers: &[S
             .collect();
         let mut installed: BTreeMap<IpAddr, Duration> = BTreeMap::new();
         let observed = await_event(&receiver, |at, event| {
-            if let KernelEvent::PeerEntryChanged { entry: PeerEntry::Neighbour { address, .. }, .. } = event {
+            if let KernelEvent::PeerEntryChanged { entry: PeerEntry::Neighbor { address, .. }, .. } = event {
                 installed.entry(*address).or_insert_with(|| at.duration_since(started));
             }
             installed.len() == containers.len()

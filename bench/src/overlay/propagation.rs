@@ -89,7 +89,7 @@ fn timed_attach(
     let at = await_event(receiver, |_, event| {
         if let KernelEvent::PeerEntryChanged { entry, .. } = event {
             match entry {
-                PeerEntry::Neighbour { address: observed, .. } => neighbor |= Some(*observed) == address,
+                PeerEntry::Neighbor { address: observed, .. } => neighbor |= Some(*observed) == address,
                 PeerEntry::Fdb { mac, .. } => fdb |= Some(*mac) == endpoint.mac,
             }
         }
@@ -112,7 +112,7 @@ fn timed_detach(
     let at = await_event(receiver, |_, event| {
         if let KernelEvent::PeerEntryGone { key, .. } = event {
             match key {
-                PeerKey::Neighbour { address: observed, .. } => neighbor |= Some(*observed) == address,
+                PeerKey::Neighbor { address: observed, .. } => neighbor |= Some(*observed) == address,
                 PeerKey::Fdb { mac, .. } => fdb |= Some(*mac) == endpoint.mac,
             }
         }
@@ -179,7 +179,7 @@ pub(super) fn measure_concurrent(fixture: &Fixture<'_>, count: usize) -> Result<
         }
         drop(sender);
         await_event(&events, |at, event| {
-            if let KernelEvent::PeerEntryChanged { entry: PeerEntry::Neighbour { address, .. }, .. } = event {
+            if let KernelEvent::PeerEntryChanged { entry: PeerEntry::Neighbor { address, .. }, .. } = event {
                 // The FDB entry is installed before the neighbor entry, so both now exist.
                 installed.entry(*address).or_insert_with(|| at.duration_since(started));
             }

@@ -26,7 +26,7 @@ pub struct Subnet {
     pub plan: AddressPlan,
     /// Whether the subnet was learned from DHCP. If so, subnets that the server offers later are added too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub learnt: bool,
+    pub learned: bool,
 }
 
 // The first range has a field of its own, so that an older host reads it and stays within the allowed addresses.
@@ -100,7 +100,7 @@ impl Subnet {
     /// Creates a subnet with no gateway, range or auxiliary addresses.
     pub fn bare(prefix: IpNet) -> Self {
         let (ranges, aux) = (Vec::new(), BTreeMap::new());
-        Self { prefix, gateway: None, ranges, aux, plan: AddressPlan::default(), learnt: false }
+        Self { prefix, gateway: None, ranges, aux, plan: AddressPlan::default(), learned: false }
     }
 
     /// Returns whether `address` is in one of the ranges for dynamic allocation.

@@ -192,7 +192,7 @@ pub fn spec_of(network: &Network) -> NetworkSpec {
         driver: network.settings.driver.kind().to_string(),
         subnets: subnets().map(|subnet| subnet.prefix.to_string()).collect(),
         // A DHCP server may name a gateway that a user could not.
-        gateways: subnets().filter(|s| !s.learnt).filter_map(|s| Some(s.gateway?.to_string())).collect(),
+        gateways: subnets().filter(|s| !s.learned).filter_map(|s| Some(s.gateway?.to_string())).collect(),
         ip_ranges: subnets().flat_map(|subnet| &subnet.ranges).map(ToString::to_string).collect(),
         default_parent: network.settings.default_parent,
         internal: network.settings.internal,

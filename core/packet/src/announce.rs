@@ -64,7 +64,7 @@ pub fn arp_probe(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
 /// Builds a neighbor solicitation for duplicate address detection (RFC 4862 section 5.4.2).
 ///
 /// It is sent from `::` to the solicited-node multicast group of `address` (RFC 4291 section 2.7.1).
-pub fn neighbour_probe(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
+pub fn neighbor_probe(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
     let [.., x, y, z] = address.octets();
     let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(x), u16::from_be_bytes([y, z]));
     let mut message = Vec::with_capacity(24);
@@ -86,7 +86,7 @@ pub fn neighbour_probe(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
 pub fn probe(mac: MacAddr, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => arp_probe(mac, address),
-        IpAddr::V6(address) => neighbour_probe(mac, address),
+        IpAddr::V6(address) => neighbor_probe(mac, address),
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
         let frame = Frame::parse(&super::probe(MAC, address.into())).unwrap();
         assert_eq!(frame.destination, MacAddr([0x33, 0x33, 0xff, 0x12, 0x34, 0x56]));
         let Payload::Ip(datagram) = frame.payload else { panic!("no IP") };
-        assert_eq!(datagram.transport, Transport::NeighbourSolicitation { target: address });
+        assert_eq!(datagram.transport, Transport::NeighborSolicitation { target: address });
         let group = "ff02::1:ff12:3456".parse().unwrap();
         assert_eq!(
             icmpv6_checksum(std::net::Ipv6Addr::UNSPECIFIED, group, &super::probe(MAC, address.into())[54..]),
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(icmpv6_checksum(address, ALL_NODES, &bytes[54..]), 0);
         let Payload::Ip(datagram) = Frame::parse(&bytes).unwrap().payload else { panic!("not IP") };
         assert_eq!(datagram.hop_limit, 255);
-        let expected = Transport::NeighbourAdvertisement {
+        let expected = Transport::NeighborAdvertisement {
             target: address,
             router: false,
             solicited: false,

@@ -45,10 +45,10 @@ impl fmt::Display for Datagram {
                 let label = if *reply { "reply" } else { "request" };
                 write!(f, "{icmp} echo {label}, id {id}, seq {sequence}")
             }
-            Transport::NeighbourSolicitation { target } => {
+            Transport::NeighborSolicitation { target } => {
                 write!(f, "{icmp}, neighbor solicitation, who has {target}")
             }
-            Transport::NeighbourAdvertisement { target, router, solicited, overrides, .. } => {
+            Transport::NeighborAdvertisement { target, router, solicited, overrides, .. } => {
                 write!(f, "{icmp}, neighbor advertisement, tgt is {target}")?;
                 let flags = [(*router, "router"), (*solicited, "solicited"), (*overrides, "override")];
                 let set: Vec<_> = flags.iter().filter(|(set, _)| *set).map(|(_, label)| *label).collect();

@@ -30,12 +30,12 @@ pub enum Transport {
         sequence: u16,
     },
     /// A neighbor solicitation (RFC 4861 section 4.3).
-    NeighbourSolicitation {
+    NeighborSolicitation {
         /// The address being resolved.
         target: Ipv6Addr,
     },
     /// A neighbor advertisement (RFC 4861 section 4.4).
-    NeighbourAdvertisement {
+    NeighborAdvertisement {
         /// The address being advertised.
         target: Ipv6Addr,
         /// The router flag.
@@ -170,11 +170,11 @@ impl Transport {
     fn icmpv6(body: &[u8]) -> Option<Self> {
         let target = || array::<16>(body, 8).map(Ipv6Addr::from);
         match byte(body, 0)? {
-            135 => Some(Self::NeighbourSolicitation { target: target()? }),
+            135 => Some(Self::NeighborSolicitation { target: target()? }),
             136 => {
                 let flags = byte(body, 4)?;
                 let option = body.get(24..26) == Some(&[2, 1]);
-                Some(Self::NeighbourAdvertisement {
+                Some(Self::NeighborAdvertisement {
                     target: target()?,
                     router: flags & 0x80 != 0,
                     solicited: flags & 0x40 != 0,

@@ -1,6 +1,6 @@
 //! Computes the operations that bring a link from its observed state to its desired state.
 
-use crate::object::{LinkKind, LinkPlan, Neighbour, Op, Route};
+use crate::object::{LinkKind, LinkPlan, Neighbor, Op, Route};
 use crate::observed::{ObservedKind, ObservedLink};
 use ipnet::IpNet;
 use std::collections::BTreeSet;
@@ -64,7 +64,7 @@ fn create(plan: &LinkPlan) -> Vec<Op> {
     ops.extend(plan.master.clone().map(Op::SetPort));
     ops.extend(plan.sysctls.iter().cloned().map(Op::SetSysctl));
     add_addresses_and_up(plan, &plan.addresses, true, &mut ops);
-    ops.extend(plan.neighbours.iter().copied().map(Op::PutNeighbour));
+    ops.extend(plan.neighbors.iter().copied().map(Op::PutNeighbor));
     ops.extend(plan.routes.iter().cloned().map(Op::AddRoute));
     ops
 }
@@ -89,8 +89,8 @@ fn update(plan: &LinkPlan, observed: &ObservedLink) -> Vec<Op> {
         ops.extend(observed.routes.iter().filter(|r| !desired.contains(r)).cloned().map(Op::DelRoute));
         let extra = |a: &&IpNet| !plan.addresses.contains(a);
         ops.extend(observed.addresses.iter().filter(extra).copied().map(Op::DelAddress));
-        let desired: BTreeSet<_> = plan.neighbours.iter().map(|n| n.address).collect();
-        ops.extend(observed.neighbours.iter().filter(|n| !desired.contains(&n.address)).copied().map(Op::DelNeighbour));
+        let desired: BTreeSet<_> = plan.neighbors.iter().map(|n| n.address).collect();
+        ops.extend(observed.neighbors.iter().filter(|n| !desired.contains(&n.address)).copied().map(Op::DelNeighbor));
         let changed = |desired: &&crate::Sysctl| {
             let same = |s: &&crate::Sysctl| (s.family, &s.key) == (desired.family, &desired.key);
             observed.sysctls.iter().find(same).is_some_and(|s| s.value != desired.value)
@@ -108,8 +108,8 @@ fn update(plan: &LinkPlan, observed: &ObservedLink) -> Vec<Op> {
     let missing: Vec<IpNet> = plan.addresses.iter().filter(|a| !observed.addresses.contains(a)).copied().collect();
     let down = !observed.info.up || observed.info.alias.as_deref() != Some(plan.link.alias.as_str());
     add_addresses_and_up(plan, &missing, down, &mut ops);
-    let neighbours: BTreeSet<&Neighbour> = observed.neighbours.iter().collect();
-    ops.extend(plan.neighbours.iter().filter(|n| !neighbours.contains(n)).copied().map(Op::PutNeighbour));
+    let neighbors: BTreeSet<&Neighbor> = observed.neighbors.iter().collect();
+    ops.extend(plan.neighbors.iter().filter(|n| !neighbors.contains(n)).copied().map(Op::PutNeighbor));
     // Add routes last because the kernel rejects a next hop that is not yet reachable.
     // Routes outside the main table are not observed, but a link that is down has none.
     let routes: BTreeSet<&Route> = observed.routes.iter().collect();

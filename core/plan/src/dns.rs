@@ -9,8 +9,8 @@
 //! solicitations for it, so endpoints reach it through a host-specific next hop.
 
 use crate::endpoint::{default_route, gateway, ipv6_sysctls, metric};
-use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Route, Sysctl, SysctlFamily};
-use crate::overlay::{bridge_tag, neighbours};
+use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Route, Sysctl, SysctlFamily};
+use crate::overlay::{bridge_tag, neighbors};
 use model::dns::{LAN_IPV4, LAN_IPV6};
 use model::{Driver, Endpoint, HostId, MacAddr, MacvlanMode, Network, Runtime};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -92,8 +92,8 @@ fn overlay_route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
 fn route(network: &Network, endpoint: &Endpoint, server: IpAddr) -> Option<Route> {
     endpoint.ep_iface.addresses().find(|own| own.addr().is_ipv6() == server.is_ipv6())?;
     // Routed links do not use neighbor discovery, so they need no next hop.
-    let has_neighbours = server.is_ipv6() && !network.settings.driver.is_routed();
-    let via = has_neighbours.then(|| next_hop(network, &endpoint.host).into());
+    let has_neighbors = server.is_ipv6() && !network.settings.driver.is_routed();
+    let via = has_neighbors.then(|| next_hop(network, &endpoint.host).into());
     let route = Route { destination: server.into(), via, source: None, metric: None, settings: Default::default() };
     Some(Route { metric: metric(&route, endpoint), ..route })
 }
@@ -135,7 +135,7 @@ pub fn link(
             alias: format!("trunkline name server of {scope}network {}", network.name),
         },
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: Vec::new(),
         addresses: listen_addresses(network).into_iter().map(Into::into).collect(),
         dad: false,
@@ -168,7 +168,7 @@ fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr
         .collect();
     routes.sort();
     LinkPlan {
-        neighbours: known().filter_map(|(address, mac)| Some(Neighbour { address, mac: mac? })).collect(),
+        neighbors: known().filter_map(|(address, mac)| Some(Neighbor { address, mac: mac? })).collect(),
         sysctls: vec![
             set(SysctlFamily::Ipv4, "arp_filter", "1"),
             set(SysctlFamily::Ipv4, "rp_filter", "1"),
@@ -189,7 +189,7 @@ fn with_ipv6(base: LinkPlan, endpoints: &[&Endpoint], next_hop: Ipv6Addr) -> Lin
         sysctls: ipv6_sysctls(true, false),
         addresses: [base.addresses, vec![IpAddr::from(next_hop).into()]].concat(),
         routes: vec![to_all],
-        neighbours: endpoints.iter().copied().flat_map(neighbours).filter(|n| n.address.is_ipv6()).collect(),
+        neighbors: endpoints.iter().copied().flat_map(neighbors).filter(|n| n.address.is_ipv6()).collect(),
         ..base
     }
 }

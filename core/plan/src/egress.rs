@@ -3,7 +3,7 @@
 //! The policy allows replies, DNS, essential ICMP and external destinations other than the cluster's own services. The
 //! kernel crate translates it into nftables rules that reject all other traffic.
 
-use crate::{Neighbour, SysctlFamily};
+use crate::{Neighbor, SysctlFamily};
 use ipnet::IpNet;
 use model::{MacAddr, PublishedPorts};
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub struct EgressRules {
     /// Published ports. If two mappings overlap, the first takes precedence.
     pub published: Vec<Publication>,
     /// The source addresses that each container's MAC address may use.
-    pub sources: BTreeSet<Neighbour>,
+    pub sources: BTreeSet<Neighbor>,
 }
 
 impl EgressRules {
@@ -50,7 +50,7 @@ impl EgressRules {
     /// Returns whether the host must forward packets of `family`, because a container has such an egress address.
     pub fn forwards(&self, family: SysctlFamily) -> bool {
         let has_source = |prefix: &IpNet| {
-            let first = Neighbour { address: prefix.network(), mac: MacAddr([0; 6]) };
+            let first = Neighbor { address: prefix.network(), mac: MacAddr([0; 6]) };
             self.sources.range(first..).next().is_some_and(|source| prefix.contains(&source.address))
         };
         self.prefixes.iter().filter(|prefix| prefix.addr().is_ipv4() == (family == SysctlFamily::Ipv4)).any(has_source)

@@ -28,7 +28,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
             alias: format!("trunkline endpoint {} network {}", endpoint.id.short(), network.name),
         },
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: ipv6_sysctls(wants_ipv6(network, endpoint), settings.accept_ra),
         addresses: endpoint.ep_iface.addresses().collect(),
         dad: settings.dad,

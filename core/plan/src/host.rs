@@ -26,7 +26,7 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
     LinkPlan {
         link,
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: Vec::new(),
         addresses: Vec::new(),
         dad: false,
@@ -96,7 +96,7 @@ pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr
             alias: format!("trunkline host access to network {}", network.name),
         },
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: vec![
             Sysctl { family: SysctlFamily::Ipv4, key: "arp_filter".into(), value: "1".into() },
             Sysctl { family: SysctlFamily::Ipv6, key: "accept_ra".into(), value: "0".into() },

@@ -32,7 +32,7 @@ pub use endpoint::{endpoint, has_default_route, needs_route_priority, routes};
 pub use error::Error;
 pub use host::{host_access_link, host_access_mac, host_access_name, host_access_tag, host_tags, provisioned};
 pub use object::{
-    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Op, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
+    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Op, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
 };
 pub use observed::{Advertised, Hardware, LinkInfo, ObservedKind, ObservedLink, ObservedPort, is_link_local};
 pub use peer::{PeerEntry, PeerKey, PeerOp, peer_delta};

@@ -64,7 +64,7 @@ pub struct Vxlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VethPeer {
     /// The peer's namespace, or `None` for the host namespace.
-    pub place: Option<(PathBuf, NamespaceId)>,
+    pub netns: Option<(PathBuf, NamespaceId)>,
     /// The peer's name.
     pub title: LinkNameSpec,
     /// The tag that identifies the peer.
@@ -239,8 +239,8 @@ impl Port {
     }
 
     /// Returns the permanent neighbor entries that the bridge needs for this port.
-    pub fn neighbours(&self) -> impl Iterator<Item = Neighbour> {
-        self.addresses.iter().filter_map(|address| Some(Neighbour { address: *address, mac: self.station? }))
+    pub fn neighbors(&self) -> impl Iterator<Item = Neighbor> {
+        self.addresses.iter().filter_map(|address| Some(Neighbor { address: *address, mac: self.station? }))
     }
 
     /// Returns whether unknown unicast frames should be flooded to the port.
@@ -258,7 +258,7 @@ impl Port {
 ///
 /// In an overlay, these entries also define which addresses a port may advertise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Neighbour {
+pub struct Neighbor {
     /// The IP address.
     pub address: IpAddr,
     /// The MAC address.
@@ -275,7 +275,7 @@ pub struct LinkPlan {
     pub master: Option<Port>,
     /// Permanent neighbor entries. Used only for bridges and the DNS interface.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub neighbours: Vec<Neighbour>,
+    pub neighbors: Vec<Neighbor>,
     /// Sysctls, written before the link comes up so that it cannot accept an unwanted router advertisement.
     pub sysctls: Vec<Sysctl>,
     /// IP addresses with their subnet prefix lengths.
@@ -304,9 +304,9 @@ pub enum Op {
     /// Attaches the link to a bridge and configures the port.
     SetPort(Port),
     /// Adds or replaces a permanent neighbor entry.
-    PutNeighbour(Neighbour),
+    PutNeighbor(Neighbor),
     /// Removes a neighbor entry.
-    DelNeighbour(Neighbour),
+    DelNeighbor(Neighbor),
     /// Sets the alias without bringing the link up. Docker brings it up after moving it into the container.
     SetAlias(String),
     /// Keeps a macvlan link from sending and receiving, even after it is moved and brought up. Not for passthru mode.

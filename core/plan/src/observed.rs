@@ -1,6 +1,6 @@
 //! Link state observed in the kernel.
 
-use crate::object::{LinkTag, Neighbour, Port, Route, Sysctl, Vxlan};
+use crate::object::{LinkTag, Neighbor, Port, Route, Sysctl, Vxlan};
 use ipnet::IpNet;
 use model::{IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanTag};
 use serde::{Deserialize, Serialize};
@@ -98,7 +98,7 @@ pub struct ObservedLink {
     pub port: Option<ObservedPort>,
     /// Permanent neighbor entries, if the link is a bridge.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub neighbours: Vec<Neighbour>,
+    pub neighbors: Vec<Neighbor>,
     /// Security-relevant sysctls, if the link is a bridge. Other sysctls are not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sysctls: Vec<Sysctl>,

@@ -8,7 +8,7 @@
 
 use crate::endpoint::{default_route, ipv6_sysctls, metric};
 use crate::object::{
-    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
+    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
 };
 use ipnet::{IpNet, Ipv6Net};
 use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution};
@@ -91,7 +91,7 @@ pub fn segment(
     let bridge = LinkPlan {
         link: Link { mac: Some(bridge_mac(network)), ..link(BRIDGE, LinkKind::Bridge, bridge_tag(network))? },
         master: None,
-        neighbours: local_endpoints.iter().flat_map(|endpoint| neighbours(endpoint)).collect(),
+        neighbors: local_endpoints.iter().flat_map(|endpoint| neighbors(endpoint)).collect(),
         sysctls: bridge_sysctls(network),
         addresses: gateways.chain(crate::dns::well_known(network).map(IpNet::from)).collect(),
         dad: false,
@@ -121,7 +121,7 @@ pub fn segment(
             multicast_router: network.settings.multicast,
             ..Port::open(name(BRIDGE)?)
         }),
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         // The VXLAN device needs no sysctls: it has no addresses, and only br0 has IPv6 enabled.
         sysctls: Vec::new(),
         addresses: Vec::new(),
@@ -135,7 +135,7 @@ pub fn segment(
 /// Returns the bridge's MAC address, which is the same on every host.
 ///
 /// Without an explicit address, a bridge uses the lowest address among its ports. Each change would flush all neighbor
-/// entries, including permanent ones (`neigh_changeaddr` in net/core/neighbour.c).
+/// entries, including permanent ones (`neigh_changeaddr` in net/core/neighbor.c).
 pub fn bridge_mac(network: &Network) -> MacAddr {
     let gateway = network.subnets.iter().find_map(|s| match s.gateway? {
         IpAddr::V4(gateway) => Some(MacAddr::from_ipv4(gateway)),
@@ -156,7 +156,7 @@ fn bridge_sysctls(network: &Network) -> Vec<Sysctl> {
 pub fn endpoint(network: &Network, endpoint: &Endpoint, netns: Option<&NetnsRef>, mtu: u32) -> LinkPlan {
     let mut plan = crate::endpoint(network, endpoint);
     plan.link.kind = LinkKind::Veth(netns.map(|netns| VethPeer {
-        place: Some(netns.clone()),
+        netns: Some(netns.clone()),
         title: LinkNameSpec::Numbered(PORT_PREFIX.into()),
         tag: plan.link.tag,
     }));
@@ -167,7 +167,7 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint, netns: Option<&NetnsRef>
 /// Plans the bridge end of an endpoint's veth pair.
 pub fn port(network: &Network, endpoint: &Endpoint, mtu: u32) -> Option<LinkPlan> {
     let tag = LinkTag::of(endpoint.id.as_str());
-    let (station, addresses) = (endpoint.ep_iface.mac, neighbours(endpoint).map(|n| n.address).collect());
+    let (station, addresses) = (endpoint.ep_iface.mac, neighbors(endpoint).map(|n| n.address).collect());
     let port = Port { station, addresses, ..Port::open(name(BRIDGE)?) };
     let alias = format!("trunkline port {} network {}", endpoint.id.short(), network.name);
     Some(port_plan(tag, port, Some(mtu), alias))
@@ -176,11 +176,11 @@ pub fn port(network: &Network, endpoint: &Endpoint, mtu: u32) -> Option<LinkPlan
 /// Returns the overlay bridge's neighbor entries for an endpoint.
 ///
 /// For IPv6, this includes the EUI-64 link-local address (RFC 4291 section 2.5.1 and appendix A).
-pub fn neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
+pub fn neighbors(endpoint: &Endpoint) -> impl Iterator<Item = Neighbor> {
     let mac = endpoint.ep_iface.mac;
     let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
     let local = mac.filter(|_| endpoint.ep_iface.addrv6.is_some()).map(link_local);
-    assigned.chain(local).filter_map(move |address| Some(Neighbour { address, mac: mac? }))
+    assigned.chain(local).filter_map(move |address| Some(Neighbor { address, mac: mac? }))
 }
 
 /// Returns the EUI-64 link-local address of an interface.
@@ -190,8 +190,8 @@ pub fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> IpAddr {
 
 /// Returns the MAC addresses of the endpoints that may send packets from any IP address (`-o routers`).
 pub fn routers(network: &Network, endpoints: &[&Endpoint]) -> BTreeSet<MacAddr> {
-    let is_router = |entry: &Neighbour| network.settings.routers.iter().any(|range| range.contains(&entry.address));
-    endpoints.iter().flat_map(|endpoint| neighbours(endpoint)).filter(is_router).map(|entry| entry.mac).collect()
+    let is_router = |entry: &Neighbor| network.settings.routers.iter().any(|range| range.contains(&entry.address));
+    endpoints.iter().flat_map(|endpoint| neighbors(endpoint)).filter(is_router).map(|entry| entry.mac).collect()
 }
 
 pub(crate) fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
@@ -208,7 +208,7 @@ pub(crate) fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: Strin
             alias,
         },
         master: Some(port),
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         // A port needs no IP addresses. With IPv6, each would add routes that make adding the next one slower.
         sysctls: ipv6_sysctls(false, false),
         addresses: Vec::new(),
@@ -231,7 +231,7 @@ pub const GATEWAY_TAG: LinkTag = LinkTag(0x7472_6775);
 ///
 /// Permanent neighbor entries keep the host from trusting ARP or NDP from containers. Set `publishes` if any ports are
 /// published, so that they are also reachable through the host's loopback addresses.
-pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes: bool) -> Option<LinkPlan> {
+pub fn gateway_bridge(prefixes: &[IpNet], neighbors: Vec<Neighbor>, publishes: bool) -> Option<LinkPlan> {
     let addresses: Vec<IpNet> = prefixes.iter().filter_map(gateway_address).collect();
     Some(LinkPlan {
         link: Link {
@@ -247,7 +247,7 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbours: Vec<Neighbour>, publishes:
             alias: "trunkline way out of overlays".into(),
         },
         master: None,
-        neighbours,
+        neighbors,
         sysctls: gateway_sysctls(addresses.iter().any(|a| a.addr().is_ipv6()), publishes),
         addresses,
         dad: false,
@@ -287,9 +287,9 @@ pub fn gateway_ipv6(prefix: &Ipv6Net, ipv4: Ipv4Addr) -> Ipv6Addr {
 }
 
 /// Returns the egress bridge's neighbor entries for an endpoint.
-pub fn gateway_neighbours(endpoint: &Endpoint) -> impl Iterator<Item = Neighbour> {
+pub fn gateway_neighbors(endpoint: &Endpoint) -> impl Iterator<Item = Neighbor> {
     let mac = derived_mac(&endpoint.egress);
-    endpoint.egress.iter().filter_map(move |address| Some(Neighbour { address: address.addr(), mac: mac? }))
+    endpoint.egress.iter().filter_map(move |address| Some(Neighbor { address: address.addr(), mac: mac? }))
 }
 
 /// Returns host routes to an endpoint's overlay addresses through its egress interface.
@@ -343,7 +343,7 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
         link: Link {
             title: LinkNameSpec::Numbered(name.into()),
             kind: LinkKind::Veth(Some(VethPeer {
-                place: None,
+                netns: None,
                 title: LinkNameSpec::Numbered(GATEWAY_PORT_PREFIX.into()),
                 tag,
             })),
@@ -356,7 +356,7 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
             alias: format!("trunkline way out of endpoint {} network {}", endpoint.id.short(), network.name),
         },
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: ipv6_sysctls(addresses.iter().any(|a| a.addr().is_ipv6()), false),
         addresses: addresses.to_vec(),
         dad: false,

@@ -5,7 +5,7 @@
 
 use crate::endpoint::ipv6_sysctls;
 use crate::object::{
-    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbour, Port, Route, Sysctl, SysctlFamily, VethPeer,
+    Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Port, Route, Sysctl, SysctlFamily, VethPeer,
 };
 use crate::overlay::{BRIDGE, NetnsRef, link_local, port_plan};
 use crate::{LinkInfo, host_access_mac, host_access_name, host_access_tag};
@@ -31,10 +31,10 @@ pub fn is_host_link(link: &LinkInfo) -> bool {
 }
 
 /// Returns the overlay bridge's neighbor entries for a host that has `addresses`, including its link-local address.
-pub fn neighbours(addresses: &[IpAddr]) -> impl Iterator<Item = Neighbour> {
+pub fn neighbors(addresses: &[IpAddr]) -> impl Iterator<Item = Neighbor> {
     let mac = host_access_mac(addresses);
     let local = mac.filter(|_| addresses.iter().any(IpAddr::is_ipv6)).map(link_local);
-    addresses.iter().copied().chain(local).filter_map(move |address| Some(Neighbour { address, mac: mac? }))
+    addresses.iter().copied().chain(local).filter_map(move |address| Some(Neighbor { address, mac: mac? }))
 }
 
 /// Plans the two ends of the veth pair: the host's interface, and its port in the overlay's namespace `netns`.
@@ -48,7 +48,7 @@ pub fn links(network: &Network, addresses: &[IpAddr], netns: NetnsRef, mtu: u32)
     let link = LinkPlan {
         link: Link {
             title: LinkNameSpec::Exact(host_access_name(network).parse().ok()?),
-            kind: LinkKind::Veth(Some(VethPeer { place: Some(netns), title: port_name.clone(), tag: port_tag })),
+            kind: LinkKind::Veth(Some(VethPeer { netns: Some(netns), title: port_name.clone(), tag: port_tag })),
             lower: None,
             mac: Some(mac),
             mtu: Some(mtu),
@@ -58,14 +58,14 @@ pub fn links(network: &Network, addresses: &[IpAddr], netns: NetnsRef, mtu: u32)
             alias: format!("{ALIAS_PREFIX}{}", network.name),
         },
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: sysctls(addresses.iter().any(IpAddr::is_ipv6)),
         addresses: addresses.iter().filter_map(with_prefix).collect(),
         dad: false,
         routes: routes(network, addresses),
         exclusive: true,
     };
-    let allowed = neighbours(addresses).map(|entry| entry.address).collect();
+    let allowed = neighbors(addresses).map(|entry| entry.address).collect();
     let port = Port { station: Some(mac), addresses: allowed, ..Port::open(BRIDGE.parse().ok()?) };
     let mut port = port_plan(port_tag, port, Some(mtu), format!("trunkline host port of network {}", network.name));
     port.link.title = port_name;

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 #[serde(tag = "table", rename_all = "snake_case")]
 pub enum PeerEntry {
     /// An IP-to-MAC mapping, which the device uses to answer ARP and neighbor solicitations.
-    Neighbour {
+    Neighbor {
         /// The VXLAN device.
         link: LinkName,
         /// The remote endpoint's address.
@@ -33,7 +33,7 @@ pub enum PeerEntry {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerKey {
     /// The key of a neighbor entry.
-    Neighbour {
+    Neighbor {
         /// The VXLAN device.
         link: LinkName,
         /// The remote endpoint's address.
@@ -52,7 +52,7 @@ impl PeerEntry {
     /// Returns the entry's lookup key.
     pub fn to_key(&self) -> PeerKey {
         match self {
-            Self::Neighbour { link, address, .. } => PeerKey::Neighbour { link: link.clone(), address: *address },
+            Self::Neighbor { link, address, .. } => PeerKey::Neighbor { link: link.clone(), address: *address },
             Self::Fdb { link, mac, .. } => PeerKey::Fdb { link: link.clone(), mac: *mac },
         }
     }
@@ -60,14 +60,14 @@ impl PeerEntry {
     /// Returns the entry's MAC address.
     pub fn mac(&self) -> MacAddr {
         match self {
-            Self::Neighbour { mac, .. } | Self::Fdb { mac, .. } => *mac,
+            Self::Neighbor { mac, .. } | Self::Fdb { mac, .. } => *mac,
         }
     }
 
     /// Returns a borrowed form of the entry's key. The kernel holds at most one entry per key.
     fn key(&self) -> (&LinkName, Option<IpAddr>, Option<MacAddr>) {
         match self {
-            Self::Neighbour { link, address, .. } => (link, Some(*address), None),
+            Self::Neighbor { link, address, .. } => (link, Some(*address), None),
             Self::Fdb { link, mac, .. } => (link, None, Some(*mac)),
         }
     }
@@ -98,9 +98,9 @@ pub fn peer_delta(desired: &BTreeSet<PeerEntry>, observed: &BTreeSet<PeerEntry>)
 mod tests {
     use super::*;
 
-    fn neighbour(last: u8, mac: u8) -> PeerEntry {
+    fn neighbor(last: u8, mac: u8) -> PeerEntry {
         let mac = MacAddr::from_entropy([mac; 6]);
-        PeerEntry::Neighbour { link: "vxlan0".parse().unwrap(), address: [10, 0, 0, last].into(), mac }
+        PeerEntry::Neighbor { link: "vxlan0".parse().unwrap(), address: [10, 0, 0, last].into(), mac }
     }
 
     fn fdb(mac: u8, vtep: u8) -> PeerEntry {
@@ -110,20 +110,20 @@ mod tests {
 
     #[test]
     fn delta_is_empty_when_tables_match() {
-        let table = BTreeSet::from([neighbour(1, 1), fdb(1, 1)]);
+        let table = BTreeSet::from([neighbor(1, 1), fdb(1, 1)]);
         assert_eq!(peer_delta(&table, &table), []);
     }
 
     #[test]
     fn moved_endpoint_is_replaced_without_delete() {
-        let desired = BTreeSet::from([neighbour(1, 1), fdb(1, 2)]);
-        let observed = BTreeSet::from([neighbour(1, 1), fdb(1, 1), neighbour(9, 9)]);
-        assert_eq!(peer_delta(&desired, &observed), [PeerOp::Delete(neighbour(9, 9)), PeerOp::Put(fdb(1, 2))]);
+        let desired = BTreeSet::from([neighbor(1, 1), fdb(1, 2)]);
+        let observed = BTreeSet::from([neighbor(1, 1), fdb(1, 1), neighbor(9, 9)]);
+        assert_eq!(peer_delta(&desired, &observed), [PeerOp::Delete(neighbor(9, 9)), PeerOp::Put(fdb(1, 2))]);
     }
 
     #[test]
     fn fdb_entry_is_added_before_neighbor_entry() {
-        let ops = peer_delta(&BTreeSet::from([neighbour(1, 1), fdb(1, 1)]), &BTreeSet::new());
-        assert_eq!(ops, [PeerOp::Put(fdb(1, 1)), PeerOp::Put(neighbour(1, 1))]);
+        let ops = peer_delta(&BTreeSet::from([neighbor(1, 1), fdb(1, 1)]), &BTreeSet::new());
+        assert_eq!(ops, [PeerOp::Put(fdb(1, 1)), PeerOp::Put(neighbor(1, 1))]);
     }
 }

@@ -121,8 +121,8 @@ impl PeerTable {
     }
 
     fn effective_entries(&self, link: &LinkName, keys: &AffectedKeys) -> BTreeSet<PeerEntry> {
-        let neighbours = keys.addresses.iter().filter_map(|a| self.neighbour(link, *a));
-        neighbours.chain(keys.macs.iter().filter_map(|m| self.fdb(link, *m))).collect()
+        let neighbors = keys.addresses.iter().filter_map(|a| self.neighbor(link, *a));
+        neighbors.chain(keys.macs.iter().filter_map(|m| self.fdb(link, *m))).collect()
     }
 
     fn latest(&self, holders: Option<&BTreeSet<(u64, EndpointId)>>) -> Option<&Peer> {
@@ -130,9 +130,9 @@ impl PeerTable {
     }
 
     /// Returns the neighbor entry for `address`, or `None` if no peer uses it.
-    pub fn neighbour(&self, link: &LinkName, address: IpAddr) -> Option<PeerEntry> {
+    pub fn neighbor(&self, link: &LinkName, address: IpAddr) -> Option<PeerEntry> {
         let peer = self.latest(self.by_address.get(&address))?;
-        Some(PeerEntry::Neighbour { link: link.clone(), address, mac: peer.mac })
+        Some(PeerEntry::Neighbor { link: link.clone(), address, mac: peer.mac })
     }
 
     /// Returns the FDB entry for `mac`, or `None` if no peer uses it.
@@ -144,15 +144,15 @@ impl PeerTable {
     /// Returns the desired entry for `key`, or `None` if no peer matches.
     pub fn entry(&self, key: &PeerKey) -> Option<PeerEntry> {
         match key {
-            PeerKey::Neighbour { link, address } => self.neighbour(link, *address),
+            PeerKey::Neighbor { link, address } => self.neighbor(link, *address),
             PeerKey::Fdb { link, mac } => self.fdb(link, *mac),
         }
     }
 
     /// Returns all desired neighbor and FDB entries for `link`.
     pub fn entries(&self, link: &LinkName) -> BTreeSet<PeerEntry> {
-        let neighbours = self.by_address.keys().filter_map(|a| self.neighbour(link, *a));
-        neighbours.chain(self.by_mac.keys().filter_map(|m| self.fdb(link, *m))).collect()
+        let neighbors = self.by_address.keys().filter_map(|a| self.neighbor(link, *a));
+        neighbors.chain(self.by_mac.keys().filter_map(|m| self.fdb(link, *m))).collect()
     }
 
     /// Iterates over the peers in order of endpoint ID.

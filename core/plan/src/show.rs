@@ -18,8 +18,8 @@ pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
         }
         Op::SetMtu(mtu) => format!("{ip} link set {name} mtu {mtu}"),
         Op::SetPort(port) => set_port(port, &ip, &name),
-        Op::PutNeighbour(n) => format!("{ip} neigh replace {} lladdr {} dev {name}", n.address, n.mac),
-        Op::DelNeighbour(n) => format!("{ip} neigh del {} dev {name}", n.address),
+        Op::PutNeighbor(n) => format!("{ip} neigh replace {} lladdr {} dev {name}", n.address, n.mac),
+        Op::DelNeighbor(n) => format!("{ip} neigh del {} dev {name}", n.address),
         Op::SetAlias(alias) => format!("{ip} link set {name} alias '{alias}'"),
         Op::Hold => format!("{ip} link set {name} protodown on type macvlan mode source"),
         Op::Release(mode) => format!("{ip} link set {name} protodown off type macvlan mode {mode}"),
@@ -118,8 +118,8 @@ fn peer_args(peer: &VethPeer) -> String {
         LinkNameSpec::Exact(name) => name.to_string(),
         LinkNameSpec::Numbered(prefix) => format!("{prefix}0"),
     };
-    let place = peer.place.as_ref().map(|(path, _)| format!(" netns {}", path.display())).unwrap_or_default();
-    format!("peer name {name} group {}{place}", peer.tag.0)
+    let netns = peer.netns.as_ref().map(|(path, _)| format!(" netns {}", path.display())).unwrap_or_default();
+    format!("peer name {name} group {}{netns}", peer.tag.0)
 }
 
 fn set_port(port: &Port, ip: &str, name: &str) -> String {
@@ -135,7 +135,7 @@ fn set_port(port: &Port, ip: &str, name: &str) -> String {
     let bridge = ip.replacen("ip", "bridge", 1);
     match port.station {
         Some(mac) => {
-            let known = port.neighbours();
+            let known = port.neighbors();
             let known: String = known
                 .map(|n| format!(" && {ip} neigh replace {} lladdr {mac} dev {}", n.address, port.bridge))
                 .collect();

@@ -47,7 +47,7 @@ pub fn test_link(end: &TestEnd) -> Option<LinkPlan> {
             alias: "trunkline check --peers".into(),
         },
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: Vec::new(),
         addresses: vec![end.address],
         dad: false,

@@ -61,7 +61,7 @@ pub fn link(host: &HostId, userspace: bool) -> Option<LinkPlan> {
             alias: "trunkline tunnel of encrypted overlays".into(),
         },
         master: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: ipv6_sysctls(true, false),
         addresses: vec![Ipv6Net::new(address(host), PREFIX.prefix_len()).ok()?.into()],
         dad: false,

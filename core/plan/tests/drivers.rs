@@ -274,7 +274,7 @@ fn observed_with(desired: &plan::LinkPlan, info: LinkInfo) -> ObservedLink {
         info,
         master: None,
         port: None,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         sysctls: Vec::new(),
         addresses: desired.addresses.clone(),
         routes: desired.routes.clone(),

@@ -101,21 +101,20 @@ pub(crate) fn entry_ops(
     plan_for: impl Fn(&Endpoint) -> Option<LinkPlan>,
 ) -> Vec<Op> {
     let entries = |endpoint: &Endpoint| {
-        let (neighbours, mut routes) =
-            plan_for(endpoint).map(|plan| (plan.neighbours, plan.routes)).unwrap_or_default();
+        let (neighbors, mut routes) = plan_for(endpoint).map(|plan| (plan.neighbors, plan.routes)).unwrap_or_default();
         routes.retain(|route| route.destination.prefix_len() > 0);
-        (neighbours, routes)
+        (neighbors, routes)
     };
-    let (mut neighbours, mut routes) = entries(endpoint);
+    let (mut neighbors, mut routes) = entries(endpoint);
     let registry = cx.registry.lock();
     if registry.endpoints.contains_key(&endpoint.id) {
-        return neighbours.into_iter().map(Op::PutNeighbour).chain(routes.into_iter().map(Op::AddRoute)).collect();
+        return neighbors.into_iter().map(Op::PutNeighbor).chain(routes.into_iter().map(Op::AddRoute)).collect();
     }
-    for (other_neighbours, other_routes) in successors(&registry, endpoint).map(entries) {
-        neighbours.retain(|entry| other_neighbours.iter().all(|other| other.address != entry.address));
+    for (other_neighbors, other_routes) in successors(&registry, endpoint).map(entries) {
+        neighbors.retain(|entry| other_neighbors.iter().all(|other| other.address != entry.address));
         routes.retain(|route| !other_routes.contains(route));
     }
-    routes.into_iter().map(Op::DelRoute).chain(neighbours.into_iter().map(Op::DelNeighbour)).collect()
+    routes.into_iter().map(Op::DelRoute).chain(neighbors.into_iter().map(Op::DelNeighbor)).collect()
 }
 
 /// Returns the endpoints on the same network that now have an IP or MAC address of the removed `endpoint`.

@@ -11,7 +11,7 @@ use kernel::{Netns, SandboxPath};
 use model::dns::DnsListener;
 use model::view::Finding;
 use model::{FindingCode, Vni};
-use plan::{LinkInfo, LinkTag, Neighbour, ObservedKind, ObservedLink, Op};
+use plan::{LinkInfo, LinkTag, Neighbor, ObservedKind, ObservedLink, Op};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -182,8 +182,8 @@ fn unknown_link(sandbox: &SandboxPath, link: ObservedLink) -> Option<OrphanedLin
     let alias = link.info.alias.as_deref()?;
     let (title, endpoint) =
         ALIAS_PREFIXES.iter().enumerate().find_map(|(n, title)| Some((n, alias.strip_prefix(title)?)))?;
-    let neighbour = |address: &ipnet::IpNet| Some(Neighbour { address: address.addr(), mac: link.info.mac? });
-    let egress = link.addresses.iter().filter(|_| title == 1).filter_map(neighbour).collect();
+    let neighbor = |address: &ipnet::IpNet| Some(Neighbor { address: address.addr(), mac: link.info.mac? });
+    let egress = link.addresses.iter().filter(|_| title == 1).filter_map(neighbor).collect();
     Some(OrphanedLink {
         description: format!("{} in {} ({alias})", link.info.name, sandbox.path.display()),
         endpoint: endpoint.to_owned(),
@@ -252,8 +252,8 @@ mod tests {
         let now = host.kernel.observe(&kernel::Netns::Host, Some(&[plan::overlay::GATEWAY_TAG])).unwrap();
         assert_eq!(now, before);
 
-        let place = netns::netns_of(&endpoint.attachment);
-        host.kernel.destroy_namespace(&place.namespace().unwrap().id);
+        let netns = netns::netns_of(&endpoint.attachment);
+        host.kernel.destroy_namespace(&netns.namespace().unwrap().id);
         reconcile_all(&host.engine.cx, &host.engine.managers);
         assert_eq!((host.namespaces(), host.created_links().len()), (0, 0));
         assert!(check_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());

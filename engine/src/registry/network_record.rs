@@ -20,7 +20,7 @@ pub(crate) fn load(key: &str, value: &[u8]) -> Result<Network, Error> {
     let is_valid =
         |subnet: &Subnet| check_subnets(key, &Network { subnets: vec![subnet.clone()], ..stored.clone() }).is_ok();
     let mut network = stored.clone();
-    network.subnets.retain(|subnet| !subnet.learnt || is_valid(subnet));
+    network.subnets.retain(|subnet| !subnet.learned || is_valid(subnet));
     if network.subnets.is_empty() || check_subnets(key, &network).is_err() {
         return Err(error);
     }

@@ -5,7 +5,7 @@ use kernel::SandboxPath;
 use model::Vni;
 use model::dns::DnsListener;
 use plan::egress::Publication;
-use plan::{LinkTag, Neighbour, Route};
+use plan::{LinkTag, Neighbor, Route};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -20,7 +20,7 @@ pub(crate) struct OrphanedLink {
     pub(crate) tag: LinkTag,
     pub(crate) addresses: Vec<IpNet>,
     /// The neighbor entries that the egress bridge needs. Empty unless this is an overlay endpoint's egress interface.
-    pub(crate) egress: Vec<Neighbour>,
+    pub(crate) egress: Vec<Neighbor>,
 }
 
 impl OrphanedLink {
@@ -65,7 +65,7 @@ impl OrphanedLinks {
 
     /// Returns the published ports that forward to orphaned endpoints.
     pub(crate) fn published(&self) -> impl Iterator<Item = &Publication> {
-        let is_orphaned = |to: &IpAddr| self.egress_neighbours().any(|neighbour| neighbour.address == *to);
+        let is_orphaned = |to: &IpAddr| self.egress_neighbors().any(|neighbor| neighbor.address == *to);
         self.saved_ports.iter().filter(move |published| published.to.iter().any(is_orphaned))
     }
 
@@ -88,7 +88,7 @@ impl OrphanedLinks {
         self.links.iter().filter(|link| !link.egress.is_empty()).flat_map(of).collect()
     }
 
-    pub(crate) fn egress_neighbours(&self) -> impl Iterator<Item = Neighbour> {
+    pub(crate) fn egress_neighbors(&self) -> impl Iterator<Item = Neighbor> {
         self.links.iter().flat_map(|link| link.egress.iter().cloned())
     }
 

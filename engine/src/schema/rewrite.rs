@@ -66,12 +66,12 @@ mod tests {
 
     #[test]
     fn rewrite_updates_known_fields_and_preserves_unknown_fields() {
-        let stored = json!({"name": "a", "mtu": 1400, "colour": "blue", "parts": [{"size": 1, "weight": 5}]});
+        let stored = json!({"name": "a", "mtu": 1400, "color": "blue", "parts": [{"size": 1, "weight": 5}]});
         let record = Record { name: "b".into(), mtu: None, parts: vec![Part { size: 2 }] };
-        let expected = json!({"name": "b", "colour": "blue", "parts": [{"size": 2, "weight": 5}]});
+        let expected = json!({"name": "b", "color": "blue", "parts": [{"size": 2, "weight": 5}]});
         assert_eq!(changed(&stored, &record), expected);
         let record = Record { name: "b".into(), mtu: Some(9000), parts: Vec::new() };
-        assert_eq!(changed(&stored, &record), json!({"name": "b", "mtu": 9000, "colour": "blue", "parts": []}));
+        assert_eq!(changed(&stored, &record), json!({"name": "b", "mtu": 9000, "color": "blue", "parts": []}));
         assert_eq!(changed(&json!("no record"), &record), json!({"name": "b", "mtu": 9000, "parts": []}));
     }
 }

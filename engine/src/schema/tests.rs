@@ -74,7 +74,7 @@ fn network_record_has_libnetwork_fields_and_round_trips() {
 fn unknown_fields_are_ignored_on_read_and_preserved_on_update() {
     let network = network(1, "demonet", "192.168.0.0/24");
     let mut fields: Map<String, Value> = serde_json::from_slice(&network_json(&network)).unwrap();
-    fields.insert("colour".into(), "blue".into());
+    fields.insert("color".into(), "blue".into());
     fields["settings"]["encryption"] = json!("wireguard");
     fields["settings"]["driver"]["flood"] = json!(true);
     fields["subnets"][0]["lease"] = json!(3600);

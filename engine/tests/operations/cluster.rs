@@ -193,7 +193,7 @@ fn overlay_is_repaired_after_manual_changes() {
     }
     a.kernel.put_peer_entry(&overlay_netns.id, other);
     cluster.converge("n");
-    let stray = plan::PeerEntry::Neighbour {
+    let stray = plan::PeerEntry::Neighbor {
         link: "vxlan0".parse().unwrap(),
         address: [10, 9, 0, 200].into(),
         mac: d0.mac.unwrap(),

@@ -343,7 +343,7 @@ fn sandbox_holds_name_and_endpoints_until_exit() {
     let fixture = with_network(&[]);
     let pid = std::process::id();
     let local = format!("/proc/{pid}/ns/net");
-    let place = fixture.kernel().add_namespace(Path::new(&local));
+    let netns = fixture.kernel().add_namespace(Path::new(&local));
     let endpoints = vec![EndpointSpec { network: "n".into(), ..EndpointSpec::default() }];
     let request =
         SandboxRequest { name: "web".into(), pid, endpoints, command: vec!["sh".into()], ..SandboxRequest::default() };
@@ -358,19 +358,19 @@ fn sandbox_holds_name_and_endpoints_until_exit() {
     assert_eq!(fixture.engine.remove_sandbox(Caller::ROOT, "web").unwrap_err().kind(), Kind::Conflict);
     let ended = fixture.engine.sandbox_exited(Caller::ROOT, "web", &ExitReport { code: 3 }).unwrap();
     assert!(matches!(ended.status, SandboxStatus::Exited { code: Some(3), .. }));
-    assert_eq!((fixture.engine.endpoints().len(), fixture.links_in(&place).len()), (0, 0));
+    assert_eq!((fixture.engine.endpoints().len(), fixture.links_in(&netns).len()), (0, 0));
 }
 
 #[test]
 fn sandbox_creation_rolls_back_when_any_attach_fails() {
     let fixture = with_network(&[]);
     let pid = std::process::id();
-    let place = fixture.kernel().add_namespace(Path::new(&format!("/proc/{pid}/ns/net")));
+    let netns = fixture.kernel().add_namespace(Path::new(&format!("/proc/{pid}/ns/net")));
     let on = |network: &str| EndpointSpec { network: network.into(), ..EndpointSpec::default() };
     let request = SandboxRequest { pid, endpoints: vec![on("n"), on("nosuch")], ..SandboxRequest::default() };
     let keys = fixture.keys();
     assert_eq!(fixture.engine.create_sandbox(Caller::ROOT, &request).unwrap_err().kind(), Kind::NotFound);
-    assert_eq!((fixture.keys(), fixture.intents(), fixture.links_in(&place)), (keys, 0, vec![]));
+    assert_eq!((fixture.keys(), fixture.intents(), fixture.links_in(&netns)), (keys, 0, vec![]));
     assert_eq!((fixture.engine.sandboxes().len(), fixture.engine.endpoints().len()), (0, 0));
 }
 

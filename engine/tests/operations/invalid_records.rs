@@ -79,17 +79,17 @@ impl Host {
         let mut names: BTreeMap<_, _> = engine.networks().into_iter().map(|n| (n.id.to_string(), n.name)).collect();
         names.extend(engine.endpoints().into_iter().map(|e| (e.id.to_string(), e.addresses[0].addr().to_string())));
         let mut records = BTreeMap::new();
-        for (place, store) in process.shared.iter().map(|s| ("shared", s)).chain([("embedded", &process.store)]) {
+        for (location, store) in process.shared.iter().map(|s| ("shared", s)).chain([("embedded", &process.store)]) {
             let keys = store.list("").unwrap().0.into_iter().map(|entry| entry.key);
             // These two exist only during an outage or on an IPv6 LAN.
-            let rare = ["outbox/x/", "lease6/x/y/"].map(String::from).into_iter().filter(|_| place == "embedded");
+            let rare = ["outbox/x/", "lease6/x/y/"].map(String::from).into_iter().filter(|_| location == "embedded");
             for key in keys.chain(rare) {
                 let stable = |part| names.get(part).map_or(if str::len(part) == 64 { "ID" } else { part }, |name| name);
                 let label = key.split('/').map(stable).collect::<Vec<_>>().join("/");
                 let label = if key.starts_with("vni/") { "vni/".into() } else { label };
                 // The key ends in the client identifier, which is derived from the random host ID.
                 let label = if key.starts_with("last-lease/") { "last-lease/".into() } else { label };
-                records.insert(format!("{place} {label}"), (store as &dyn Store, key));
+                records.insert(format!("{location} {label}"), (store as &dyn Store, key));
             }
         }
         records
@@ -154,9 +154,9 @@ fn assert_survives(mut host: Host, label: &str, value: String) {
     }
 }
 
-fn corrupt_each_record(shared: bool, place: &str) {
+fn corrupt_each_record(shared: bool, location: &str) {
     let template = Host::new(shared);
-    let labels: Vec<_> = template.records().into_keys().filter(|label| label.starts_with(place)).collect();
+    let labels: Vec<_> = template.records().into_keys().filter(|label| label.starts_with(location)).collect();
     assert!(labels.len() > 15, "{labels:?}");
     for label in &labels {
         assert_survives(Host::new(shared), label, "{broken".into());

@@ -112,8 +112,8 @@ mod tests {
 
     #[test]
     fn parse_rejects_unknown_key_and_missing_value() {
-        let error = Filters::parse::<Thing>(&["colour=red".into()]).unwrap_err().to_string();
-        assert_eq!(error, "invalid filter \"colour=red\": valid keys are name, label");
+        let error = Filters::parse::<Thing>(&["color=red".into()]).unwrap_err().to_string();
+        assert_eq!(error, "invalid filter \"color=red\": valid keys are name, label");
         assert!(Filters::parse::<Thing>(&["name".into()]).is_err());
     }
 }

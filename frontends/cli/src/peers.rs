@@ -38,8 +38,8 @@ impl Filtered for PeerView {
 
 impl Row for PeerView {
     const HEADERS: &'static [&'static str] =
-        &["ENDPOINT", "HOST", "ADDRESS", "MAC ADDRESS", "VTEP", "NEIGHBOUR", "FDB", "DRIFT"];
-    const OPTIONAL: &'static [&'static str] = &["NEIGHBOUR", "FDB", "MAC ADDRESS", "VTEP"];
+        &["ENDPOINT", "HOST", "ADDRESS", "MAC ADDRESS", "VTEP", "NEIGHBOR", "FDB", "DRIFT"];
+    const OPTIONAL: &'static [&'static str] = &["NEIGHBOR", "FDB", "MAC ADDRESS", "VTEP"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         fn text(value: Option<impl ToString>) -> String {
@@ -51,7 +51,7 @@ impl Row for PeerView {
             text(self.address),
             self.mac.to_string(),
             text(self.vtep),
-            text(self.neighbour),
+            text(self.neighbor),
             text(self.fdb),
             self.drift.clone().unwrap_or_default(),
         ]

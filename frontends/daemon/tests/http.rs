@@ -143,7 +143,7 @@ fn invalid_body_returns_400_with_cause() {
         ("\u{fffd}", "not valid JSON"),
         ("[]", "expected an object"),
         ("7", "invalid type"),
-        (r#"{"name":"a","colour":"red"}"#, "unknown field `colour`"),
+        (r#"{"name":"a","color":"red"}"#, "unknown field `color`"),
         (r#"{"name":7}"#, "field name: invalid type: integer `7`, expected a string"),
         (r#"{"name":"a","subnets":["10.0.0.0/8",{}]}"#, "field subnets[1]: invalid type: map"),
         (r#"{"name":"a","options":{"parent":1}}"#, "field options.parent: invalid type: integer `1`"),

@@ -15,8 +15,8 @@ pub(super) fn message(input: &[u8]) {
 }
 
 /// Parses the payload of a neighbor entry or miss notification.
-pub(super) fn neighbour(input: &[u8]) {
-    fuzzing::neighbour(input);
+pub(super) fn neighbor(input: &[u8]) {
+    fuzzing::neighbor(input);
 }
 
 /// Parses a reply to an address probe. The first byte selects the address family.

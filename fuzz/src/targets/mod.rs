@@ -71,7 +71,7 @@ pub const ALL: &[Target] = &[
     target("serf-keyring", serf::keyring, dictionary::KEYS),
     target("kernel-datagram", kernel::datagram, dictionary::NETLINK),
     target("kernel-message", kernel::message, dictionary::NETLINK),
-    target("kernel-neighbour", kernel::neighbour, dictionary::NETLINK),
+    target("kernel-neighbor", kernel::neighbor, dictionary::NETLINK),
     target("kernel-reply", kernel::reply, dictionary::NETLINK),
     target("kernel-listing", kernel::listing, dictionary::RULES),
     target("kernel-ruleset", kernel::ruleset, dictionary::RULESET),

@@ -62,7 +62,7 @@ pub(super) fn announcement(input: &[u8]) {
         (IpAddr::V6(v6), Some(Payload::Ip(datagram))) => {
             let all_nodes = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
             assert_eq!(icmpv6_checksum(v6, all_nodes, &bytes[54..]), 0);
-            assert!(matches!(datagram.transport, Transport::NeighbourAdvertisement { target, link_address, .. }
+            assert!(matches!(datagram.transport, Transport::NeighborAdvertisement { target, link_address, .. }
                 if target == v6 && link_address == Some(mac)));
         }
         (_, other) => assert!(other.is_none() && bytes.is_empty(), "{other:?}"),

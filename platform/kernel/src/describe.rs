@@ -44,8 +44,8 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
         }
         Op::SetMtu(mtu) => format!("link set {name} mtu {mtu}"),
         Op::SetPort(port) => format!("link set {name} master {}", port.bridge),
-        Op::PutNeighbour(n) => format!("neigh replace {} lladdr {} dev {name}", n.address, n.mac),
-        Op::DelNeighbour(n) => format!("neigh del {} dev {name}", n.address),
+        Op::PutNeighbor(n) => format!("neigh replace {} lladdr {} dev {name}", n.address, n.mac),
+        Op::DelNeighbor(n) => format!("neigh del {} dev {name}", n.address),
         Op::SetAlias(alias) => format!("link set {name} alias '{alias}'"),
         Op::Hold => format!("link set {name} protodown on"),
         Op::Release(_) => format!("link set {name} protodown off"),
@@ -67,7 +67,7 @@ pub(crate) fn peer_op(op: &PeerOp) -> String {
         PeerOp::Delete(entry) => ("del", entry),
     };
     match entry {
-        PeerEntry::Neighbour { link, address, mac } => format!("neigh {verb} {address} lladdr {mac} dev {link}"),
+        PeerEntry::Neighbor { link, address, mac } => format!("neigh {verb} {address} lladdr {mac} dev {link}"),
         PeerEntry::Fdb { link, mac, vtep } => format!("fdb {verb} {mac} dev {link} dst {vtep}"),
     }
 }

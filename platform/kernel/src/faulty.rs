@@ -11,7 +11,7 @@ use crate::{
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedLink, Op, PeerEntry, PeerOp,
     egress::EgressRules,
     firewall::{Drops, Element},
     wireguard,
@@ -210,18 +210,18 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.supports(kind)
     }
 
-    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
+    fn observe(&self, netns: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
         self.alive()?;
-        self.inner.observe(place, tags)
+        self.inner.observe(netns, tags)
     }
 
     /// Forwards the operations one at a time so that a fault can occur between any two.
-    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+    fn apply(&self, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
         self.alive()?;
         let mut link = None;
         let mut name = format!("group {}", tag.0);
         for (step, op) in ops.iter().enumerate() {
-            let one = || self.inner.apply(place, tag, std::slice::from_ref(op));
+            let one = || self.inner.apply(netns, tag, std::slice::from_ref(op));
             link = self.step(&describe::op(op, &name), one).map_err(|error| match error {
                 Error::Killed => Error::Killed,
                 error => Error::Step { step, error: Box::new(error.cause().clone()) },
@@ -230,26 +230,26 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
                 name.clone_from(&link.name);
             }
         }
-        if ops.is_empty() { self.inner.apply(place, tag, ops) } else { Ok(link) }
+        if ops.is_empty() { self.inner.apply(netns, tag, ops) } else { Ok(link) }
     }
 
-    fn counters(&self, place: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+    fn counters(&self, netns: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
         self.alive()?;
-        self.inner.counters(place, links)
+        self.inner.counters(netns, links)
     }
 
-    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
+    fn observe_port(&self, netns: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
         self.alive()?;
-        self.inner.observe_port(place, plan)
+        self.inner.observe_port(netns, plan)
     }
 
-    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
+    fn observe_shaper(&self, netns: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
         self.alive()?;
-        self.inner.observe_shaper(place, shaper)
+        self.inner.observe_shaper(netns, shaper)
     }
 
-    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
-        let shape = |change| self.step("shape", || self.inner.shape(place, std::slice::from_ref(change)));
+    fn shape(&self, netns: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
+        let shape = |change| self.step("shape", || self.inner.shape(netns, std::slice::from_ref(change)));
         changes.iter().try_for_each(shape)
     }
 
@@ -345,22 +345,22 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.step(&format!("stop wireguard-go for {name}"), || self.inner.stop_wireguard_go(name))
     }
 
-    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
+    fn probe_lan(&self, interface: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
         self.alive()?;
-        self.inner.probe_lan(place)
+        self.inner.probe_lan(interface)
     }
 
-    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
+    fn open_dhcp_socket(&self, interface: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
         self.alive()?;
-        self.inner.open_dhcp_socket(place)
+        self.inner.open_dhcp_socket(interface)
     }
 
     fn await_temp_links(&self, parent: &LinkName) {
         self.inner.await_temp_links(parent);
     }
 
-    fn listen(&self, place: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
-        self.inner.listen(place, at)
+    fn listen(&self, netns: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+        self.inner.listen(netns, at)
     }
 
     fn reserve_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<PortReservation> {
@@ -371,7 +371,7 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.step(&format!("configure NAT for {bridge}"), || self.inner.masquerade(bridge, rules))
     }
 
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error> {
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error> {
         self.alive()?;
         self.inner.update_egress_sources(bridge, add, remove)
     }
@@ -425,9 +425,9 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.firewall_drops(firewall)
     }
 
-    fn delete_flows(&self, place: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    fn delete_flows(&self, netns: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
         self.alive()?;
-        self.inner.delete_flows(place, addresses)
+        self.inner.delete_flows(netns, addresses)
     }
 
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
@@ -478,12 +478,12 @@ mod tests {
 
     #[test]
     fn injected_failure_keeps_earlier_steps() {
-        let (kernel, place) = kernel();
+        let (kernel, netns) = kernel();
         kernel.fail_at(3);
-        let error = kernel.apply(&place, LinkTag(3), &ops()).unwrap_err();
+        let error = kernel.apply(&netns, LinkTag(3), &ops()).unwrap_err();
         assert_eq!(error.to_string(), "address add 10.0.0.2/24 dev eth0: injected fault at step 3");
         assert_eq!(error.step(), Some(2));
-        let seen = kernel.observe(&place, None).unwrap();
+        let seen = kernel.observe(&netns, None).unwrap();
         assert!(seen.iter().any(|link| link.info.up && link.info.has_tag(LinkTag(3)) && link.addresses.is_empty()));
         assert_eq!(kernel.steps(), 3);
     }
@@ -491,17 +491,17 @@ mod tests {
     #[test]
     fn step_is_applied_only_when_crash_follows_it() {
         for (after, done) in [(false, 0), (true, 1)] {
-            let (kernel, place) = kernel();
+            let (kernel, netns) = kernel();
             if after {
                 kernel.kill_after(1)
             } else {
                 kernel.kill_before(1)
             }
-            assert_eq!(kernel.apply(&place, LinkTag(3), &ops()), Err(Error::Killed));
-            assert_eq!(kernel.observe(&place, None), Err(Error::Killed));
+            assert_eq!(kernel.apply(&netns, LinkTag(3), &ops()), Err(Error::Killed));
+            assert_eq!(kernel.observe(&netns, None), Err(Error::Killed));
             assert!(kernel.is_dead());
             kernel.revive();
-            assert_eq!(kernel.observe(&place, Some(&[LinkTag(3)])).unwrap().len(), done);
+            assert_eq!(kernel.observe(&netns, Some(&[LinkTag(3)])).unwrap().len(), done);
         }
     }
 

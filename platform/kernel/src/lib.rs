@@ -16,7 +16,7 @@ mod limits;
 mod multicast;
 mod namespace;
 mod nat;
-mod place;
+mod netns;
 mod ports;
 mod rtnl;
 mod stream;
@@ -28,7 +28,7 @@ pub use error::Error;
 pub use event::{KernelEvent, MissTarget};
 pub use limits::explain_limit;
 pub use multicast::{Multicast, Snooped};
-pub use place::{Netns, SandboxPath};
+pub use netns::{Netns, SandboxPath};
 pub use ports::PortReservation;
 pub use rtnl::Rtnl;
 #[cfg(feature = "fuzzing")]

@@ -4,7 +4,7 @@ use crate::{Error, Events, Multicast, Netns, PortReservation, SandboxPath};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol, Vni};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp, Route,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedLink, Op, PeerEntry, PeerOp, Route,
     egress::EgressRules,
     firewall::{self, Drops, Element},
     overlay_access::AccessRules,
@@ -208,7 +208,7 @@ pub enum Filter {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Firewall {
     /// The namespace that contains the rules.
-    pub place: Netns,
+    pub netns: Netns,
     /// The path whose packets are filtered.
     pub site: firewall::Site,
 }
@@ -285,19 +285,19 @@ pub trait Kernel: Send + Sync {
     /// For `ifb`, the check includes the qdiscs and filters that [`Kernel::shape`] uses.
     fn supports(&self, kind: &str) -> Result<(), Error>;
 
-    /// Returns the links in `place` with their addresses, routes and bridge state. If `tags` is given, returns only
+    /// Returns the links in `netns` with their addresses, routes and bridge state. If `tags` is given, returns only
     /// links that have one of them.
     ///
-    /// This reads every link in `place` either way. Do not call it per endpoint on the host or on an overlay.
-    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error>;
+    /// This reads every link in `netns` either way. Do not call it per endpoint on the host or on an overlay.
+    fn observe(&self, netns: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error>;
 
     /// Returns the bridge port that `plan` describes, with only the state that such a plan covers. Takes constant time
     /// if the port exists.
-    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error>;
+    fn observe_port(&self, netns: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error>;
 
     /// Reads the traffic counters of `links`, in order, with `None` for a link that does not exist. Enters a sandbox
     /// only if it is not watched or the link's index has changed.
-    fn counters(&self, place: &Netns, links: &[CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error>;
+    fn counters(&self, netns: &Netns, links: &[CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error>;
 
     /// Applies `ops` in order to the link with `tag`, and returns the link, or `None` if it was deleted.
     ///
@@ -305,13 +305,13 @@ pub trait Kernel: Send + Sync {
     ///
     /// `DelLink` returns on the RTM_DELLINK notification instead of waiting 20 ms for the RCU grace period. A missing
     /// link or namespace counts as deleted. If the namespace outlives its path, the link is still deleted by tag.
-    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error>;
+    fn apply(&self, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error>;
 
     /// Reads the qdiscs and filters of the links that `shaper` names, and its devices. Takes constant time per link.
-    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error>;
+    fn observe_shaper(&self, netns: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error>;
 
     /// Applies traffic control `changes` in order. Stops at the first error.
-    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error>;
+    fn shape(&self, netns: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error>;
 
     /// Sends gratuitous ARP (RFC 5227 section 2.3) and unsolicited neighbor advertisements (RFC 9131) from the sandbox
     /// in the background, on a best-effort basis.
@@ -385,8 +385,8 @@ pub trait Kernel: Send + Sync {
     /// Reads the counters of `firewall`, which are zero if it is not installed.
     fn firewall_drops(&self, firewall: &Firewall) -> Result<Drops, Error>;
 
-    /// Deletes the connection tracking entries in `place` that involve one of `addresses`. Reads the whole table.
-    fn delete_flows(&self, place: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error>;
+    /// Deletes the connection tracking entries in `netns` that involve one of `addresses`. Reads the whole table.
+    fn delete_flows(&self, netns: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error>;
 
     /// Looks up the host's route to `address`. Returns `None` if it is unreachable.
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error>;
@@ -414,10 +414,10 @@ pub trait Kernel: Send + Sync {
     fn stop_wireguard_go(&self, name: &LinkName) -> Result<(), Error>;
 
     /// Opens a prober that detects addresses in use on a LAN.
-    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error>;
+    fn probe_lan(&self, interface: &LanInterface) -> Result<Box<dyn LanProber>, Error>;
 
     /// Opens a socket for DHCP on a LAN.
-    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error>;
+    fn open_dhcp_socket(&self, interface: &LanInterface) -> Result<Box<dyn LanSocket>, Error>;
 
     /// Waits for the deletion of the temporary links that [`Kernel::probe_lan`] and [`Kernel::open_dhcp_socket`]
     /// created on `parent`, because they conflict with ipvlan and passthru links. Drop the probers and sockets first.
@@ -428,7 +428,7 @@ pub trait Kernel: Send + Sync {
 
     /// Binds the DNS server's UDP and TCP sockets in the host or an overlay namespace. Do not pass a sandbox, because
     /// the sockets would keep it alive.
-    fn listen(&self, place: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)>;
+    fn listen(&self, netns: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)>;
 
     /// Configures egress NAT for `bridge`, replacing any earlier configuration. Idempotent.
     ///
@@ -439,7 +439,7 @@ pub trait Kernel: Send + Sync {
 
     /// Changes [`EgressRules::sources`] in the installed rules, which is much faster than replacing them. Fails if the
     /// rules or a source to remove are missing.
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error>;
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error>;
 
     /// Works like [`Kernel::update_egress_sources`], but changes [`EgressRules::host_clients`].
     fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error>;

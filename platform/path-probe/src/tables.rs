@@ -6,7 +6,7 @@ use explain::observation::{Entry, Flow, Mac, Route};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-// From linux/rtnetlink.h and linux/neighbour.h.
+// From linux/rtnetlink.h and linux/neighbor.h.
 const RTA_VIA: u16 = 18;
 const RTA_IP_PROTO: u16 = 27;
 const RTA_SPORT: u16 = 28;

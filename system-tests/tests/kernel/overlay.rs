@@ -32,7 +32,7 @@ fn overlay_link_names_may_duplicate_host_link_names() {
 
 /// Returns the inner EtherType and payload of a VXLAN-over-IPv4 frame.
 fn inner(frame: &[u8]) -> Option<(u16, &[u8])> {
-    let at = |place: usize| Some(u16::from_be_bytes([*frame.get(place)?, *frame.get(place + 1)?]));
+    let at = |location: usize| Some(u16::from_be_bytes([*frame.get(location)?, *frame.get(location + 1)?]));
     // Header lengths in bytes: Ethernet 14, IPv4 20, UDP 8, VXLAN 8, inner Ethernet 14.
     let is_vxlan = at(12)? == packet::ethertype::IPV4 && frame.get(23) == Some(&17) && at(36)? == 4789;
     is_vxlan.then_some((at(62)?, frame.get(64..)?))
@@ -178,7 +178,7 @@ fn lost_notifications_are_reported_as_overrun() {
         let events = one.kernel.events().unwrap();
         one.kernel.watch_overlay(&here.path).unwrap();
         let flap = |mac: MacAddr| -> Vec<_> {
-            let entry = |number: u32| PeerEntry::Neighbour {
+            let entry = |number: u32| PeerEntry::Neighbor {
                 link: name("vxlan0"),
                 address: std::net::Ipv4Addr::from(0x0a09_0000 + number).into(),
                 mac,
@@ -232,7 +232,7 @@ fn peer_batch_continues_after_failed_entry() {
     with_two_hosts(UNDERLAY, |one, two| {
         let here = one.overlay("ov", 256, &[]);
         let good = here.entries(MAC_TWO, &["10.9.0.3/24"], two.vtep);
-        let elsewhere = PeerEntry::Neighbour { link: name("vxlan7"), address: [10, 9, 0, 9].into(), mac: MAC_TWO };
+        let elsewhere = PeerEntry::Neighbor { link: name("vxlan7"), address: [10, 9, 0, 9].into(), mac: MAC_TWO };
         let wrong = PeerEntry::Fdb { link: name("vxlan0"), mac: MAC_ONE, vtep: "fd56::1".parse().unwrap() };
         let gone = PeerOp::Delete(elsewhere.clone());
         let mut ops: Vec<_> = [wrong, elsewhere].into_iter().map(PeerOp::Put).collect();
@@ -265,8 +265,8 @@ fn moved_endpoint_is_reachable_immediately() {
         assert!(here.run_ok("bridge fdb show br br0").contains(&entry));
 
         // Move the endpoint to the first host. It must be reachable without sending anything first.
-        two.kernel.apply(&there.place(), port.link.tag, &[plan::Op::DelLink]).unwrap();
-        assert!(two.kernel.observe(&b.place(), Some(&[moving.link.tag])).unwrap().is_empty());
+        two.kernel.apply(&there.netns(), port.link.tag, &[plan::Op::DelLink]).unwrap();
+        assert!(two.kernel.observe(&b.netns(), Some(&[moving.link.tag])).unwrap().is_empty());
         let delete: Vec<_> = of_b.into_iter().map(PeerOp::Delete).collect();
         // The local port takes over the bridge's entry, and keeps it when the remote entries are deleted late.
         let c = one.sandbox();
@@ -315,7 +315,7 @@ fn namespace_creation_and_removal_are_idempotent() {
             kernel.remove_namespace(&path).unwrap();
         }
         assert_eq!(fs::read_dir(&one.directory).unwrap().count(), 0);
-        assert!(kernel.observe(&overlay.place(), None).unwrap_err().is_namespace_gone());
+        assert!(kernel.observe(&overlay.netns(), None).unwrap_err().is_namespace_gone());
         assert!(kernel.program(&overlay.path, &[]).unwrap_err().is_namespace_gone());
         let error = kernel.create_namespace(std::path::Path::new("/proc/self/nosuch/ov"), true).unwrap_err();
         assert_eq!(error.to_string(), "create directory /proc/self/nosuch: No such file or directory");
@@ -338,7 +338,7 @@ fn overlay_removal_releases_links_vni_and_port() {
         here.remove();
         assert!(!here.path.path.exists());
         // The veth peer is deleted and the VNI is reusable immediately.
-        assert!(one.kernel.observe(&a.place(), Some(&[inner.link.tag])).unwrap().is_empty());
+        assert!(one.kernel.observe(&a.netns(), Some(&[inner.link.tag])).unwrap().is_empty());
         let again = one.overlay("again", 256, &["10.9.0.1/24"]);
         await_event(&events, |event| *event == KernelEvent::NamespaceGone(here.id()));
         again.remove();

@@ -29,10 +29,10 @@ fn link_is_created_and_configured_in_sandbox() {
         ops.insert(1, setting(SysctlFamily::Ipv6, "accept_ra", "0"));
         ops.insert(2, setting(SysctlFamily::Ipv4, "arp_notify", "1"));
         ops.push(Op::AddAddress { address: "fd00::2/64".parse().unwrap(), dad: false });
-        let created = kernel.apply(&sandbox.place(), LinkTag(7), &ops).unwrap().unwrap();
+        let created = kernel.apply(&sandbox.netns(), LinkTag(7), &ops).unwrap().unwrap();
         assert_eq!(created.name, "eth0");
 
-        let observed = kernel.observe(&sandbox.place(), Some(&[LinkTag(7)])).unwrap();
+        let observed = kernel.observe(&sandbox.netns(), Some(&[LinkTag(7)])).unwrap();
         assert_eq!(observed.len(), 1);
         let info = &observed[0].info;
         assert_eq!((info.kind.clone(), info.mtu, info.up), (ObservedKind::Macvlan(MacvlanMode::Bridge), 1400, true));
@@ -58,7 +58,7 @@ fn link_is_created_and_configured_in_sandbox() {
         assert_eq!(read_inside(&sandbox, "net/ipv6/conf/eth0/accept_ra"), "0");
         assert!(!ip("-o link").contains(": eth0"));
         // The sandbox contains only `lo` and the new link.
-        assert_eq!(kernel.observe(&sandbox.place(), None).unwrap().len(), 2);
+        assert_eq!(kernel.observe(&sandbox.netns(), None).unwrap().len(), 2);
         assert!(kernel.observe(&Netns::Host, Some(&[LinkTag(7)])).unwrap().is_empty());
     });
 }
@@ -102,8 +102,9 @@ fn dhcp_socket_ignores_other_vlans() {
     with_host(|kernel| {
         parent("eth9");
         let open = |parent: &str, use_macvlan| {
-            let place = LanInterface { parent: parent.parse().unwrap(), use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
-            kernel.open_dhcp_socket(&place).unwrap()
+            let interface =
+                LanInterface { parent: parent.parse().unwrap(), use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
+            kernel.open_dhcp_socket(&interface).unwrap()
         };
         let reply = |text| packet::udp_broadcast(MacAddr([2, 0, 0, 0, 0, 1]), [10, 0, 0, 1].into(), [67, 68], text);
         let tagged = |id: u8, frame: Vec<u8>| [&frame[..12], &[0x81, 0, 0, id], &frame[12..]].concat();
@@ -130,17 +131,18 @@ fn lan_prober_finds_address_owners() {
         let mut new = link(7, BRIDGE, Some("eth9"));
         let mac = MacAddr([0x02, 0x42, 10, 0, 0, 2]);
         new.mac = Some(mac);
-        kernel.apply(&container.place(), LinkTag(7), &attachment(new, "10.0.0.2/24", None)).unwrap();
+        kernel.apply(&container.netns(), LinkTag(7), &attachment(new, "10.0.0.2/24", None)).unwrap();
         let six = Op::AddAddress { address: "fd00::2/64".parse().unwrap(), dad: false };
-        kernel.apply(&container.place(), LinkTag(7), &[six]).unwrap();
+        kernel.apply(&container.netns(), LinkTag(7), &[six]).unwrap();
         // The path has the form /proc/self/task/TID/ns/net.
         let thread = machine.path.path.iter().nth(4).unwrap().to_str().unwrap();
         ip(&format!("link set eth9p address 02:00:00:00:00:03 netns {thread}"));
         machine.ip("link set eth9p up");
         machine.ip("address add 10.0.0.3/24 dev eth9p");
         let open = |use_macvlan: bool| {
-            let place = LanInterface { parent: "eth9".parse().unwrap(), use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
-            kernel.probe_lan(&place).unwrap()
+            let interface =
+                LanInterface { parent: "eth9".parse().unwrap(), use_macvlan, mac: MacAddr([2, 0, 0, 0, 0, 9]) };
+            kernel.probe_lan(&interface).unwrap()
         };
         let probe = |use_macvlan: bool| {
             // Concurrent probers share a link, because a parent allows each MAC address only once.
@@ -163,7 +165,7 @@ fn lan_prober_finds_address_owners() {
         });
         // The probes left no neighbor cache entry.
         assert!(!machine.ip("neigh").contains("02:00:00:00:00:09"));
-        kernel.apply(&container.place(), LinkTag(7), &[Op::DelLink]).unwrap();
+        kernel.apply(&container.netns(), LinkTag(7), &[Op::DelLink]).unwrap();
         kernel.await_temp_links(&"eth9".parse().unwrap());
         // Creating a passthru link succeeds only if the parent has no other macvlan links.
         ip("link add link eth9 name alone type macvlan mode passthru");
@@ -190,7 +192,7 @@ fn link_is_deleted_when_namespace_outlives_its_path() {
         let bystander = Sandbox::new(kernel);
         let attach = |sandbox: &Sandbox, tag| {
             let ops = attachment(link(tag, BRIDGE, Some("eth9")), &format!("10.0.0.{tag}/24"), None);
-            kernel.apply(&sandbox.place(), LinkTag(tag), &ops).unwrap();
+            kernel.apply(&sandbox.netns(), LinkTag(tag), &ops).unwrap();
             kernel.watch_sandbox(&sandbox.path).unwrap();
         };
         attach(&bystander, 6);
@@ -199,20 +201,20 @@ fn link_is_deleted_when_namespace_outlives_its_path() {
             let sandbox = Sandbox::new(kernel);
             attach(&sandbox, tag);
             let kept = fs::File::open(&sandbox.path.path).unwrap();
-            let (place, id) = (sandbox.place(), sandbox.id());
+            let (netns, id) = (sandbox.netns(), sandbox.id());
             drop(sandbox);
             let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&kept)).into();
             let open = Netns::Sandbox(kernel::SandboxPath { path, id });
             let left = || kernel.observe(&open, Some(&[LinkTag(tag)])).unwrap().len();
             assert_eq!(left(), 1);
-            let Netns::Sandbox(gone) = &place else { unreachable!() };
+            let Netns::Sandbox(gone) = &netns else { unreachable!() };
             assert!(!kernel.sandbox_exists(gone).unwrap());
             let kernel = later.as_ref().unwrap_or(kernel);
-            assert_eq!(kernel.apply(&place, LinkTag(tag), &[Op::DelLink]).unwrap(), None);
+            assert_eq!(kernel.apply(&netns, LinkTag(tag), &[Op::DelLink]).unwrap(), None);
             assert_eq!(left(), 0);
-            assert_eq!(kernel.apply(&place, LinkTag(tag), &[Op::DelLink]).unwrap(), None);
+            assert_eq!(kernel.apply(&netns, LinkTag(tag), &[Op::DelLink]).unwrap(), None);
         }
-        assert_eq!(kernel.observe(&bystander.place(), Some(&[LinkTag(6)])).unwrap().len(), 1);
+        assert_eq!(kernel.observe(&bystander.netns(), Some(&[LinkTag(6)])).unwrap().len(), 1);
     });
 }
 
@@ -235,7 +237,7 @@ fn sandbox_link_is_named_eth0_when_host_has_eth0() {
             let sandbox = Sandbox::new(kernel);
             let mut new = link(5, BRIDGE, Some("eth0"));
             new.title = title;
-            let created = kernel.apply(&sandbox.place(), LinkTag(5), &[Op::AddLink(new)]).unwrap().unwrap();
+            let created = kernel.apply(&sandbox.netns(), LinkTag(5), &[Op::AddLink(new)]).unwrap().unwrap();
             assert_eq!(created.name, "eth0");
             assert!(sandbox.ip("-o link").contains("eth0@"));
         }
@@ -252,13 +254,13 @@ fn duplicate_link_name_in_sandbox_is_rejected() {
         let exact = |tag| {
             let mut new = link(tag, BRIDGE, Some("eth0"));
             new.title = LinkNameSpec::Exact("eth0".parse().unwrap());
-            kernel.apply(&sandbox.place(), LinkTag(tag), &[Op::AddLink(new)])
+            kernel.apply(&sandbox.netns(), LinkTag(tag), &[Op::AddLink(new)])
         };
         exact(5).unwrap();
         let error = exact(6).unwrap_err();
         assert_eq!(error.errno(), Some(libc::EEXIST), "{error}");
         assert!(error.is_busy());
-        assert_eq!(kernel.observe(&sandbox.place(), None).unwrap().len(), 2);
+        assert_eq!(kernel.observe(&sandbox.netns(), None).unwrap().len(), 2);
     });
 }
 
@@ -268,13 +270,13 @@ fn duplicate_link_tag_is_rejected() {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
         let add = [Op::AddLink(link(5, BRIDGE, Some("eth9")))];
-        kernel.apply(&sandbox.place(), LinkTag(5), &add).unwrap();
-        let error = kernel.apply(&sandbox.place(), LinkTag(5), &add).unwrap_err();
+        kernel.apply(&sandbox.netns(), LinkTag(5), &add).unwrap();
+        let error = kernel.apply(&sandbox.netns(), LinkTag(5), &add).unwrap_err();
         assert_eq!(
             error.to_string(),
             "link add eth%d (macvlan on eth9): File exists: interface already exists as eth0"
         );
-        assert_eq!(kernel.observe(&sandbox.place(), Some(&[LinkTag(5)])).unwrap().len(), 1);
+        assert_eq!(kernel.observe(&sandbox.netns(), Some(&[LinkTag(5)])).unwrap().len(), 1);
     });
 }
 
@@ -283,26 +285,26 @@ fn errors_include_operation_and_kernel_message() {
     with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
-        let place = sandbox.place();
+        let netns = sandbox.netns();
         let missing = [Op::AddLink(link(3, BRIDGE, Some("nosuch0")))];
-        let error = kernel.apply(&place, LinkTag(3), &missing).unwrap_err();
+        let error = kernel.apply(&netns, LinkTag(3), &missing).unwrap_err();
         assert_eq!(error.to_string(), "link add eth%d (macvlan on nosuch0): No such device");
         assert!(error.is_no_such_link());
 
         let ops = attachment(link(3, BRIDGE, Some("eth9")), "10.0.0.2/24", Some("10.9.9.1"));
-        let error = kernel.apply(&place, LinkTag(3), &ops).unwrap_err();
+        let error = kernel.apply(&netns, LinkTag(3), &ops).unwrap_err();
         assert_eq!(
             error.to_string(),
             "route add 0.0.0.0/0 via 10.9.9.1 dev eth0: Network is unreachable: Nexthop has invalid gateway"
         );
         assert_eq!(error.step(), Some(3));
 
-        let error = kernel.apply(&place, LinkTag(99), &[Op::SetMtu(1400)]).unwrap_err();
+        let error = kernel.apply(&netns, LinkTag(99), &[Op::SetMtu(1400)]).unwrap_err();
         assert_eq!(error.to_string(), "link set group 99 mtu 1400: no interface found in group 99");
 
         // The driver rejects a passthru link on a shared parent without an extended error message.
         let passthru = [Op::AddLink(link(4, LinkKind::Macvlan(MacvlanMode::Passthru), Some("eth9")))];
-        let error = kernel.apply(&place, LinkTag(4), &passthru).unwrap_err();
+        let error = kernel.apply(&netns, LinkTag(4), &passthru).unwrap_err();
         assert_eq!(error.to_string(), "link add eth%d (macvlan on eth9): Invalid argument");
 
         let error = kernel.supports("nosuchkind").unwrap_err();
@@ -336,13 +338,13 @@ fn managed_link_is_found_when_container_copies_its_tag() {
         // The container creates its own links first, including a macvlan, and later copies the tag to them.
         sandbox.ip("link add own type veth peer name ownp");
         sandbox.ip("link add fake link own type macvlan mode bridge");
-        kernel.apply(&sandbox.place(), LinkTag(7), &[Op::AddLink(link(7, BRIDGE, Some("eth9")))]).unwrap();
+        kernel.apply(&sandbox.netns(), LinkTag(7), &[Op::AddLink(link(7, BRIDGE, Some("eth9")))]).unwrap();
         for name in ["own", "fake"] {
             sandbox.ip(&format!("link set {name} group 7 alias trunkline"));
         }
-        let found = kernel.apply(&sandbox.place(), LinkTag(7), &[Op::SetMtu(1400)]).unwrap().unwrap();
+        let found = kernel.apply(&sandbox.netns(), LinkTag(7), &[Op::SetMtu(1400)]).unwrap().unwrap();
         assert_eq!(found.name, "eth0");
-        kernel.apply(&sandbox.place(), LinkTag(7), &[Op::DelLink]).unwrap();
+        kernel.apply(&sandbox.netns(), LinkTag(7), &[Op::DelLink]).unwrap();
         let left = sandbox.ip("-o link");
         assert!(left.contains("own") && left.contains("fake") && !left.contains("eth0"), "{left}");
     });
@@ -353,7 +355,7 @@ fn link_operations_are_idempotent() {
     with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
-        let place = sandbox.place();
+        let netns = sandbox.netns();
         let mut ops = attachment(link(3, BRIDGE, Some("eth9")), "10.0.0.2/24", Some("10.0.0.1"));
         ops.push(Op::AddAddress { address: "fd00::2/64".parse().unwrap(), dad: false });
         ops.push(Op::AddRoute(Route {
@@ -370,10 +372,10 @@ fn link_operations_are_idempotent() {
             metric: None,
             settings: Default::default(),
         }));
-        kernel.apply(&place, LinkTag(3), &ops).unwrap();
-        let before = kernel.observe(&place, None).unwrap();
-        kernel.apply(&place, LinkTag(3), &ops[1..]).unwrap();
-        assert_eq!(kernel.observe(&place, None).unwrap(), before);
+        kernel.apply(&netns, LinkTag(3), &ops).unwrap();
+        let before = kernel.observe(&netns, None).unwrap();
+        kernel.apply(&netns, LinkTag(3), &ops[1..]).unwrap();
+        assert_eq!(kernel.observe(&netns, None).unwrap(), before);
 
         // A route to the same destination through a different gateway is a conflict.
         let other = Route {
@@ -383,7 +385,7 @@ fn link_operations_are_idempotent() {
             metric: None,
             settings: Default::default(),
         };
-        let error = kernel.apply(&place, LinkTag(3), &[Op::AddRoute(other)]).unwrap_err();
+        let error = kernel.apply(&netns, LinkTag(3), &[Op::AddRoute(other)]).unwrap_err();
         assert_eq!(error.errno(), Some(libc::EEXIST), "{error}");
 
         let undo = ops.iter().rev().filter_map(|op| match op {
@@ -393,12 +395,12 @@ fn link_operations_are_idempotent() {
         });
         let undo: Vec<_> = undo.collect();
         for _ in 0..2 {
-            kernel.apply(&place, LinkTag(3), &undo).unwrap();
-            let left = kernel.observe(&place, Some(&[LinkTag(3)])).unwrap();
+            kernel.apply(&netns, LinkTag(3), &undo).unwrap();
+            let left = kernel.observe(&netns, Some(&[LinkTag(3)])).unwrap();
             assert!(left[0].addresses.is_empty() && left[0].routes.is_empty(), "{left:?}");
         }
         for _ in 0..2 {
-            assert_eq!(kernel.apply(&place, LinkTag(3), &[Op::DelLink]).unwrap(), None);
+            assert_eq!(kernel.apply(&netns, LinkTag(3), &[Op::DelLink]).unwrap(), None);
         }
     });
 }
@@ -408,13 +410,13 @@ fn parent_is_free_when_deletion_returns() {
     with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
-        let place = sandbox.place();
+        let netns = sandbox.netns();
         let passthru = |tag| [Op::AddLink(link(tag, LinkKind::Macvlan(MacvlanMode::Passthru), Some("eth9")))];
         // Passthru needs exclusive use of the parent, so a lingering link would fail the next iteration.
         for tag in 1..20 {
-            kernel.apply(&place, LinkTag(tag), &passthru(tag)).unwrap();
-            kernel.apply(&place, LinkTag(tag), &[Op::DelLink]).unwrap();
-            assert!(kernel.observe(&place, Some(&[LinkTag(tag)])).unwrap().is_empty());
+            kernel.apply(&netns, LinkTag(tag), &passthru(tag)).unwrap();
+            kernel.apply(&netns, LinkTag(tag), &[Op::DelLink]).unwrap();
+            assert!(kernel.observe(&netns, Some(&[LinkTag(tag)])).unwrap().is_empty());
         }
     });
 }
@@ -425,15 +427,15 @@ fn concurrent_link_deletions_succeed() {
         parent("eth9");
         let sandboxes: Vec<_> = (0..100).map(|_| Sandbox::new(kernel)).collect();
         for (sandbox, tag) in sandboxes.iter().zip(1..) {
-            kernel.apply(&sandbox.place(), LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
+            kernel.apply(&sandbox.netns(), LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
         }
         std::thread::scope(|scope| {
             for (sandbox, tag) in sandboxes.iter().zip(1..) {
-                scope.spawn(move || kernel.apply(&sandbox.place(), LinkTag(tag), &[Op::DelLink]).unwrap());
+                scope.spawn(move || kernel.apply(&sandbox.netns(), LinkTag(tag), &[Op::DelLink]).unwrap());
             }
         });
         for sandbox in &sandboxes {
-            assert_eq!(kernel.observe(&sandbox.place(), None).unwrap().len(), 1);
+            assert_eq!(kernel.observe(&sandbox.netns(), None).unwrap().len(), 1);
         }
     });
 }
@@ -458,8 +460,8 @@ fn sandbox_destruction_is_reported() {
         kernel.watch_sandbox(&sandbox.path).unwrap();
         kernel.watch_sandbox(&sandbox.path).unwrap();
         kernel.watch_sandbox(&other.path).unwrap();
-        kernel.apply(&sandbox.place(), LinkTag(1), &add(1)).unwrap();
-        kernel.apply(&other.place(), LinkTag(2), &add(2)).unwrap();
+        kernel.apply(&sandbox.netns(), LinkTag(1), &add(1)).unwrap();
+        kernel.apply(&other.netns(), LinkTag(2), &add(2)).unwrap();
 
         sandbox.ip("link del eth0");
         let gone = KernelEvent::SandboxLinkGone { namespace: sandbox.id(), name: "eth0".into() };
@@ -468,11 +470,11 @@ fn sandbox_destruction_is_reported() {
         let (id, path) = (sandbox.id(), sandbox.path.clone());
         drop(sandbox);
         await_event(&events, |event| *event == KernelEvent::NamespaceGone(id.clone()));
-        let place = Netns::Sandbox(path);
-        let error = kernel.observe(&place, None).unwrap_err();
+        let netns = Netns::Sandbox(path);
+        let error = kernel.observe(&netns, None).unwrap_err();
         assert!(error.is_namespace_gone(), "{error}");
-        assert!(kernel.apply(&place, LinkTag(1), &add(1)).unwrap_err().is_namespace_gone());
-        assert_eq!(kernel.apply(&place, LinkTag(1), &[Op::DelLink]).unwrap(), None);
+        assert!(kernel.apply(&netns, LinkTag(1), &add(1)).unwrap_err().is_namespace_gone());
+        assert_eq!(kernel.apply(&netns, LinkTag(1), &[Op::DelLink]).unwrap(), None);
         drop(other);
     });
 }
@@ -492,7 +494,7 @@ fn sandbox_destruction_is_reported_when_inodes_are_reused() {
         // The kernel usually reuses a namespace's inode quickly, possibly before its destruction has been processed.
         for tag in 1..=40 {
             let sandbox = Sandbox::new(kernel);
-            kernel.apply(&sandbox.place(), LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
+            kernel.apply(&sandbox.netns(), LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
             kernel.watch_sandbox(&sandbox.path).unwrap();
             *awaited.entry(sandbox.id()).or_default() += 1;
         }
@@ -514,21 +516,21 @@ fn sandbox_link_indexes_start_at_two() {
     with_host(|kernel| {
         parent("eth9");
         let sandbox = Sandbox::new(kernel);
-        let place = sandbox.place();
-        let add = |tag| kernel.apply(&place, LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
-        let delete = |tag| kernel.apply(&place, LinkTag(tag), &[Op::DelLink]).unwrap();
+        let netns = sandbox.netns();
+        let add = |tag| kernel.apply(&netns, LinkTag(tag), &[Op::AddLink(link(tag, BRIDGE, Some("eth9")))]).unwrap();
+        let delete = |tag| kernel.apply(&netns, LinkTag(tag), &[Op::DelLink]).unwrap();
         let created = [add(5).unwrap(), add(6).unwrap()];
         assert_eq!(created.map(|created| created.index), [2, 3]);
         // Each link is found by its tag, regardless of its index.
         delete(5);
-        let found = kernel.apply(&place, LinkTag(6), &[Op::SetMtu(1400)]).unwrap().unwrap();
+        let found = kernel.apply(&netns, LinkTag(6), &[Op::SetMtu(1400)]).unwrap().unwrap();
         assert_eq!((found.index, found.name.as_str()), (3, "eth1"));
         let again = add(7).unwrap();
         assert!(again.index < 5, "{again:?}");
         delete(6);
-        assert_eq!(kernel.observe(&place, None).unwrap().len(), 2);
+        assert_eq!(kernel.observe(&netns, None).unwrap().len(), 2);
         delete(7);
-        assert_eq!(kernel.observe(&place, None).unwrap().len(), 1);
+        assert_eq!(kernel.observe(&netns, None).unwrap().len(), 1);
     });
 }
 
@@ -576,7 +578,7 @@ fn descriptors() -> BTreeMap<String, usize> {
 fn check_descriptor_leaks(kernel: &Rtnl) {
     parent("eth9");
     let sandbox = Sandbox::new(kernel);
-    let place = sandbox.place();
+    let netns = sandbox.netns();
     let ns_file = format!("net:[{}]", sandbox.id().inode);
     let before = descriptors();
     let check = |step: &str, watcher: usize| {
@@ -588,14 +590,14 @@ fn check_descriptor_leaks(kernel: &Rtnl) {
     let mut ops = attachment(link(3, BRIDGE, Some("eth9")), "10.0.0.2/24", Some("10.0.0.1"));
     let setting = Sysctl { family: SysctlFamily::Ipv4, key: "arp_notify".into(), value: "1".into() };
     ops.insert(1, Op::SetSysctl(setting));
-    kernel.apply(&place, LinkTag(3), &ops).unwrap();
+    kernel.apply(&netns, LinkTag(3), &ops).unwrap();
     check("attach", 0);
-    kernel.observe(&place, None).unwrap();
+    kernel.observe(&netns, None).unwrap();
     check("observe", 0);
     kernel.namespace(&sandbox.path.path).unwrap();
     check("identify", 0);
     // The duplicate link is rolled back, and its deletion holds a socket for one RCU grace period.
-    assert!(kernel.apply(&place, LinkTag(3), &ops).is_err());
+    assert!(kernel.apply(&netns, LinkTag(3), &ops).is_err());
     let sockets = |all: &BTreeMap<String, usize>| all.keys().filter(|key| key.starts_with("socket:")).count();
     while sockets(&descriptors()) > sockets(&before) {
         std::thread::yield_now();
@@ -654,7 +656,7 @@ fn address_announcements_reach_the_lan() {
         let mut new = link(3, BRIDGE, Some("eth9"));
         let mac = MacAddr([0x02, 0x42, 10, 0, 0, 2]);
         new.mac = Some(mac);
-        let created = kernel.apply(&sandbox.place(), LinkTag(3), &attachment(new, "10.0.0.2/24", None)).unwrap();
+        let created = kernel.apply(&sandbox.netns(), LinkTag(3), &attachment(new, "10.0.0.2/24", None)).unwrap();
         let index = created.unwrap().index;
         let peer = kernel.host_link(&"eth9p".parse().unwrap()).unwrap().unwrap();
         let capture = capture(peer.index);

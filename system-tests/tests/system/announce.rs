@@ -18,7 +18,7 @@ fn is_gratuitous_arp(frame: &Frame) -> bool {
 fn is_unsolicited(frame: &Frame, mac: MacAddr) -> bool {
     let Payload::Ip(datagram) = &frame.payload else { return false };
     datagram.transport
-        == (Transport::NeighbourAdvertisement {
+        == (Transport::NeighborAdvertisement {
             target: V6,
             router: false,
             solicited: false,

@@ -149,7 +149,7 @@ fn invalid_network_commands_change_nothing() {
         fixture.assert_args_fail(&["network", "create", "-o", "parent=eth0", ""], &["network name \"\""]);
         fixture.assert_fails("network rm nothing", &["[network_not_found]", "nothing"]);
         fixture.assert_fails("network rm mcv", &["[network_in_use]\nhint: ", "mcv"]);
-        fixture.assert_fails("network ls --filter colour=red", &["invalid filter \"colour=red\"", "valid keys"]);
+        fixture.assert_fails("network ls --filter color=red", &["invalid filter \"color=red\"", "valid keys"]);
         // Multiple failures print one error each, plus a summary.
         let output = fixture.cli("network rm nothing mcv");
         assert_eq!(output.code(), Some(1));

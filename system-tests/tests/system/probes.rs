@@ -74,7 +74,7 @@ fn sticky_address_is_probed_before_reuse() {
 
 #[test]
 fn host_loopback_addresses_count_as_conflicts() {
-    let (_switch, host, _neighbour) = lan();
+    let (_switch, host, _neighbor) = lan();
     ip(&host, "address add 192.168.1.201/32 dev lo");
     let fixture = TestHost::start(&host);
     fixture.create(NETWORK);

@@ -132,7 +132,7 @@ pub struct PeerView {
     /// VXLAN tunnel endpoint (VTEP) address according to the store.
     pub vtep: Option<IpAddr>,
     /// MAC address in the kernel's neighbor table.
-    pub neighbour: Option<MacAddr>,
+    pub neighbor: Option<MacAddr>,
     /// VTEP address in the kernel's forwarding database.
     pub fdb: Option<IpAddr>,
     /// Description of the mismatch between the store and the kernel. Null if they agree.

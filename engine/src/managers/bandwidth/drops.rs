@@ -25,11 +25,11 @@ pub(crate) fn limit_drops(manager: &BandwidthManager, cx: &Context, id: &Endpoin
     };
     let links = observe_sandbox(cx, &endpoint).ok()??;
     let mut drops = LimitDrops::default();
-    for (place, shaper) in desired(manager, cx, &network, &endpoint, &links).ok()? {
-        let observed = cx.kernel.observe_shaper(&place, &shaper).ok()?;
+    for (netns, shaper) in desired(manager, cx, &network, &endpoint, &links).ok()? {
+        let observed = cx.kernel.observe_shaper(&netns, &shaper).ok()?;
         let [received, sent] = Hook::BOTH.map(|hook| u64::from(shaper.drops(hook, &observed)));
         // A bridge port receives what the container sends.
-        let (ingress, egress) = if place == links.netns { (received, sent) } else { (sent, received) };
+        let (ingress, egress) = if netns == links.netns { (received, sent) } else { (sent, received) };
         drops.ingress += ingress;
         drops.egress += egress;
     }

@@ -100,17 +100,17 @@ fn check_endpoint(manager: &BandwidthManager, cx: &Context, network: &Network, e
     // The endpoint's own check reports an interface that is missing or cannot be inspected.
     let links = observe_sandbox(cx, endpoint).ok()??;
     let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
-    let places = match drifted(manager, cx, network, endpoint, &links) {
-        Ok(places) => Some(places).filter(|places| !places.is_empty())?,
+    let namespaces = match drifted(manager, cx, network, endpoint, &links) {
+        Ok(namespaces) => Some(namespaces).filter(|namespaces| !namespaces.is_empty())?,
         Err(error) if error.is_namespace_gone() => return None,
         Err(error) => return Some(finding(FindingCode::InspectionFailed, error.to_string())),
     };
-    let describe = |place: &Netns| match place {
+    let describe = |netns: &Netns| match netns {
         Netns::Sandbox(_) => "in the container",
         Netns::Overlay(_) => "at the overlay's bridge port",
         Netns::Host => "at the egress bridge port",
     };
-    let places = places.iter().map(describe).collect::<Vec<_>>().join(" and ");
-    let problem = format!("the bandwidth limit {places} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
+    let namespaces = namespaces.iter().map(describe).collect::<Vec<_>>().join(" and ");
+    let problem = format!("the bandwidth limit {namespaces} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
     Some(finding(FindingCode::BandwidthLimitDrift, problem))
 }

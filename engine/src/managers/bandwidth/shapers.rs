@@ -47,8 +47,8 @@ pub(super) fn desired(
         transmit: ingress,
         ..unlimited(endpoint)
     };
-    let port = find_port(cx, &segment.place(), plan::overlay::port(network, endpoint, segment.mtu))?;
-    shapers.push((segment.place(), outside(port)));
+    let port = find_port(cx, &segment.netns(), plan::overlay::port(network, endpoint, segment.mtu))?;
+    shapers.push((segment.netns(), outside(port)));
     let host = match &links.egress {
         _ if !endpoint.egress.is_empty() => outside(find_port(cx, &Netns::Host, plan::overlay::egress_port(endpoint))?),
         Some(dockers) => Shaper { has_other_owners: true, ..outside(Some(dockers.port.index)) },
@@ -63,8 +63,8 @@ fn unlimited(endpoint: &Endpoint) -> Shaper {
 }
 
 /// Returns the index of a bridge port. The lookup does not depend on anything that the container can change.
-fn find_port(cx: &Context, place: &Netns, plan: Option<LinkPlan>) -> Result<Option<u32>, kernel::Error> {
-    let port = plan.map(|plan| cx.kernel.observe_port(place, &plan)).transpose()?.flatten();
+fn find_port(cx: &Context, netns: &Netns, plan: Option<LinkPlan>) -> Result<Option<u32>, kernel::Error> {
+    let port = plan.map(|plan| cx.kernel.observe_port(netns, &plan)).transpose()?.flatten();
     Ok(port.map(|port| port.info.index))
 }
 
@@ -74,15 +74,15 @@ fn peers(links: &[LinkInfo]) -> Vec<u32> {
     veths.filter_map(|link| link.lower).collect()
 }
 
-fn delta(cx: &Context, place: &Netns, shaper: &Shaper) -> Result<Vec<Change>, kernel::Error> {
-    Ok(shaper.delta(&cx.kernel.observe_shaper(place, shaper)?))
+fn delta(cx: &Context, netns: &Netns, shaper: &Shaper) -> Result<Vec<Change>, kernel::Error> {
+    Ok(shaper.delta(&cx.kernel.observe_shaper(netns, shaper)?))
 }
 
 /// Applies all shapers, even after a failure, so that a container cannot keep the outer ones from being applied.
 fn apply(cx: &Context, shapers: &[(Netns, Shaper)]) -> Result<(), kernel::Error> {
-    let apply_one = |(place, shaper): &(Netns, Shaper)| {
-        let changes = delta(cx, place, shaper)?;
-        if changes.is_empty() { Ok(()) } else { cx.kernel.shape(place, &changes) }
+    let apply_one = |(netns, shaper): &(Netns, Shaper)| {
+        let changes = delta(cx, netns, shaper)?;
+        if changes.is_empty() { Ok(()) } else { cx.kernel.shape(netns, &changes) }
     };
     let errors: Vec<kernel::Error> = shapers.iter().filter_map(|shaper| apply_one(shaper).err()).collect();
     errors.into_iter().find(|error| !error.is_namespace_gone()).map_or(Ok(()), Err)
@@ -113,13 +113,13 @@ pub(super) fn drifted(
     endpoint: &Endpoint,
     links: &SandboxLinks,
 ) -> Result<Vec<Netns>, kernel::Error> {
-    let mut places = Vec::new();
-    for (place, shaper) in desired(manager, cx, network, endpoint, links)? {
-        if !delta(cx, &place, &shaper)?.is_empty() {
-            places.push(place);
+    let mut namespaces = Vec::new();
+    for (netns, shaper) in desired(manager, cx, network, endpoint, links)? {
+        if !delta(cx, &netns, &shaper)?.is_empty() {
+            namespaces.push(netns);
         }
     }
-    Ok(places)
+    Ok(namespaces)
 }
 
 /// Removes what outlives an endpoint's own links: its devices, and its filters on Docker's egress interface.
@@ -129,15 +129,15 @@ pub(super) fn release(
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<(), kernel::Error> {
-    let sandbox = Some(netns_of(&endpoint.attachment)).filter(|place| *place != Netns::Host);
-    let remaining: Vec<LinkInfo> = match sandbox.as_ref().map(|place| cx.kernel.observe(place, None)).transpose() {
+    let sandbox = Some(netns_of(&endpoint.attachment)).filter(|netns| *netns != Netns::Host);
+    let remaining: Vec<LinkInfo> = match sandbox.as_ref().map(|netns| cx.kernel.observe(netns, None)).transpose() {
         Err(error) if error.is_namespace_gone() => Vec::new(),
         links => links?.into_iter().flatten().map(|link| link.info).collect(),
     };
     let inner = Shaper { released: remaining.iter().map(|link| link.index).collect(), ..unlimited(endpoint) };
-    let mut shapers = Vec::from_iter(sandbox.map(|place| (place, inner)));
+    let mut shapers = Vec::from_iter(sandbox.map(|netns| (netns, inner)));
     if network.settings.driver.is_overlay() {
-        shapers.extend(segment_of(&manager.overlay, network).map(|segment| (segment.place(), unlimited(endpoint))));
+        shapers.extend(segment_of(&manager.overlay, network).map(|segment| (segment.netns(), unlimited(endpoint))));
         shapers.push((Netns::Host, Shaper { released: peers(&remaining), ..unlimited(endpoint) }));
     }
     apply(cx, &shapers)

@@ -17,10 +17,10 @@ pub(super) fn collect(manager: &BandwidthManager, cx: &Context, dry_run: bool) -
         return Ok(Vec::new());
     }
     let networks: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
-    let overlays = networks.iter().filter_map(|network| Some(segment_of(&manager.overlay, network)?.place()));
+    let overlays = networks.iter().filter_map(|network| Some(segment_of(&manager.overlay, network)?.netns()));
     let mut findings = Vec::new();
-    for place in [Netns::Host].into_iter().chain(overlays) {
-        let result = collect_in(cx, &place, dry_run, &mut findings);
+    for netns in [Netns::Host].into_iter().chain(overlays) {
+        let result = collect_in(cx, &netns, dry_run, &mut findings);
         manager.may_have_strays.fetch_or(result != Ok(false), Relaxed);
         if let Some(error) = result.err().filter(|error| !error.is_namespace_gone()) {
             return Err(error);
@@ -29,11 +29,11 @@ pub(super) fn collect(manager: &BandwidthManager, cx: &Context, dry_run: bool) -
     Ok(findings)
 }
 
-/// Returns whether `place` still has a device without an endpoint.
-fn collect_in(cx: &Context, place: &Netns, dry_run: bool, findings: &mut Vec<Finding>) -> Result<bool, kernel::Error> {
-    let links: Vec<LinkInfo> = match place {
+/// Returns whether `netns` still has a device without an endpoint.
+fn collect_in(cx: &Context, netns: &Netns, dry_run: bool, findings: &mut Vec<Finding>) -> Result<bool, kernel::Error> {
+    let links: Vec<LinkInfo> = match netns {
         Netns::Host => cx.kernel.host_links()?,
-        _ => cx.kernel.observe(place, None)?.into_iter().map(|link| link.info).collect(),
+        _ => cx.kernel.observe(netns, None)?.into_iter().map(|link| link.info).collect(),
     };
     let mut owners: BTreeSet<&str> =
         links.iter().filter(|l| l.is_ifb()).filter_map(|l| device_owner(&l.name)).collect();
@@ -42,7 +42,7 @@ fn collect_in(cx: &Context, place: &Netns, dry_run: bool, findings: &mut Vec<Fin
     let mut has_remaining = false;
     for owner in owners {
         let shaper = Shaper { owner: owner.to_owned(), released: ports(), ..Shaper::default() };
-        let observed = cx.kernel.observe_shaper(place, &shaper)?;
+        let observed = cx.kernel.observe_shaper(netns, &shaper)?;
         for (name, device) in &observed.devices {
             // A container whose record was lost keeps its limits for as long as it runs.
             let mut filters = observed.links.values().flat_map(|queues| &queues.redirects);
@@ -53,7 +53,7 @@ fn collect_in(cx: &Context, place: &Netns, dry_run: bool, findings: &mut Vec<Fin
             if is_used || dry_run {
                 has_remaining = true;
             } else {
-                cx.kernel.shape(place, &[Change::DeleteDevice(device.index)])?;
+                cx.kernel.shape(netns, &[Change::DeleteDevice(device.index)])?;
             }
         }
     }

@@ -12,13 +12,13 @@ use std::path::Path;
 
 const LIMITS: [(&str, &str); 2] = [("ingress_rate", "20mbit"), ("egress_rate", "10mbit")];
 
-fn devices(host: &TestHost, place: &Netns) -> Vec<LinkInfo> {
-    host.kernel.observe(place, None).unwrap().into_iter().map(|link| link.info).filter(LinkInfo::is_ifb).collect()
+fn devices(host: &TestHost, netns: &Netns) -> Vec<LinkInfo> {
+    host.kernel.observe(netns, None).unwrap().into_iter().map(|link| link.info).filter(LinkInfo::is_ifb).collect()
 }
 
 /// Returns the number of devices in the endpoint's sandbox and on the host.
 fn counts(host: &TestHost, endpoint: &Endpoint) -> [usize; 2] {
-    [netns_of(&endpoint.attachment), Netns::Host].map(|place| devices(host, &place).len())
+    [netns_of(&endpoint.attachment), Netns::Host].map(|netns| devices(host, &netns).len())
 }
 
 fn findings(host: &TestHost) -> Vec<FindingCode> {
@@ -50,9 +50,9 @@ fn deleted_filters_are_reported_and_restored() {
     let endpoint = host.attach(&host.network("overlay", "n", &LIMITS), "a");
     // The engine's own threads could repair the drift before it is reported.
     host.engine.stop();
-    for place in [netns_of(&endpoint.attachment), Netns::Host] {
-        let links = host.kernel.observe(&place, Some(&[plan::overlay::egress_tag(&endpoint)])).unwrap();
-        host.kernel.shape(&place, &[Change::DeleteHooks(links[0].info.index)]).unwrap();
+    for netns in [netns_of(&endpoint.attachment), Netns::Host] {
+        let links = host.kernel.observe(&netns, Some(&[plan::overlay::egress_tag(&endpoint)])).unwrap();
+        host.kernel.shape(&netns, &[Change::DeleteHooks(links[0].info.index)]).unwrap();
         assert_eq!(findings(&host), [FindingCode::BandwidthLimitDrift]);
         reconcile_all(&host.engine.cx, &host.engine.managers);
         assert_eq!((counts(&host, &endpoint), findings(&host)), ([2, 1], Vec::new()));

@@ -95,7 +95,7 @@ fn additional_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<S
         let reason = format!("DHCP server {} offered {}, but {reason}", lease.server, lease.address);
         Err(Error::NoLease { network: network.name.to_string(), reason })
     };
-    if network.subnets.iter().filter(|subnet| subnet.learnt).count() >= MAX_LEARNED_SUBNETS {
+    if network.subnets.iter().filter(|subnet| subnet.learned).count() >= MAX_LEARNED_SUBNETS {
         return reject(format!("the network has already learned {MAX_LEARNED_SUBNETS} other subnets"));
     }
     let registry = cx.registry.lock();
@@ -136,7 +136,7 @@ fn lan_prefix(lease: &Lease) -> Ipv4Net {
 pub(crate) fn subnet_from_offer(offer: &Lease) -> Subnet {
     let mut subnet = Subnet::bare(lan_prefix(offer).into());
     subnet.gateway = offer.default_gateway().map(IpAddr::V4);
-    subnet.learnt = true;
+    subnet.learned = true;
     subnet
 }
 
@@ -145,7 +145,7 @@ pub(super) fn lease_policy(settings: &Settings, subnets: &[Subnet]) -> Policy {
     let ipv4 = |subnet: &Subnet| if let IpNet::V4(prefix) = subnet.prefix { Some(prefix) } else { None };
     Policy {
         subnets: subnets.iter().filter_map(ipv4).collect(),
-        allow_other_subnets: subnets.iter().any(|subnet| subnet.learnt),
+        allow_other_subnets: subnets.iter().any(|subnet| subnet.learned),
         servers: settings.dhcp_client.servers.clone(),
         ignore_routes: !settings.dhcp_client.routes,
     }

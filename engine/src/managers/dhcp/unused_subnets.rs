@@ -42,7 +42,7 @@ pub(super) fn collect_subnets(manager: &DhcpManager, cx: &Context, dry_run: bool
 
 /// Returns the learned subnets except the last, which is the one that the network was created with.
 fn added_later(network: &Network) -> Vec<Subnet> {
-    let learned = network.subnets.iter().filter(|subnet| subnet.learnt && network.settings.dhcp);
+    let learned = network.subnets.iter().filter(|subnet| subnet.learned && network.settings.dhcp);
     learned.rev().skip(1).cloned().collect()
 }
 

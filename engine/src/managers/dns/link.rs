@@ -103,12 +103,12 @@ mod tests {
         let endpoints = ["a", "b"].map(|name| host.attach(&network, name));
         let observed = link(&host, &network).unwrap();
         assert_eq!(
-            (observed.info.name.as_str(), observed.routes.len(), observed.neighbours.len()),
+            (observed.info.name.as_str(), observed.routes.len(), observed.neighbors.len()),
             (plan::dns::LINK, 2, 2)
         );
         host.detach(&endpoints[0]);
         let observed = link(&host, &network).unwrap();
-        assert_eq!((observed.routes.len(), observed.neighbours.len()), (1, 1));
+        assert_eq!((observed.routes.len(), observed.neighbors.len()), (1, 1));
         // An audit restores a namespace that was deleted externally.
         host.kernel.remove_namespace(&namespace_path(&host.engine.cx, &network)).unwrap();
         reconcile_all(&host.engine.cx, &host.engine.managers);

@@ -109,13 +109,13 @@ pub(crate) fn follow_host_access(manager: &EgressManager, cx: &Context) -> Resul
 fn bridge_delta(manager: &EgressManager, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
     let observed = observe_bridge(cx)?;
     // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
-    let neighbours = {
+    let neighbors = {
         let registry = cx.registry.lock();
-        let known = registry.endpoints.values().flat_map(plan::overlay::gateway_neighbours);
-        known.chain(registry.orphans.egress_neighbours()).collect()
+        let known = registry.endpoints.values().flat_map(plan::overlay::gateway_neighbors);
+        known.chain(registry.orphans.egress_neighbors()).collect()
     };
     let publishes = !publications(&cx.registry.lock()).is_empty();
-    let Some(mut plan) = plan::overlay::gateway_bridge(&egress_prefixes(manager), neighbours, publishes) else {
+    let Some(mut plan) = plan::overlay::gateway_bridge(&egress_prefixes(manager), neighbors, publishes) else {
         return Ok(None);
     };
     let endpoints: Vec<Endpoint> =

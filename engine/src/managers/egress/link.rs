@@ -29,9 +29,9 @@ pub(crate) fn repair_egress_link(
     let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
     let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
     let failed = || Error::kernel("set up egress for endpoint", endpoint.display_name());
-    let repair = |place: &Netns, plan: &LinkPlan, observed: Option<&ObservedLink>, ops: &[Op]| match ops {
+    let repair = |netns: &Netns, plan: &LinkPlan, observed: Option<&ObservedLink>, ops: &[Op]| match ops {
         [] => Ok(observed.map(|link| LinkRef::from(&link.info))),
-        ops => cx.kernel.apply(place, plan.link.tag, ops).map_err(failed()),
+        ops => cx.kernel.apply(netns, plan.link.tag, ops).map_err(failed()),
     };
     let observed = cx.kernel.observe(&netns, Some(&[plan.link.tag])).map_err(failed())?.pop();
     if observed.is_none() {

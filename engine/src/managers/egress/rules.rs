@@ -9,8 +9,8 @@ use crate::registry::index::Key;
 use ipnet::IpNet;
 use model::{Driver, Endpoint, MacAddr, NamespaceId, Network};
 use plan::egress::EgressRules;
-use plan::overlay::{gateway_neighbours, gateway_routes};
-use plan::{Neighbour, Route};
+use plan::overlay::{gateway_neighbors, gateway_routes};
+use plan::{Neighbor, Route};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -90,8 +90,8 @@ pub(super) fn sources<'a>(
 ) -> SourcesByContainer {
     let mut containers: BTreeMap<&NamespaceId, (BTreeSet<MacAddr>, Vec<IpAddr>)> =
         namespaces.map(|namespace| (namespace, Default::default())).collect();
-    let add = |(macs, addresses): &mut (BTreeSet<_>, Vec<_>), entries: Vec<Neighbour>, routes: &[Route]| {
-        for Neighbour { address, mac } in entries {
+    let add = |(macs, addresses): &mut (BTreeSet<_>, Vec<_>), entries: Vec<Neighbor>, routes: &[Route]| {
+        for Neighbor { address, mac } in entries {
             macs.insert(mac);
             addresses.push(address);
             addresses.extend(routes.iter().filter(|r| r.via == Some(address)).map(|r| r.destination.addr()));
@@ -99,7 +99,7 @@ pub(super) fn sources<'a>(
     };
     for (namespace, container) in &mut containers {
         for endpoint in registry.endpoints.inside(namespace) {
-            add(container, gateway_neighbours(endpoint).collect(), &Vec::from_iter(gateway_routes(endpoint)));
+            add(container, gateway_neighbors(endpoint).collect(), &Vec::from_iter(gateway_routes(endpoint)));
         }
     }
     let routes = LazyCell::new(|| registry.orphans.gateway_routes());
@@ -110,7 +110,7 @@ pub(super) fn sources<'a>(
             .for_each(|container| add(container, link.egress.clone(), &routes));
     }
     let pairs = |(macs, addresses): (BTreeSet<MacAddr>, Vec<IpAddr>)| {
-        macs.into_iter().flat_map(|mac| addresses.iter().map(move |&address| Neighbour { address, mac })).collect()
+        macs.into_iter().flat_map(|mac| addresses.iter().map(move |&address| Neighbor { address, mac })).collect()
     };
     containers.into_iter().map(|(namespace, container)| (namespace.clone(), pairs(container))).collect()
 }

@@ -3,13 +3,13 @@
 use crate::registry::mirror::EndpointMirror;
 use model::{Endpoint, NamespaceId};
 use plan::egress::EgressRules;
-use plan::overlay::{gateway_neighbours, gateway_routes};
-use plan::{Neighbour, Route};
+use plan::overlay::{gateway_neighbors, gateway_routes};
+use plan::{Neighbor, Route};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// The source addresses that the egress interfaces of each container may use.
-pub(super) type SourcesByContainer = BTreeMap<NamespaceId, BTreeSet<Neighbour>>;
+pub(super) type SourcesByContainer = BTreeMap<NamespaceId, BTreeSet<Neighbor>>;
 
 /// The last known state of the egress firewall rules.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub(super) struct FirewallState {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct User {
     pub(super) namespace: NamespaceId,
-    pub(super) neighbours: Vec<Neighbour>,
+    pub(super) neighbors: Vec<Neighbor>,
     pub(super) routes: Vec<Route>,
     pub(super) publishes: bool,
 }
@@ -45,7 +45,7 @@ impl User {
     pub(super) fn of(endpoint: &Endpoint) -> Option<Self> {
         (!endpoint.egress.is_empty()).then(|| Self {
             namespace: endpoint.attachment.namespace.clone(),
-            neighbours: gateway_neighbours(endpoint).collect(),
+            neighbors: gateway_neighbors(endpoint).collect(),
             routes: gateway_routes(endpoint).collect(),
             publishes: !endpoint.published.is_empty(),
         })

@@ -16,7 +16,7 @@ use kernel::Netns;
 use model::{Endpoint, LinkName, MacAddr};
 use parking_lot::MutexGuard;
 use plan::egress::EgressRules;
-use plan::{Neighbour, Op, SysctlFamily};
+use plan::{Neighbor, Op, SysctlFamily};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -44,7 +44,7 @@ pub(super) fn update_rules(
     let (rules, sources) = desired_rules(cx, &registry, prefixes);
     let addresses = |e: &Endpoint| e.egress.iter().map(IpNet::addr).collect::<Vec<_>>();
     let may_have_link = |e: &&Endpoint| !changes.added.contains_key(&e.id) || !registry.endpoints.is_changing(&e.id);
-    let orphaned = registry.orphans.egress_neighbours().map(|entry| entry.address);
+    let orphaned = registry.orphans.egress_neighbors().map(|entry| entry.address);
     let active =
         registry.endpoints.with(Key::Egress).filter(may_have_link).flat_map(addresses).chain(orphaned).collect();
     firewall.orphans = registry.orphans.links().len();
@@ -83,8 +83,8 @@ fn update_sources(
     let clients = host_clients(&registry, &desired);
     drop(registry);
     let Some(rules) = &mut firewall.rules else { return Ok(false) };
-    let before: BTreeSet<Neighbour> = desired.keys().filter_map(|id| firewall.sources.remove(id)).flatten().collect();
-    let after: BTreeSet<Neighbour> = desired.values().flatten().copied().collect();
+    let before: BTreeSet<Neighbor> = desired.keys().filter_map(|id| firewall.sources.remove(id)).flatten().collect();
+    let after: BTreeSet<Neighbor> = desired.values().flatten().copied().collect();
     firewall.sources.extend(desired.into_iter().filter(|(_, sources)| !sources.is_empty()));
     let (added, removed): (Vec<_>, Vec<_>) =
         (after.difference(&before).copied().collect(), before.difference(&after).copied().collect());
@@ -112,7 +112,7 @@ fn update_host_clients(
     cx: &Context,
     bridge: &LinkName,
     rules: &mut EgressRules,
-    before: &BTreeSet<Neighbour>,
+    before: &BTreeSet<Neighbor>,
     clients: &BTreeSet<MacAddr>,
 ) -> bool {
     let former = before.iter().map(|source| source.mac).filter(|mac| !clients.contains(mac));
@@ -153,14 +153,14 @@ fn replace_rules(
 }
 
 fn addresses_of<'a>(users: impl Iterator<Item = &'a User>) -> impl Iterator<Item = IpAddr> {
-    users.flat_map(|user| &user.neighbours).map(|entry| entry.address)
+    users.flat_map(|user| &user.neighbors).map(|entry| entry.address)
 }
 
 /// Deletes the routes and neighbor entries of the removed endpoints from the bridge.
 fn remove_entries(cx: &Context, changes: &Difference<User>) -> Result<(), Error> {
     let routes = changes.removed.values().flat_map(|user| user.routes.clone()).map(Op::DelRoute);
-    let neighbours = changes.removed.values().flat_map(|user| user.neighbours.clone()).map(Op::DelNeighbour);
-    let ops: Vec<Op> = routes.chain(neighbours).collect();
+    let neighbors = changes.removed.values().flat_map(|user| user.neighbors.clone()).map(Op::DelNeighbor);
+    let ops: Vec<Op> = routes.chain(neighbors).collect();
     if ops.is_empty() {
         return Ok(());
     }

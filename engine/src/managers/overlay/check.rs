@@ -40,7 +40,7 @@ pub(crate) fn check_overlay(
     for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
         let title = plan.link.alias.clone();
         findings.extend(
-            plan_drift(cx, &overlay_ns.place(), plan)?
+            plan_drift(cx, &overlay_ns.netns(), plan)?
                 .map(|problem| finding(FindingCode::OverlayInterfaceDrift, format!("{title}: {problem}"))),
         );
     }
@@ -57,7 +57,7 @@ pub(crate) fn check_overlay(
             }),
         );
         let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
-            .map(|plan| ("overlay bridge port", overlay_ns.place(), plan));
+            .map(|plan| ("overlay bridge port", overlay_ns.netns(), plan));
         let egress = (!endpoint.egress.is_empty()).then(|| {
             let link = plan::overlay::egress(network, endpoint, &endpoint.egress);
             let port = plan::overlay::egress_port(endpoint).map(|port| ("egress bridge port", Netns::Host, port));
@@ -111,7 +111,7 @@ fn plan_drift(cx: &Context, netns: &Netns, plan: LinkPlan) -> Result<Option<Stri
 
 fn describe(entry: &PeerEntry) -> String {
     match entry {
-        PeerEntry::Neighbour { address, mac, .. } => format!("neighbor entry for {address} ({mac})"),
+        PeerEntry::Neighbor { address, mac, .. } => format!("neighbor entry for {address} ({mac})"),
         PeerEntry::Fdb { mac, vtep, .. } => format!("FDB entry for {mac} (VTEP {vtep})"),
     }
 }

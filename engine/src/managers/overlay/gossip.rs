@@ -126,7 +126,7 @@ pub(super) fn lookup_peer(
         .filter(|(_, vtep)| cx.registry.lock().hosts().values().any(|h| h.host.vtep == *vtep))
         .and_then(|(mac, vtep)| Some((mac, destination(vtep)?)))
         .map(|(mac, vtep)| {
-            vec![PeerEntry::Neighbour { link: link.clone(), address, mac }, PeerEntry::Fdb { link, mac, vtep }]
+            vec![PeerEntry::Neighbor { link: link.clone(), address, mac }, PeerEntry::Fdb { link, mac, vtep }]
         })
         .unwrap_or_default()
 }

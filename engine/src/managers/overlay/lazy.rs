@@ -81,9 +81,9 @@ fn known_entries(tables: &PeerTables, network: &Network, target: &MissTarget) ->
     match target {
         MissTarget::Mac(mac) => table.fdb(&link, *mac).into_iter().collect(),
         MissTarget::Address(address) => {
-            let neighbour = table.neighbour(&link, *address);
-            let mac = neighbour.as_ref().map(PeerEntry::mac);
-            neighbour.into_iter().chain(mac.and_then(|mac| table.fdb(&link, mac))).collect()
+            let neighbor = table.neighbor(&link, *address);
+            let mac = neighbor.as_ref().map(PeerEntry::mac);
+            neighbor.into_iter().chain(mac.and_then(|mac| table.fdb(&link, mac))).collect()
         }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn dry_run_commands(
 ) -> Result<Vec<String>, Error> {
     let overlay = plan::overlay::namespace_name(network).to_owned();
     let mtu = overlay_mtu(manager, cx, network);
-    let show = |plan: &LinkPlan, place: &str| plan::commands(&plan::delta(plan, None), &plan.link, Some(place));
+    let show = |plan: &LinkPlan, netns: &str| plan::commands(&plan::delta(plan, None), &plan.link, Some(netns));
     let mut commands =
         vec!["# when the first endpoint is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
     commands.extend(segment_plans(manager, cx, network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
@@ -105,7 +105,7 @@ pub(crate) fn create_overlay_links(
     claimed()?;
     if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
         let ops = plan::delta(&port, None);
-        cx.kernel.apply(&overlay_ns.place(), port.link.tag, &ops).map_err(failed())?;
+        cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
     }
     let link = cx.kernel.apply(&netns, plan.link.tag, rest).map_err(failed())?;
     repair_egress_link(&manager.egress, cx, network, endpoint)?;
@@ -131,10 +131,10 @@ pub(super) fn repair_port(
     let Some(overlay_ns) = overlay_namespace(manager, &network.id) else { return Ok(()) };
     let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
     let failed = || Error::kernel("repair the bridge port of endpoint", endpoint.display_name());
-    let observed = cx.kernel.observe_port(&overlay_ns.place(), &port).map_err(failed())?;
+    let observed = cx.kernel.observe_port(&overlay_ns.netns(), &port).map_err(failed())?;
     let ops = plan::delta(&port, observed.as_ref());
     if !ops.is_empty() && observed.is_some() {
-        cx.kernel.apply(&overlay_ns.place(), port.link.tag, &ops).map_err(failed())?;
+        cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
     }
     Ok(())
 }

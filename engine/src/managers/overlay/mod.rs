@@ -97,7 +97,7 @@ pub(crate) struct OverlayNamespace {
 }
 
 impl OverlayNamespace {
-    pub(crate) fn place(&self) -> Netns {
+    pub(crate) fn netns(&self) -> Netns {
         Netns::Overlay(self.namespace.clone())
     }
 }

@@ -12,7 +12,7 @@ use crate::managers::overlay::vxlan_guard::guard_vxlan_ports;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use kernel::SandboxPath;
 use model::{Endpoint, Network};
-use plan::{LinkPlan, Neighbour, Op};
+use plan::{LinkPlan, Neighbor, Op};
 
 /// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
 pub(super) fn overlay_mtu(manager: &OverlayManager, cx: &Context, network: &Network) -> u32 {
@@ -34,7 +34,7 @@ pub(super) fn segment_plans(
     let network = registry.networks.get(&network.id).unwrap_or(network);
     let [mut bridge, vxlan] = plan::overlay::segment(network, source, origin, mtu, &registry.endpoints.on(&network.id))
         .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))?;
-    bridge.neighbours.extend(plan::overlay_access::neighbours(registry.host_addresses(&network.id)));
+    bridge.neighbors.extend(plan::overlay_access::neighbors(registry.host_addresses(&network.id)));
     Ok([bridge, vxlan])
 }
 
@@ -104,13 +104,13 @@ fn repair_segment(
     let tags = [plan::overlay::bridge_tag(network), plan::overlay::vxlan_tag(network)];
     let observed = cx
         .kernel
-        .observe(&overlay_ns.place(), Some(&tags))
+        .observe(&overlay_ns.netns(), Some(&tags))
         .map_err(Error::kernel("inspect", "the overlay namespace"))?;
     // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
     for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
         let ops = plan::delta(&plan, observed.iter().find(|s| s.info.has_tag(plan.link.tag)));
         if !ops.is_empty() {
-            let result = cx.kernel.apply(&overlay_ns.place(), plan.link.tag, &ops);
+            let result = cx.kernel.apply(&overlay_ns.netns(), plan.link.tag, &ops);
             result.map_err(|error| {
                 let conflict = port_in_use_error(cx, &plan, &error).or_else(|| vni_in_use_error(cx, &plan, &error));
                 conflict.unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
@@ -149,17 +149,17 @@ pub(super) fn remove_entries(
     };
     let apply = |ops: Vec<Op>| match ops.is_empty() {
         true => Ok(()),
-        false => cx.kernel.apply(&overlay_ns.place(), plan::overlay::bridge_tag(network), &ops).map(drop),
+        false => cx.kernel.apply(&overlay_ns.netns(), plan::overlay::bridge_tag(network), &ops).map(drop),
     };
-    let reused = || -> Vec<Neighbour> {
+    let reused = || -> Vec<Neighbor> {
         let registry = cx.registry.lock();
-        successors(&registry, endpoint).flat_map(plan::overlay::neighbours).collect()
+        successors(&registry, endpoint).flat_map(plan::overlay::neighbors).collect()
     };
     let in_use = reused();
-    let stale = plan::overlay::neighbours(endpoint).filter(|entry| !in_use.contains(entry));
+    let stale = plan::overlay::neighbors(endpoint).filter(|entry| !in_use.contains(entry));
     // An attach adds its entries without this lock, so restore those of any endpoint that has reused an address.
-    apply(stale.map(Op::DelNeighbour).collect())
-        .and_then(|()| apply(reused().into_iter().map(Op::PutNeighbour).collect()))
+    apply(stale.map(Op::DelNeighbor).collect())
+        .and_then(|()| apply(reused().into_iter().map(Op::PutNeighbor).collect()))
         .map_err(Error::kernel("update the bridge of overlay", &network.name))?;
     endpoint.ep_iface.mac.into_iter().for_each(|mac| restore_shadowed_peer(manager, cx, network, &overlay_ns, mac));
     if !network.settings.routers.is_empty() {

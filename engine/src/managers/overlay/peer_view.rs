@@ -13,15 +13,15 @@ use std::net::IpAddr;
 
 /// The kernel's neighbor and FDB entries, indexed for lookup.
 struct KernelEntries {
-    neighbours: BTreeMap<IpAddr, MacAddr>,
+    neighbors: BTreeMap<IpAddr, MacAddr>,
     fdb: BTreeMap<MacAddr, IpAddr>,
 }
 
 fn index(entries: Option<&BTreeSet<PeerEntry>>) -> KernelEntries {
-    let mut observed = KernelEntries { neighbours: BTreeMap::new(), fdb: BTreeMap::new() };
+    let mut observed = KernelEntries { neighbors: BTreeMap::new(), fdb: BTreeMap::new() };
     for entry in entries.into_iter().flatten() {
         match entry {
-            PeerEntry::Neighbour { address, mac, .. } => drop(observed.neighbours.insert(*address, *mac)),
+            PeerEntry::Neighbor { address, mac, .. } => drop(observed.neighbors.insert(*address, *mac)),
             PeerEntry::Fdb { mac, vtep, .. } => drop(observed.fdb.insert(*mac, *vtep)),
         }
     }
@@ -47,8 +47,8 @@ fn peer_views(
         let host = host.and_then(|host| registry.hosts().get(host)).map(|state| state.host.name.clone());
         let fdb = observed.fdb.remove(&peer.mac);
         for address in &peer.addresses {
-            let neighbour = observed.neighbours.remove(address);
-            let drift = match (neighbour, fdb) {
+            let neighbor = observed.neighbors.remove(address);
+            let drift = match (neighbor, fdb) {
                 (None, _) | (_, None) if expects => Some("missing kernel entry".to_owned()),
                 (Some(mac), _) if mac != peer.mac => Some("wrong MAC address in the neighbor table".to_owned()),
                 (_, Some(vtep)) if vtep != peer.vtep => Some("wrong VTEP in the FDB".to_owned()),
@@ -60,7 +60,7 @@ fn peer_views(
                 address: Some(*address),
                 mac: peer.mac,
                 vtep: Some(peer.vtep),
-                neighbour,
+                neighbor,
                 fdb,
                 drift,
             });
@@ -68,11 +68,11 @@ fn peer_views(
     }
     drop(registry);
     let unknown = || Some("stale kernel entry".to_owned());
-    for (address, mac) in observed.neighbours {
+    for (address, mac) in observed.neighbors {
         let fdb = observed.fdb.remove(&mac);
         let (endpoint, host, vtep) = (None, None, None);
         let address = Some(address);
-        views.push(PeerView { endpoint, host, address, mac, vtep, neighbour: Some(mac), fdb, drift: unknown() });
+        views.push(PeerView { endpoint, host, address, mac, vtep, neighbor: Some(mac), fdb, drift: unknown() });
     }
     for (mac, vtep) in observed.fdb {
         let (endpoint, host, address) = (None, None, None);
@@ -82,7 +82,7 @@ fn peer_views(
             address,
             mac,
             vtep: None,
-            neighbour: None,
+            neighbor: None,
             fdb: Some(vtep),
             drift: unknown(),
         });

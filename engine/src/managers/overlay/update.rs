@@ -30,9 +30,9 @@ pub(super) fn update_segment(
     // former gateway address and derive the same MAC address from it.
     let failed = || Error::kernel("change the gateway of overlay", &network.name);
     let [bridge, _] = segment_plans(manager, cx, network, overlay.mtu)?;
-    let observed = cx.kernel.observe(&overlay.place(), Some(&[bridge.link.tag])).map_err(failed())?;
+    let observed = cx.kernel.observe(&overlay.netns(), Some(&[bridge.link.tag])).map_err(failed())?;
     if observed.iter().any(|link| link.info.mac != bridge.link.mac) {
-        cx.kernel.apply(&overlay.place(), bridge.link.tag, &[Op::DelLink]).map_err(failed())?;
+        cx.kernel.apply(&overlay.netns(), bridge.link.tag, &[Op::DelLink]).map_err(failed())?;
     }
     drop(guard);
     reconcile_overlay(manager, cx, network)

@@ -112,9 +112,9 @@ fn join(
     }
     let Some(overlay) = segment_of(&manager.overlay, network) else { return Ok(()) };
     let guard = lock_host_access(cx, &network.id);
-    for (place, Drift { plan, ops }) in link_drift(cx, network, &overlay)? {
+    for (netns, Drift { plan, ops }) in link_drift(cx, network, &overlay)? {
         let failed = Error::kernel("set up host access to network", &network.name);
-        cx.kernel.apply(&place, plan.link.tag, &ops).map_err(failed)?;
+        cx.kernel.apply(&netns, plan.link.tag, &ops).map_err(failed)?;
     }
     drop(guard);
     if !joined.contains(&network.id) {
@@ -164,7 +164,7 @@ pub(super) fn link_drift(
     };
     let failed = || Error::kernel("inspect the host access to network", &network.name);
     let observed = cx.kernel.observe(&Netns::Host, Some(&[link.link.tag])).map_err(failed())?.pop();
-    let observed_port = cx.kernel.observe_port(&overlay.place(), &port).map_err(failed())?;
+    let observed_port = cx.kernel.observe_port(&overlay.netns(), &port).map_err(failed())?;
     // Replace an interface whose peer is in a former namespace of the overlay, or whose MAC address the port rejects.
     let (link_ops, port_ops) = match (&observed, &observed_port) {
         (Some(observed), Some(observed_port)) if observed.info.mac == link.link.mac => {
@@ -178,7 +178,7 @@ pub(super) fn link_drift(
         }
     };
     let drifts =
-        [(Netns::Host, Drift { plan: link, ops: link_ops }), (overlay.place(), Drift { plan: port, ops: port_ops })];
+        [(Netns::Host, Drift { plan: link, ops: link_ops }), (overlay.netns(), Drift { plan: port, ops: port_ops })];
     Ok(drifts.into_iter().filter(|(_, drift)| !drift.ops.is_empty()).collect())
 }
 

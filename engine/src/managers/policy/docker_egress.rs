@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const PORTS: Firewall = Firewall { place: Netns::Host, site: Site::DockerPorts };
+const PORTS: Firewall = Firewall { netns: Netns::Host, site: Site::DockerPorts };
 
 /// The isolated overlay endpoints of Docker's containers, and the rules for their egress.
 pub(super) struct DockerFirewalls {
@@ -48,7 +48,7 @@ struct Port {
 
 impl Default for DockerFirewalls {
     fn default() -> Self {
-        let ruleset = Ruleset::new(Firewall { place: Netns::Host, site: Site::DockerEgress }, Arc::default());
+        let ruleset = Ruleset::new(Firewall { netns: Netns::Host, site: Site::DockerEgress }, Arc::default());
         let (containers, guarded, ports) = Default::default();
         Self { ruleset, containers, guarded, ports, is_stale: false }
     }

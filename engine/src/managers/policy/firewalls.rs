@@ -40,7 +40,7 @@ pub(super) struct Overlay {
 
 impl Default for Firewalls {
     fn default() -> Self {
-        let egress = Ruleset::new(Firewall { place: Netns::Host, site: Site::Egress }, Arc::default());
+        let egress = Ruleset::new(Firewall { netns: Netns::Host, site: Site::Egress }, Arc::default());
         let (docker, sandboxes) = Default::default();
         Self { overlays: BTreeMap::new(), egress, docker, sandboxes, has_orphans: false, drops: Drops::default() }
     }
@@ -50,7 +50,7 @@ impl Default for Firewalls {
 pub(super) fn overlay_firewall(cx: &Context, network: &Network) -> Option<Firewall> {
     let path = Some(network).filter(|it| it.settings.driver.is_overlay()).map(|it| namespace_path(cx, it))?;
     let id = cx.kernel.namespace(&path).ok()?;
-    Some(Firewall { place: Netns::Overlay(SandboxPath { path, id }), site: Site::Overlay })
+    Some(Firewall { netns: Netns::Overlay(SandboxPath { path, id }), site: Site::Overlay })
 }
 
 impl Firewalls {
@@ -185,7 +185,7 @@ impl Overlay {
         // The entries outlive the firewall, and would be valid again if it returned.
         self.has_flows |= self.ruleset.is_needed();
         if self.has_flows && !self.released.is_empty() {
-            match cx.kernel.delete_flows(&self.ruleset.firewall().place, &self.released) {
+            match cx.kernel.delete_flows(&self.ruleset.firewall().netns, &self.released) {
                 Err(error) if error.is_namespace_gone() => {}
                 deleted => deleted.map_err(Error::kernel("delete the connections of", "a removed endpoint"))?,
             }

@@ -82,7 +82,7 @@ pub(super) fn affected(old: &[Policy], new: &[Policy], members: &[Member]) -> Ve
 
 /// Fails if one of `policies` could select an endpoint on which it cannot be enforced.
 pub(super) fn check_enforceable(policies: &[&Policy], members: &[Member]) -> Result<(), Error> {
-    for (obstacle, place, fix) in [
+    for (obstacle, netns, fix) in [
         (Obstacle::OlderHost, "on hosts whose version of Trunkline cannot enforce it", "upgrade those hosts"),
         (Obstacle::IpvlanL3s, "in ipvlan L3S mode, which bypasses their firewall", "use L3 mode"),
     ] {
@@ -90,7 +90,7 @@ pub(super) fn check_enforceable(policies: &[&Policy], members: &[Member]) -> Res
             let exposed = members.iter().filter(|it| it.obstacle == Some(obstacle) && policy.may_select(&it.identity));
             if let Some(list) = list(exposed) {
                 let hint = format!("{fix}, stop the containers, or limit the policy with spec.networks");
-                let message = format!("policy {} could select containers {place}: {list}; hint: {hint}", policy.name);
+                let message = format!("policy {} could select containers {netns}: {list}; hint: {hint}", policy.name);
                 return Err(Error::Conflict(ErrorCode::PolicyUnenforceable, message));
             }
         }

@@ -46,7 +46,7 @@ impl Member {
             id: endpoint.id.clone(),
             network: network.id.clone(),
             identity: identity(network, endpoint),
-            addresses: plan::overlay::neighbours(endpoint).map(|entry| entry.address).collect(),
+            addresses: plan::overlay::neighbors(endpoint).map(|entry| entry.address).collect(),
             port: Vec::from_iter(is_local.then(|| Subject::Link(LinkTag::of(endpoint.id.as_str())))),
             egress: routed.filter(|_| has_egress).map(|address| Subject::Address(address.addr())).collect(),
         }

@@ -35,7 +35,7 @@ pub(super) struct SandboxFirewalls {
 type Peer = (Identity, Vec<IpAddr>);
 
 fn peer(network: &Network, endpoint: &Endpoint) -> Peer {
-    let link_local = plan::overlay::neighbours(endpoint).map(|entry| entry.address);
+    let link_local = plan::overlay::neighbors(endpoint).map(|entry| entry.address);
     (identity(network, endpoint), endpoint.ep_iface.addresses().map(|it| it.addr()).chain(link_local).collect())
 }
 
@@ -46,7 +46,7 @@ fn lan_of<'a>(registry: &'a Registry, endpoint: &Endpoint) -> Option<&'a Network
 /// Returns the firewall of an endpoint's sandbox, as far as that is needed to remove it.
 pub(super) fn unsealed_firewall(endpoint: &Endpoint) -> Option<Firewall> {
     let site = Site::Sandbox { tag: LinkTag::of(endpoint.id.as_str()), seal: None };
-    Some(Firewall { place: netns_of(&endpoint.attachment), site }).filter(|firewall| firewall.place != Netns::Host)
+    Some(Firewall { netns: netns_of(&endpoint.attachment), site }).filter(|firewall| firewall.netns != Netns::Host)
 }
 
 /// Fails if the kernel does not pass the network's incoming packets to a firewall in the sandbox. In L3S mode, they
@@ -148,7 +148,7 @@ impl SandboxFirewalls {
             self.stale.remove(id);
             return Ok(());
         };
-        if self.get(id).is_some_and(|known| known.firewall().place != firewall.place) {
+        if self.get(id).is_some_and(|known| known.firewall().netns != firewall.netns) {
             self.remove(cx, id)?;
         }
         if self.get(id).is_none_or(|known| *known.firewall() != firewall) {
@@ -184,7 +184,7 @@ impl SandboxFirewalls {
             let staged = find_handoff(cx, &endpoint.id).filter(|(_, _, it)| it.stage == Stage::Staged && !is_held);
             let sandbox = staged.and_then(|(_, _, handoff)| candidate_sandboxes(cx, &handoff).pop());
             return Ok(
-                sandbox.map(|at| Firewall { place: Netns::Sandbox(at), site: Site::Sandbox { tag, seal: None } })
+                sandbox.map(|at| Firewall { netns: Netns::Sandbox(at), site: Site::Sandbox { tag, seal: None } })
             );
         };
         let has_final_name = links.link.name != staged_link_name(&endpoint.id);
@@ -192,7 +192,7 @@ impl SandboxFirewalls {
             let secret = self.secrets.hash_one(endpoint.id.as_str());
             Seal { interface: links.link.name, mark: (secret >> 32) as u32, priority: secret as u32 }
         });
-        Ok(Some(Firewall { place: links.netns, site: Site::Sandbox { tag, seal } }))
+        Ok(Some(Firewall { netns: links.netns, site: Site::Sandbox { tag, seal } }))
     }
 
     fn remove(&mut self, cx: &Context, id: &EndpointId) -> Result<(), Error> {
@@ -219,7 +219,7 @@ fn add_peers(cx: &Context, network: &Network, ruleset: &mut Ruleset) {
 fn commit_unless_gone(cx: &Context, ruleset: &mut Ruleset) -> Result<(), Error> {
     ruleset.commit(cx).or_else(|error| {
         let is_gone =
-            ruleset.firewall().place.namespace().is_some_and(|at| matches!(cx.kernel.sandbox_exists(at), Ok(false)));
+            ruleset.firewall().netns.namespace().is_some_and(|at| matches!(cx.kernel.sandbox_exists(at), Ok(false)));
         if is_gone { Ok(()) } else { Err(error) }
     })
 }

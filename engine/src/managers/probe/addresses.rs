@@ -191,7 +191,7 @@ fn update_exclusions(cx: &Context, network: &Network, lan: &LanListener, exclude
         let count = found.len();
         tracing::info!(network = %network.name, %address, %mac, count, "skipping IP addresses in use on the LAN");
     }
-    let found = found.iter().map(|(address, mac)| (*address, Some(describe_device(&lan.place.parent, *mac))));
+    let found = found.iter().map(|(address, mac)| (*address, Some(describe_device(&lan.interface.parent, *mac))));
     cx.registry.lock().update_external_devices(network, freed.map(|address| (*address, None)).chain(found));
 }
 
@@ -283,7 +283,7 @@ fn is_allocatable(network: &Network, address: IpAddr) -> bool {
 }
 
 fn in_use_error(network: &Network, lan: &LanListener, address: IpAddr, mac: MacAddr) -> Error {
-    let (name, owner) = (&network.name, describe_device(&lan.place.parent, mac));
+    let (name, owner) = (&network.name, describe_device(&lan.interface.parent, mac));
     Error::Conflict(
         ErrorCode::AddressInUse,
         format!(

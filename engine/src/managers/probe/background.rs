@@ -76,7 +76,7 @@ fn review_listeners(manager: &ProbeManager, cx: &Context, now: Instant, round: u
         probed_lan(network).inspect(|parent| by_parent.entry((*parent).clone()).or_default().push(network.id.clone()));
     }
     for lan in manager.listeners.all() {
-        let (review, all) = (lan.review(now), by_parent.remove(&lan.place.parent).unwrap_or_default());
+        let (review, all) = (lan.review(now), by_parent.remove(&lan.interface.parent).unwrap_or_default());
         lan.set_network_count(all.len());
         let turns = all.len().div_ceil(NETWORKS_PER_REVIEW).max(1);
         if round.is_multiple_of(turns) {
@@ -96,7 +96,7 @@ fn review_listeners(manager: &ProbeManager, cx: &Context, now: Instant, round: u
             schedule_probes(manager, cx, network);
         }
         if review.idle && is_unused {
-            manager.listeners.close(|open| open.place == lan.place);
+            manager.listeners.close(|open| open.interface == lan.interface);
         }
     }
 }

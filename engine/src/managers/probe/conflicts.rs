@@ -78,7 +78,7 @@ pub(super) fn conflicts<'a>(
     others.extend(probe_from_parent(cx, network, &addresses).into_iter().filter(is_own));
     let on_lan = others.into_iter().map(|reply @ (address, mac)| {
         let both = if is_own(&reply) { " (duplicate MAC address)" } else { "" };
-        (address, format!("{mac} on {}{both}", lan.place.parent))
+        (address, format!("{mac} on {}{both}", lan.interface.parent))
     });
     // Probes do not reach this host, so check its addresses separately.
     let registry = cx.registry.lock();
@@ -106,8 +106,8 @@ fn macs_of(cx: &Context, endpoint: &Endpoint) -> Vec<MacAddr> {
 fn probe_from_parent(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Replies {
     // In modes other than bridge, a switch may reflect the probes to local endpoints.
     let bridge = network.settings.driver == Driver::Macvlan { mode: MacvlanMode::Bridge };
-    let Some(place) = lan_interface(cx, network).filter(|_| bridge) else { return Replies::new() };
-    let wire = open_listener(cx, LanInterface { use_macvlan: false, ..place });
+    let Some(interface) = lan_interface(cx, network).filter(|_| bridge) else { return Replies::new() };
+    let wire = open_listener(cx, LanInterface { use_macvlan: false, ..interface });
     let owners = wire.into_iter().flat_map(|wire| Arc::new(wire).probe(addresses).owners(REPLY_WAIT));
     // A reply from one local endpoint to another also arrives on the parent, and must not count as a duplicate.
     owners.filter(|owner| !owner.for_other_host).map(|owner| (owner.address, owner.mac)).collect()
@@ -118,16 +118,16 @@ fn probe_from_parent(cx: &Context, network: &Network, addresses: &[IpAddr]) -> R
 /// A subnet may legitimately have no router, so this requires more evidence: the host uses a different gateway, or the
 /// subnet comes from Docker's default pools.
 pub(super) fn wrong_gateway(cx: &Context, network: &Network) -> Option<Finding> {
-    let place = lan_interface(cx, network).filter(|_| network.settings.probe && !network.settings.internal)?;
+    let interface = lan_interface(cx, network).filter(|_| network.settings.probe && !network.settings.internal)?;
     let subnet = network.subnets.iter().find(|subnet| !subnet.is_ipv6())?;
     let (gateway, docker_pools) = (subnet.gateway?, ipam::local_default_pools());
-    let index = cx.kernel.host_link(&place.parent).ok()??.index;
+    let index = cx.kernel.host_link(&interface.parent).ok()??.index;
     let addresses = cx.kernel.host_addresses(Some(index)).ok()?;
     let own = addresses.iter().map(|observed| observed.address).find(|own| own.addr().is_ipv4())?.trunc();
     let routes = cx.kernel.host_routes(Some(index)).ok()?;
     let default = routes.iter().filter(|route| route.route.destination.prefix_len() == 0);
     let router = default.filter_map(|route| route.route.via).find(IpAddr::is_ipv4);
-    let parent = place.parent.clone();
+    let parent = interface.parent.clone();
     let (known, hint) = match (network.subnet_of(own.addr()), router) {
         (None, _) if docker_pools.iter().any(|pool| pool.has_block(&subnet.prefix)) => {
             let hint = format!("recreate the network with --ipam-driver trunkline --subnet {own}");
@@ -143,7 +143,7 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network) -> Option<Finding> 
         _ => return None,
     };
     // Report nothing if the gateway replies or cannot be probed.
-    if !Arc::new(open_listener(cx, place)?).probe(&[gateway]).replies(GATEWAY_TIMEOUT).is_empty() {
+    if !Arc::new(open_listener(cx, interface)?).probe(&[gateway]).replies(GATEWAY_TIMEOUT).is_empty() {
         return None;
     }
     let problem = format!("gateway {gateway} does not respond on {parent} ({known}); hint: {hint}");

@@ -58,7 +58,7 @@ enum Status {
 
 /// Sends probes and monitors address use on the LAN behind one parent interface.
 pub(crate) struct LanListener {
-    pub(crate) place: LanInterface,
+    pub(crate) interface: LanInterface,
     /// The state of the parent when the listener was opened.
     parent: LinkInfo,
     prober: Box<dyn LanProber>,
@@ -103,7 +103,7 @@ pub(crate) struct Probe {
 }
 
 impl LanListener {
-    pub(crate) fn new(place: LanInterface, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
+    pub(crate) fn new(interface: LanInterface, parent: LinkInfo, prober: Box<dyn LanProber>) -> Self {
         let (addresses, probes, proxies, senders, suspects, reported) = Default::default();
         let now = Instant::now();
         let state = State {
@@ -118,7 +118,7 @@ impl LanListener {
             last_logged: None,
             networks: 1,
         };
-        Self { place, parent, prober, state: Mutex::new(state), ahead: Mutex::default() }
+        Self { interface, parent, prober, state: Mutex::new(state), ahead: Mutex::default() }
     }
 
     /// Processes all received frames and returns the locked state.
@@ -333,7 +333,7 @@ impl LanListener {
                 if !is_proxy {
                     proxies.remove(&key);
                 } else if proxies.len() < MAX_PROXIES && proxies.insert(key) {
-                    let parent = &self.place.parent;
+                    let parent = &self.interface.parent;
                     tracing::warn!(%parent, %mac, "ignoring a device that responds for every IP address (proxy ARP)");
                 }
             }

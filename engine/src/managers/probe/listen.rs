@@ -21,31 +21,33 @@ pub(super) fn existing_listener(manager: &ProbeManager, network: &Network) -> Op
 /// Returns the network's listener, opening it if needed. Returns `None` if probing is off or the parent is unusable.
 pub(super) fn ensure_listener(manager: &ProbeManager, cx: &Context, network: &Network) -> Option<Arc<LanListener>> {
     let name = probed_lan(network)?;
-    let place = lan_interface_on(cx, name.clone(), network.settings.driver);
+    let interface = lan_interface_on(cx, name.clone(), network.settings.driver);
     // Read the parent directly, because a change notification may still be pending.
     let parent = cx.kernel.host_link(name).ok()??;
-    manager.listeners.close(|lan| lan.is_outdated_by(&parent) || lan.place.parent == *name && lan.place != place);
+    manager
+        .listeners
+        .close(|lan| lan.is_outdated_by(&parent) || lan.interface.parent == *name && lan.interface != interface);
     if let Some(lan) = manager.listeners.get(name) {
         return Some(lan);
     }
-    let lan = manager.listeners.insert(open_listener(cx, place)?);
+    let lan = manager.listeners.insert(open_listener(cx, interface)?);
     // The network may have been removed meanwhile.
     (!close_unused_listener(manager, cx, name)).then_some(lan)
 }
 
 /// Opens a listener that closes when dropped. Returns `None` if the parent is unusable.
-pub(super) fn open_listener(cx: &Context, place: LanInterface) -> Option<LanListener> {
-    let parent = cx.kernel.host_link(&place.parent).ok()?.filter(|parent| parent.up)?;
-    let prober = cx.kernel.probe_lan(&place).map_err(Error::kernel("probe the LAN on", &place.parent));
+pub(super) fn open_listener(cx: &Context, interface: LanInterface) -> Option<LanListener> {
+    let parent = cx.kernel.host_link(&interface.parent).ok()?.filter(|parent| parent.up)?;
+    let prober = cx.kernel.probe_lan(&interface).map_err(Error::kernel("probe the LAN on", &interface.parent));
     let prober = prober.inspect_err(|error| tracing::info!(%error, "skipping address conflict detection")).ok()?;
-    Some(LanListener::new(place, parent, prober))
+    Some(LanListener::new(interface, parent, prober))
 }
 
 /// Closes the listener on `parent` if no network uses that parent. Returns whether the parent is unused.
 pub(crate) fn close_unused_listener(manager: &ProbeManager, cx: &Context, parent: &LinkName) -> bool {
     let unused = !cx.registry.lock().networks.values().any(|network| lan(network) == Some(parent));
     if unused {
-        manager.listeners.close(|lan| lan.place.parent == *parent);
+        manager.listeners.close(|lan| lan.interface.parent == *parent);
     }
     unused
 }

@@ -41,7 +41,7 @@ impl Listeners {
     /// Registers and returns `lan`, or returns the existing listener if another thread registered one first.
     pub(crate) fn insert(&self, lan: LanListener) -> Arc<LanListener> {
         let listener =
-            Arc::clone(self.inner.lock().open.entry(lan.place.parent.clone()).or_insert_with(|| Arc::new(lan)));
+            Arc::clone(self.inner.lock().open.entry(lan.interface.parent.clone()).or_insert_with(|| Arc::new(lan)));
         self.changed.notify_all();
         listener
     }

@@ -16,32 +16,32 @@ use traffic::{Counters, Role};
 
 /// An interface to read.
 pub(super) struct Source {
-    place: Netns,
+    netns: Netns,
     link: CountedLink,
     /// Whether the interface is the far end of the veth pair whose counters are wanted.
     is_peer: bool,
 }
 
 impl Source {
-    pub(super) fn tagged(place: Netns, tag: LinkTag) -> Self {
-        Self { place, link: CountedLink { tag: Some(tag), index: None }, is_peer: false }
+    pub(super) fn tagged(netns: Netns, tag: LinkTag) -> Self {
+        Self { netns, link: CountedLink { tag: Some(tag), index: None }, is_peer: false }
     }
 
     pub(super) fn on_host(index: u32) -> Self {
-        Self { place: Netns::Host, link: CountedLink { tag: None, index: Some(index) }, is_peer: false }
+        Self { netns: Netns::Host, link: CountedLink { tag: None, index: Some(index) }, is_peer: false }
     }
 
     /// Returns the source for one of an endpoint's interfaces, or `None` if it has no such interface. `overlay` is the
     /// namespace of its overlay, and `index` is its interface's last known index.
     pub(super) fn of(endpoint: &Endpoint, role: Role, overlay: Option<&Netns>, index: Option<u32>) -> Option<Self> {
         let (tag, sandbox) = (LinkTag::of(endpoint.id.as_str()), netns_of(&endpoint.attachment));
-        let port = |place, tag| Self { is_peer: true, ..Self::tagged(place, tag) };
+        let port = |netns, tag| Self { is_peer: true, ..Self::tagged(netns, tag) };
         match (role, overlay) {
             // The container runtime has not moved the interface into a container yet.
             _ if sandbox == Netns::Host => None,
             (Role::Primary, Some(overlay)) => Some(port(overlay.clone(), tag)),
             (Role::Primary, None) => {
-                Some(Self { place: sandbox, link: CountedLink { tag: Some(tag), index }, is_peer: false })
+                Some(Self { netns: sandbox, link: CountedLink { tag: Some(tag), index }, is_peer: false })
             }
             (Role::Egress, _) if endpoint.egress.is_empty() => None,
             (Role::Egress, _) => Some(port(Netns::Host, plan::overlay::egress_tag(endpoint))),
@@ -51,16 +51,16 @@ impl Source {
 
 /// Reads the counters of `sources`. Omits those that cannot be read, usually because a container has just exited.
 pub(super) fn read<K: Ord>(cx: &Context, sources: Vec<(K, Source)>) -> BTreeMap<K, Counters> {
-    let mut by_place: BTreeMap<Netns, (Vec<CountedLink>, Vec<_>)> = BTreeMap::new();
-    for (key, Source { place, link, is_peer }) in sources {
-        let (links, keys) = by_place.entry(place).or_default();
+    let mut by_netns: BTreeMap<Netns, (Vec<CountedLink>, Vec<_>)> = BTreeMap::new();
+    for (key, Source { netns, link, is_peer }) in sources {
+        let (links, keys) = by_netns.entry(netns).or_default();
         links.push(link);
         keys.push((key, is_peer));
     }
     let mut found = BTreeMap::new();
-    for (place, (links, keys)) in by_place {
-        let log = |error: &kernel::Error| tracing::debug!(?place, %error, "failed to read traffic counters");
-        let all = cx.kernel.counters(&place, &links).inspect_err(log).unwrap_or_default();
+    for (netns, (links, keys)) in by_netns {
+        let log = |error: &kernel::Error| tracing::debug!(?netns, %error, "failed to read traffic counters");
+        let all = cx.kernel.counters(&netns, &links).inspect_err(log).unwrap_or_default();
         for ((key, is_peer), counters) in keys.into_iter().zip(all) {
             found.extend(counters.map(|counters| (key, if is_peer { counters.reversed() } else { counters })));
         }
@@ -75,7 +75,7 @@ pub(super) fn read_departing(
     network: &Network,
     endpoint: &Endpoint,
 ) -> BTreeMap<Role, Counters> {
-    let overlay = segment_of(overlays, network).map(|segment| segment.place());
+    let overlay = segment_of(overlays, network).map(|segment| segment.netns());
     let index = cx.registry.lock().endpoints.link(&endpoint.id).map(|link| link.index);
     let source = |role| {
         // Docker moves the interface back to the host first, which preserves its counters.

@@ -47,8 +47,8 @@ pub(crate) fn current_sample(manager: &StatsManager, cx: &Context) -> Arc<Traffi
 
 fn take_sample(manager: &StatsManager, cx: &Context) -> Traffic {
     let networks = used_networks(manager, cx);
-    let place = |network: &Network| Some((network.id.clone(), segment_of(&manager.overlay, network)?.place()));
-    let overlays: Overlays = networks.iter().filter_map(place).collect();
+    let netns = |network: &Network| Some((network.id.clone(), segment_of(&manager.overlay, network)?.netns()));
+    let overlays: Overlays = networks.iter().filter_map(netns).collect();
     let sources = endpoint_sources(&cx.registry.lock(), &overlays);
     let (time, uptime) = (now(), manager.started.1.elapsed());
     let endpoints = record_endpoints(manager, cx, &read(cx, sources));
@@ -160,7 +160,7 @@ fn underlay_link(cx: &Context) -> Option<LinkInfo> {
 fn read_tunnels(cx: &Context, networks: &[Network], overlays: &Overlays) -> Vec<TunnelTraffic> {
     let path = transit_path(cx);
     let transit = cx.kernel.namespace(&path).ok().map(|id| Netns::Overlay(SandboxPath { path, id }));
-    let wireguard = transit.map(|place| (None, Source::tagged(place, plan::wireguard::TAG)));
+    let wireguard = transit.map(|netns| (None, Source::tagged(netns, plan::wireguard::TAG)));
     let vxlan = networks.iter().filter_map(|network| {
         let source = Source::tagged(overlays.get(&network.id)?.clone(), plan::overlay::vxlan_tag(network));
         Some((Some((network.created, &network.name)), source))

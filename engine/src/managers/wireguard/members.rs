@@ -26,8 +26,8 @@ pub(super) struct Members {
 
 impl Members {
     /// Sets or removes a remote endpoint. Returns whether it was its host's first or last one on an active overlay.
-    pub(super) fn set_endpoint(&mut self, id: &EndpointId, place: Option<(NetworkId, HostId)>) -> bool {
-        if self.endpoints.get(id) == place.as_ref() {
+    pub(super) fn set_endpoint(&mut self, id: &EndpointId, location: Option<(NetworkId, HostId)>) -> bool {
+        if self.endpoints.get(id) == location.as_ref() {
             return false;
         }
         let mut is_relevant = false;
@@ -39,7 +39,7 @@ impl Members {
                 _ => drop(self.counts.insert(old, count - 1)),
             }
         }
-        if let Some(new) = place {
+        if let Some(new) = location {
             let count = self.counts.entry(new.clone()).or_default();
             *count += 1;
             is_relevant |= *count == 1 && self.active.contains(&new.0);

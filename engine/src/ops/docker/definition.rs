@@ -30,7 +30,7 @@ impl Definition {
     /// Recovers the definition that a provisional network was created from.
     pub(super) fn of_provisional(network: &Network) -> Self {
         let mut network = network.clone();
-        network.subnets.retain(|subnet| !subnet.learnt);
+        network.subnets.retain(|subnet| !subnet.learned);
         if network.labels.get(DOCKER_PROVISIONAL_LABEL).is_none_or(|given| !given.contains(option::ENCRYPTED)) {
             // The option came from the cluster's default, which does not apply to a network that already exists.
             network.options.remove(option::ENCRYPTED);

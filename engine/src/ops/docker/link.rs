@@ -59,7 +59,7 @@ pub(super) fn stage_link(
     if let Some(overlay_ns) = segment
         && let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu)
     {
-        converge_port(cx, &overlay_ns.place(), &port).map_err(failed())?;
+        converge_port(cx, &overlay_ns.netns(), &port).map_err(failed())?;
     }
     Ok(name)
 }

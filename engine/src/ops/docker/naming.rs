@@ -122,7 +122,7 @@ fn decide(cx: &Context, runtime: Runtime, id: &str, network: &Network, name: &Na
 /// therefore coexist even if Docker has the same name for them.
 fn is_other_lan(a: &Network, b: &Network) -> bool {
     let pools = |n: &Network| -> Vec<_> {
-        n.subnets.iter().filter(|s| !s.learnt).map(|s| (s.prefix, s.ranges.clone())).collect()
+        n.subnets.iter().filter(|s| !s.learned).map(|s| (s.prefix, s.ranges.clone())).collect()
     };
     let is_overlay = a.settings.driver.is_overlay() || b.settings.driver.is_overlay();
     !is_overlay && (a.parent != b.parent || pools(a) != pools(b))

@@ -64,20 +64,20 @@ fn create_link(
     max_attempts: u32,
 ) -> Result<Option<LinkRef>, Error> {
     let plan = plan::endpoint(network, endpoint);
-    let (place, tag) = (netns_of(&endpoint.attachment), plan.link.tag);
+    let (netns, tag) = (netns_of(&endpoint.attachment), plan.link.tag);
     let ops = plan::delta(&plan, None);
     let failed = |error| Error::kernel("attach to network", &network.name)(error);
     let pause = ops_before_configuration(cx, managers, network, endpoint, &ops);
     let (first, rest) = ops.split_at(pause.unwrap_or(ops.len()));
     for attempt in 1.. {
-        let mut result = cx.kernel.apply(&place, tag, first);
+        let mut result = cx.kernel.apply(&netns, tag, first);
         if result.is_ok() && !rest.is_empty() {
             configure_sandbox(cx, managers, network, endpoint)?;
-            result = cx.kernel.apply(&place, tag, rest);
+            result = cx.kernel.apply(&netns, tag, rest);
         }
         match result {
             Err(error) if error.errno() == Some(ADDRESS_IN_USE) && attempt < max_attempts => {
-                cx.kernel.apply(&place, tag, &[Op::DelLink]).map_err(failed)?;
+                cx.kernel.apply(&netns, tag, &[Op::DelLink]).map_err(failed)?;
                 std::thread::sleep(RETRY_DELAY);
             }
             result => return result.map_err(failed),

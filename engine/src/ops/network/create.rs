@@ -222,9 +222,9 @@ fn sample_endpoint(
         commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(SANDBOX)));
     }
     if let Some(plan) = plan::dns::link(network, &cx.this_host.id, &[&endpoint], None) {
-        let place = plan::overlay::namespace_name(network);
-        commands.extend(["# for the DNS server:".to_owned(), format!("ip netns add {place}")]);
-        commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(place)));
+        let netns = plan::overlay::namespace_name(network);
+        commands.extend(["# for the DNS server:".to_owned(), format!("ip netns add {netns}")]);
+        commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(netns)));
     }
     Ok(commands)
 }

@@ -182,7 +182,7 @@ fn link_changed(cx: &Context, managers: &Managers, link: &plan::LinkInfo) {
 }
 
 fn link_gone(cx: &Context, managers: &Managers, name: &str) {
-    managers.probe.close_listeners(|lan| lan.place.parent.as_str() == name);
+    managers.probe.close_listeners(|lan| lan.interface.parent.as_str() == name);
     link_left_host(cx, managers, name);
 
     let affected: Vec<Network> = {

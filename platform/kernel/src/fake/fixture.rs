@@ -130,9 +130,9 @@ impl FakeKernel {
     }
 
     /// Returns the sysctls written for a link, with keys such as `ipv4/accept_local`.
-    pub fn sysctls(&self, place: &Netns, tag: LinkTag) -> BTreeMap<String, String> {
+    pub fn sysctls(&self, netns: &Netns, tag: LinkTag) -> BTreeMap<String, String> {
         let state = self.state();
-        let network = state.place(place).ok().and_then(|key| state.networks.get(&key));
+        let network = state.netns(netns).ok().and_then(|key| state.networks.get(&key));
         let link = network.and_then(|network| network.links.values().find(|link| link.info.has_tag(tag)));
         link.map(|link| link.sysctls.clone()).unwrap_or_default()
     }

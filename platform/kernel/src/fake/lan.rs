@@ -42,8 +42,8 @@ impl FakeKernel {
 }
 
 impl Machines {
-    pub(super) fn join(&self, place: &LanInterface) -> Box<dyn LanSocket> {
-        Box::new(FakeSocket { parent: place.parent.clone(), machines: self.clone(), inbox: Mutex::default() })
+    pub(super) fn join(&self, interface: &LanInterface) -> Box<dyn LanSocket> {
+        Box::new(FakeSocket { parent: interface.parent.clone(), machines: self.clone(), inbox: Mutex::default() })
     }
 }
 

@@ -22,7 +22,7 @@ use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use network::{FakeLink, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route,
     egress::EgressRules,
     firewall::{Drops, Element},
 };
@@ -57,7 +57,7 @@ struct State {
     /// The anti-spoofing filter of each overlay namespace that has one.
     source_filters: BTreeMap<u64, Filter>,
     /// The simulated devices that reply to address probes.
-    neighbours: neighbors::Neighbors,
+    neighbors: neighbors::Neighbors,
     machines: lan::Machines,
     refused: Vec<String>,
     in_use: BTreeSet<MacAddr>,
@@ -148,13 +148,13 @@ impl State {
         }
     }
 
-    fn place(&self, place: &Netns) -> Result<u64, Error> {
-        place.namespace().map_or(Ok(HOST), |there| self.sandbox(there))
+    fn netns(&self, netns: &Netns) -> Result<u64, Error> {
+        netns.namespace().map_or(Ok(HOST), |there| self.sandbox(there))
     }
 
     /// Counts a query that lists the contents of a namespace.
     fn count_listing(&mut self, key: u64) {
-        let size = |link: &FakeLink| 1 + link.routes.len() + link.neighbours.len();
+        let size = |link: &FakeLink| 1 + link.routes.len() + link.neighbors.len();
         let objects = self.networks.get(&key).map_or(0, |n| n.links.values().map(size).sum::<usize>() + n.peers.len());
         self.counts.reads += 1;
         self.counts.objects += objects as u64;
@@ -296,18 +296,18 @@ impl Kernel for FakeKernel {
         }
     }
 
-    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
+    fn observe(&self, netns: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
         let mut state = self.state();
-        let key = state.place(place)?;
+        let key = state.netns(netns)?;
         state.count_listing(key);
         let desired = |info: &LinkInfo| tags.is_none_or(|tags| tags.iter().any(|tag| info.has_tag(*tag)));
         let Some(network) = state.networks.get(&key) else { return Ok(Vec::new()) };
         Ok(network.links.values().filter(|link| desired(&link.info)).map(|link| network.observed(link)).collect())
     }
 
-    fn counters(&self, place: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+    fn counters(&self, netns: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
         let mut state = self.state();
-        let key = state.place(place)?;
+        let key = state.netns(netns)?;
         state.counts.reads += 1;
         let exists = |link: &crate::CountedLink| {
             let mut all = state.networks.get(&key).into_iter().flat_map(|network| network.links.values());
@@ -317,9 +317,9 @@ impl Kernel for FakeKernel {
         Ok(links.iter().map(|link| exists(link).then(traffic::Counters::default)).collect())
     }
 
-    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
+    fn observe_port(&self, netns: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
         let mut state = self.state();
-        let key = state.place(place)?;
+        let key = state.netns(netns)?;
         let port = |network: &Network| {
             network.links.values().find(|link| link.info.has_tag(plan.link.tag)).map(|link| network.observed(link))
         };
@@ -331,16 +331,16 @@ impl Kernel for FakeKernel {
         Ok(found)
     }
 
-    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
-        self.state().apply(place, tag, ops)
+    fn apply(&self, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+        self.state().apply(netns, tag, ops)
     }
 
-    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
-        self.state().observe_shaper(place, shaper)
+    fn observe_shaper(&self, netns: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
+        self.state().observe_shaper(netns, shaper)
     }
 
-    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
-        changes.iter().try_for_each(|change| self.state().shape(place, change))
+    fn shape(&self, netns: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
+        changes.iter().try_for_each(|change| self.state().shape(netns, change))
     }
 
     fn announce(&self, announcement: Announcement) {
@@ -445,20 +445,20 @@ impl Kernel for FakeKernel {
         Ok(())
     }
 
-    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
-        Ok(self.state().neighbours.prober(&place.parent))
+    fn probe_lan(&self, interface: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
+        Ok(self.state().neighbors.prober(&interface.parent))
     }
 
-    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
+    fn open_dhcp_socket(&self, interface: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
         let state = self.state();
-        let parent = state.host().find(|link| link.info.name == place.parent.as_str());
-        parent.ok_or_else(|| Error::refused(format!("open packet socket on {}", place.parent), libc::ENODEV))?;
-        Ok(state.machines.join(place))
+        let parent = state.host().find(|link| link.info.name == interface.parent.as_str());
+        parent.ok_or_else(|| Error::refused(format!("open packet socket on {}", interface.parent), libc::ENODEV))?;
+        Ok(state.machines.join(interface))
     }
 
     fn await_temp_links(&self, _parent: &LinkName) {}
 
-    fn listen(&self, _place: &Netns, _at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+    fn listen(&self, _netns: &Netns, _at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
         // A fake namespace cannot deliver traffic to real sockets.
         Err(std::io::ErrorKind::Unsupported.into())
     }
@@ -474,7 +474,7 @@ impl Kernel for FakeKernel {
         Ok(())
     }
 
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error> {
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error> {
         let mut state = self.state();
         let rules = state.masquerades.get_mut(bridge).ok_or_else(|| Error::refused("update sources", libc::ENOENT))?;
         rules.sources.retain(|source| !remove.contains(source));
@@ -528,7 +528,7 @@ impl Kernel for FakeKernel {
 
     fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
         let mut state = self.state();
-        state.place(&firewall.place)?;
+        state.netns(&firewall.netns)?;
         state.counts.objects += elements.len() as u64;
         state.firewalls.insert(firewall.clone(), elements.clone());
         Ok(())
@@ -536,7 +536,7 @@ impl Kernel for FakeKernel {
 
     fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
         let mut state = self.state();
-        state.place(&firewall.place)?;
+        state.netns(&firewall.netns)?;
         state.counts.objects += (remove.len() + add.len()) as u64;
         let installed = state.firewalls.get_mut(firewall).filter(|installed| !installed.is_empty());
         let installed = installed.filter(|installed| remove.iter().all(|element| installed.contains(element)));
@@ -554,7 +554,7 @@ impl Kernel for FakeKernel {
         Ok(Drops::default())
     }
 
-    fn delete_flows(&self, _place: &Netns, _addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    fn delete_flows(&self, _netns: &Netns, _addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
         Ok(())
     }
 

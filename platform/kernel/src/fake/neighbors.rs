@@ -46,7 +46,7 @@ impl Neighbors {
 
 impl FakeKernel {
     fn on_lan<T>(&self, parent: &LinkName, work: impl FnOnce(&mut Lan) -> T) -> T {
-        work(&mut self.state().neighbours.lan(parent).lock())
+        work(&mut self.state().neighbors.lan(parent).lock())
     }
 
     /// Adds a device to the LAN of `parent` that replies to probes immediately but does not announce its address.

@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use model::MacAddr;
 use plan::{
-    Advertised, LinkInfo, Neighbour, ObservedKind, ObservedLink, ObservedPort, PeerEntry, PeerKey, Route, Sysctl,
+    Advertised, LinkInfo, Neighbor, ObservedKind, ObservedLink, ObservedPort, PeerEntry, PeerKey, Route, Sysctl,
     SysctlFamily,
 };
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub(super) struct FakeLink {
     /// The port settings, if the link is a bridge port.
     pub(super) port: Option<ObservedPort>,
     /// The link's permanent neighbor entries.
-    pub(super) neighbours: Vec<Neighbour>,
+    pub(super) neighbors: Vec<Neighbor>,
     pub(super) queues: plan::shaping::Queues,
     pub(super) advertised: Advertised,
     /// The configuration, if the link is a WireGuard interface.
@@ -45,7 +45,7 @@ impl FakeLink {
             routes: Vec::new(),
             sysctls: BTreeMap::new(),
             port: None,
-            neighbours: Vec::new(),
+            neighbors: Vec::new(),
             queues: plan::shaping::Queues::default(),
             advertised: Advertised::default(),
             wireguard: plan::wireguard::Device::default(),
@@ -56,8 +56,8 @@ impl FakeLink {
         let (info, addresses, routes) = (self.info.clone(), self.addresses.clone(), self.routes.clone());
         let port = self.port.clone().filter(|_| master.is_some());
         let sysctls = self.observed_sysctls();
-        let (neighbours, advertised) = (self.neighbours.clone(), self.advertised.clone());
-        ObservedLink { info, master, port, neighbours, sysctls, addresses, routes, advertised }
+        let (neighbors, advertised) = (self.neighbors.clone(), self.advertised.clone());
+        ObservedLink { info, master, port, neighbors, sysctls, addresses, routes, advertised }
     }
 
     /// Returns the bridge sysctls that `observe` reports, using kernel defaults for those never written.

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, net::IpAddr, path::Path};
 /// Returns the VXLAN device that `key` belongs to.
 pub(super) fn link_of(key: &PeerKey) -> &LinkName {
     match key {
-        PeerKey::Neighbour { link, .. } | PeerKey::Fdb { link, .. } => link,
+        PeerKey::Neighbor { link, .. } | PeerKey::Fdb { link, .. } => link,
     }
 }
 
@@ -155,7 +155,7 @@ impl State {
         refused: &impl Fn(Rejection) -> Error,
     ) -> Result<Option<(u64, VethPeer)>, Error> {
         let LinkKind::Veth(Some(peer)) = &link.kind else { return Ok(None) };
-        let peer_namespace = match &peer.place {
+        let peer_namespace = match &peer.netns {
             Some((path, id)) => self.sandbox(&SandboxPath { path: path.clone(), id: id.clone() })?,
             None => HOST,
         };
@@ -213,8 +213,8 @@ impl State {
             });
         }
         if let Some(bridge) = there.links.get_mut(&master) {
-            bridge.neighbours.retain(|known| !port.addresses.contains(&known.address));
-            bridge.neighbours.extend(port.neighbours());
+            bridge.neighbors.retain(|known| !port.addresses.contains(&known.address));
+            bridge.neighbors.extend(port.neighbors());
         }
         there.refresh_mtu(master);
         there.refresh_bridges();
@@ -246,7 +246,7 @@ impl State {
                 PeerOp::Delete(entry) => {
                     // An FDB deletion must also match the VTEP.
                     let there = self.networks.get(&key).and_then(|network| network.peers.get(&entry.to_key()));
-                    if matches!(entry, PeerEntry::Neighbour { .. }) || there == Some(entry) {
+                    if matches!(entry, PeerEntry::Neighbor { .. }) || there == Some(entry) {
                         self.delete_entry(key, &entry.to_key());
                     }
                     Ok(())
@@ -266,7 +266,7 @@ impl State {
         let link = self.networks.get(&key).and_then(|network| network.named(link_of(&name).as_str()));
         let link = link.ok_or(bare(libc::ENODEV))?;
         match (&link.info.kind, entry) {
-            (_, PeerEntry::Neighbour { .. }) => Ok(()),
+            (_, PeerEntry::Neighbor { .. }) => Ok(()),
             // The address family is fixed when the device is created (vxlan_core.c, `vxlan_fdb_parse`).
             (ObservedKind::Vxlan(vxlan), PeerEntry::Fdb { vtep, .. }) => {
                 let is_v6 = vxlan.local.or(vxlan.remote).is_some_and(|address| address.is_ipv6());

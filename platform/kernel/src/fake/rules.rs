@@ -21,13 +21,13 @@ pub(super) fn missing(kind: &str, op: String) -> Error {
 }
 
 fn removes(op: &Op) -> bool {
-    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_) | Op::DelNeighbour(_))
+    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_) | Op::DelNeighbor(_))
 }
 
 impl State {
-    pub(super) fn apply(&mut self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+    pub(super) fn apply(&mut self, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
         self.counts.applies += 1;
-        let key = match self.place(place) {
+        let key = match self.netns(netns) {
             Err(error) if error.is_namespace_gone() && ops.iter().all(removes) && !ops.is_empty() => return Ok(None),
             key => key?,
         };
@@ -184,11 +184,11 @@ impl State {
             Op::SetUp { alias } => set_up(link, alias, lower.as_ref(), &siblings)?,
             Op::AddAddress { address, .. } => add_address(link, *address, &siblings)?,
             Op::DelAddress(address) => delete_address(link, *address),
-            Op::PutNeighbour(neighbour) => {
-                link.neighbours.retain(|there| there.address != neighbour.address);
-                link.neighbours.push(*neighbour);
+            Op::PutNeighbor(neighbor) => {
+                link.neighbors.retain(|there| there.address != neighbor.address);
+                link.neighbors.push(*neighbor);
             }
-            Op::DelNeighbour(neighbour) => link.neighbours.retain(|there| there.address != neighbour.address),
+            Op::DelNeighbor(neighbor) => link.neighbors.retain(|there| there.address != neighbor.address),
             Op::AddRoute(route) if key != HOST && route.may_override() => add_route(link, route, &[])?,
             Op::AddRoute(route) => add_route(link, route, &taken)?,
             Op::DelRoute(route) => link.routes.retain(|there| there != route),
@@ -319,8 +319,8 @@ fn add_address(link: &mut FakeLink, address: IpNet, siblings: &[FakeLink]) -> Re
 }
 
 fn delete_address(link: &mut FakeLink, address: IpNet) {
-    let Some(place) = link.addresses.iter().position(|there| *there == address) else { return };
-    link.addresses.remove(place);
+    let Some(netns) = link.addresses.iter().position(|there| *there == address) else { return };
+    link.addresses.remove(netns);
     if address.addr().is_ipv6() {
         return;
     }
@@ -328,7 +328,7 @@ fn delete_address(link: &mut FakeLink, address: IpNet) {
     // (devinet.c, `__inet_del_ifa`).
     let subnet = |there: &IpNet| there.trunc() == address.trunc();
     let promotes = link.sysctls.get("ipv4/promote_secondaries").is_some_and(|value| value == "1");
-    if !promotes && !link.addresses.iter().take(place).any(subnet) {
+    if !promotes && !link.addresses.iter().take(netns).any(subnet) {
         link.addresses.retain(|there| !subnet(there));
     }
     // Deleting the last IPv4 address also deletes the link's IPv4 routes (fib_frontend.c, `fib_disable_ip`).

@@ -7,9 +7,9 @@ use plan::ObservedKind;
 use plan::shaping::{Change, DEVICE_KIND, Device, Hook, Observed, Queues, Redirect, Shaper};
 
 impl State {
-    pub(super) fn observe_shaper(&mut self, place: &Netns, shaper: &Shaper) -> Result<Observed, Error> {
+    pub(super) fn observe_shaper(&mut self, netns: &Netns, shaper: &Shaper) -> Result<Observed, Error> {
         let mut observed = Observed::default();
-        let Some(network) = self.networks.get(&self.place(place)?) else { return Ok(observed) };
+        let Some(network) = self.networks.get(&self.netns(netns)?) else { return Ok(observed) };
         for name in Hook::BOTH.map(|hook| shaper.device(hook)) {
             if let Some(FakeLink { info, queues, .. }) = network.named(&name) {
                 let Queues { root, drops, .. } = *queues;
@@ -26,8 +26,8 @@ impl State {
         Ok(observed)
     }
 
-    pub(super) fn shape(&mut self, place: &Netns, change: &Change) -> Result<(), Error> {
-        let key = self.place(place)?;
+    pub(super) fn shape(&mut self, netns: &Netns, change: &Change) -> Result<(), Error> {
+        let key = self.netns(netns)?;
         match *change {
             Change::PutDevice(ref name, bucket) => {
                 let index = self.device(key, name).map_or_else(|_| self.add_device(key, name), Ok)?;

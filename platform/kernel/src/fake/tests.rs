@@ -27,9 +27,9 @@ fn host() -> FakeKernel {
     kernel
 }
 
-fn add(kernel: &FakeKernel, place: &Netns, link: Link) -> Result<LinkRef, Error> {
+fn add(kernel: &FakeKernel, netns: &Netns, link: Link) -> Result<LinkRef, Error> {
     let tag = link.tag;
-    kernel.apply(place, tag, &[Op::AddLink(link)]).map(Option::unwrap)
+    kernel.apply(netns, tag, &[Op::AddLink(link)]).map(Option::unwrap)
 }
 
 fn errno(result: Result<LinkRef, Error>) -> i32 {
@@ -39,39 +39,39 @@ fn errno(result: Result<LinkRef, Error>) -> i32 {
 #[test]
 fn parent_rejects_mixed_drivers_and_shared_passthru() {
     let kernel = host();
-    let place = Netns::Sandbox(kernel.add_namespace(Path::new("/a")));
+    let netns = Netns::Sandbox(kernel.add_namespace(Path::new("/a")));
     let ipvlan = LinkKind::Ipvlan(IpvlanMode::L2, IpvlanFlag::Bridge);
     let passthru = LinkKind::Macvlan(MacvlanMode::Passthru);
-    add(&kernel, &place, link(1, BRIDGE, Some("eth0"))).unwrap();
-    assert_eq!(errno(add(&kernel, &place, link(2, ipvlan, Some("eth0")))), libc::EBUSY);
-    assert_eq!(errno(add(&kernel, &place, link(2, passthru.clone(), Some("eth0")))), libc::EINVAL);
-    kernel.apply(&place, LinkTag(1), &[Op::DelLink]).unwrap();
-    add(&kernel, &place, link(2, passthru, Some("eth0"))).unwrap();
-    assert_eq!(errno(add(&kernel, &place, link(1, BRIDGE, Some("eth0")))), libc::EINVAL);
-    assert_eq!(errno(add(&kernel, &place, link(1, BRIDGE, Some("eth7")))), libc::ENODEV);
-    assert_eq!(errno(add(&kernel, &place, link(1, BRIDGE, Some("lo")))), libc::EINVAL);
+    add(&kernel, &netns, link(1, BRIDGE, Some("eth0"))).unwrap();
+    assert_eq!(errno(add(&kernel, &netns, link(2, ipvlan, Some("eth0")))), libc::EBUSY);
+    assert_eq!(errno(add(&kernel, &netns, link(2, passthru.clone(), Some("eth0")))), libc::EINVAL);
+    kernel.apply(&netns, LinkTag(1), &[Op::DelLink]).unwrap();
+    add(&kernel, &netns, link(2, passthru, Some("eth0"))).unwrap();
+    assert_eq!(errno(add(&kernel, &netns, link(1, BRIDGE, Some("eth0")))), libc::EINVAL);
+    assert_eq!(errno(add(&kernel, &netns, link(1, BRIDGE, Some("eth7")))), libc::ENODEV);
+    assert_eq!(errno(add(&kernel, &netns, link(1, BRIDGE, Some("lo")))), libc::EINVAL);
     kernel.add_physical("port");
     kernel.change_host_link("port", |link| link.master = Some(99));
-    assert_eq!(errno(add(&kernel, &place, link(1, BRIDGE, Some("port")))), libc::EBUSY);
+    assert_eq!(errno(add(&kernel, &netns, link(1, BRIDGE, Some("port")))), libc::EBUSY);
     assert_eq!((kernel.counts().links_added, kernel.counts().links_deleted), (2, 1));
 }
 
 #[test]
 fn new_ipvlan_link_changes_mode_of_existing_links() {
     let kernel = host();
-    let place = Netns::Sandbox(kernel.add_namespace(Path::new("/a")));
+    let netns = Netns::Sandbox(kernel.add_namespace(Path::new("/a")));
     let kind = |mode| LinkKind::Ipvlan(mode, IpvlanFlag::Bridge);
     let mut first = link(1, kind(IpvlanMode::L2), Some("eth0"));
     first.mac = Some(MacAddr([2, 0, 0, 0, 0, 9]));
-    let created = add(&kernel, &place, first).unwrap();
+    let created = add(&kernel, &netns, first).unwrap();
     let eth0 = kernel.host_link(&"eth0".parse().unwrap()).unwrap().unwrap();
     assert_eq!(created.mac, eth0.mac);
-    add(&kernel, &place, link(2, kind(IpvlanMode::L3), Some("eth0"))).unwrap();
-    let observed = kernel.observe(&place, Some(&[LinkTag(1)])).unwrap();
+    add(&kernel, &netns, link(2, kind(IpvlanMode::L3), Some("eth0"))).unwrap();
+    let observed = kernel.observe(&netns, Some(&[LinkTag(1)])).unwrap();
     assert_eq!(observed[0].info.kind, ObservedKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge));
     let address = [Op::AddAddress { address: "10.0.0.2/24".parse().unwrap(), dad: false }];
-    kernel.apply(&place, LinkTag(1), &address).unwrap();
-    let error = kernel.apply(&place, LinkTag(2), &address).unwrap_err();
+    kernel.apply(&netns, LinkTag(1), &address).unwrap();
+    let error = kernel.apply(&netns, LinkTag(2), &address).unwrap_err();
     assert_eq!(error.errno(), Some(libc::EADDRINUSE));
 }
 
@@ -90,11 +90,11 @@ fn duplicate_names_vlans_and_macs_are_rejected() {
     assert!(again.to_string().ends_with("File exists: VLAN device already exists"), "{again}");
 
     let (a, b) = (kernel.add_namespace(Path::new("/a")), kernel.add_namespace(Path::new("/b")));
-    for (place, good) in [(Netns::Sandbox(a), true), (Netns::Sandbox(b), false)] {
+    for (netns, good) in [(Netns::Sandbox(a), true), (Netns::Sandbox(b), false)] {
         let mut new = link(5, BRIDGE, Some("eth0"));
         new.mac = Some(MacAddr([2, 0, 0, 0, 0, 9]));
         let ops = [Op::AddLink(new), Op::SetUp { alias: "x".into() }];
-        let result = kernel.apply(&place, LinkTag(5), &ops);
+        let result = kernel.apply(&netns, LinkTag(5), &ops);
         assert_eq!(result.is_ok(), good, "{result:?}");
     }
 }
@@ -104,31 +104,31 @@ fn deleting_link_deletes_its_upper_links() {
     let kernel = host();
     let sandbox = kernel.add_namespace(Path::new("/a"));
     kernel.watch_sandbox(&sandbox).unwrap();
-    let place = Netns::Sandbox(sandbox.clone());
+    let netns = Netns::Sandbox(sandbox.clone());
     let tag = VlanTag { id: 5.try_into().unwrap(), protocol: VlanProtocol::Dot1Q };
     let mut vlan = link(1, LinkKind::Vlan(tag), Some("eth0"));
     vlan.title = LinkNameSpec::Exact("eth0.5".parse().unwrap());
     add(&kernel, &Netns::Host, vlan).unwrap();
-    add(&kernel, &place, link(2, BRIDGE, Some("eth0.5"))).unwrap();
+    add(&kernel, &netns, link(2, BRIDGE, Some("eth0.5"))).unwrap();
     let events = kernel.events().unwrap();
     kernel.remove_host_link("eth0");
-    assert_eq!(kernel.observe(&place, None).unwrap().len(), 1);
+    assert_eq!(kernel.observe(&netns, None).unwrap().len(), 1);
     assert_eq!(kernel.host_links().unwrap().len(), 1);
     let reported: Vec<_> = events.try_iter().collect();
     let gone = KernelEvent::SandboxLinkGone { namespace: sandbox.id.clone(), name: "eth0".into() };
     assert!(reported.contains(&gone), "{reported:?}");
     kernel.destroy_namespace(&sandbox.id);
     assert_eq!(events.try_iter().next(), Some(KernelEvent::NamespaceGone(sandbox.id.clone())));
-    assert!(kernel.observe(&place, None).unwrap_err().is_namespace_gone());
-    assert_eq!(kernel.apply(&place, LinkTag(2), &[Op::DelLink]), Ok(None));
+    assert!(kernel.observe(&netns, None).unwrap_err().is_namespace_gone());
+    assert_eq!(kernel.apply(&netns, LinkTag(2), &[Op::DelLink]), Ok(None));
 }
 
 #[test]
 fn route_requires_up_link_and_reachable_gateway() {
     let kernel = host();
-    let place = Netns::Sandbox(kernel.add_namespace(Path::new("/a")));
-    add(&kernel, &place, link(1, BRIDGE, Some("eth0"))).unwrap();
-    let apply = |op: Op| kernel.apply(&place, LinkTag(1), &[op]).map_err(|error| error.errno());
+    let netns = Netns::Sandbox(kernel.add_namespace(Path::new("/a")));
+    add(&kernel, &netns, link(1, BRIDGE, Some("eth0"))).unwrap();
+    let apply = |op: Op| kernel.apply(&netns, LinkTag(1), &[op]).map_err(|error| error.errno());
     let route = |via: &str| {
         Op::AddRoute(Route {
             destination: "0.0.0.0/0".parse().unwrap(),
@@ -178,8 +178,8 @@ fn vxlan(tag: u32) -> Link {
 
 fn entries() -> [PeerEntry; 2] {
     let (link, mac): (LinkName, _) = ("vxlan0".parse().unwrap(), MacAddr([2, 0, 0, 0, 0, 9]));
-    let neighbour = PeerEntry::Neighbour { link: link.clone(), address: [10, 0, 0, 9].into(), mac };
-    [PeerEntry::Fdb { link, mac, vtep: [192, 168, 56, 2].into() }, neighbour]
+    let neighbor = PeerEntry::Neighbor { link: link.clone(), address: [10, 0, 0, 9].into(), mac };
+    [PeerEntry::Fdb { link, mac, vtep: [192, 168, 56, 2].into() }, neighbor]
 }
 
 #[test]
@@ -196,24 +196,24 @@ fn peer_entries_are_validated_and_emit_events_when_watched() {
     assert_eq!(events.try_iter().next(), None, "the overlay is not watched yet");
     kernel.watch_overlay(&ov).unwrap();
 
-    let [fdb, neighbour] = entries();
+    let [fdb, neighbor] = entries();
     let PeerEntry::Fdb { link, mac, .. } = fdb.clone() else { panic!("{fdb:?}") };
     let moved = PeerEntry::Fdb { link: link.clone(), mac, vtep: [192, 168, 56, 3].into() };
     kernel.program(&ov, &[PeerOp::Put(moved.clone()), PeerOp::Put(moved.clone()), PeerOp::Delete(fdb)]).unwrap();
-    assert_eq!(kernel.peer_entries(&ov).unwrap(), [moved.clone(), neighbour.clone()].into());
-    kernel.remove_peer_entry(&ov.id, &neighbour.to_key());
-    kernel.remove_peer_entry(&ov.id, &neighbour.to_key());
+    assert_eq!(kernel.peer_entries(&ov).unwrap(), [moved.clone(), neighbor.clone()].into());
+    kernel.remove_peer_entry(&ov.id, &neighbor.to_key());
+    kernel.remove_peer_entry(&ov.id, &neighbor.to_key());
     kernel.miss(&ov.id, &link, MissTarget::Address([10, 0, 0, 9].into()));
     let namespace = ov.id.clone();
     let reported = [
         KernelEvent::PeerEntryChanged { namespace: namespace.clone(), entry: moved.clone() },
-        KernelEvent::PeerEntryGone { namespace: namespace.clone(), key: neighbour.to_key() },
+        KernelEvent::PeerEntryGone { namespace: namespace.clone(), key: neighbor.to_key() },
         KernelEvent::Miss { namespace, link, target: MissTarget::Address([10, 0, 0, 9].into()) },
     ];
     assert_eq!(events.try_iter().collect::<Vec<_>>(), reported);
 
     let wrong = PeerEntry::Fdb { link: "vxlan0".parse().unwrap(), mac, vtep: "fd00::1".parse().unwrap() };
-    let error = kernel.program(&ov, &[PeerOp::Put(wrong), PeerOp::Put(neighbour)]).unwrap_err();
+    let error = kernel.program(&ov, &[PeerOp::Put(wrong), PeerOp::Put(neighbor)]).unwrap_err();
     assert_eq!((error.step(), error.errno()), (Some(0), Some(libc::EAFNOSUPPORT)));
     assert_eq!(kernel.peer_entries(&ov).unwrap().len(), 2);
     kernel.apply(&Netns::Overlay(ov.clone()), LinkTag(1), &[Op::DelLink]).unwrap();
@@ -226,12 +226,12 @@ fn veth_pair_is_deleted_with_either_end_or_its_namespace() {
     let (ov, sandbox) = (overlay(&kernel), kernel.add_namespace(Path::new("/a")));
     let (there, here) = (Netns::Overlay(ov.clone()), Netns::Sandbox(sandbox.clone()));
     let peer = VethPeer {
-        place: Some((ov.path.clone(), ov.id.clone())),
+        netns: Some((ov.path.clone(), ov.id.clone())),
         title: LinkNameSpec::Numbered("veth".into()),
         tag: LinkTag(9),
     };
     let pair = || link(8, LinkKind::Veth(Some(peer.clone())), None);
-    let ends = || [&there, &here].map(|place| kernel.observe(place, None).map_or(0, |observed| observed.len() - 1));
+    let ends = || [&there, &here].map(|netns| kernel.observe(netns, None).map_or(0, |observed| observed.len() - 1));
     for delete in [(&there, 9), (&here, 8)] {
         add(&kernel, &here, pair()).unwrap();
         assert_eq!(ends(), [1, 1]);

@@ -13,7 +13,7 @@ use nftables::{
     stmt::{Reject, RejectType},
     types::{NfChainPolicy, NfFamily, RejectCode},
 };
-use plan::Neighbour;
+use plan::Neighbor;
 use serde_json::Value;
 use std::{
     borrow::Cow,
@@ -58,10 +58,10 @@ pub(super) struct Ruleset<'a> {
 }
 
 /// Parses an element of either set of sources in the output of `nft -j`.
-fn read_source(element: &Value) -> Option<Neighbour> {
+fn read_source(element: &Value) -> Option<Neighbor> {
     let parts = || element.get("concat").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
     let address = parts().find_map(|part| part.parse().ok())?;
-    Some(Neighbour { address, mac: parts().find_map(|part| part.parse().ok())? })
+    Some(Neighbor { address, mac: parts().find_map(|part| part.parse().ok())? })
 }
 
 /// Sorts every `flags` array. The `nftables` crate stores flags in a `HashSet`, so their serialized order is random.
@@ -257,7 +257,7 @@ mod tests {
             assert!(actual.contains(&rule), "missing {rule:?}");
         }
         assert!(!json(&all).contains(r#"{"dnat":"#) && !actual.concat().contains(&nfproto("ipv6")));
-        let source = Neighbour { address: [172, 31, 0, 2].into(), mac: model::MacAddr([2, 0x42, 172, 31, 0, 2]) };
+        let source = Neighbor { address: [172, 31, 0, 2].into(), mac: model::MacAddr([2, 0x42, 172, 31, 0, 2]) };
         let with_source = EgressRules { sources: [source].into(), ..rules.clone() };
         // Repeat to detect a dependence on hash set order.
         for _ in 0..16 {

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::nat::{PAIRS4, PAIRS6};
 use model::MacAddr;
-use plan::{Neighbour, floating::FloatingIps, overlay::VXLAN};
+use plan::{Neighbor, floating::FloatingIps, overlay::VXLAN};
 use std::{collections::BTreeSet, net::IpAddr};
 
 const TABLE: &str = "trunkline";
@@ -30,12 +30,12 @@ const ROUTERS: &str = "routers";
 const PRIORITY: i32 = -210;
 
 /// Allows address pairs in an overlay. Does nothing if the table is missing, because it is created with all pairs.
-pub(super) fn allow(pairs: &[Neighbour]) -> Result<(), NetlinkError> {
+pub(super) fn allow(pairs: &[Neighbor]) -> Result<(), NetlinkError> {
     ignore_missing(nft::commit(Family::Bridge, &elements(pairs)))
 }
 
 /// Removes an address pair from an overlay's allowed sets. A missing pair is not an error.
-pub(super) fn forbid(pair: Neighbour) -> Result<(), NetlinkError> {
+pub(super) fn forbid(pair: Neighbor) -> Result<(), NetlinkError> {
     ignore_missing(nft::commit(Family::Bridge, &pair_changes(MessageType::DeleteElement, TABLE, &[pair])))
 }
 
@@ -44,14 +44,14 @@ fn ignore_missing(result: Result<(), NetlinkError>) -> Result<(), NetlinkError> 
 }
 
 /// Builds the changes that add address pairs to an overlay's table.
-pub(super) fn elements(pairs: &[Neighbour]) -> Vec<Change> {
+pub(super) fn elements(pairs: &[Neighbor]) -> Vec<Change> {
     pair_changes(MessageType::NewElement, TABLE, pairs)
 }
 
 /// Builds the changes that add or delete address pairs in `table`. Each key component is padded to 4 bytes.
-pub(super) fn pair_changes(message_type: MessageType, table: &str, pairs: &[Neighbour]) -> Vec<Change> {
+pub(super) fn pair_changes(message_type: MessageType, table: &str, pairs: &[Neighbor]) -> Vec<Change> {
     let (mut v4, mut v6) = (Vec::new(), Vec::new());
-    for Neighbour { address, mac } in pairs {
+    for Neighbor { address, mac } in pairs {
         match address {
             IpAddr::V4(address) => v4.push([&mac.0[..], &[0, 0], &address.octets()].concat()),
             IpAddr::V6(address) => v6.push([&address.octets()[..], &mac.0, &[0, 0]].concat()),

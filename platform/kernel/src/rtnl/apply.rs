@@ -15,8 +15,8 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_BACKOFF: Duration = Duration::from_micros(100);
 const MAX_BACKOFF: Duration = Duration::from_millis(10);
 
-pub(super) fn apply(rtnl: &Rtnl, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
-    let namespace = match place.namespace() {
+pub(super) fn apply(rtnl: &Rtnl, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+    let namespace = match netns.namespace() {
         None => None,
         Some(sandbox) => match rtnl.context.sandbox(sandbox) {
             // The link was deleted with its namespace, unless a process or descriptor still keeps that namespace alive.
@@ -29,7 +29,7 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Netns, tag: LinkTag, ops: &[Op]) -> Res
             namespace => Some(Arc::new(namespace?)),
         },
     };
-    let editor = || LinkEditor::new(&rtnl.context, place, namespace.as_deref(), tag);
+    let editor = || LinkEditor::new(&rtnl.context, netns, namespace.as_deref(), tag);
     let changes = match ops {
         // A deletion waits for an RCU grace period, so it runs without the lock.
         [Op::DelLink, changes @ ..] => {
@@ -45,7 +45,7 @@ pub(super) fn apply(rtnl: &Rtnl, place: &Netns, tag: LinkTag, ops: &[Op]) -> Res
     let (link, socket) = run(editor(), changes, ops.len() - changes.len())?;
     drop(guard);
     let adds = changes.iter().any(|op| matches!(op, Op::AddLink(_)));
-    if let (true, Netns::Sandbox(sandbox), Some(namespace)) = (adds, place, &namespace) {
+    if let (true, Netns::Sandbox(sandbox), Some(namespace)) = (adds, netns, &namespace) {
         rtnl.watch_open(namespace, &sandbox.id);
     }
     if let Some(mut socket) = socket {
@@ -96,5 +96,5 @@ fn await_addresses(socket: &mut Socket, ops: &[Op]) {
 }
 
 fn removes(op: &Op) -> bool {
-    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_) | Op::DelNeighbour(_))
+    matches!(op, Op::DelLink | Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNamespaceRoute(_) | Op::DelNeighbor(_))
 }

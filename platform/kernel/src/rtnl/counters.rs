@@ -60,15 +60,15 @@ impl Observer {
     }
 }
 
-pub(super) fn read(rtnl: &Rtnl, place: &Netns, links: &[CountedLink]) -> Result<Vec<Option<Counters>>, Error> {
-    if let Netns::Sandbox(sandbox) = place {
+pub(super) fn read(rtnl: &Rtnl, netns: &Netns, links: &[CountedLink]) -> Result<Vec<Option<Counters>>, Error> {
+    if let Netns::Sandbox(sandbox) = netns {
         return links.iter().map(|link| read_in_sandbox(rtnl, sandbox, *link)).collect();
     }
-    let (hints, namespace) = (&rtnl.context.link_indexes, place.namespace().map(|at| &at.id));
+    let (hints, namespace) = (&rtnl.context.link_indexes, netns.namespace().map(|at| &at.id));
     let index_of = |link: &CountedLink| link.index.or_else(|| hints.hint(namespace, link.tag?));
     // A pooled socket could outlive an overlay that is being removed, because the caller does not hold its lock.
-    let unpooled = place.namespace().cloned().map_or(Netns::Host, Netns::Sandbox);
-    rtnl.in_place(&unpooled, |socket| {
+    let unpooled = netns.namespace().cloned().map_or(Netns::Host, Netns::Sandbox);
+    rtnl.in_netns(&unpooled, |socket| {
         if let Some(tag) = links.iter().find(|link| index_of(link).is_none()).and_then(|link| link.tag) {
             // One search records the indexes of all links.
             hints.find(socket, namespace, tag, |link| super::editor::rank(link, namespace.is_none()))?;
@@ -116,7 +116,7 @@ fn read_in_sandbox(rtnl: &Rtnl, sandbox: &SandboxPath, link: CountedLink) -> Res
         }
     }
     let search = |socket: &mut Socket| Ok(socket.dump(get_link(0, Vec::new()), parse).map_err(with_op)?.pop());
-    rtnl.in_place(&Netns::Sandbox(sandbox.clone()), search)
+    rtnl.in_netns(&Netns::Sandbox(sandbox.clone()), search)
 }
 
 fn with_op(error: NetlinkError) -> Error {

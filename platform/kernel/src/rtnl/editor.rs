@@ -14,7 +14,7 @@ use crate::{
 use model::{LinkName, MacvlanMode, NamespaceId};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage;
-use plan::{LinkInfo, LinkKind, LinkTag, Neighbour, ObservedKind, Op};
+use plan::{LinkInfo, LinkKind, LinkTag, Neighbor, ObservedKind, Op};
 use std::sync::{Once, atomic::AtomicBool};
 
 /// The index of the first link in a fresh namespace, after `lo`.
@@ -76,14 +76,14 @@ pub(super) struct LinkEditor<'a> {
 }
 
 impl<'a> LinkEditor<'a> {
-    /// Creates an editor for the link with `tag` in `place`, whose open handle is `namespace`.
+    /// Creates an editor for the link with `tag` in `netns`, whose open handle is `namespace`.
     pub(super) fn new(
         context: &'a OpContext,
-        place: &'a Netns,
+        netns: &'a Netns,
         namespace: Option<&'a Namespace>,
         tag: LinkTag,
     ) -> Self {
-        let (namespace_id, in_sandbox) = (place.namespace().map(|at| &at.id), matches!(place, Netns::Sandbox(_)));
+        let (namespace_id, in_sandbox) = (netns.namespace().map(|at| &at.id), matches!(netns, Netns::Sandbox(_)));
         Self { context, namespace, namespace_id, in_sandbox, tag, guard: None, socket: None, link: None }
     }
 
@@ -114,7 +114,7 @@ impl<'a> LinkEditor<'a> {
                 Some(link) => self.delete(&link),
                 None => Ok(()),
             },
-            Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNeighbour(_) if self.find()?.is_none() => Ok(()),
+            Op::DelAddress(_) | Op::DelRoute(_) | Op::DelNeighbor(_) if self.find()?.is_none() => Ok(()),
             op => self.change(op),
         }
     }
@@ -140,16 +140,16 @@ impl<'a> LinkEditor<'a> {
                 let bridge = self.bridge(&port.bridge, op, &link.name)?;
                 let set = ports::set(self.socket()?, index, bridge, port);
                 set.map_err(|error| error.with_op(describe::op(op, &link.name)))?;
-                return self.update_anti_spoof(|| anti_spoof::allow(&port.neighbours().collect::<Vec<_>>()));
+                return self.update_anti_spoof(|| anti_spoof::allow(&port.neighbors().collect::<Vec<_>>()));
             }
-            Op::PutNeighbour(neighbour @ Neighbour { address, mac }) => {
-                self.neighbour(Change::PutNeighbour { link: index, address: *address, mac: *mac }, op, &link.name)?;
-                return self.update_anti_spoof(|| anti_spoof::allow(&[*neighbour]));
+            Op::PutNeighbor(neighbor @ Neighbor { address, mac }) => {
+                self.neighbor(Change::PutNeighbor { link: index, address: *address, mac: *mac }, op, &link.name)?;
+                return self.update_anti_spoof(|| anti_spoof::allow(&[*neighbor]));
             }
-            Op::DelNeighbour(neighbour) => {
-                let change = Change::DeleteNeighbour { link: index, address: neighbour.address };
-                self.neighbour(change, op, &link.name)?;
-                return self.update_anti_spoof(|| anti_spoof::forbid(*neighbour));
+            Op::DelNeighbor(neighbor) => {
+                let change = Change::DeleteNeighbor { link: index, address: neighbor.address };
+                self.neighbor(change, op, &link.name)?;
+                return self.update_anti_spoof(|| anti_spoof::forbid(*neighbor));
             }
             Op::SetAlias(alias) => (links::set_alias(index, alias), 0),
             Op::Hold | Op::Release(_) => {
@@ -199,7 +199,7 @@ impl<'a> LinkEditor<'a> {
         Ok(())
     }
 
-    fn neighbour(&mut self, change: Change, op: &Op, name: &str) -> Result<(), Error> {
+    fn neighbor(&mut self, change: Change, op: &Op, name: &str) -> Result<(), Error> {
         match ports::change(self.socket()?, &[change]) {
             Err(error) if !peers::is_already_applied(&change, error.errno) => {
                 Err(error.with_op(describe::op(op, name)))

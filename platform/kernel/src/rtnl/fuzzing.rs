@@ -2,7 +2,7 @@
 
 use super::{
     addresses, links, neighbors, peers, reach, routes,
-    socket::{Messages, acknowledgement},
+    socket::{Messages, acknowledgment},
     watch,
 };
 use netlink_packet_core::{NLMSG_DONE, NLMSG_ERROR};
@@ -13,7 +13,7 @@ pub fn datagram(bytes: &[u8]) {
     for message in Messages(bytes) {
         match message.message_type() {
             NLMSG_ERROR | NLMSG_DONE => {
-                let _ = black_box(acknowledgement(&message));
+                let _ = black_box(acknowledgment(&message));
             }
             kind => self::message(kind, message.payload()),
         }
@@ -24,11 +24,11 @@ pub fn datagram(bytes: &[u8]) {
 pub fn message(kind: u16, payload: &[u8]) {
     let _ = black_box((links::read(payload), addresses::read(kind, payload), routes::read(kind, payload)));
     let _ = black_box((routes::read_lookup(kind, payload), watch::read_nsid(kind, payload)));
-    neighbour(payload);
+    neighbor(payload);
 }
 
 /// Parses the payload of a neighbor message.
-pub fn neighbour(payload: &[u8]) {
+pub fn neighbor(payload: &[u8]) {
     if let (Some(observed), Ok(name)) = (neighbors::read(payload), "vxlan0".parse()) {
         let _ = black_box(peers::entry(&observed, observed.link, &name));
     }

@@ -40,7 +40,7 @@ fn owner(frame: &Frame, prober: MacAddr) -> Option<AddressOwner> {
             for_other_host,
         }),
         Payload::Ip(datagram) => match datagram.transport {
-            Transport::NeighbourAdvertisement { target, link_address, .. } => {
+            Transport::NeighborAdvertisement { target, link_address, .. } => {
                 let mac = link_address.unwrap_or(frame.source);
                 Some(AddressOwner { address: target.into(), mac, arp_reply: false, for_other_host })
             }

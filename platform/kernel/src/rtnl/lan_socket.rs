@@ -92,16 +92,16 @@ impl LanSocket for PacketSockets {
 pub(super) fn join(
     context: &Arc<OpContext>,
     temp_links: &Arc<TempLinks>,
-    place: &LanInterface,
+    interface: &LanInterface,
     traffic: Traffic,
 ) -> Result<PacketSockets, Error> {
-    let op = || format!("open packet socket on {}", place.parent);
-    let parent = context.sockets.with(|socket| super::observe::by_name(socket, place.parent.as_str()))?;
+    let op = || format!("open packet socket on {}", interface.parent);
+    let parent = context.sockets.with(|socket| super::observe::by_name(socket, interface.parent.as_str()))?;
     let parent = parent.ok_or_else(|| Error::refused(op(), libc::ENODEV))?;
     // Do not wait for a DHCP client's MAC address, because its endpoint's link may be using it permanently.
     let timeout = if traffic == Traffic::DhcpClients { Duration::ZERO } else { STALE_LINK_TIMEOUT };
     let temp_link =
-        place.use_macvlan.then(|| temp_links.get(context, place, parent.index, timeout)).and_then(|created| {
+        interface.use_macvlan.then(|| temp_links.get(context, interface, parent.index, timeout)).and_then(|created| {
             created.inspect_err(|error| tracing::debug!(%error, "falling back to the parent interface")).ok()
         });
     let on_parent = || open(&context.host, parent.index, traffic);
@@ -113,7 +113,7 @@ pub(super) fn join(
     if traffic == Traffic::DhcpClients {
         sockets.push(on_parent()?);
     }
-    Ok(PacketSockets { sockets, link: temp.index, mac: place.mac, temp_link })
+    Ok(PacketSockets { sockets, link: temp.index, mac: interface.mac, temp_link })
 }
 
 /// Opens a filtered packet socket bound to `link` in `namespace`.

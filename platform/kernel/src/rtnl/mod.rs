@@ -68,7 +68,7 @@ use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::Mutex;
 use peers::OverlaySockets;
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbour, ObservedLink, Op, PeerEntry, PeerOp,
+    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedLink, Op, PeerEntry, PeerOp,
     egress::EgressRules,
     firewall::{Drops, Element},
 };
@@ -182,13 +182,13 @@ impl Rtnl {
         work()
     }
 
-    /// Runs `work` with a socket in `place`.
-    fn in_place<T>(
+    /// Runs `work` with a socket in `netns`.
+    fn in_netns<T>(
         &self,
-        place: &Netns,
+        netns: &Netns,
         work: impl FnOnce(&mut socket::Socket) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        match place {
+        match netns {
             Netns::Host => self.context.sockets.with(work),
             Netns::Sandbox(sandbox) => {
                 let mut socket = {
@@ -286,33 +286,33 @@ impl Kernel for Rtnl {
         supports::probe(kind)
     }
 
-    fn observe(&self, place: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
-        self.in_place(place, |socket| observe::snapshot(socket, tags))
+    fn observe(&self, netns: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
+        self.in_netns(netns, |socket| observe::snapshot(socket, tags))
     }
 
-    fn counters(&self, place: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
-        counters::read(self, place, links)
+    fn counters(&self, netns: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {
+        counters::read(self, netns, links)
     }
 
-    fn observe_port(&self, place: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
-        let namespace = place.namespace().map(|at| &at.id);
+    fn observe_port(&self, netns: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error> {
+        let namespace = netns.namespace().map(|at| &at.id);
         let rank = |link: &LinkInfo| editor::rank(link, namespace.is_none());
-        self.in_place(place, |socket| match self.context.link_indexes.find(socket, namespace, plan.link.tag, rank)? {
+        self.in_netns(netns, |socket| match self.context.link_indexes.find(socket, namespace, plan.link.tag, rank)? {
             Some(link) => observe::port(socket, link.index, plan.master.as_ref().and_then(|port| port.station)),
             None => Ok(None),
         })
     }
 
-    fn apply(&self, place: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
-        apply::apply(self, place, tag, ops)
+    fn apply(&self, netns: &Netns, tag: LinkTag, ops: &[Op]) -> Result<Option<LinkRef>, Error> {
+        apply::apply(self, netns, tag, ops)
     }
 
-    fn observe_shaper(&self, place: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
-        self.in_place(place, |socket| shaping::observe(socket, shaper))
+    fn observe_shaper(&self, netns: &Netns, shaper: &plan::shaping::Shaper) -> Result<plan::shaping::Observed, Error> {
+        self.in_netns(netns, |socket| shaping::observe(socket, shaper))
     }
 
-    fn shape(&self, place: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
-        shaping::apply(self, place, changes)
+    fn shape(&self, netns: &Netns, changes: &[plan::shaping::Change]) -> Result<(), Error> {
+        shaping::apply(self, netns, changes)
     }
 
     fn announce(&self, announcement: Announcement) {
@@ -400,8 +400,8 @@ impl Kernel for Rtnl {
         firewall::drops(self, firewall)
     }
 
-    fn delete_flows(&self, place: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
-        firewall::delete_flows(self, place, addresses)
+    fn delete_flows(&self, netns: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        firewall::delete_flows(self, netns, addresses)
     }
 
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
@@ -445,12 +445,12 @@ impl Kernel for Rtnl {
         wireguard_go::stop(name)
     }
 
-    fn probe_lan(&self, place: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
-        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, place, lan_socket::Traffic::AddressOwners)?))
+    fn probe_lan(&self, interface: &LanInterface) -> Result<Box<dyn LanProber>, Error> {
+        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, interface, lan_socket::Traffic::AddressOwners)?))
     }
 
-    fn open_dhcp_socket(&self, place: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
-        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, place, Traffic::DhcpClients)?))
+    fn open_dhcp_socket(&self, interface: &LanInterface) -> Result<Box<dyn LanSocket>, Error> {
+        Ok(Box::new(lan_socket::join(&self.context, &self.temp_links, interface, Traffic::DhcpClients)?))
     }
 
     fn await_temp_links(&self, parent: &LinkName) {
@@ -462,9 +462,9 @@ impl Kernel for Rtnl {
         PortReservation::take(at, protocol)
     }
 
-    fn listen(&self, place: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+    fn listen(&self, netns: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
         let other = std::io::Error::other::<Error>;
-        let namespace = place.namespace().map(|there| self.context.sandbox(there)).transpose().map_err(other)?;
+        let namespace = netns.namespace().map(|there| self.context.sandbox(there)).transpose().map_err(other)?;
         let _guard = namespace.as_ref().unwrap_or(&self.context.host).enter().map_err(other)?;
         let udp = UdpSocket::bind(at)?;
         // The default buffer holds about 250 queries. In a user namespace, the call fails and the default remains.
@@ -478,7 +478,7 @@ impl Kernel for Rtnl {
         nat::masquerade(bridge, rules, &links)
     }
 
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbour], remove: &[Neighbour]) -> Result<(), Error> {
+    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error> {
         let _guard = self.context.host.enter()?;
         let changes = |message_type, pairs| anti_spoof::pair_changes(message_type, &nat::table(bridge), pairs);
         let changes = [changes(nft::MessageType::DeleteElement, remove), changes(nft::MessageType::NewElement, add)];

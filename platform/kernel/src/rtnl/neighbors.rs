@@ -15,7 +15,7 @@ pub(crate) const RTM_NEWNEIGH: u16 = 28;
 pub(crate) const RTM_DELNEIGH: u16 = 29;
 pub(crate) const RTM_GETNEIGH: u16 = 30;
 
-// Constants from linux/neighbour.h.
+// Constants from linux/neighbor.h.
 const NDA_DST: u16 = 1;
 const NDA_LLADDR: u16 = 2;
 const NDA_CACHEINFO: u16 = 3;
@@ -36,9 +36,9 @@ const HEADER_LEN: usize = 12;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
     /// Adds or replaces a permanent neighbor entry.
-    PutNeighbour { link: u32, address: IpAddr, mac: MacAddr },
+    PutNeighbor { link: u32, address: IpAddr, mac: MacAddr },
     /// Deletes the neighbor entry for an address.
-    DeleteNeighbour { link: u32, address: IpAddr },
+    DeleteNeighbor { link: u32, address: IpAddr },
     /// Adds or replaces a permanent FDB entry on a VXLAN device.
     PutFdb { link: u32, mac: MacAddr, vtep: IpAddr },
     /// Deletes a VXLAN FDB entry if both the MAC address and the VTEP match.
@@ -85,13 +85,13 @@ pub(crate) fn write(change: &Change, bytes: &mut Vec<u8>) -> (u16, u16) {
     let put = (RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE);
     let delete = (RTM_DELNEIGH, 0);
     match *change {
-        Change::PutNeighbour { link, address, mac } => {
+        Change::PutNeighbor { link, address, mac } => {
             header(bytes, family(address), link, NUD_PERMANENT, 0);
             ip_attribute(bytes, NDA_DST, address);
             attribute(bytes, NDA_LLADDR, &mac.0);
             put
         }
-        Change::DeleteNeighbour { link, address } => {
+        Change::DeleteNeighbor { link, address } => {
             header(bytes, family(address), link, 0, 0);
             ip_attribute(bytes, NDA_DST, address);
             delete
@@ -145,7 +145,7 @@ pub(crate) enum Table {
     Fdb,
 }
 
-/// Builds a request to dump one link's entries. With strict checking, the kernel filters by link (neighbour.c,
+/// Builds a request to dump one link's entries. With strict checking, the kernel filters by link (neighbor.c,
 /// `neigh_valid_dump_req`; rtnetlink.c, `valid_fdb_dump_strict`).
 pub(crate) fn get_all(table: Table, link: u32) -> RouteNetlinkMessage {
     let mut message = NeighbourMessage::default();

@@ -1,6 +1,6 @@
 //! Message framing for nfnetlink, which nftables and connection tracking share (linux/netfilter/nfnetlink.h).
 
-use super::socket::{Messages, NetlinkError, acknowledgement};
+use super::socket::{Messages, NetlinkError, acknowledgment};
 use netlink_packet_core::{NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use std::io;
@@ -104,7 +104,7 @@ pub(super) fn request(socket: &Socket, message: &Message, mut each: impl FnMut(u
     loop {
         for response in Messages(&receive(socket)?) {
             if matches!(response.message_type(), NLMSG_ERROR | NLMSG_DONE) {
-                return acknowledgement(&response);
+                return acknowledgment(&response);
             }
             if let [family, _, _, _, attributes @ ..] = response.payload() {
                 each(*family, attributes);

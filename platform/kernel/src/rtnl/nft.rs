@@ -5,7 +5,7 @@ use super::{
     nft_rule::{self, Expression, Verdict},
     nft_set::{Entry, Set},
     ports::find,
-    socket::{Messages, NetlinkError, acknowledgement},
+    socket::{Messages, NetlinkError, acknowledgment},
 };
 use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLMSG_ERROR, NlasIterator};
 use std::{
@@ -141,8 +141,8 @@ impl Table {
         let comment = self.comment();
         for chain in &self.chains {
             changes.extend(chain.rules.iter().map(|rule| {
-                let place = self.named().text(NFTA_RULE_CHAIN, chain.name);
-                let rule = place.nest(NFTA_RULE_EXPRESSIONS, nft_rule::encode(rule));
+                let netns = self.named().text(NFTA_RULE_CHAIN, chain.name);
+                let rule = netns.nest(NFTA_RULE_EXPRESSIONS, nft_rule::encode(rule));
                 (MessageType::NewRule, rule.bytes(NFTA_RULE_USERDATA, &comment))
             }));
         }
@@ -271,5 +271,5 @@ pub(super) fn commit_all<'a>(changes: impl ExactSizeIterator<Item = (Family, &'a
     // Errors, including one for the whole batch, arrive before the acknowledgment of the last message.
     let response = nfnetlink::receive(&socket)?;
     let first = Messages(&response).find(|message| message.message_type() == NLMSG_ERROR);
-    first.map_or(Err(NetlinkError::of(libc::EBADMSG)), |first| acknowledgement(&first))
+    first.map_or(Err(NetlinkError::of(libc::EBADMSG)), |first| acknowledgment(&first))
 }

@@ -103,15 +103,15 @@ pub(super) fn set_connection_mark(from: u32) -> Expression {
 }
 
 pub(super) fn load(base: Base, offset: u32, length: u32, to: u32) -> Expression {
-    let place = Attributes::default().number(1, register(to)).number(2, base as u32);
-    ("payload", place.number(3, offset).number(4, length))
+    let netns = Attributes::default().number(1, register(to)).number(2, base as u32);
+    ("payload", netns.number(3, offset).number(4, length))
 }
 
 /// Builds the expressions that write `value` into the packet, using register 0. They update no checksum.
 pub(super) fn overwrite(base: Base, offset: u32, value: &[u8]) -> [Expression; 2] {
-    let place = Attributes::default().number(2, base as u32).number(3, offset).number(4, value.len() as u32);
+    let netns = Attributes::default().number(2, base as u32).number(3, offset).number(4, value.len() as u32);
     // NFTA_PAYLOAD_SREG is 5.
-    [immediate(value, 0), ("payload", place.number(5, register(0)))]
+    [immediate(value, 0), ("payload", netns.number(5, register(0)))]
 }
 
 pub(super) fn compare(from: u32, how: Comparison, with: &[u8]) -> Expression {
@@ -123,8 +123,8 @@ pub(super) fn compare(from: u32, how: Comparison, with: &[u8]) -> Expression {
 pub(super) fn mask(register_number: u32, bits: &[u8]) -> Expression {
     let at = register(register_number);
     let value = |bytes: &[u8]| Attributes::default().bytes(1, bytes);
-    let place = Attributes::default().number(1, at).number(2, at).number(3, bits.len() as u32);
-    ("bitwise", place.nest(4, value(bits)).nest(5, value(&vec![0; bits.len()])))
+    let netns = Attributes::default().number(1, at).number(2, at).number(3, bits.len() as u32);
+    ("bitwise", netns.nest(4, value(bits)).nest(5, value(&vec![0; bits.len()])))
 }
 
 /// Builds an expression that matches if the key starting at register `from` is in `set`, or is absent if `is_in` is

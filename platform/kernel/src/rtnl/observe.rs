@@ -179,7 +179,7 @@ pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<
         master: info.master.and_then(|master| names.get(&master).cloned()),
         port,
         sysctls,
-        neighbours: Vec::new(),
+        neighbors: Vec::new(),
         addresses: addresses_of(&info, false),
         advertised: advertised(&info, managed),
         routes: routes
@@ -196,7 +196,7 @@ pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<
             port.stations = ports::stations(socket, index).map_err(with_op)?;
         }
         if link.info.kind == ObservedKind::Bridge || link.info.name == plan::dns::LINK {
-            link.neighbours = ports::neighbors_of(socket, index).map_err(with_op)?;
+            link.neighbors = ports::neighbors_of(socket, index).map_err(with_op)?;
         }
     }
     Ok(observed)
@@ -217,8 +217,8 @@ pub(super) fn port(socket: &mut Socket, index: u32, station: Option<MacAddr>) ->
         port.stations.push(station);
     }
     let master = info.master.and_then(|master| name(socket, master).ok());
-    let (neighbours, sysctls, addresses, routes, advertised) = Default::default();
-    Ok(Some(ObservedLink { info, master, port, neighbours, sysctls, addresses, routes, advertised }))
+    let (neighbors, sysctls, addresses, routes, advertised) = Default::default();
+    Ok(Some(ObservedLink { info, master, port, neighbors, sysctls, addresses, routes, advertised }))
 }
 
 /// Returns whether the socket's namespace has a local route for `address`.

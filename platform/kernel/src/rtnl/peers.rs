@@ -143,7 +143,7 @@ pub(super) fn entry(observed: &ObservedEntry, link: u32, name: &LinkName) -> Opt
     }
     let link = name.clone();
     match observed.bridge {
-        false => Some(PeerEntry::Neighbour { link, address, mac }),
+        false => Some(PeerEntry::Neighbor { link, address, mac }),
         true if observed.own => Some(PeerEntry::Fdb { link, mac, vtep: address }),
         true => None,
     }
@@ -169,7 +169,7 @@ pub(super) fn program(socket: &mut Socket, ops: &[PeerOp]) -> Result<(), Error> 
     let mut pending = Vec::with_capacity(BATCH_SIZE + 1);
     for (step, op) in ops.iter().enumerate() {
         let (PeerOp::Put(entry) | PeerOp::Delete(entry)) = op;
-        let (PeerEntry::Neighbour { link, .. } | PeerEntry::Fdb { link, .. }) = entry;
+        let (PeerEntry::Neighbor { link, .. } | PeerEntry::Fdb { link, .. }) = entry;
         let found = match latest.filter(|(name, _)| *name == link) {
             Some((_, found)) => found,
             None => match links.get(link) {
@@ -203,9 +203,9 @@ pub(super) fn program(socket: &mut Socket, ops: &[PeerOp]) -> Result<(), Error> 
 
 fn change(op: &PeerOp, link: u32) -> Change {
     match *op {
-        PeerOp::Put(PeerEntry::Neighbour { address, mac, .. }) => Change::PutNeighbour { link, address, mac },
+        PeerOp::Put(PeerEntry::Neighbor { address, mac, .. }) => Change::PutNeighbor { link, address, mac },
         PeerOp::Put(PeerEntry::Fdb { mac, vtep, .. }) => Change::PutFdb { link, mac, vtep },
-        PeerOp::Delete(PeerEntry::Neighbour { address, .. }) => Change::DeleteNeighbour { link, address },
+        PeerOp::Delete(PeerEntry::Neighbor { address, .. }) => Change::DeleteNeighbor { link, address },
         PeerOp::Delete(PeerEntry::Fdb { mac, vtep, .. }) => Change::DeleteFdb { link, mac, vtep },
     }
 }
@@ -236,10 +236,10 @@ fn flush(
 pub(super) fn is_already_applied(change: &Change, errno: i32) -> bool {
     match change {
         // The entry (ENOENT) or its table (ESRCH) does not exist.
-        Change::DeleteNeighbour { .. } | Change::DeleteFdb { .. } => matches!(errno, libc::ENOENT | libc::ESRCH),
+        Change::DeleteNeighbor { .. } | Change::DeleteFdb { .. } => matches!(errno, libc::ENOENT | libc::ESRCH),
         // EOPNOTSUPP and EINVAL mean that the device is not in a bridge.
         Change::AddStation { .. } => matches!(errno, libc::EEXIST | libc::EOPNOTSUPP | libc::EINVAL),
         Change::DeleteStation { .. } => matches!(errno, libc::ENOENT | libc::EOPNOTSUPP | libc::EINVAL),
-        Change::PutNeighbour { .. } | Change::PutFdb { .. } | Change::PutStation { .. } => false,
+        Change::PutNeighbor { .. } | Change::PutFdb { .. } | Change::PutStation { .. } => false,
     }
 }

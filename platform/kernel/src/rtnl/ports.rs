@@ -14,7 +14,7 @@ use netlink_packet_route::{
         LinkMessage,
     },
 };
-use plan::{LinkInfo, Neighbour, ObservedKind, ObservedPort, Port, Sysctl, SysctlFamily};
+use plan::{LinkInfo, Neighbor, ObservedKind, ObservedPort, Port, Sysctl, SysctlFamily};
 
 // Attribute types from linux/if_link.h.
 const IFLA_LINKINFO: u16 = 18;
@@ -49,7 +49,7 @@ pub(super) fn set(socket: &mut Socket, link: u32, bridge: u32, port: &Port) -> R
     socket.request(super::links::set_master(link, bridge), 0)?;
     // Add the FDB entry before locking the port, so that a running endpoint loses no traffic.
     let station = port.station.map(|mac| Change::PutStation { link, mac });
-    let known = port.neighbours().map(|n| Change::PutNeighbour { link: bridge, address: n.address, mac: n.mac });
+    let known = port.neighbors().map(|n| Change::PutNeighbor { link: bridge, address: n.address, mac: n.mac });
     change(socket, &station.into_iter().chain(known).collect::<Vec<_>>())?;
     let flags = vec![
         InfoBridgePort::Isolated(port.isolated),
@@ -184,10 +184,10 @@ pub(super) fn has_station(socket: &mut Socket, port: u32, mac: MacAddr) -> Resul
 }
 
 /// Returns a bridge's permanent neighbor entries.
-pub(super) fn neighbors_of(socket: &mut Socket, bridge: u32) -> Result<Vec<Neighbour>, NetlinkError> {
+pub(super) fn neighbors_of(socket: &mut Socket, bridge: u32) -> Result<Vec<Neighbor>, NetlinkError> {
     let read = |kind, payload: &[u8]| {
         let observed = neighbors::read(payload).filter(|observed| kind == RTM_NEWNEIGH && observed.link == bridge)?;
-        Some(Neighbour { address: observed.address?, mac: observed.mac.filter(|_| observed.permanent)? })
+        Some(Neighbor { address: observed.address?, mac: observed.mac.filter(|_| observed.permanent)? })
     };
     let mut found = socket.dump(neighbors::get_all(Table::Neighbors4, bridge), read)?;
     found.extend(socket.dump(neighbors::get_all(Table::Neighbors6, bridge), read)?);

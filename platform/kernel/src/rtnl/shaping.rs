@@ -46,8 +46,8 @@ fn root(socket: &mut Socket, link: u32) -> Result<Queues, Error> {
     }
 }
 
-pub(super) fn apply(rtnl: &Rtnl, place: &Netns, changes: &[Change]) -> Result<(), Error> {
-    let namespace = place.namespace().map(|there| rtnl.context.sandbox(there)).transpose()?;
+pub(super) fn apply(rtnl: &Rtnl, netns: &Netns, changes: &[Change]) -> Result<(), Error> {
+    let namespace = netns.namespace().map(|there| rtnl.context.sandbox(there)).transpose()?;
     let _guard = namespace.as_ref().unwrap_or(&rtnl.context.host).enter()?;
     let socket = &mut host::open_socket()?;
     for change in changes {

@@ -209,7 +209,7 @@ impl Socket {
                 match message.message_type() {
                     NLMSG_ERROR | NLMSG_DONE => {
                         self.broken = false;
-                        return acknowledgement(&message).map(|()| (objects, interrupted));
+                        return acknowledgment(&message).map(|()| (objects, interrupted));
                     }
                     kind => objects.extend(read(kind, message.payload())),
                 }
@@ -245,7 +245,7 @@ impl<'a> Iterator for Messages<'a> {
 
 /// Parses the result in an NLMSG_ERROR or NLMSG_DONE message. The payload holds a negative errno, then the original
 /// request for NLMSG_ERROR (only its header if capped), then attributes.
-pub(super) fn acknowledgement(message: &NetlinkBuffer<&[u8]>) -> Result<(), NetlinkError> {
+pub(super) fn acknowledgment(message: &NetlinkBuffer<&[u8]>) -> Result<(), NetlinkError> {
     let payload = message.payload();
     let code = payload.get(..4).and_then(|code| code.try_into().ok()).map_or(0, i32::from_ne_bytes);
     if code == 0 {

@@ -51,16 +51,16 @@ struct Entry {
 }
 
 impl TempLinks {
-    /// Returns the link for `place`, creating it if necessary. `parent` is the parent's index, and `timeout` limits
+    /// Returns the link for `netns`, creating it if necessary. `parent` is the parent's index, and `timeout` limits
     /// the wait for another link to release the MAC address.
     pub(super) fn get(
         self: &Arc<Self>,
         context: &Arc<OpContext>,
-        place: &LanInterface,
+        interface: &LanInterface,
         parent: u32,
         timeout: Duration,
     ) -> Result<Arc<TempLink>, Error> {
-        let key = (place.parent.clone(), parent, place.mac);
+        let key = (interface.parent.clone(), parent, interface.mac);
         let mut links = self.links.lock();
         while let Some(known) = links.get(&key) {
             match known.upgrade() {

@@ -77,9 +77,9 @@ fn neighbor_and_fdb_changes_match_wire_format() {
     // RTM_NEWNEIGH with NLM_F_CREATE and NLM_F_REPLACE; RTM_DELNEIGH.
     let (put, delete) = ((28, 0x500), (29, 0));
 
-    let neighbour = Change::PutNeighbour { link: 7, address: [10, 9, 0, 3].into(), mac };
-    assert_eq!(written(neighbour), (put, [&head(2, 0x80, 0)[..], &dst, &lladdr].concat()));
-    let v6 = Change::DeleteNeighbour { link: 7, address: "fd09::3".parse().unwrap() };
+    let neighbor = Change::PutNeighbor { link: 7, address: [10, 9, 0, 3].into(), mac };
+    assert_eq!(written(neighbor), (put, [&head(2, 0x80, 0)[..], &dst, &lladdr].concat()));
+    let v6 = Change::DeleteNeighbor { link: 7, address: "fd09::3".parse().unwrap() };
     let fd09 = [&[20, 0, 1, 0, 0xfd, 0x09][..], &[0; 13], &[3]].concat();
     assert_eq!(written(v6), (delete, [head(10, 0, 0), fd09].concat()));
     let fdb = Change::PutFdb { link: 7, mac, vtep: [10, 9, 0, 3].into() };
@@ -101,9 +101,9 @@ fn peer_entries_round_trip() {
             peers::entry(&neighbors::read(&bytes).unwrap(), 7, &name)
         };
         let link = name.clone();
-        let neighbour = plan::PeerEntry::Neighbour { link: link.clone(), address, mac };
-        assert_eq!(read(Change::PutNeighbour { link: 7, address, mac }), Some(neighbour));
-        assert_eq!(read(Change::PutNeighbour { link: 8, address, mac }), None);
+        let neighbor = plan::PeerEntry::Neighbor { link: link.clone(), address, mac };
+        assert_eq!(read(Change::PutNeighbor { link: 7, address, mac }), Some(neighbor));
+        assert_eq!(read(Change::PutNeighbor { link: 8, address, mac }), None);
         let fdb = plan::PeerEntry::Fdb { link, mac, vtep: address };
         assert_eq!(read(Change::PutFdb { link: 7, mac, vtep: address }), Some(fdb));
         // The default destination and bridge FDB entries are not peer entries.
@@ -169,7 +169,7 @@ fn vxlan_link_messages_round_trip() {
 #[test]
 fn veth_request_includes_peer_attributes() {
     let peer =
-        plan::VethPeer { place: None, title: plan::LinkNameSpec::Numbered("veth".into()), tag: plan::LinkTag(5) };
+        plan::VethPeer { netns: None, title: plan::LinkNameSpec::Numbered("veth".into()), tag: plan::LinkTag(5) };
     let bytes = body(links::create(&new(plan::LinkKind::Veth(Some(peer))), "eth%d", None, None));
     let has = |part: &[u8]| bytes.windows(part.len()).filter(|there| *there == part).count();
     // IFLA_IFNAME is 3, IFLA_GROUP is 27 and IFLA_MTU is 4. Both ends have an MTU.

@@ -406,7 +406,7 @@ impl Listener {
                     events.push(KernelEvent::LinkGone { index: link.index, name: link.name });
                     continue;
                 }
-                match changed.get(&link.index).and_then(|place| events.get_mut(*place)) {
+                match changed.get(&link.index).and_then(|netns| events.get_mut(*netns)) {
                     Some(KernelEvent::LinkChanged(earlier)) if earlier.name == link.name => *earlier = link,
                     _ => {
                         changed.insert(link.index, events.len());

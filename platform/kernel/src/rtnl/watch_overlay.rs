@@ -168,9 +168,9 @@ impl OverlayWatcher {
         let link = link.clone();
         let key = match *observed {
             // The neighbor was deleted or is no longer permanent. A deletion carries neither the old state nor the MAC
-            // address (neighbour.c, `neigh_delete`).
+            // address (neighbor.c, `neigh_delete`).
             ObservedEntry { bridge: false, permanent: false, address: Some(address), .. } => {
-                PeerKey::Neighbour { link, address }
+                PeerKey::Neighbor { link, address }
             }
             // The device's own entry or the bridge's copy of it was deleted.
             ObservedEntry { bridge: true, own, is_static, mac: Some(mac), .. }

@@ -61,13 +61,13 @@ fn ipvlan_supports_every_mode_and_flag() {
                     settings: Default::default(),
                 }));
                 for ops in [&ops[..], &ops[1..]] {
-                    kernel.apply(&sandbox.place(), LinkTag(3), ops).unwrap();
+                    kernel.apply(&sandbox.netns(), LinkTag(3), ops).unwrap();
                 }
-                let observed = kernel.observe(&sandbox.place(), Some(&[LinkTag(3)])).unwrap();
+                let observed = kernel.observe(&sandbox.netns(), Some(&[LinkTag(3)])).unwrap();
                 assert_eq!(observed[0].info.kind, ObservedKind::Ipvlan(*mode, *flag));
                 assert_eq!(observed[0].info.mac, eth9.mac);
                 assert_eq!((observed[0].addresses.len(), observed[0].routes.len()), (2, 2), "{observed:?}");
-                assert_eq!(kernel.apply(&sandbox.place(), LinkTag(3), &[Op::DelLink]).unwrap(), None);
+                assert_eq!(kernel.apply(&sandbox.netns(), LinkTag(3), &[Op::DelLink]).unwrap(), None);
                 ip("link del eth9");
             }
         }
@@ -81,18 +81,18 @@ fn ipvlan_rejects_macvlan_siblings_and_duplicate_addresses() {
         let (a, b) = (Sandbox::new(kernel), Sandbox::new(kernel));
         let l2 = LinkKind::Ipvlan(IpvlanMode::L2, IpvlanFlag::Bridge);
         kernel
-            .apply(&a.place(), LinkTag(1), &attachment(link(1, l2.clone(), Some("eth9")), "10.0.0.2/24", None))
+            .apply(&a.netns(), LinkTag(1), &attachment(link(1, l2.clone(), Some("eth9")), "10.0.0.2/24", None))
             .unwrap();
         let macvlan = [Op::AddLink(link(2, LinkKind::Macvlan(MacvlanMode::Bridge), Some("eth9")))];
-        let error = kernel.apply(&b.place(), LinkTag(2), &macvlan).unwrap_err();
+        let error = kernel.apply(&b.netns(), LinkTag(2), &macvlan).unwrap_err();
         assert_eq!(error.errno(), Some(libc::EBUSY), "{error}");
         let ops = attachment(link(2, l2, Some("eth9")), "10.0.0.2/24", None);
-        let error = kernel.apply(&b.place(), LinkTag(2), &ops).unwrap_err();
+        let error = kernel.apply(&b.netns(), LinkTag(2), &ops).unwrap_err();
         assert_eq!((error.errno(), error.step()), (Some(libc::EADDRINUSE), Some(2)), "{error}");
         // A new link's mode also applies to the existing links on the parent.
         let l3 = [Op::AddLink(link(4, LinkKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge), Some("eth9")))];
-        kernel.apply(&b.place(), LinkTag(4), &l3).unwrap();
-        let observed = kernel.observe(&a.place(), Some(&[LinkTag(1)])).unwrap();
+        kernel.apply(&b.netns(), LinkTag(4), &l3).unwrap();
+        let observed = kernel.observe(&a.netns(), Some(&[LinkTag(1)])).unwrap();
         assert_eq!(observed[0].info.kind, ObservedKind::Ipvlan(IpvlanMode::L3, IpvlanFlag::Bridge));
     });
 }
@@ -121,10 +121,10 @@ fn stacked_vlans_are_deleted_with_outer_link() {
         // Deleting the outer VLAN also deletes the inner VLAN and the sandbox's macvlan link on it.
         let sandbox = Sandbox::new(kernel);
         let upper = link(5, LinkKind::Macvlan(MacvlanMode::Bridge), Some("eth9.100.10"));
-        kernel.apply(&sandbox.place(), LinkTag(5), &attachment(upper, "10.0.0.2/24", Some("10.0.0.1"))).unwrap();
+        kernel.apply(&sandbox.netns(), LinkTag(5), &attachment(upper, "10.0.0.2/24", Some("10.0.0.1"))).unwrap();
         kernel.apply(&Netns::Host, LinkTag(1), &[Op::DelLink]).unwrap();
         assert!(kernel.observe(&Netns::Host, Some(&[LinkTag(1), LinkTag(2)])).unwrap().is_empty());
-        assert!(kernel.observe(&sandbox.place(), Some(&[LinkTag(5)])).unwrap().is_empty());
+        assert!(kernel.observe(&sandbox.netns(), Some(&[LinkTag(5)])).unwrap().is_empty());
     });
 }
 

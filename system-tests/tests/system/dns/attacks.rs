@@ -52,7 +52,7 @@ fn lan_devices_cannot_use_the_forwarder() {
     let fixture = TestHost::start(&host);
     let upstream = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
     let _server = DnsServer::start(&fixture.daemon, &["--server", "127.0.0.1"]).unwrap();
-    ip(&other, "neighbour add 169.254.53.53 lladdr ff:ff:ff:ff:ff:ff dev eth0");
+    ip(&other, "neighbor add 169.254.53.53 lladdr ff:ff:ff:ff:ff:ff dev eth0");
     for (name, subnet, attacker, server) in [
         ("four", "192.168.1.0/24", "192.168.1.66/24", "169.254.53.53"),
         ("six", "fd00:1::/64", "fd00:1::66/64", "fd53:6e61:6d65::53"),

@@ -68,7 +68,7 @@ impl LinkEditor<'_> {
             Some(index) => Some(index),
             None => observe::by_index(self.socket()?, created.index)?.and_then(|link| link.lower),
         };
-        let namespace = peer.place.as_ref().map(|(_, id)| id);
+        let namespace = peer.netns.as_ref().map(|(_, id)| id);
         index.into_iter().for_each(|index| self.context.link_indexes.remember(namespace, peer.tag, index));
         Ok(())
     }
@@ -126,7 +126,7 @@ impl LinkEditor<'_> {
     /// Moving the link afterward would cost 20 ms of RCU grace periods.
     fn create(&self, link: &Link, name: &str, index: Option<u32>) -> Result<Result<(), NetlinkError>, Error> {
         let peer = match &link.kind {
-            LinkKind::Veth(Some(VethPeer { place: Some((path, id)), .. })) => {
+            LinkKind::Veth(Some(VethPeer { netns: Some((path, id)), .. })) => {
                 Some(self.context.sandbox(&SandboxPath { path: path.clone(), id: id.clone() })?)
             }
             _ => None,

@@ -37,7 +37,7 @@ fn tables(site: &Site) -> Vec<Table> {
 
 pub(super) fn install(rtnl: &Rtnl, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
     let tables = tables(&firewall.site);
-    in_namespace(rtnl, &firewall.place, || {
+    in_namespace(rtnl, &firewall.netns, || {
         let failed = |error: NetlinkError| error.with_op("install network policy rules");
         if !elements.is_empty() && has_rules(&firewall.site, &tables).map_err(failed)? {
             return commit(&repairs(&tables, elements).map_err(failed)?).map_err(failed);
@@ -58,12 +58,12 @@ pub(super) fn install(rtnl: &Rtnl, firewall: &Firewall, elements: &BTreeSet<Elem
 
 pub(super) fn update(rtnl: &Rtnl, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
     let batch = element_changes(&tables(&firewall.site), &sets::entries(remove), &sets::entries(add));
-    in_namespace(rtnl, &firewall.place, || commit(&batch).map_err(|error| error.with_op("update network policy rules")))
+    in_namespace(rtnl, &firewall.netns, || commit(&batch).map_err(|error| error.with_op("update network policy rules")))
 }
 
 pub(super) fn is_installed(rtnl: &Rtnl, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error> {
     let tables = tables(&firewall.site);
-    in_namespace(rtnl, &firewall.place, || {
+    in_namespace(rtnl, &firewall.netns, || {
         let matches = || match elements.is_empty() {
             true => Ok(deletions(&tables)?.is_empty()),
             false => Ok(has_rules(&firewall.site, &tables)? && repairs(&tables, elements)?.is_empty()),
@@ -74,7 +74,7 @@ pub(super) fn is_installed(rtnl: &Rtnl, firewall: &Firewall, elements: &BTreeSet
 
 pub(super) fn drops(rtnl: &Rtnl, firewall: &Firewall) -> Result<Drops, Error> {
     let tables = tables(&firewall.site);
-    in_namespace(rtnl, &firewall.place, || {
+    in_namespace(rtnl, &firewall.netns, || {
         let count = |chain: &str| {
             let packets: Result<u64, _> = tables.iter().map(|table| table.counted_packets(chain)).sum();
             packets.map_err(|error| error.with_op("read network policy counters"))
@@ -83,8 +83,8 @@ pub(super) fn drops(rtnl: &Rtnl, firewall: &Firewall) -> Result<Drops, Error> {
     })
 }
 
-pub(super) fn delete_flows(rtnl: &Rtnl, place: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
-    in_namespace(rtnl, place, || {
+pub(super) fn delete_flows(rtnl: &Rtnl, netns: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    in_namespace(rtnl, netns, || {
         let ends = |flow: &crate::nat::flows::Flow| [flow.original.source.ip(), flow.reply.source.ip()];
         let deleted = conntrack::delete(|flow| ends(flow).iter().any(|address| addresses.contains(address)));
         deleted.map_err(|error| error.with_op("delete connection tracking entries"))
@@ -156,8 +156,8 @@ fn commit(batch: &[(Family, Change)]) -> Result<(), NetlinkError> {
     nft::commit_all(batch.iter().map(|(family, change)| (*family, change)))
 }
 
-fn in_namespace<T>(rtnl: &Rtnl, place: &Netns, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-    let namespace = place.namespace().map(|path| rtnl.context.sandbox(path)).transpose()?;
+fn in_namespace<T>(rtnl: &Rtnl, netns: &Netns, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    let namespace = netns.namespace().map(|path| rtnl.context.sandbox(path)).transpose()?;
     let _guard = namespace.as_ref().unwrap_or(&*rtnl.context.host).enter()?;
     work()
 }

@@ -4,7 +4,7 @@
 //! `netlink_rcv_skb`). Only the last message requests an acknowledgment, so a successful batch needs one send and one
 //! receive.
 
-use super::{Messages, NetlinkError, Socket, acknowledgement};
+use super::{Messages, NetlinkError, Socket, acknowledgment};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST, NLMSG_ERROR};
 
 /// The length of `nlmsghdr`.
@@ -47,7 +47,7 @@ impl Socket {
                 if index >= items.len() {
                     continue;
                 }
-                if let Err(error) = acknowledgement(&message) {
+                if let Err(error) = acknowledgment(&message) {
                     failed(index, error);
                 }
                 if index + 1 == items.len() {
