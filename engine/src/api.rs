@@ -8,18 +8,15 @@ use crate::events::EventSubscriber;
 use crate::gossip::{Gossip, GossipKey};
 use crate::host::addresses::is_valid_peer_address;
 use crate::host::test_link::{TestLink, open_test_link};
-use crate::managers::bandwidth::drops::{LimitDrops, limit_drops};
-use crate::managers::dhcp::release::container_removed;
+use crate::managers::bandwidth::drops::LimitDrops;
 use crate::managers::dns::names::{dns_listeners, list_names};
 use crate::managers::dns::subscriber::DnsSubscriber;
 use crate::managers::overlay::Counters;
-use crate::managers::overlay::gossip::{answer_peer_lookup, handle_gossip_event};
+use crate::managers::overlay::gossip::answer_peer_lookup;
 use crate::managers::overlay::limits::vxlan_ports;
-use crate::managers::overlay::peer_view::list_peers;
 use crate::managers::policy::handle::Policies;
 use crate::managers::set::Managers;
 use crate::managers::stats::Traffic;
-use crate::managers::stats::sample::current_sample;
 use crate::managers::wireguard::handle::Encryption;
 use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, release_host, remove_host};
@@ -139,7 +136,7 @@ impl Engine {
     /// Fails if the network does not exist or the kernel's tables cannot be read.
     pub fn peers(&self, reference: &str) -> Result<Vec<PeerView>, Error> {
         self.managers.deliver_changes(&self.cx);
-        list_peers(&self.managers.overlay, &self.cx, reference)
+        self.managers.overlay.list_peers(&self.cx, reference)
     }
 
     /// Sets the gossip transport. Later calls log an error and have no effect.
@@ -213,12 +210,12 @@ impl Engine {
 
     /// Reads how many packets a local endpoint's bandwidth limits have dropped. Returns `None` if the read fails.
     pub fn limit_drops(&self, endpoint: &model::EndpointId) -> Option<LimitDrops> {
-        limit_drops(&self.managers.bandwidth, &self.cx, endpoint)
+        self.managers.bandwidth.limit_drops(&self.cx, endpoint)
     }
 
     /// Reads this host's traffic counters. Concurrent callers share one sample, which is less than a second old.
     pub fn traffic(&self) -> Arc<Traffic> {
-        current_sample(&self.managers.stats, &self.cx)
+        self.managers.stats.current_sample(&self.cx)
     }
 
     /// Creates a network and, if necessary, its parent interface.
@@ -370,7 +367,7 @@ impl Engine {
     ///
     /// If `is_automatic` is set (`--rm`), its DHCP leases are kept until new containers displace them.
     pub fn container_removed(&self, id: &str, is_automatic: bool) {
-        container_removed(&self.managers.dhcp, &self.cx, id, is_automatic);
+        self.managers.dhcp.container_removed(&self.cx, id, is_automatic);
         release_removed(&self.cx, &|endpoint| endpoint.container.id.as_ref().is_some_and(|own| own.as_str() == id));
     }
 
@@ -701,7 +698,7 @@ impl Engine {
     pub fn handle_gossip_event(&self, name: &str, payload: &[u8]) {
         match name {
             ANNOUNCEMENT => self.cx.records.handle_announcement(payload),
-            _ => handle_gossip_event(&self.managers.overlay, &self.cx, name, payload),
+            _ => self.managers.overlay.handle_gossip_event(&self.cx, name, payload),
         }
     }
 

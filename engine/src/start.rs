@@ -8,8 +8,6 @@ use crate::host::addresses::refresh_host_addresses;
 use crate::intent::Intents;
 use crate::managers::Manager;
 use crate::managers::host_access::AddressLayout;
-use crate::managers::overlay::lazy::run_peer_lookups;
-use crate::managers::probe::addresses::schedule_probes;
 use crate::managers::set::Managers;
 use crate::ops::cluster::liveness::detect_failures;
 use crate::ops::cluster::maintenance::maintain_store;
@@ -156,7 +154,7 @@ fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterR
     for network in ready_networks(cx) {
         // On an unwatched network, the endpoints of other hosts would be mistaken for external devices.
         if cluster.is_none() || cx.registry.lock().sync.watched().covers_network(&network.id) {
-            schedule_probes(&managers.probe, cx, &network);
+            managers.probe.schedule_probes(cx, &network);
         }
     }
     Ok(())
@@ -179,5 +177,5 @@ fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>, audit_interval: Durat
     spawn("lease", |cx, _, cluster| keep_registered(cx, cluster))?;
     spawn("store-maintain", |cx, _, cluster| maintain_store(cx, cluster))?;
     spawn("judge", detect_failures)?;
-    (0..LOOKUP_THREADS).try_for_each(|_| spawn("lookup", |cx, managers, _| run_peer_lookups(&managers.overlay, cx)))
+    (0..LOOKUP_THREADS).try_for_each(|_| spawn("lookup", |cx, managers, _| managers.overlay.run_peer_lookups(cx)))
 }

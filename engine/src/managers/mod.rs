@@ -28,7 +28,7 @@ use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
 use kernel::KernelEvent;
 use model::view::{EndpointView, Finding, NetworkView};
-use model::{Attachment, Endpoint, EndpointId, Network, NetworkId};
+use model::{Endpoint, EndpointId, Network, NetworkId};
 use std::sync::Arc;
 
 /// An object that a manager asks the engine to reconcile.
@@ -73,11 +73,6 @@ pub(crate) trait Manager: Send + Sync {
     /// Wakes the background threads so that they exit.
     fn stop(&self) {}
 
-    /// Does the I/O that `reserve` depends on, before an endpoint is created in `namespace`.
-    fn prepare(&self, _cx: &Context, _network: &Network, _namespace: &Attachment) -> Result<(), Error> {
-        Ok(())
-    }
-
     /// Adds this manager's allocations to a new endpoint. Runs under the registry lock, so it must not do I/O.
     fn reserve(&self, _registry: &Registry, _network: &Network, _endpoint: &mut Endpoint) -> Result<(), Error> {
         Ok(())
@@ -85,16 +80,6 @@ pub(crate) trait Manager: Send + Sync {
 
     /// Runs before the endpoint's interface exists, for every runtime. An error rejects the attach.
     fn setup(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        Ok(())
-    }
-
-    /// Returns whether a Docker container's name and labels should be known before it starts on `network`.
-    fn needs_identity(&self, _cx: &Context, _network: &Network) -> bool {
-        false
-    }
-
-    /// Runs when Docker names the endpoint's sandbox, before the interface exists. An error rejects the container.
-    fn on_join(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         Ok(())
     }
 
@@ -131,9 +116,6 @@ pub(crate) trait Manager: Send + Sync {
     fn teardown(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         Ok(())
     }
-
-    /// Runs after a detach has completed.
-    fn on_detached(&self, _cx: &Context, _network: &Network, _endpoint: &Endpoint) {}
 
     /// Applies an update to what this manager set up for `previous`, an earlier version of `network`. Runs under the
     /// network's lock, before its endpoints are updated. Must be idempotent, because an error causes a retry.

@@ -14,7 +14,6 @@ use crate::managers::floating::FloatingManager;
 use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::multicast::MulticastManager;
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::flood_list::observe_peers;
 use crate::managers::overlay_access::OverlayAccessManager;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::record::validate_policy_record;
@@ -69,7 +68,7 @@ impl Managers {
         ordered.extend::<[Arc<dyn Manager>; 2]>([wireguard.clone(), policy.clone()]);
         ordered.extend::<[Arc<dyn Manager>; 3]>([egress.clone(), overlay.clone(), Arc::new(RouteManager)]);
         let multicast = Arc::new(MulticastManager::new(Arc::clone(&overlay)));
-        observe_peers(&overlay, Arc::<MulticastManager>::downgrade(&multicast));
+        overlay.observe_peers(Arc::<MulticastManager>::downgrade(&multicast));
         ordered.push(multicast.clone());
         let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));
         ordered.push(overlay_access.clone());

@@ -1,7 +1,6 @@
 //! Loads the registry from the embedded store at startup.
 
 use crate::context::Context;
-use crate::managers::host_access::addresses::migrate_host_addresses;
 use crate::managers::set::Managers;
 use crate::ops::cluster::migration::{delete_snapshot, migrate_to_standalone};
 use crate::ops::docker::binding::load_bindings;
@@ -146,7 +145,7 @@ fn has_lower_cycle(link: &ProvisionedLink, all: &[ProvisionedLink]) -> bool {
 /// Loads the records of a host that is the only writer of its store, and releases the claims that have no owner.
 pub(crate) fn load_standalone(cx: &Context, managers: &Managers) -> Result<(), Error> {
     load_networks_and_endpoints(cx)?;
-    if let Err(error) = migrate_host_addresses(&managers.host_access, cx) {
+    if let Err(error) = managers.host_access.migrate_host_addresses(cx) {
         tracing::error!(%error, "failed to restore the host's IP addresses on networks with host access");
     }
     release_orphaned_claims(cx)

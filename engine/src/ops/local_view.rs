@@ -1,7 +1,6 @@
 //! Describes this host without reading the shared store, so that all hosts of a cluster can be polled.
 
 use crate::context::Context;
-use crate::managers::dns::check::check_server;
 use crate::managers::set::Managers;
 use crate::ops::reconcile::check::check_host_cached;
 use crate::ops::view::objects::list_networks_with_local_endpoints;
@@ -30,7 +29,7 @@ impl<'a> LocalView<'a> {
     pub fn findings(self) -> Vec<Finding> {
         let failed = |error| vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)];
         let mut found = check_host_cached(self.cx, self.managers).unwrap_or_else(failed);
-        found.extend(check_server(&self.managers.dns, self.cx));
+        found.extend(self.managers.dns.check_server(self.cx));
         found
     }
 

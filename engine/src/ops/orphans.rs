@@ -197,7 +197,6 @@ fn unknown_link(sandbox: &SandboxPath, link: ObservedLink) -> Option<OrphanedLin
 #[cfg(test)]
 mod tests {
     use crate::error::Error;
-    use crate::managers::egress::bridge::egress_prefixes;
     use crate::netns;
     use crate::ops::reconcile::check::check_host;
     use crate::ops::reconcile::repair::reconcile_all;
@@ -226,14 +225,13 @@ mod tests {
         let network = host.network("overlay", "n", &[]);
         let id = publish(&host, "n", "a").unwrap();
         let endpoint = host.engine.cx.registry.lock().endpoints.get(&id).unwrap().clone();
-        let (links, bridge, ports) =
-            (host.created_links(), egress_prefixes(&host.engine.managers.egress), published(&host));
+        let (links, bridge, ports) = (host.created_links(), host.engine.managers.egress.prefixes(), published(&host));
         let egress = || host.kernel.observe(&kernel::Netns::Host, Some(&[plan::overlay::GATEWAY_TAG])).unwrap();
         let before = egress();
         host.lose_store();
         reconcile_all(&host.engine.cx, &host.engine.managers);
         assert_eq!(
-            (host.namespaces(), host.created_links(), egress_prefixes(&host.engine.managers.egress)),
+            (host.namespaces(), host.created_links(), host.engine.managers.egress.prefixes()),
             (1, links, bridge)
         );
         let findings = check_host(&host.engine.cx, &host.engine.managers).unwrap();

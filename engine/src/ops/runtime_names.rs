@@ -108,7 +108,7 @@ pub(crate) fn endpoints_of(cx: &Context, managers: &Managers, runtime: Runtime) 
     }
     drop(registry);
     for (id, network) in unidentified {
-        let needs_identity = managers.iter().any(|manager| manager.needs_identity(cx, &network));
+        let needs_identity = managers.policy.needs_identity(cx, &network);
         all.entry(id).and_modify(|bound| bound.needs_identity = needs_identity);
     }
     all

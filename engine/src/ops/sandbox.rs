@@ -6,7 +6,6 @@ use crate::context::Context;
 use crate::events::EventKind;
 use crate::intent::{Intent, Subject};
 use crate::locks::Lock;
-use crate::managers::dhcp::release::container_removed;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
 use crate::ops::attach::pipeline::attach;
@@ -35,7 +34,7 @@ pub(super) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sand
     }
     release_removed(cx, &|endpoint| endpoint.attachment.sandbox.as_ref() == Some(&sandbox.id));
     // Only `remove_sandbox` knows that the user has no more use for the sandbox.
-    container_removed(&managers.dhcp, cx, sandbox.id.as_str(), true);
+    managers.dhcp.container_removed(cx, sandbox.id.as_str(), true);
     commit_to(&*cx.local, "remove sandbox", &sandbox.name, schema::delete_sandbox(sandbox))?;
     let mut registry = cx.registry.lock();
     registry.sandboxes.remove(&sandbox.id);
@@ -238,7 +237,7 @@ pub(crate) fn remove_sandbox(
     check_removable(cx, &sandbox)?;
     let view = get_sandbox(cx, managers, sandbox.id.as_str())?;
     teardown_sandbox(cx, managers, &sandbox)?;
-    container_removed(&managers.dhcp, cx, sandbox.id.as_str(), false);
+    managers.dhcp.container_removed(cx, sandbox.id.as_str(), false);
     cx.events.emit(EventKind::SandboxRemove, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
     Ok(view)
 }

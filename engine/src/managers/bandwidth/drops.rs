@@ -3,7 +3,6 @@
 use crate::context::Context;
 use crate::host::sandbox::observe_sandbox;
 use crate::managers::bandwidth::BandwidthManager;
-use crate::managers::bandwidth::shapers::desired;
 use model::EndpointId;
 use plan::shaping::Hook;
 
@@ -16,22 +15,24 @@ pub struct LimitDrops {
     pub egress: u64,
 }
 
-/// Adds up the counters of an endpoint's qdiscs. Returns `None` if the endpoint or one of them cannot be read.
-pub(crate) fn limit_drops(manager: &BandwidthManager, cx: &Context, id: &EndpointId) -> Option<LimitDrops> {
-    let (network, endpoint) = {
-        let registry = cx.registry.lock();
-        let endpoint = registry.endpoints.get(id)?;
-        (registry.networks.get(&endpoint.network)?.clone(), endpoint.clone())
-    };
-    let links = observe_sandbox(cx, &endpoint).ok()??;
-    let mut drops = LimitDrops::default();
-    for (netns, shaper) in desired(manager, cx, &network, &endpoint, &links).ok()? {
-        let observed = cx.kernel.observe_shaper(&netns, &shaper).ok()?;
-        let [received, sent] = Hook::BOTH.map(|hook| u64::from(shaper.drops(hook, &observed)));
-        // A bridge port receives what the container sends.
-        let (ingress, egress) = if netns == links.netns { (received, sent) } else { (sent, received) };
-        drops.ingress += ingress;
-        drops.egress += egress;
+impl BandwidthManager {
+    /// Adds up the counters of an endpoint's qdiscs. Returns `None` if the endpoint or one of them cannot be read.
+    pub(crate) fn limit_drops(&self, cx: &Context, id: &EndpointId) -> Option<LimitDrops> {
+        let (network, endpoint) = {
+            let registry = cx.registry.lock();
+            let endpoint = registry.endpoints.get(id)?;
+            (registry.networks.get(&endpoint.network)?.clone(), endpoint.clone())
+        };
+        let links = observe_sandbox(cx, &endpoint).ok()??;
+        let mut drops = LimitDrops::default();
+        for (netns, shaper) in self.desired_shapers(cx, &network, &endpoint, &links).ok()? {
+            let observed = cx.kernel.observe_shaper(&netns, &shaper).ok()?;
+            let [received, sent] = Hook::BOTH.map(|hook| u64::from(shaper.drops(hook, &observed)));
+            // A bridge port receives what the container sends.
+            let (ingress, egress) = if netns == links.netns { (received, sent) } else { (sent, received) };
+            drops.ingress += ingress;
+            drops.egress += egress;
+        }
+        Some(drops)
     }
-    Some(drops)
 }

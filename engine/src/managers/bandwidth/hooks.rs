@@ -4,8 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::AUTO_REPAIR_HINT;
 use crate::host::sandbox::{SandboxLinks, observe_sandbox};
-use crate::managers::bandwidth::shapers::{converge, drifted, release};
-use crate::managers::bandwidth::{BandwidthManager, limits, strays};
+use crate::managers::bandwidth::{BandwidthManager, limits};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::registry::Registry;
 use kernel::{KernelEvent, Netns};
@@ -40,12 +39,12 @@ impl Manager for BandwidthManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<(), Error> {
-        converge(self, cx, network, endpoint, links)
+        self.converge_shapers(cx, network, endpoint, links)
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         if self.is_shaped(network, endpoint) {
-            release(self, cx, network, endpoint)
+            self.remove_shapers(cx, network, endpoint)
                 .inspect_err(|_| self.may_have_strays.store(true, Relaxed))
                 .map_err(Error::kernel("remove the bandwidth limits of endpoint", endpoint.display_name()))?;
             self.shaped.lock().remove(&endpoint.id);
@@ -61,7 +60,7 @@ impl Manager for BandwidthManager {
         let mut result = Ok(());
         let endpoints = cx.registry.lock().ready_endpoints(&network.id);
         for endpoint in endpoints.iter().filter(|e| self.is_shaped(previous, e) || self.is_shaped(network, e)) {
-            result = result.and(update_endpoint(self, cx, network, &endpoint.id));
+            result = result.and(self.update_endpoint(cx, network, &endpoint.id));
         }
         result
     }
@@ -80,37 +79,39 @@ impl Manager for BandwidthManager {
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let shaped = endpoints.iter().filter(|endpoint| self.is_shaped(network, endpoint));
-        Ok(shaped.filter_map(|endpoint| check_endpoint(self, cx, network, endpoint)).collect())
+        Ok(shaped.filter_map(|endpoint| self.check_endpoint(cx, network, endpoint)).collect())
     }
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
-        strays::collect(self, cx, dry_run).map_err(Error::kernel("remove", "unused ifb interfaces"))
+        self.collect_strays(cx, dry_run).map_err(Error::kernel("remove", "unused ifb interfaces"))
     }
 }
 
-fn update_endpoint(manager: &BandwidthManager, cx: &Context, network: &Network, id: &EndpointId) -> Result<(), Error> {
-    let _guard = cx.locks.endpoint(id);
-    // The endpoint may have been detached, or moved into its sandbox, before the lock was free.
-    let Some(endpoint) = cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
-    let Some(links) = observe_sandbox(cx, &endpoint)? else { return Ok(()) };
-    converge(manager, cx, network, &endpoint, &links)
-}
+impl BandwidthManager {
+    fn update_endpoint(&self, cx: &Context, network: &Network, id: &EndpointId) -> Result<(), Error> {
+        let _guard = cx.locks.endpoint(id);
+        // The endpoint may have been detached, or moved into its sandbox, before the lock was free.
+        let Some(endpoint) = cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
+        let Some(links) = observe_sandbox(cx, &endpoint)? else { return Ok(()) };
+        self.converge_shapers(cx, network, &endpoint, &links)
+    }
 
-fn check_endpoint(manager: &BandwidthManager, cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<Finding> {
-    // The endpoint's own check reports an interface that is missing or cannot be inspected.
-    let links = observe_sandbox(cx, endpoint).ok()??;
-    let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
-    let namespaces = match drifted(manager, cx, network, endpoint, &links) {
-        Ok(namespaces) => Some(namespaces).filter(|namespaces| !namespaces.is_empty())?,
-        Err(error) if error.is_namespace_gone() => return None,
-        Err(error) => return Some(finding(FindingCode::InspectionFailed, error.to_string())),
-    };
-    let describe = |netns: &Netns| match netns {
-        Netns::Sandbox(_) => "in the container",
-        Netns::Overlay(_) => "at the overlay's bridge port",
-        Netns::Host => "at the egress bridge port",
-    };
-    let namespaces = namespaces.iter().map(describe).collect::<Vec<_>>().join(" and ");
-    let problem = format!("the bandwidth limit {namespaces} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
-    Some(finding(FindingCode::BandwidthLimitDrift, problem))
+    fn check_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<Finding> {
+        // The endpoint's own check reports an interface that is missing or cannot be inspected.
+        let links = observe_sandbox(cx, endpoint).ok()??;
+        let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
+        let namespaces = match self.drifted_shapers(cx, network, endpoint, &links) {
+            Ok(namespaces) => Some(namespaces).filter(|namespaces| !namespaces.is_empty())?,
+            Err(error) if error.is_namespace_gone() => return None,
+            Err(error) => return Some(finding(FindingCode::InspectionFailed, error.to_string())),
+        };
+        let describe = |netns: &Netns| match netns {
+            Netns::Sandbox(_) => "in the container",
+            Netns::Overlay(_) => "at the overlay's bridge port",
+            Netns::Host => "at the egress bridge port",
+        };
+        let namespaces = namespaces.iter().map(describe).collect::<Vec<_>>().join(" and ");
+        let problem = format!("the bandwidth limit {namespaces} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
+        Some(finding(FindingCode::BandwidthLimitDrift, problem))
+    }
 }

@@ -2,7 +2,6 @@
 
 use crate::context::Context;
 use crate::managers::bandwidth::BandwidthManager;
-use crate::managers::overlay::links::segment_of;
 use kernel::Netns;
 use model::view::Finding;
 use model::{FindingCode, Network};
@@ -11,22 +10,24 @@ use plan::{LinkInfo, ObservedKind};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Reports unused devices, and removes them unless `dry_run` is set. Does no I/O once a pass has left none behind.
-pub(super) fn collect(manager: &BandwidthManager, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, kernel::Error> {
-    if !manager.may_have_strays.swap(false, Relaxed) {
-        return Ok(Vec::new());
-    }
-    let networks: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
-    let overlays = networks.iter().filter_map(|network| Some(segment_of(&manager.overlay, network)?.netns()));
-    let mut findings = Vec::new();
-    for netns in [Netns::Host].into_iter().chain(overlays) {
-        let result = collect_in(cx, &netns, dry_run, &mut findings);
-        manager.may_have_strays.fetch_or(result != Ok(false), Relaxed);
-        if let Some(error) = result.err().filter(|error| !error.is_namespace_gone()) {
-            return Err(error);
+impl BandwidthManager {
+    /// Reports unused devices, and removes them unless `dry_run` is set. Does no I/O once a pass has left none behind.
+    pub(super) fn collect_strays(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, kernel::Error> {
+        if !self.may_have_strays.swap(false, Relaxed) {
+            return Ok(Vec::new());
         }
+        let networks: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
+        let overlays = networks.iter().filter_map(|network| Some(self.overlay.segment_of(network)?.netns()));
+        let mut findings = Vec::new();
+        for netns in [Netns::Host].into_iter().chain(overlays) {
+            let result = collect_in(cx, &netns, dry_run, &mut findings);
+            self.may_have_strays.fetch_or(result != Ok(false), Relaxed);
+            if let Some(error) = result.err().filter(|error| !error.is_namespace_gone()) {
+                return Err(error);
+            }
+        }
+        Ok(findings)
     }
-    Ok(findings)
 }
 
 /// Returns whether `netns` still has a device without an endpoint.

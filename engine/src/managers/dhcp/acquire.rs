@@ -16,8 +16,8 @@ use crate::managers::dhcp::client::{
 use crate::managers::dhcp::keys::lease_key;
 use crate::managers::dhcp::last_lease::{LastLease, last_lease};
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
-use crate::managers::dhcp::release::{end_unused_lease, release_unless_kept};
-use crate::managers::dhcp::resume::{MIN_TIMEOUT, SHORT_TIMEOUT, find_conflict, patience, resume_lease};
+use crate::managers::dhcp::release::release_unless_kept;
+use crate::managers::dhcp::resume::{MIN_TIMEOUT, SHORT_TIMEOUT, patience};
 use crate::managers::dhcp::routes::{awaits_sandbox, may_have_foreign_routes, remove_foreign_routes, routes};
 use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
 use crate::netns::netns_of;
@@ -89,173 +89,193 @@ fn missing_parent_error(cx: &Context, network: &str, parent: &LinkName, vlans: &
     plan::Error::ParentMissing { name: vlans.first().map_or(parent, |vlan| &vlan.lower).clone() }.into()
 }
 
-/// Obtains a lease for a new endpoint and copies its address, routes and MTU into `request`.
-///
-/// Returns `None` if the network does not use DHCP.
-pub(crate) fn obtain_lease(
-    manager: &DhcpManager,
-    cx: &Context,
-    reference: &str,
-    id: &EndpointId,
-    request: &mut EndpointRequest,
-    attachment: &Attachment,
-) -> Result<Option<HeldLease>, Error> {
-    let (network, name) = {
-        let registry = cx.registry.lock();
-        let network = registry.network(reference)?.clone();
-        if !network.settings.dhcp {
-            return Ok(None);
-        }
-        let name = endpoint_name(&registry, request, attachment, id)?;
-        // Validate first, so that a duplicate endpoint never uses the DHCP identity of an existing one.
-        check_request(&registry, &network, &name, request, attachment)?;
-        (network, name)
-    };
-    let Some(mut lan) = lan_interface(cx, &network) else { return Ok(None) };
-    let parent = cx.kernel.host_link(&lan.parent).map_err(Error::kernel("inspect parent interface", &lan.parent))?;
-    let parent = parent.ok_or_else(|| no_lease(&network.name, format!("parent interface {} not found", lan.parent)))?;
-    let named = request.name.is_some() || attachment.sandbox.is_some();
-    // Unnamed endpoints use the container ID, which is stable across container restarts.
-    let identity = request.owner.as_ref().filter(|_| !named).map_or_else(|| name.to_string(), ToString::to_string);
-    let client_id = request
-        .mac
-        .or(request.client_id)
-        .unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
-    let mac = mac_on_lan(network.name.as_str(), network.settings.driver, client_id, &parent)?;
-    let hostname = hostname_of(&request.container).or(named.then(|| name.as_str())).map(str::to_owned);
-    let client = LeaseClient { mac, id: client_id, hostname };
-    // Some servers always unicast to the client's MAC address, and the NIC drops frames for unknown MAC addresses.
-    lan.mac = mac;
-    let mut held = obtain_free(manager, cx, &network, &lan, &client, request, attachment)?;
-    if remove_foreign_routes(cx, &network, id, attachment, &mut held.lease) && awaits_sandbox(cx, attachment) {
-        // The renewal adds the routes that turn out to be harmless.
-        held.renew_soon(now());
-    }
-    let lease = &held.lease;
-    // Save the lease before using it, so that it can be released after a crash. That also keeps its subnet in use.
-    let saved = save_lease(cx, &network, id, lease, None).and_then(|()| ensure_lease_subnet(cx, &network, lease));
-    let network = match saved {
-        Ok(network) => network,
-        Err(error) => {
-            release_unless_kept(cx, &network, lease)?;
-            end_unused_lease(manager, cx, &network, id);
-            return Err(error);
-        }
-    };
-    (request.ip, request.prefix) = (Some(lease.address.addr()), Some(lease.address.prefix_len()));
-    request.mac = Some(client_id).filter(|_| network.settings.driver.traits().has_own_mac);
-    if request.routes.is_none() && !network.settings.internal {
-        request.routes = routes(&network, lease);
-    }
-    // The kernel rejects an MTU above the parent's, and IPv6 requires a minimum MTU.
-    let min_mtu = if network.ipv6() { MIN_IPV6_MTU } else { MIN_IPV4_MTU };
-    request.mtu = lease.mtu.map(u32::from).filter(|mtu| (min_mtu..parent.mtu).contains(mtu));
-    Ok(Some(held))
-}
-
-/// Obtains a lease for an unused address, declining addresses that are already in use.
-fn obtain_free(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    lan: &LanInterface,
-    client: &LeaseClient,
-    request: &EndpointRequest,
-    attachment: &Attachment,
-) -> Result<HeldLease, Error> {
-    let timeout = Duration::from_secs(network.settings.dhcp_client.timeout.into());
-    // From here on, nothing releases the client's previous lease.
-    manager.stopped.lock().remove(&(network.id.clone(), client.id));
-    let mut last = last_lease(cx, &network.id, client.id)?
-        .filter(|last| request.ip.is_none_or(|ip| ip == last.lease.address.addr()))
-        .map(|last| LastLease { lease: Lease { client: client.clone(), ..last.lease }, ..last });
-    // A runtime that gives up on the attach deletes the namespace.
-    let netns = netns_of(attachment);
-    let is_canceled = || netns.namespace().is_some_and(|at| matches!(cx.kernel.sandbox_exists(at), Ok(false)));
-    let mut taken = String::new();
-    for _ in 0..MAX_ATTEMPTS {
-        let last = last.take();
-        let goal = Goal::Obtain(request.ip.or(request.previous_ip).or(last.as_ref().map(|it| it.lease.address.addr())));
-        let ask = |timeout| {
-            let policy = lease_policy(&network.settings, &network.subnets);
-            run_exchange(cx, lan, new_exchange(client.clone(), goal.clone(), policy, timeout)?, &is_canceled)
-        };
-        let is_silence = |it: &Outcome| *it == Outcome::TimedOut(None) && !cx.threads.is_stopping() && !is_canceled();
-        // Docker attaches one container at a time, so only the first should wait long for a server that is down.
-        let (required, known) = (last.as_ref().map(|last| patience(last, timeout)), manager.silence(&network.id));
-        let wait = required.map_or(timeout, |required| required.saturating_sub(known).max(MIN_TIMEOUT));
-        let mut outcome = ask(wait)?;
-        if let Some((last, required)) = last.zip(required).filter(|_| is_silence(&outcome)) {
-            manager.silence.lock().insert(network.id.clone(), required.max(known));
-            if let Some(resumed) = resume_lease(manager, cx, network, last) {
-                if known.is_zero() {
-                    report_silence(manager, cx, network, lan);
-                }
-                return Ok(resumed);
+impl DhcpManager {
+    /// Obtains a lease for a new endpoint and copies its address, routes and MTU into `request`.
+    ///
+    /// Returns `None` if the network does not use DHCP.
+    pub(crate) fn obtain_lease(
+        &self,
+        cx: &Context,
+        reference: &str,
+        id: &EndpointId,
+        request: &mut EndpointRequest,
+        attachment: &Attachment,
+    ) -> Result<Option<HeldLease>, Error> {
+        let (network, name) = {
+            let registry = cx.registry.lock();
+            let network = registry.network(reference)?.clone();
+            if !network.settings.dhcp {
+                return Ok(None);
             }
-        }
-        if wait < timeout && !matches!(outcome, Outcome::Lease(_)) {
-            outcome = ask(timeout - wait)?;
-        }
-        let lease = match outcome {
-            Outcome::Lease(lease) => lease,
-            _ if is_silence(&outcome) => {
-                return Err(no_lease(&network.name, report_silence(manager, cx, network, lan)));
-            }
-            failed => return Err(no_lease(&network.name, describe_failure(cx, &failed, lan, None))),
+            let name = endpoint_name(&registry, request, attachment, id)?;
+            // Validate first, so that a duplicate endpoint never uses the DHCP identity of an existing one.
+            check_request(&registry, &network, &name, request, attachment)?;
+            (network, name)
         };
-        manager.silence.lock().remove(&network.id);
-        manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
-        let network = &match ensure_lease_subnet(cx, network, &lease) {
+        let Some(mut lan) = lan_interface(cx, &network) else { return Ok(None) };
+        let parent =
+            cx.kernel.host_link(&lan.parent).map_err(Error::kernel("inspect parent interface", &lan.parent))?;
+        let parent =
+            parent.ok_or_else(|| no_lease(&network.name, format!("parent interface {} not found", lan.parent)))?;
+        let named = request.name.is_some() || attachment.sandbox.is_some();
+        // Unnamed endpoints use the container ID, which is stable across container restarts.
+        let identity = request.owner.as_ref().filter(|_| !named).map_or_else(|| name.to_string(), ToString::to_string);
+        let client_id = request
+            .mac
+            .or(request.client_id)
+            .unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
+        let mac = mac_on_lan(network.name.as_str(), network.settings.driver, client_id, &parent)?;
+        let hostname = hostname_of(&request.container).or(named.then(|| name.as_str())).map(str::to_owned);
+        let client = LeaseClient { mac, id: client_id, hostname };
+        // Some servers always unicast to the client's MAC address, and the NIC drops frames for unknown MAC addresses.
+        lan.mac = mac;
+        let mut held = self.obtain_free_lease(cx, &network, &lan, &client, request, attachment)?;
+        if remove_foreign_routes(cx, &network, id, attachment, &mut held.lease) && awaits_sandbox(cx, attachment) {
+            // The renewal adds the routes that turn out to be harmless.
+            held.renew_soon(now());
+        }
+        let lease = &held.lease;
+        // Save the lease before using it, so that it can be released after a crash. That also keeps its subnet in use.
+        let saved = save_lease(cx, &network, id, lease, None).and_then(|()| ensure_lease_subnet(cx, &network, lease));
+        let network = match saved {
             Ok(network) => network,
             Err(error) => {
-                release_unless_kept(cx, network, &lease)?;
+                release_unless_kept(cx, &network, lease)?;
+                self.end_unused_lease(cx, &network, id);
                 return Err(error);
             }
         };
-        let address = IpAddr::from(lease.address.addr());
-        if let Some(requested) = request.ip.filter(|requested| *requested != lease.address.addr()) {
-            send_message(cx, lan, dhcp::release(&lease, xid()?));
-            let server = lease.server;
-            return Err(no_lease(
-                &network.name,
-                format!("DHCP server {server} offered {address} instead of the requested {requested}"),
-            ));
+        (request.ip, request.prefix) = (Some(lease.address.addr()), Some(lease.address.prefix_len()));
+        request.mac = Some(client_id).filter(|_| network.settings.driver.traits().has_own_mac);
+        if request.routes.is_none() && !network.settings.internal {
+            request.routes = routes(&network, lease);
         }
-        match decline_if_in_use(manager, cx, network, lan, &lease)? {
-            Some(reason) => taken = reason,
-            None => return Ok(HeldLease::new(lease)),
+        // The kernel rejects an MTU above the parent's, and IPv6 requires a minimum MTU.
+        let min_mtu = if network.ipv6() { MIN_IPV6_MTU } else { MIN_IPV4_MTU };
+        request.mtu = lease.mtu.map(u32::from).filter(|mtu| (min_mtu..parent.mtu).contains(mtu));
+        Ok(Some(held))
+    }
+
+    /// Obtains a lease for an unused address, declining addresses that are already in use.
+    fn obtain_free_lease(
+        &self,
+        cx: &Context,
+        network: &Network,
+        lan: &LanInterface,
+        client: &LeaseClient,
+        request: &EndpointRequest,
+        attachment: &Attachment,
+    ) -> Result<HeldLease, Error> {
+        let timeout = Duration::from_secs(network.settings.dhcp_client.timeout.into());
+        // From here on, nothing releases the client's previous lease.
+        self.stopped.lock().remove(&(network.id.clone(), client.id));
+        let mut last = last_lease(cx, &network.id, client.id)?
+            .filter(|last| request.ip.is_none_or(|ip| ip == last.lease.address.addr()))
+            .map(|last| LastLease { lease: Lease { client: client.clone(), ..last.lease }, ..last });
+        // A runtime that gives up on the attach deletes the namespace.
+        let netns = netns_of(attachment);
+        let is_canceled = || netns.namespace().is_some_and(|at| matches!(cx.kernel.sandbox_exists(at), Ok(false)));
+        let mut taken = String::new();
+        for _ in 0..MAX_ATTEMPTS {
+            let last = last.take();
+            let goal =
+                Goal::Obtain(request.ip.or(request.previous_ip).or(last.as_ref().map(|it| it.lease.address.addr())));
+            let ask = |timeout| {
+                let policy = lease_policy(&network.settings, &network.subnets);
+                run_exchange(cx, lan, new_exchange(client.clone(), goal.clone(), policy, timeout)?, &is_canceled)
+            };
+            let is_silence =
+                |it: &Outcome| *it == Outcome::TimedOut(None) && !cx.threads.is_stopping() && !is_canceled();
+            // Docker attaches one container at a time, so only the first should wait long for a server that is down.
+            let (required, known) = (last.as_ref().map(|last| patience(last, timeout)), self.silence(&network.id));
+            let wait = required.map_or(timeout, |required| required.saturating_sub(known).max(MIN_TIMEOUT));
+            let mut outcome = ask(wait)?;
+            if let Some((last, required)) = last.zip(required).filter(|_| is_silence(&outcome)) {
+                self.silence.lock().insert(network.id.clone(), required.max(known));
+                if let Some(resumed) = self.resume_lease(cx, network, last) {
+                    if known.is_zero() {
+                        self.report_silence(cx, network, lan);
+                    }
+                    return Ok(resumed);
+                }
+            }
+            if wait < timeout && !matches!(outcome, Outcome::Lease(_)) {
+                outcome = ask(timeout - wait)?;
+            }
+            let lease = match outcome {
+                Outcome::Lease(lease) => lease,
+                _ if is_silence(&outcome) => {
+                    return Err(no_lease(&network.name, self.report_silence(cx, network, lan)));
+                }
+                failed => return Err(no_lease(&network.name, describe_failure(cx, &failed, lan, None))),
+            };
+            self.silence.lock().remove(&network.id);
+            self.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
+            let network = &match ensure_lease_subnet(cx, network, &lease) {
+                Ok(network) => network,
+                Err(error) => {
+                    release_unless_kept(cx, network, &lease)?;
+                    return Err(error);
+                }
+            };
+            let address = IpAddr::from(lease.address.addr());
+            if let Some(requested) = request.ip.filter(|requested| *requested != lease.address.addr()) {
+                send_message(cx, lan, dhcp::release(&lease, xid()?));
+                let server = lease.server;
+                return Err(no_lease(
+                    &network.name,
+                    format!("DHCP server {server} offered {address} instead of the requested {requested}"),
+                ));
+            }
+            match self.decline_if_in_use(cx, network, lan, &lease)? {
+                Some(reason) => taken = reason,
+                None => return Ok(HeldLease::new(lease)),
+            }
+        }
+        Err(no_lease(&network.name, format!("the DHCP server only offered addresses that are already in use: {taken}")))
+    }
+
+    /// Raises a finding for an attach to which no server responded, and returns the reason for the attach's error.
+    fn report_silence(&self, cx: &Context, network: &Network, lan: &LanInterface) -> String {
+        let problem = silence_problem(cx, lan, find_gateway(cx, &lan.parent, &network.subnets));
+        let reason = describe_silence(lan, &problem);
+        if problem.code != FindingCode::ParentNoCarrier {
+            let verdict = Verdict::Confirmed(problem.into_finding("network", &network.name));
+            self.alarms.record(cx, Check::DhcpServer, network.id.as_str(), verdict);
+        }
+        reason
+    }
+
+    /// Declines `lease` if its address is in use. Returns a description of the conflict, or `None` if there is none.
+    pub(super) fn decline_if_in_use(
+        &self,
+        cx: &Context,
+        network: &Network,
+        lan: &LanInterface,
+        lease: &Lease,
+    ) -> Result<Option<String>, Error> {
+        let Some(taken) = self.find_conflict(cx, network, lease) else { return Ok(None) };
+        tracing::warn!(
+            network = %network.name, address = %lease.address.addr(), server = %lease.server, reason = taken,
+            "declining DHCP lease"
+        );
+        send_message(cx, lan, dhcp::decline(lease, xid()?));
+        Ok(Some(taken))
+    }
+
+    /// Hands the lease of a new endpoint to the renewal thread.
+    pub(crate) fn schedule_renewal(&self, cx: &Context, id: &EndpointId, lease: HeldLease) {
+        let is_due_soon =
+            lease.next.is_some_and(|next| u128::from(next.0.saturating_sub(now().0)) <= MAX_SLEEP.as_millis());
+        let needs_thread = is_due_soon || may_have_foreign_routes(&lease.lease);
+        self.set_lease(id, lease);
+        // The threads go through all leases, so wake them only if this one cannot wait for their next pass.
+        if needs_thread
+            || cx.registry.lock().endpoint_with_network(id).is_some_and(|(network, _)| network.settings.accept_ra)
+        {
+            cx.threads.signal.wake();
         }
     }
-    Err(no_lease(&network.name, format!("the DHCP server only offered addresses that are already in use: {taken}")))
-}
-
-/// Raises a finding for an attach to which no server responded, and returns the reason for the attach's error.
-fn report_silence(manager: &DhcpManager, cx: &Context, network: &Network, lan: &LanInterface) -> String {
-    let problem = silence_problem(cx, lan, find_gateway(cx, &lan.parent, &network.subnets));
-    let reason = describe_silence(lan, &problem);
-    if problem.code != FindingCode::ParentNoCarrier {
-        let verdict = Verdict::Confirmed(problem.into_finding("network", &network.name));
-        manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), verdict);
-    }
-    reason
-}
-
-/// Declines `lease` if its address is in use. Returns a description of the conflict, or `None` if there is none.
-pub(super) fn decline_if_in_use(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    lan: &LanInterface,
-    lease: &Lease,
-) -> Result<Option<String>, Error> {
-    let Some(taken) = find_conflict(manager, cx, network, lease) else { return Ok(None) };
-    tracing::warn!(
-        network = %network.name, address = %lease.address.addr(), server = %lease.server, reason = taken,
-        "declining DHCP lease"
-    );
-    send_message(cx, lan, dhcp::decline(lease, xid()?));
-    Ok(Some(taken))
 }
 
 /// Saves an endpoint's lease in the local store. During renumbering, `before` is the lease being replaced.
@@ -269,20 +289,6 @@ pub(super) fn save_lease(
     let record = LeaseRecord { lease: lease.clone(), before: before.cloned() };
     let txn = Txn::new().put(lease_key(&network.id, id), schema::json(&record));
     commit_to(&*cx.local, "save the lease of endpoint", id.short(), txn)
-}
-
-/// Hands the lease of a new endpoint to the renewal thread.
-pub(crate) fn schedule_renewal(manager: &DhcpManager, cx: &Context, id: &EndpointId, lease: HeldLease) {
-    let is_due_soon =
-        lease.next.is_some_and(|next| u128::from(next.0.saturating_sub(now().0)) <= MAX_SLEEP.as_millis());
-    let needs_thread = is_due_soon || may_have_foreign_routes(&lease.lease);
-    manager.set_lease(id, lease);
-    // The threads go through all leases, so wake them only if this one cannot wait for their next pass.
-    if needs_thread
-        || cx.registry.lock().endpoint_with_network(id).is_some_and(|(network, _)| network.settings.accept_ra)
-    {
-        cx.threads.signal.wake();
-    }
 }
 
 /// Returns the MAC address that an endpoint uses on the wire. Fails if the parent is down.

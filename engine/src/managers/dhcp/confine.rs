@@ -4,58 +4,59 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::dhcp::renumber::start_route_change;
 use crate::managers::dhcp::routes::{awaits_sandbox, may_have_foreign_routes, remove_foreign_routes, siblings};
 use model::{Endpoint, EndpointId, Lease, Network};
 
-/// Confines the leases of the other endpoints in the sandbox of `joining`, whose lock the caller holds.
-pub(crate) fn confine_siblings(manager: &DhcpManager, cx: &Context, joining: &EndpointId) -> Result<(), Error> {
-    if manager.is_idle() {
-        return Ok(());
+impl DhcpManager {
+    /// Confines the leases of the other endpoints in the sandbox of `joining`, whose lock the caller holds.
+    pub(crate) fn confine_siblings(&self, cx: &Context, joining: &EndpointId) -> Result<(), Error> {
+        if self.is_idle() {
+            return Ok(());
+        }
+        let siblings: Vec<EndpointId> = {
+            let registry = cx.registry.lock();
+            let Some(joining) = registry.endpoints.get(joining) else { return Ok(()) };
+            siblings(cx, &registry, &joining.id, &joining.attachment).iter().map(|e| e.id.clone()).collect()
+        };
+        for id in siblings.iter().filter(|id| self.confined_lease(cx, id).is_some()) {
+            // Waiting for a second endpoint lock could deadlock, so a busy endpoint is left to the renewal thread.
+            cx.threads.signal.wake();
+            if let Some(_guard) = cx.locks.try_endpoint(id) {
+                self.confine(cx, id)?;
+            }
+        }
+        Ok(())
     }
-    let siblings: Vec<EndpointId> = {
-        let registry = cx.registry.lock();
-        let Some(joining) = registry.endpoints.get(joining) else { return Ok(()) };
-        siblings(cx, &registry, &joining.id, &joining.attachment).iter().map(|e| e.id.clone()).collect()
-    };
-    for id in siblings.iter().filter(|id| confined_lease(manager, cx, id).is_some()) {
-        // Waiting for a second endpoint lock could deadlock, so a busy endpoint is left to the renewal thread.
+
+    /// Confines every lease. This catches endpoints that joined one sandbox concurrently.
+    pub(super) fn confine_all(&self, cx: &Context) {
+        let has_routes = |held: &HeldLease| may_have_foreign_routes(&held.lease);
+        let leased: Vec<EndpointId> =
+            self.leased(&cx.registry.lock(), has_routes).iter().map(|(e, _)| e.id.clone()).collect();
+        for id in leased.iter().filter(|id| self.confined_lease(cx, id).is_some()) {
+            let _guard = cx.locks.endpoint(id);
+            if let Err(error) = self.confine(cx, id) {
+                tracing::warn!(%error, "failed to remove a leased route; will retry");
+            }
+        }
+    }
+
+    /// Removes an endpoint's foreign routes. The caller must hold the endpoint's lock.
+    fn confine(&self, cx: &Context, id: &EndpointId) -> Result<(), Error> {
+        let Some((network, endpoint, before, lease)) = self.confined_lease(cx, id) else { return Ok(()) };
+        tracing::info!(endpoint = %endpoint.display_name(), "removing leased routes that lead into another network");
+        self.start_route_change(cx, &network, &endpoint, before, lease)?;
         cx.threads.signal.wake();
-        if let Some(_guard) = cx.locks.try_endpoint(id) {
-            confine(manager, cx, id)?;
-        }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Confines every lease. This catches endpoints that joined one sandbox concurrently.
-pub(super) fn confine_all(manager: &DhcpManager, cx: &Context) {
-    let has_routes = |held: &HeldLease| may_have_foreign_routes(&held.lease);
-    let leased: Vec<EndpointId> =
-        manager.leased(&cx.registry.lock(), has_routes).iter().map(|(e, _)| e.id.clone()).collect();
-    for id in leased.iter().filter(|id| confined_lease(manager, cx, id).is_some()) {
-        let _guard = cx.locks.endpoint(id);
-        if let Err(error) = confine(manager, cx, id) {
-            tracing::warn!(%error, "failed to remove a leased route; will retry");
-        }
+    /// Returns an endpoint's lease with and without its foreign routes, or `None` if there is nothing to remove now.
+    fn confined_lease(&self, cx: &Context, id: &EndpointId) -> Option<(Network, Endpoint, Lease, Lease)> {
+        let held = self.lease(id).filter(|held| held.before.is_none())?;
+        let (network, endpoint) = cx.registry.lock().endpoint_with_network(id)?;
+        let mut lease = held.lease.clone();
+        let has_foreign = !awaits_sandbox(cx, &endpoint.attachment)
+            && remove_foreign_routes(cx, &network, id, &endpoint.attachment, &mut lease);
+        has_foreign.then_some((network, endpoint, held.lease, lease))
     }
-}
-
-/// Removes an endpoint's foreign routes. The caller must hold the endpoint's lock.
-fn confine(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> Result<(), Error> {
-    let Some((network, endpoint, before, lease)) = confined_lease(manager, cx, id) else { return Ok(()) };
-    tracing::info!(endpoint = %endpoint.display_name(), "removing leased routes that lead into another network");
-    start_route_change(manager, cx, &network, &endpoint, before, lease)?;
-    cx.threads.signal.wake();
-    Ok(())
-}
-
-/// Returns an endpoint's lease with and without its foreign routes, or `None` if there is nothing to remove now.
-fn confined_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) -> Option<(Network, Endpoint, Lease, Lease)> {
-    let held = manager.lease(id).filter(|held| held.before.is_none())?;
-    let (network, endpoint) = cx.registry.lock().endpoint_with_network(id)?;
-    let mut lease = held.lease.clone();
-    let has_foreign = !awaits_sandbox(cx, &endpoint.attachment)
-        && remove_foreign_routes(cx, &network, id, &endpoint.attachment, &mut lease);
-    has_foreign.then_some((network, endpoint, held.lease, lease))
 }

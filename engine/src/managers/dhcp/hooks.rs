@@ -3,12 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
-use crate::managers::dhcp::confine::{confine_all, confine_siblings};
-use crate::managers::dhcp::ipv6_autoconf::{renew_leases6, restore_address6, resume_lease6};
 use crate::managers::dhcp::last_lease::{forget_leases, last_lease, remember_lease};
-use crate::managers::dhcp::release::{end_lease, load_stopped, make_room, release_network};
-use crate::managers::dhcp::renewal::{load_leases, renew_leases};
-use crate::managers::dhcp::unused_subnets::collect_subnets;
 use crate::managers::dhcp::{DhcpManager, DynamicAddresses};
 use crate::managers::dns::Leases;
 use ipnet::IpNet;
@@ -20,35 +15,35 @@ use std::time::Duration;
 
 impl Manager for DhcpManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
-        load_leases(self, cx)?;
-        load_stopped(self, cx)
+        self.load_leases(cx)?;
+        self.load_stopped(cx)
     }
 
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
         let (manager, context) = (Arc::clone(&self), Arc::clone(cx));
         cx.threads.spawn("dhcp", move || {
             repeat(&context, || {
-                confine_all(&manager, &context);
-                renew_leases(&manager, &context)
+                manager.confine_all(&context);
+                manager.renew_leases(&context)
             })
         })?;
         let context = Arc::clone(cx);
-        cx.threads.spawn("dhcp6", move || repeat(&context, || renew_leases6(&self, &context)))
+        cx.threads.spawn("dhcp6", move || repeat(&context, || self.renew_leases6(&context)))
     }
 
     fn setup(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        confine_siblings(self, cx, &endpoint.id)
+        self.confine_siblings(cx, &endpoint.id)
     }
 
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         let Some(held) = self.lease(&endpoint.id) else { return };
         match last_lease(cx, &network.id, held.lease.client.id) {
             Ok(Some(last)) => {
-                last.lease6.into_iter().for_each(|lease| resume_lease6(self, cx, network, endpoint, lease))
+                last.lease6.into_iter().for_each(|lease| self.resume_lease6(cx, network, endpoint, lease))
             }
             Ok(None) => {
                 self.endpoints.lock().entry(endpoint.id.clone()).or_default().is_first_run = true;
-                make_room(self, cx, network);
+                self.make_room(cx, network);
             }
             Err(error) => tracing::warn!(%error, "failed to read the previous DHCP lease"),
         }
@@ -60,7 +55,7 @@ impl Manager for DhcpManager {
             return Ok(());
         }
         self.silence.lock().remove(&network.id);
-        release_network(self, cx, network);
+        self.release_network(cx, network);
         forget_leases(cx, |id| *id == network.id).map(drop)
     }
 
@@ -74,15 +69,15 @@ impl Manager for DhcpManager {
                 self.stopped.lock().remove(&client);
             }
         }
-        collect_subnets(self, cx, dry_run)
+        self.collect_subnets(cx, dry_run)
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        end_lease(self, cx, network, &endpoint.id, Some(endpoint))
+        self.end_lease(cx, network, &endpoint.id, Some(endpoint))
     }
 
     fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        restore_address6(self, cx, endpoint);
+        self.restore_address6(cx, endpoint);
         Ok(())
     }
 
@@ -133,7 +128,6 @@ fn repeat(cx: &Context, pass: impl Fn() -> Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::dhcp::acquire::obtain_lease;
     use crate::registry::request::EndpointRequest;
     use crate::test_context::TestContext;
     use dhcp::fake::Server;
@@ -149,7 +143,7 @@ mod tests {
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
         let endpoint = fixture.endpoint(&network, 100);
         let (manager, mut request) = (&DhcpManager::new(Arc::default(), Arc::default()), EndpointRequest::default());
-        let lease = obtain_lease(manager, cx, "n", &endpoint.id, &mut request, &endpoint.attachment).unwrap();
+        let lease = manager.obtain_lease(cx, "n", &endpoint.id, &mut request, &endpoint.attachment).unwrap();
         assert_eq!(request.ip, Some([10, 9, 0, 100].into()));
         fixture.register(&endpoint);
 

@@ -30,10 +30,159 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 const FAST_POLL_PERIOD_MS: u64 = 30_000;
 const FAST_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Refreshes the cached SLAAC addresses of all local endpoints from the kernel.
-pub(crate) fn refresh_slaac_addresses(manager: &DhcpManager, cx: &Context) {
-    for (_, endpoint) in autoconf_endpoints(cx, |_| true) {
-        observe_link(manager, cx, &endpoint);
+impl DhcpManager {
+    /// Refreshes the cached SLAAC addresses of all local endpoints from the kernel.
+    pub(crate) fn refresh_slaac_addresses(&self, cx: &Context) {
+        for (_, endpoint) in autoconf_endpoints(cx, |_| true) {
+            self.observe_link(cx, &endpoint);
+        }
+    }
+
+    /// Reads an endpoint's interface and caches its SLAAC addresses. Returns `None` if the interface cannot be read.
+    fn observe_link(&self, cx: &Context, endpoint: &Endpoint) -> Option<ObservedLink> {
+        let tag = LinkTag::of(endpoint.id.as_str());
+        // Ignore errors, because deleted sandboxes are detected elsewhere.
+        let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).ok()?.pop()?;
+        self.set_advertised(&endpoint.id, observed.advertised.addresses.clone());
+        Some(observed)
+    }
+
+    /// Obtains and renews DHCPv6 leases. Returns the delay until the next pass.
+    pub(super) fn renew_leases6(&self, cx: &Context) -> Duration {
+        // After one timeout, skip the network's other endpoints in this pass.
+        let mut silent: BTreeSet<NetworkId> = BTreeSet::new();
+        // Attaches wake this thread, so most passes read only the interfaces that are new or have a lease to renew.
+        let started = now();
+        let is_recent = |since: Timestamp| started.0.abs_diff(since.0) < FAST_POLL_PERIOD_MS;
+        let is_full_pass = self.last_full_pass6.lock().is_none_or(|since| !is_recent(since));
+        if is_full_pass {
+            *self.last_full_pass6.lock() = Some(started);
+        }
+        let is_due = |e: &Endpoint| {
+            is_full_pass || is_recent(e.created) || self.lease6(&e.id).is_some_and(|l| l.is_due(started))
+        };
+        for (network, endpoint) in autoconf_endpoints(cx, is_due) {
+            if cx.threads.is_stopping() || !network.settings.dhcp {
+                continue;
+            }
+            let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else { continue };
+            self.restore_address6(cx, &endpoint);
+            if silent.contains(&network.id) {
+                continue;
+            }
+            let Some(link) = self.observe_link(cx, &endpoint) else { continue };
+            let held = self.lease6(&endpoint.id);
+            if held.is_none() && !link.advertised.managed {
+                continue;
+            }
+            match self.maintain_lease6(cx, &network, &endpoint, &link, held) {
+                Ok(true) => {}
+                Ok(false) => drop(silent.insert(network.id)),
+                Err(error) => {
+                    tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to obtain a DHCPv6 lease")
+                }
+            }
+        }
+        let (now, registry) = (now(), cx.registry.lock());
+        let uses_dhcp6 =
+            |e: &&Endpoint| registry.networks.get(&e.network).is_some_and(|n| n.settings.accept_ra && n.settings.dhcp);
+        let waits =
+            |e: &Endpoint| now.0.saturating_sub(e.created.0) < FAST_POLL_PERIOD_MS && self.lease6(&e.id).is_none();
+        if registry.endpoints.values().filter(uses_dhcp6).any(waits) {
+            return FAST_POLL_INTERVAL;
+        }
+        let next = self.next_lease6();
+        next.map_or(MAX_SLEEP, |next| {
+            Duration::from_millis(next.0.saturating_sub(now.0)).clamp(FAST_POLL_INTERVAL, MAX_SLEEP)
+        })
+    }
+
+    /// Obtains or renews one endpoint's DHCPv6 lease. Returns `false` if no server responded.
+    fn maintain_lease6(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        link: &ObservedLink,
+        held: Option<HeldLease6>,
+    ) -> Result<bool, Error> {
+        let goal = match &held {
+            Some(held) if !held.is_due(now()) => return Ok(true),
+            Some(held) if held.lease.should_rebind(now()) => v6::Goal::Rebind(held.lease.clone()),
+            Some(held) => v6::Goal::Renew(held.lease.clone()),
+            None => v6::Goal::Obtain,
+        };
+        let Some(lan) = lan_interface(cx, network) else { return Ok(true) };
+        let Some(client) = self.client6(endpoint, link) else { return Ok(true) };
+        let [_, xid @ ..] = xid()?.to_be_bytes();
+        match run_exchange(cx, &lan, v6::Exchange::new(client, goal, xid, now(), EXCHANGE_TIMEOUT), &|| false)? {
+            v6::Outcome::Lease(lease) => {
+                save_lease6(cx, endpoint, &lease)?;
+                let before = held.map(|held| held.lease.address);
+                assign_address6(cx, endpoint, link, before, &lease)?;
+                self.set_lease6(&endpoint.id, HeldLease6::new(lease));
+                Ok(true)
+            }
+            v6::Outcome::TimedOut(reason) => {
+                let message = reason.as_deref().unwrap_or("no response from a DHCPv6 server");
+                let name = endpoint.display_name();
+                tracing::info!(endpoint = %name, reason = message, "failed to obtain a DHCPv6 lease");
+                if let Some(held) = held {
+                    self.set_lease6(&endpoint.id, held.postponed(now()));
+                }
+                Ok(reason.is_some())
+            }
+        }
+    }
+
+    /// Gives a new endpoint the unexpired lease that its client had when it stopped. The address is used even if no
+    /// server confirms it (RFC 8415 section 18.2.3).
+    pub(super) fn resume_lease6(&self, cx: &Context, network: &Network, endpoint: &Endpoint, lease: Lease6) {
+        if !network.settings.accept_ra || lease.expires_at() <= now() {
+            return;
+        }
+        if let Err(error) = save_lease6(cx, endpoint, &lease) {
+            tracing::warn!(%error, "failed to resume a DHCPv6 lease");
+        }
+        self.set_lease6(&endpoint.id, HeldLease6 { lease, next: now() });
+        cx.threads.signal.wake();
+    }
+
+    /// Adds the leased address to an interface that is new or was recreated. The caller must hold the endpoint's lock.
+    pub(super) fn restore_address6(&self, cx: &Context, endpoint: &Endpoint) {
+        let Some(held) = self.lease6(&endpoint.id).filter(|_| netns_of(&endpoint.attachment) != Netns::Host) else {
+            return;
+        };
+        let Some(link) = self.observe_link(cx, endpoint).filter(|link| link.info.up) else { return };
+        if let Err(error) = assign_address6(cx, endpoint, &link, None, &held.lease) {
+            tracing::info!(%error, "failed to restore a DHCPv6 address");
+        }
+    }
+
+    /// Returns the endpoint's DHCPv6 client identity, reusing that of its IPv4 lease if it has one.
+    fn client6(&self, endpoint: &Endpoint, link: &ObservedLink) -> Option<LeaseClient> {
+        let known = self.lease(&endpoint.id).map(|held| held.lease.client);
+        let mac = link.info.mac?;
+        Some(known.map_or(LeaseClient { mac, id: mac, hostname: None }, |client| LeaseClient { mac, ..client }))
+    }
+
+    /// Loads the DHCPv6 leases at startup, and deletes any whose endpoint no longer exists.
+    pub(super) fn load_leases6(&self, cx: &Context) -> Result<(), Error> {
+        for entry in cx.local.list(LEASES6).map_err(Error::store("list", LEASES6))?.0 {
+            let lease: Lease6 = schema::read(&entry.key, &entry.value)?;
+            let Some((network, endpoint)) = parse_lease_key(&entry.key) else { continue };
+            let registry = cx.registry.lock();
+            if registry.endpoints.contains_key(&endpoint) {
+                self.set_lease6(&endpoint, HeldLease6::new(lease));
+                continue;
+            }
+            if registry.may_be_skipped(&network, &endpoint) || registry.sync.first_pending() {
+                continue;
+            }
+            drop(registry);
+            commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?;
+        }
+        Ok(())
     }
 }
 
@@ -54,141 +203,9 @@ fn autoconf_endpoints(cx: &Context, filter: impl Fn(&Endpoint) -> bool) -> Vec<(
     all.filter(|(_, e)| !registry.endpoints.is_changing(&e.id) && netns_of(&e.attachment) != Netns::Host).collect()
 }
 
-/// Reads an endpoint's interface and caches its SLAAC addresses. Returns `None` if the interface cannot be read.
-fn observe_link(manager: &DhcpManager, cx: &Context, endpoint: &Endpoint) -> Option<ObservedLink> {
-    let tag = LinkTag::of(endpoint.id.as_str());
-    // Ignore errors, because deleted sandboxes are detected elsewhere.
-    let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).ok()?.pop()?;
-    manager.set_advertised(&endpoint.id, observed.advertised.addresses.clone());
-    Some(observed)
-}
-
-/// Obtains and renews DHCPv6 leases. Returns the delay until the next pass.
-pub(super) fn renew_leases6(manager: &DhcpManager, cx: &Context) -> Duration {
-    // After one timeout, skip the network's other endpoints in this pass.
-    let mut silent: BTreeSet<NetworkId> = BTreeSet::new();
-    // Attaches wake this thread, so most passes read only the interfaces that are new or have a lease to renew.
-    let started = now();
-    let is_recent = |since: Timestamp| started.0.abs_diff(since.0) < FAST_POLL_PERIOD_MS;
-    let is_full_pass = manager.last_full_pass6.lock().is_none_or(|since| !is_recent(since));
-    if is_full_pass {
-        *manager.last_full_pass6.lock() = Some(started);
-    }
-    let is_due =
-        |e: &Endpoint| is_full_pass || is_recent(e.created) || manager.lease6(&e.id).is_some_and(|l| l.is_due(started));
-    for (network, endpoint) in autoconf_endpoints(cx, is_due) {
-        if cx.threads.is_stopping() || !network.settings.dhcp {
-            continue;
-        }
-        let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else { continue };
-        restore_address6(manager, cx, &endpoint);
-        if silent.contains(&network.id) {
-            continue;
-        }
-        let Some(link) = observe_link(manager, cx, &endpoint) else { continue };
-        let held = manager.lease6(&endpoint.id);
-        if held.is_none() && !link.advertised.managed {
-            continue;
-        }
-        match maintain_lease6(manager, cx, &network, &endpoint, &link, held) {
-            Ok(true) => {}
-            Ok(false) => drop(silent.insert(network.id)),
-            Err(error) => {
-                tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to obtain a DHCPv6 lease")
-            }
-        }
-    }
-    let (now, registry) = (now(), cx.registry.lock());
-    let uses_dhcp6 =
-        |e: &&Endpoint| registry.networks.get(&e.network).is_some_and(|n| n.settings.accept_ra && n.settings.dhcp);
-    let waits =
-        |e: &Endpoint| now.0.saturating_sub(e.created.0) < FAST_POLL_PERIOD_MS && manager.lease6(&e.id).is_none();
-    if registry.endpoints.values().filter(uses_dhcp6).any(waits) {
-        return FAST_POLL_INTERVAL;
-    }
-    let next = manager.next_lease6();
-    next.map_or(MAX_SLEEP, |next| {
-        Duration::from_millis(next.0.saturating_sub(now.0)).clamp(FAST_POLL_INTERVAL, MAX_SLEEP)
-    })
-}
-
-/// Obtains or renews one endpoint's DHCPv6 lease. Returns `false` if no server responded.
-fn maintain_lease6(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    link: &ObservedLink,
-    held: Option<HeldLease6>,
-) -> Result<bool, Error> {
-    let goal = match &held {
-        Some(held) if !held.is_due(now()) => return Ok(true),
-        Some(held) if held.lease.should_rebind(now()) => v6::Goal::Rebind(held.lease.clone()),
-        Some(held) => v6::Goal::Renew(held.lease.clone()),
-        None => v6::Goal::Obtain,
-    };
-    let Some(lan) = lan_interface(cx, network) else { return Ok(true) };
-    let Some(client) = client6(manager, endpoint, link) else { return Ok(true) };
-    let [_, xid @ ..] = xid()?.to_be_bytes();
-    match run_exchange(cx, &lan, v6::Exchange::new(client, goal, xid, now(), EXCHANGE_TIMEOUT), &|| false)? {
-        v6::Outcome::Lease(lease) => {
-            save_lease6(cx, endpoint, &lease)?;
-            let before = held.map(|held| held.lease.address);
-            assign_address6(cx, endpoint, link, before, &lease)?;
-            manager.set_lease6(&endpoint.id, HeldLease6::new(lease));
-            Ok(true)
-        }
-        v6::Outcome::TimedOut(reason) => {
-            let message = reason.as_deref().unwrap_or("no response from a DHCPv6 server");
-            tracing::info!(endpoint = %endpoint.display_name(), reason = message, "failed to obtain a DHCPv6 lease");
-            if let Some(held) = held {
-                manager.set_lease6(&endpoint.id, held.postponed(now()));
-            }
-            Ok(reason.is_some())
-        }
-    }
-}
-
 fn save_lease6(cx: &Context, endpoint: &Endpoint, lease: &Lease6) -> Result<(), Error> {
     let record = Txn::new().put(lease6_key(&endpoint.network, &endpoint.id), schema::json(lease));
     commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", endpoint.display_name(), record)
-}
-
-/// Gives a new endpoint the unexpired lease that its client had when it stopped. The address is used even if no server
-/// confirms it (RFC 8415 section 18.2.3).
-pub(super) fn resume_lease6(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    lease: Lease6,
-) {
-    if !network.settings.accept_ra || lease.expires_at() <= now() {
-        return;
-    }
-    if let Err(error) = save_lease6(cx, endpoint, &lease) {
-        tracing::warn!(%error, "failed to resume a DHCPv6 lease");
-    }
-    manager.set_lease6(&endpoint.id, HeldLease6 { lease, next: now() });
-    cx.threads.signal.wake();
-}
-
-/// Adds the leased address to an interface that is new or was recreated. The caller must hold the endpoint's lock.
-pub(super) fn restore_address6(manager: &DhcpManager, cx: &Context, endpoint: &Endpoint) {
-    let Some(held) = manager.lease6(&endpoint.id).filter(|_| netns_of(&endpoint.attachment) != Netns::Host) else {
-        return;
-    };
-    let Some(link) = observe_link(manager, cx, endpoint).filter(|link| link.info.up) else { return };
-    if let Err(error) = assign_address6(cx, endpoint, &link, None, &held.lease) {
-        tracing::info!(%error, "failed to restore a DHCPv6 address");
-    }
-}
-
-/// Returns the endpoint's DHCPv6 client identity, reusing that of its IPv4 lease if it has one.
-fn client6(manager: &DhcpManager, endpoint: &Endpoint, link: &ObservedLink) -> Option<LeaseClient> {
-    let known = manager.lease(&endpoint.id).map(|held| held.lease.client);
-    let mac = link.info.mac?;
-    Some(known.map_or(LeaseClient { mac, id: mac, hostname: None }, |client| LeaseClient { mac, ..client }))
 }
 
 /// Assigns the leased address to `link` and removes the previous address, `before`.
@@ -214,25 +231,6 @@ fn assign_address6(
     Ok(())
 }
 
-/// Loads the DHCPv6 leases at startup, and deletes any whose endpoint no longer exists.
-pub(super) fn load_leases6(manager: &DhcpManager, cx: &Context) -> Result<(), Error> {
-    for entry in cx.local.list(LEASES6).map_err(Error::store("list", LEASES6))?.0 {
-        let lease: Lease6 = schema::read(&entry.key, &entry.value)?;
-        let Some((network, endpoint)) = parse_lease_key(&entry.key) else { continue };
-        let registry = cx.registry.lock();
-        if registry.endpoints.contains_key(&endpoint) {
-            manager.set_lease6(&endpoint, HeldLease6::new(lease));
-            continue;
-        }
-        if registry.may_be_skipped(&network, &endpoint) || registry.sync.first_pending() {
-            continue;
-        }
-        drop(registry);
-        commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -248,7 +246,7 @@ mod tests {
     /// Waits for a DHCPv6 lease, then returns the endpoint's SLAAC and DHCPv6 addresses.
     fn advertised(host: &TestHost, endpoint: &Endpoint) -> Vec<String> {
         until("the endpoint has a DHCPv6 lease", || {
-            renew_leases6(&host.engine.managers.dhcp, &host.engine.cx);
+            host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
             endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id).unwrap().lease6.is_some()
         });
         endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id)
@@ -271,7 +269,7 @@ mod tests {
         let endpoint = host.attach(&network, "web");
         let slaac = vec!["fd00:1::5/64".parse().unwrap()];
         host.kernel.advertise(&Advertised { addresses: slaac.clone(), managed: false });
-        renew_leases6(&host.engine.managers.dhcp, &host.engine.cx);
+        host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
         assert!(server.lock().unwrap().received.is_empty());
         host.kernel.advertise(&Advertised { addresses: slaac, managed: true });
         assert_eq!(advertised(&host, &endpoint), ["fd00:1::5/64", "fd00:1::9/128"]);
@@ -288,7 +286,7 @@ mod tests {
         lease.since = Timestamp(lease.since.0 - 1_801_000);
         host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6::new(lease));
         until("the lease is renewed", || {
-            renew_leases6(&host.engine.managers.dhcp, &host.engine.cx);
+            host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
             server.lock().unwrap().received == [MessageType::Renew]
         });
         host.detach(&endpoint);

@@ -3,14 +3,14 @@
 pub(crate) mod acquire;
 mod claims;
 mod client;
-pub(crate) mod confine;
+mod confine;
 mod hooks;
-pub(crate) mod ipv6_autoconf;
+mod ipv6_autoconf;
 pub(crate) mod keys;
 mod last_lease;
 pub(crate) mod lease;
 mod lease6;
-pub(crate) mod release;
+mod release;
 mod renewal;
 mod renumber;
 mod resume;

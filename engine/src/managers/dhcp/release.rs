@@ -5,7 +5,7 @@
 //!
 //! - the user removes the container or its network,
 //! - nothing could identify the container again, or its first attach failed, or
-//! - a new client takes the place of one that has probably been removed (see [`make_room`]).
+//! - a new client takes the place of one that has probably been removed (see [`DhcpManager::make_room`]).
 
 use crate::context::Context;
 use crate::host::lan::lan_interface;
@@ -25,68 +25,136 @@ use store::Txn;
 /// The number of leases that each network keeps for containers that ran only once and may have been removed.
 const SPARE_LEASES: usize = 4;
 
-/// Loads the stopped clients at startup. None of them is displaced, because their containers may be about to start.
-pub(super) fn load_stopped(manager: &DhcpManager, cx: &Context) -> Result<(), Error> {
-    let running = manager.client_ids();
-    let stopped = |(network, last): (NetworkId, LastLease)| {
-        let stopped = Stopped { container: last.container, only_run: None, may_be_removed: false };
-        (!last.is_released && !running.contains(&last.lease.client.id))
-            .then_some(((network, last.lease.client.id), stopped))
-    };
-    *manager.stopped.lock() = last_leases(cx)?.into_iter().filter_map(stopped).collect();
-    Ok(())
-}
+impl DhcpManager {
+    /// Loads the stopped clients at startup. None of them is displaced, because their containers may be about to start.
+    pub(super) fn load_stopped(&self, cx: &Context) -> Result<(), Error> {
+        let running = self.client_ids();
+        let stopped = |(network, last): (NetworkId, LastLease)| {
+            let stopped = Stopped { container: last.container, only_run: None, may_be_removed: false };
+            (!last.is_released && !running.contains(&last.lease.client.id))
+                .then_some(((network, last.lease.client.id), stopped))
+        };
+        *self.stopped.lock() = last_leases(cx)?.into_iter().filter_map(stopped).collect();
+        Ok(())
+    }
 
-/// Ends the use of the leases of endpoint `id`, whose interfaces were removed. `endpoint` is `None` if it was never
-/// registered or its record is gone.
-pub(super) fn end_lease(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    id: &EndpointId,
-    endpoint: Option<&Endpoint>,
-) -> Result<(), Error> {
-    let is_first_run = manager.endpoints.lock().remove(id).is_some_and(|held| held.is_first_run);
-    if !network.settings.dhcp {
-        return Ok(());
-    }
-    let (key, key6) = (lease_key(&network.id, id), lease6_key(&network.id, id));
-    let get = |key: &str| cx.local.get(key).map_err(Error::store("read", key));
-    let lease6: Option<Lease6> = get(&key6)?.map(|entry| schema::read(&entry.key, &entry.value)).transpose()?;
-    let (entry, mut txn) = (get(&key)?, Txn::new().delete(key).delete(key6));
-    let Some(entry) = entry else {
-        return lease6.map_or(Ok(()), |lease| commit_to(&*cx.local, "delete the lease for", lease.address, txn));
-    };
-    let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
-    if let Some(before) = before.filter(|before| before.address.addr() != lease.address.addr()) {
-        // A claim without its endpoint is released by the next audit.
-        let _ = release_claim(cx, network, id, before.address.addr());
-        cx.registry.lock().addresses.release(network, before.address.addr().into());
-    }
-    let (address, client) = (lease.address, lease.client.id);
-    // Concurrent attaches with the same name share a lease. Leave it alone if the other attach succeeded.
-    if !manager.client_ids().contains(&client) {
-        match last_lease(cx, &network.id, client)?.filter(|_| endpoint.is_none_or(can_return)) {
-            Some(previous) => {
-                let container = endpoint.and_then(container_of).or(previous.container);
-                let last = LastLease { lease, lease6: lease6.or(previous.lease6), container, is_released: false };
-                let stopped = stopped(&last, endpoint, is_first_run);
-                manager.stopped.lock().insert((network.id.clone(), client), stopped);
-                txn = last.put(txn, &network.id);
-            }
-            None => {
-                send_release(cx, network, &lease, lease6.as_ref())?;
-                txn = txn.delete(last_lease_key(&network.id, client));
+    /// Ends the use of the leases of endpoint `id`, whose interfaces were removed. `endpoint` is `None` if it was never
+    /// registered or its record is gone.
+    pub(super) fn end_lease(
+        &self,
+        cx: &Context,
+        network: &Network,
+        id: &EndpointId,
+        endpoint: Option<&Endpoint>,
+    ) -> Result<(), Error> {
+        let is_first_run = self.endpoints.lock().remove(id).is_some_and(|held| held.is_first_run);
+        if !network.settings.dhcp {
+            return Ok(());
+        }
+        let (key, key6) = (lease_key(&network.id, id), lease6_key(&network.id, id));
+        let get = |key: &str| cx.local.get(key).map_err(Error::store("read", key));
+        let lease6: Option<Lease6> = get(&key6)?.map(|entry| schema::read(&entry.key, &entry.value)).transpose()?;
+        let (entry, mut txn) = (get(&key)?, Txn::new().delete(key).delete(key6));
+        let Some(entry) = entry else {
+            return lease6.map_or(Ok(()), |lease| commit_to(&*cx.local, "delete the lease for", lease.address, txn));
+        };
+        let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
+        if let Some(before) = before.filter(|before| before.address.addr() != lease.address.addr()) {
+            // A claim without its endpoint is released by the next audit.
+            let _ = release_claim(cx, network, id, before.address.addr());
+            cx.registry.lock().addresses.release(network, before.address.addr().into());
+        }
+        let (address, client) = (lease.address, lease.client.id);
+        // Concurrent attaches with the same name share a lease. Leave it alone if the other attach succeeded.
+        if !self.client_ids().contains(&client) {
+            match last_lease(cx, &network.id, client)?.filter(|_| endpoint.is_none_or(can_return)) {
+                Some(previous) => {
+                    let container = endpoint.and_then(container_of).or(previous.container);
+                    let last = LastLease { lease, lease6: lease6.or(previous.lease6), container, is_released: false };
+                    let stopped = stopped(&last, endpoint, is_first_run);
+                    self.stopped.lock().insert((network.id.clone(), client), stopped);
+                    txn = last.put(txn, &network.id);
+                }
+                None => {
+                    send_release(cx, network, &lease, lease6.as_ref())?;
+                    txn = txn.delete(last_lease_key(&network.id, client));
+                }
             }
         }
+        commit_to(&*cx.local, "delete the lease for", address, txn)
     }
-    commit_to(&*cx.local, "delete the lease for", address, txn)
-}
 
-/// Ends the use of the lease of a failed attach. On error, logs a warning and leaves the lease for the next startup.
-pub(crate) fn end_unused_lease(manager: &DhcpManager, cx: &Context, network: &Network, id: &EndpointId) {
-    if let Err(error) = end_lease(manager, cx, network, id, None) {
-        tracing::warn!(network = %network.name, %error, "failed to clean up the DHCP lease");
+    /// Ends the use of the lease of a failed attach. On error, logs a warning and leaves the lease for the next
+    /// startup.
+    pub(crate) fn end_unused_lease(&self, cx: &Context, network: &Network, id: &EndpointId) {
+        if let Err(error) = self.end_lease(cx, network, id, None) {
+            tracing::warn!(network = %network.name, %error, "failed to clean up the DHCP lease");
+        }
+    }
+
+    /// Releases the leases of a container or sandbox that was removed.
+    ///
+    /// A removal that is automatic (`--rm`), or part of a shutdown or boot, only lets them be displaced. That is how
+    /// service managers stop containers.
+    pub(crate) fn container_removed(&self, cx: &Context, id: &str, is_automatic: bool) {
+        // The deletion of the namespace may have started a detach that is still in progress.
+        let leased: Vec<EndpointId> = self.endpoints.lock().keys().cloned().collect();
+        for departing in leased.iter().filter(|id| !cx.registry.lock().endpoints.contains_key(id)) {
+            drop(cx.locks.endpoint(departing));
+        }
+        let mut clients = Vec::new();
+        for (client, stopped) in self.stopped.lock().iter_mut().filter(|(_, it)| it.container.as_deref() == Some(id)) {
+            stopped.may_be_removed = true;
+            clients.extend((!is_automatic).then(|| client.clone()));
+        }
+        if clients.is_empty() || !is_fully_running() {
+            return;
+        }
+        for (network, client) in clients {
+            let network = cx.registry.lock().networks.get(&network).cloned();
+            network.inspect(|network| self.release_stopped(cx, network, client));
+        }
+    }
+
+    /// Releases the leases of all stopped clients of a network that is being removed, except during a shutdown or boot.
+    pub(super) fn release_network(&self, cx: &Context, network: &Network) {
+        let clients: Vec<MacAddr> =
+            self.stopped.lock().keys().filter(|(id, _)| *id == network.id).map(|(_, client)| *client).collect();
+        if !clients.is_empty() && is_fully_running() {
+            clients.into_iter().for_each(|client| self.release_stopped(cx, network, client));
+        }
+        self.stopped.lock().retain(|(id, _), _| *id != network.id);
+    }
+
+    /// Releases the leases of one stopped client in exchange for those of a new one, if the network has too many spare
+    /// leases. Throwaway containers would otherwise drain the server's pool. The client with the shortest run goes
+    /// first.
+    pub(super) fn make_room(&self, cx: &Context, network: &Network) {
+        let spare = |((id, client), stopped): (&(NetworkId, MacAddr), &Stopped)| {
+            Some((stopped.only_run.filter(|_| *id == network.id && stopped.may_be_removed)?, *client))
+        };
+        let spare: Vec<(u64, MacAddr)> = self.stopped.lock().iter().filter_map(spare).collect();
+        if let Some((_, client)) = spare.iter().min().filter(|_| spare.len() > SPARE_LEASES) {
+            self.release_stopped(cx, network, *client);
+        }
+    }
+
+    /// Releases the leases of `client`, unless it has started again. After a failure, they just expire.
+    fn release_stopped(&self, cx: &Context, network: &Network, client: MacAddr) {
+        // Keep the lock, so that the release cannot overtake the request of a container that is starting.
+        let mut stopped = self.stopped.lock();
+        if stopped.remove(&(network.id.clone(), client)).is_none() {
+            return;
+        }
+        let released = last_lease(cx, &network.id, client).and_then(|last| {
+            let Some(LastLease { lease, lease6, .. }) = last else { return Ok(()) };
+            let record = LastLease { is_released: true, ..LastLease::new(lease.clone()) }.put(Txn::new(), &network.id);
+            commit_to(&*cx.local, "record the release of", lease.address, record)?;
+            send_release(cx, network, &lease, lease6.as_ref())
+        });
+        if let Err(error) = released {
+            tracing::warn!(network = %network.name, %error, "failed to release a DHCP lease");
+        }
     }
 }
 
@@ -114,70 +182,6 @@ fn stopped(last: &LastLease, endpoint: Option<&Endpoint>, is_first_run: bool) ->
 pub(super) fn release_unless_kept(cx: &Context, network: &Network, lease: &Lease) -> Result<(), Error> {
     let is_kept = last_lease(cx, &network.id, lease.client.id)?.is_some_and(|last| !last.is_released);
     if is_kept { Ok(()) } else { send_release(cx, network, lease, None) }
-}
-
-/// Releases the leases of a container or sandbox that was removed.
-///
-/// A removal that is automatic (`--rm`), or part of a shutdown or boot, only lets them be displaced. That is how
-/// service managers stop containers.
-pub(crate) fn container_removed(manager: &DhcpManager, cx: &Context, id: &str, is_automatic: bool) {
-    // The deletion of the namespace may have started a detach that is still in progress.
-    let leased: Vec<EndpointId> = manager.endpoints.lock().keys().cloned().collect();
-    for departing in leased.iter().filter(|id| !cx.registry.lock().endpoints.contains_key(id)) {
-        drop(cx.locks.endpoint(departing));
-    }
-    let mut clients = Vec::new();
-    for (client, stopped) in manager.stopped.lock().iter_mut().filter(|(_, it)| it.container.as_deref() == Some(id)) {
-        stopped.may_be_removed = true;
-        clients.extend((!is_automatic).then(|| client.clone()));
-    }
-    if clients.is_empty() || !is_fully_running() {
-        return;
-    }
-    for (network, client) in clients {
-        let network = cx.registry.lock().networks.get(&network).cloned();
-        network.inspect(|network| release_stopped(manager, cx, network, client));
-    }
-}
-
-/// Releases the leases of all stopped clients of a network that is being removed, except during a shutdown or boot.
-pub(super) fn release_network(manager: &DhcpManager, cx: &Context, network: &Network) {
-    let clients: Vec<MacAddr> =
-        manager.stopped.lock().keys().filter(|(id, _)| *id == network.id).map(|(_, client)| *client).collect();
-    if !clients.is_empty() && is_fully_running() {
-        clients.into_iter().for_each(|client| release_stopped(manager, cx, network, client));
-    }
-    manager.stopped.lock().retain(|(id, _), _| *id != network.id);
-}
-
-/// Releases the leases of one stopped client in exchange for those of a new one, if the network has too many spare
-/// leases. Throwaway containers would otherwise drain the server's pool. The client with the shortest run goes first.
-pub(super) fn make_room(manager: &DhcpManager, cx: &Context, network: &Network) {
-    let spare = |((id, client), stopped): (&(NetworkId, MacAddr), &Stopped)| {
-        Some((stopped.only_run.filter(|_| *id == network.id && stopped.may_be_removed)?, *client))
-    };
-    let spare: Vec<(u64, MacAddr)> = manager.stopped.lock().iter().filter_map(spare).collect();
-    if let Some((_, client)) = spare.iter().min().filter(|_| spare.len() > SPARE_LEASES) {
-        release_stopped(manager, cx, network, *client);
-    }
-}
-
-/// Releases the leases of `client`, unless it has started again. After a failure, they just expire.
-fn release_stopped(manager: &DhcpManager, cx: &Context, network: &Network, client: MacAddr) {
-    // Keep the lock, so that the release cannot overtake the request of a container that is starting.
-    let mut stopped = manager.stopped.lock();
-    if stopped.remove(&(network.id.clone(), client)).is_none() {
-        return;
-    }
-    let released = last_lease(cx, &network.id, client).and_then(|last| {
-        let Some(LastLease { lease, lease6, .. }) = last else { return Ok(()) };
-        let record = LastLease { is_released: true, ..LastLease::new(lease.clone()) }.put(Txn::new(), &network.id);
-        commit_to(&*cx.local, "record the release of", lease.address, record)?;
-        send_release(cx, network, &lease, lease6.as_ref())
-    });
-    if let Err(error) = released {
-        tracing::warn!(network = %network.name, %error, "failed to release a DHCP lease");
-    }
 }
 
 fn send_release(cx: &Context, network: &Network, lease: &Lease, lease6: Option<&Lease6>) -> Result<(), Error> {

@@ -10,12 +10,10 @@ use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::acquire::{mac_on_lan, save_lease};
 use crate::managers::dhcp::client::{describe_failure, hostname_of, new_exchange, run_exchange};
-use crate::managers::dhcp::ipv6_autoconf::load_leases6;
 use crate::managers::dhcp::keys::{LEASES, parse_lease_key};
 use crate::managers::dhcp::last_lease::remember_lease;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
-use crate::managers::dhcp::release::end_lease;
-use crate::managers::dhcp::renumber::{change_lease, finish_renumbering, renumber_blocker};
+use crate::managers::dhcp::renumber::renumber_blocker;
 use crate::managers::dhcp::routes::{awaits_sandbox, remove_foreign_routes, routes};
 use crate::managers::dhcp::subnet::lease_policy;
 use crate::registry::Registry;
@@ -35,138 +33,175 @@ const RECLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of leases per network that one pass renews concurrently. A silent server delays a pass by one timeout.
 const MAX_CONCURRENT_RENEWALS: usize = 16;
 
-/// Loads the leases of local endpoints at startup, and ends any that an interrupted attach left behind.
-pub(super) fn load_leases(manager: &DhcpManager, cx: &Context) -> Result<(), Error> {
-    for entry in cx.local.list(LEASES).map_err(Error::store("list", LEASES))?.0 {
-        let Some((network, endpoint)) = parse_lease_key(&entry.key) else { continue };
-        let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
-        let network = {
-            let mut registry = cx.registry.lock();
-            if registry.endpoints.contains_key(&endpoint) {
-                let before = before.filter(|before| reserve_previous_address(&mut registry, &endpoint, before));
-                let held = match before {
-                    Some(before) => HeldLease::replacing(before, lease),
-                    None => HeldLease::new(lease),
-                };
-                manager.set_lease(&endpoint, held);
-                continue;
+impl DhcpManager {
+    /// Loads the leases of local endpoints at startup, and ends any that an interrupted attach left behind.
+    pub(super) fn load_leases(&self, cx: &Context) -> Result<(), Error> {
+        for entry in cx.local.list(LEASES).map_err(Error::store("list", LEASES))?.0 {
+            let Some((network, endpoint)) = parse_lease_key(&entry.key) else { continue };
+            let LeaseRecord { lease, before } = schema::read(&entry.key, &entry.value)?;
+            let network = {
+                let mut registry = cx.registry.lock();
+                if registry.endpoints.contains_key(&endpoint) {
+                    let before = before.filter(|before| reserve_previous_address(&mut registry, &endpoint, before));
+                    let held = match before {
+                        Some(before) => HeldLease::replacing(before, lease),
+                        None => HeldLease::new(lease),
+                    };
+                    self.set_lease(&endpoint, held);
+                    continue;
+                }
+                if registry.may_be_skipped(&network, &endpoint) || registry.sync.first_pending() {
+                    continue;
+                }
+                registry.networks.get(&network).cloned()
+            };
+            match network {
+                Some(network) => self.end_lease(cx, &network, &endpoint, None)?,
+                None => commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?,
             }
-            if registry.may_be_skipped(&network, &endpoint) || registry.sync.first_pending() {
-                continue;
+        }
+        self.load_leases6(cx)
+    }
+
+    /// Renews the leases that are due. Returns the delay until the next pass.
+    pub(super) fn renew_leases(&self, cx: &Context) -> Duration {
+        self.schedule_hostname_updates(cx);
+        let due = self.due_leases(cx);
+        std::thread::scope(|scope| {
+            for id in &due {
+                let renew = move || self.renew_lease(cx, id);
+                if std::thread::Builder::new().name("dhcp-renew".into()).spawn_scoped(scope, renew).is_err() {
+                    renew();
+                }
             }
-            registry.networks.get(&network).cloned()
+        });
+        let now = now();
+        let horizon = Timestamp(now.0.saturating_add(MAX_SLEEP.as_secs() * 1000));
+        let next = self
+            .leased(&cx.registry.lock(), |held| held.is_due(horizon))
+            .iter()
+            .filter_map(|(_, held)| held.next)
+            .min();
+        let delay = next.map_or(MAX_SLEEP, |next| Duration::from_millis(next.0.saturating_sub(now.0)));
+        delay.clamp(Duration::from_secs(1), MAX_SLEEP)
+    }
+
+    /// Makes a lease due if its container has a new name, so that the server learns it. Docker reveals a name only
+    /// after the container has started.
+    fn schedule_hostname_updates(&self, cx: &Context) {
+        let registry = cx.registry.lock();
+        for (id, held) in self.endpoints.lock().iter_mut().filter_map(|(id, all)| Some((id, all.lease.as_mut()?))) {
+            let name = registry.endpoints.get(id).and_then(|endpoint| hostname_of(&endpoint.container));
+            if let Some(name) = name.filter(|name| held.hostname.as_deref() != Some(name)) {
+                (held.hostname, held.next) = (Some(name.into()), Some(now()));
+            }
+        }
+    }
+
+    /// Returns the most overdue endpoints of each network.
+    fn due_leases(&self, cx: &Context) -> Vec<EndpointId> {
+        let now = now();
+        let registry = cx.registry.lock();
+        let is_ready = |e: &Endpoint| !registry.endpoints.is_changing(&e.id);
+        let mut due: Vec<_> =
+            self.leased(&registry, |held| held.is_due(now)).into_iter().filter(|(e, _)| is_ready(e)).collect();
+        due.sort_by_key(|(_, held)| held.next);
+        let mut by_network: BTreeMap<&NetworkId, Vec<EndpointId>> = BTreeMap::new();
+        due.iter().for_each(|(endpoint, _)| by_network.entry(&endpoint.network).or_default().push(endpoint.id.clone()));
+        by_network.into_values().flat_map(|ids| ids.into_iter().take(MAX_CONCURRENT_RENEWALS)).collect()
+    }
+
+    /// Renews one endpoint's lease and updates its health.
+    fn renew_lease(&self, cx: &Context, id: &EndpointId) {
+        let current = || {
+            let found = cx.registry.lock().endpoint_with_network(id);
+            found.zip(self.lease(id))
         };
-        match network {
-            Some(network) => end_lease(manager, cx, &network, &endpoint, None)?,
-            None => commit_to(&*cx.local, "delete the lease for", lease.address, Txn::new().delete(entry.key))?,
-        }
-    }
-    load_leases6(manager, cx)
-}
-
-/// Renews the leases that are due. Returns the delay until the next pass.
-pub(super) fn renew_leases(manager: &DhcpManager, cx: &Context) -> Duration {
-    schedule_hostname_updates(manager, cx);
-    let due = due_leases(manager, cx);
-    std::thread::scope(|scope| {
-        for id in &due {
-            let renew = move || renew_lease(manager, cx, id);
-            if std::thread::Builder::new().name("dhcp-renew".into()).spawn_scoped(scope, renew).is_err() {
-                renew();
+        let Some(((network, _), held)) = current() else { return };
+        // The endpoint is not locked during the exchange, so that a slow server cannot delay a detach.
+        let is_detached = || self.lease(id).is_none();
+        let outcome = held.before.is_none().then(|| request_renewal(cx, &network, &held, &is_detached));
+        let _guard = cx.locks.endpoint(id);
+        let Some(((network, endpoint), _)) = current().filter(|(_, latest)| *latest == held) else { return };
+        let responded = !matches!(outcome, Some(Ok(Outcome::TimedOut(None)) | Err(_)));
+        match &outcome {
+            Some(Ok(Outcome::TimedOut(None))) => self.alarms.suspect(Check::DhcpServer, network.id.as_str()),
+            Some(Ok(_)) => {
+                self.silence.lock().remove(&network.id);
+                self.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
             }
+            _ => {}
         }
-    });
-    let now = now();
-    let horizon = Timestamp(now.0.saturating_add(MAX_SLEEP.as_secs() * 1000));
-    let next =
-        manager.leased(&cx.registry.lock(), |held| held.is_due(horizon)).iter().filter_map(|(_, held)| held.next).min();
-    let delay = next.map_or(MAX_SLEEP, |next| Duration::from_millis(next.0.saturating_sub(now.0)));
-    delay.clamp(Duration::from_secs(1), MAX_SLEEP)
-}
-
-/// Makes a lease due if its container has a new name, so that the server learns it. Docker reveals a name only after
-/// the container has started.
-fn schedule_hostname_updates(manager: &DhcpManager, cx: &Context) {
-    let registry = cx.registry.lock();
-    for (id, held) in manager.endpoints.lock().iter_mut().filter_map(|(id, all)| Some((id, all.lease.as_mut()?))) {
-        let name = registry.endpoints.get(id).and_then(|endpoint| hostname_of(&endpoint.container));
-        if let Some(name) = name.filter(|name| held.hostname.as_deref() != Some(name)) {
-            (held.hostname, held.next) = (Some(name.into()), Some(now()));
-        }
-    }
-}
-
-/// Returns the most overdue endpoints of each network.
-fn due_leases(manager: &DhcpManager, cx: &Context) -> Vec<EndpointId> {
-    let now = now();
-    let registry = cx.registry.lock();
-    let is_ready = |e: &Endpoint| !registry.endpoints.is_changing(&e.id);
-    let mut due: Vec<_> =
-        manager.leased(&registry, |held| held.is_due(now)).into_iter().filter(|(e, _)| is_ready(e)).collect();
-    due.sort_by_key(|(_, held)| held.next);
-    let mut by_network: BTreeMap<&NetworkId, Vec<EndpointId>> = BTreeMap::new();
-    due.iter().for_each(|(endpoint, _)| by_network.entry(&endpoint.network).or_default().push(endpoint.id.clone()));
-    by_network.into_values().flat_map(|ids| ids.into_iter().take(MAX_CONCURRENT_RENEWALS)).collect()
-}
-
-/// Renews one endpoint's lease and updates its health.
-fn renew_lease(manager: &DhcpManager, cx: &Context, id: &EndpointId) {
-    let current = || {
-        let found = cx.registry.lock().endpoint_with_network(id);
-        found.zip(manager.lease(id))
-    };
-    let Some(((network, _), held)) = current() else { return };
-    // The endpoint is not locked during the exchange, so that a slow server cannot delay a detach.
-    let is_detached = || manager.lease(id).is_none();
-    let outcome = held.before.is_none().then(|| request_renewal(cx, &network, &held, &is_detached));
-    let _guard = cx.locks.endpoint(id);
-    let Some(((network, endpoint), _)) = current().filter(|(_, latest)| *latest == held) else { return };
-    let responded = !matches!(outcome, Some(Ok(Outcome::TimedOut(None)) | Err(_)));
-    match &outcome {
-        Some(Ok(Outcome::TimedOut(None))) => manager.alarms.suspect(Check::DhcpServer, network.id.as_str()),
-        Some(Ok(_)) => {
-            manager.silence.lock().remove(&network.id);
-            manager.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
-        }
-        _ => {}
-    }
-    let renewed = match (outcome, &held.before) {
-        _ if cx.threads.is_stopping() => return,
-        (Some(outcome), _) => {
-            outcome.and_then(|outcome| apply_outcome(manager, cx, &network, &endpoint, &held, outcome))
-        }
-        // Complete an interrupted renumbering before renewing.
-        (None, Some(before)) => finish_renumbering(manager, cx, &network, &endpoint, before, &held.lease, true)
-            .map(|()| HeldLease::new(held.lease.clone())),
-        (None, None) => return,
-    };
-    let next = match renewed {
-        Ok(next) => {
-            tracing::debug!(endpoint = %endpoint.display_name(), address = %next.lease.address, "DHCP lease renewed");
-            if let Err(error) = save_lease(cx, &network, id, &next.lease, None) {
-                // The lease is still valid on the server, and is renewed again after a restart.
-                tracing::warn!(%error, "failed to save the renewed DHCP lease");
+        let renewed = match (outcome, &held.before) {
+            _ if cx.threads.is_stopping() => return,
+            (Some(outcome), _) => {
+                outcome.and_then(|outcome| self.apply_outcome(cx, &network, &endpoint, &held, outcome))
             }
-            remember_lease(cx, &network.id, &next.lease);
-            next
-        }
-        Err(error) => {
-            tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to renew the DHCP lease");
-            // Reload the lease, because the failed attempt may have started a renumbering.
-            let mut next = manager.lease(id).unwrap_or_else(|| held.clone());
-            next.problem = renewal_problem(&held, responded, error);
-            next.postpone(now());
-            next
-        }
-    };
-    if next.problem != held.problem {
-        let (kind, reason) = match &next.problem {
-            Some(problem) => (EventKind::EndpointDegraded, problem.clone().into_attributes()),
-            None => (EventKind::EndpointReady, Vec::new()),
+            // Complete an interrupted renumbering before renewing.
+            (None, Some(before)) => self
+                .finish_renumbering(cx, &network, &endpoint, before, &held.lease, true)
+                .map(|()| HeldLease::new(held.lease.clone())),
+            (None, None) => return,
         };
-        cx.events.emit(kind, id.as_str(), &endpoint.display_name(), &reason);
+        let next = match renewed {
+            Ok(next) => {
+                let address = next.lease.address;
+                tracing::debug!(endpoint = %endpoint.display_name(), %address, "DHCP lease renewed");
+                if let Err(error) = save_lease(cx, &network, id, &next.lease, None) {
+                    // The lease is still valid on the server, and is renewed again after a restart.
+                    tracing::warn!(%error, "failed to save the renewed DHCP lease");
+                }
+                remember_lease(cx, &network.id, &next.lease);
+                next
+            }
+            Err(error) => {
+                tracing::info!(endpoint = %endpoint.display_name(), %error, "failed to renew the DHCP lease");
+                // Reload the lease, because the failed attempt may have started a renumbering.
+                let mut next = self.lease(id).unwrap_or_else(|| held.clone());
+                next.problem = renewal_problem(&held, responded, error);
+                next.postpone(now());
+                next
+            }
+        };
+        if next.problem != held.problem {
+            let (kind, reason) = match &next.problem {
+                Some(problem) => (EventKind::EndpointDegraded, problem.clone().into_attributes()),
+                None => (EventKind::EndpointReady, Vec::new()),
+            };
+            cx.events.emit(kind, id.as_str(), &endpoint.display_name(), &reason);
+        }
+        self.set_lease(id, next);
     }
-    manager.set_lease(id, next);
+
+    /// Returns the lease that a renewal produced, after applying a changed address or changed routes to the endpoint.
+    fn apply_outcome(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        held: &HeldLease,
+        outcome: Outcome,
+    ) -> Result<HeldLease, Error> {
+        let fail = |reason| Err(Error::NoLease { network: network.name.to_string(), reason });
+        let Some(lan) = lan_interface(cx, network) else {
+            return fail("the network no longer has a parent interface".into());
+        };
+        let Outcome::Lease(mut lease) = outcome else { return fail(describe_failure(cx, &outcome, &lan, None)) };
+        let (before, attachment) = (&held.lease, &endpoint.attachment);
+        let is_incomplete =
+            remove_foreign_routes(cx, network, &endpoint.id, attachment, &mut lease) && awaits_sandbox(cx, attachment);
+        if lease.address == before.address && renumber_blocker(cx, endpoint).is_some() {
+            // A later renewal applies any new routes.
+            (lease.gateway, lease.routes) = (before.gateway, before.routes.clone());
+        } else if lease.address != before.address || routes(network, &lease) != routes(network, before) {
+            lease = self.change_lease(cx, network, endpoint, &lan, before, lease)?;
+        }
+        let mut renewed = HeldLease::new(lease);
+        if is_incomplete {
+            renewed.renew_soon(now());
+        }
+        Ok(renewed)
+    }
 }
 
 /// Returns the problem to report after a failed renewal. A silent server is not one until the lease has expired.
@@ -206,36 +241,6 @@ fn request_renewal(
         Outcome::Rejected { .. } => reclaim(),
         outcome => Ok(outcome),
     }
-}
-
-/// Returns the lease that a renewal produced, after applying a changed address or changed routes to the endpoint.
-fn apply_outcome(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    held: &HeldLease,
-    outcome: Outcome,
-) -> Result<HeldLease, Error> {
-    let fail = |reason| Err(Error::NoLease { network: network.name.to_string(), reason });
-    let Some(lan) = lan_interface(cx, network) else {
-        return fail("the network no longer has a parent interface".into());
-    };
-    let Outcome::Lease(mut lease) = outcome else { return fail(describe_failure(cx, &outcome, &lan, None)) };
-    let (before, attachment) = (&held.lease, &endpoint.attachment);
-    let is_incomplete =
-        remove_foreign_routes(cx, network, &endpoint.id, attachment, &mut lease) && awaits_sandbox(cx, attachment);
-    if lease.address == before.address && renumber_blocker(cx, endpoint).is_some() {
-        // A later renewal applies any new routes.
-        (lease.gateway, lease.routes) = (before.gateway, before.routes.clone());
-    } else if lease.address != before.address || routes(network, &lease) != routes(network, before) {
-        lease = change_lease(manager, cx, network, endpoint, &lan, before, lease)?;
-    }
-    let mut renewed = HeldLease::new(lease);
-    if is_incomplete {
-        renewed.renew_soon(now());
-    }
-    Ok(renewed)
 }
 
 /// Reserves an endpoint's previous address at startup if its renumbering may be incomplete.
@@ -287,7 +292,7 @@ pub(crate) mod tests {
         held.next = HeldLease::new(held.lease.clone()).next;
         host.engine.managers.dhcp.set_lease(&endpoint.id, held);
         drop(guard);
-        renew_leases(&host.engine.managers.dhcp, &host.engine.cx);
+        host.engine.managers.dhcp.renew_leases(&host.engine.cx);
         let view = endpoint_view(&host.engine.cx, &host.engine.managers, &endpoint.id).unwrap();
         let reason = match view.health {
             Health::Degraded { code, reason, hint } => Some(Problem { code, reason, hint }),

@@ -8,7 +8,7 @@ use crate::events::EventKind;
 use crate::host::lan::lan_interface;
 use crate::host::links::{apply_skipping_existing_routes, watch_and_announce};
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::acquire::{decline_if_in_use, save_lease};
+use crate::managers::dhcp::acquire::save_lease;
 use crate::managers::dhcp::claims::{owner, release_claim};
 use crate::managers::dhcp::client::{no_lease, send_message, xid};
 use crate::managers::dhcp::lease::HeldLease;
@@ -23,58 +23,122 @@ use model::{Endpoint, Lease, Network, Stage};
 use std::net::IpAddr;
 use store::Txn;
 
-/// Switches an endpoint from the lease `before` to `lease`. The caller must hold the endpoint's lock.
-pub(super) fn change_lease(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    lan: &LanInterface,
-    before: &Lease,
-    lease: Lease,
-) -> Result<Lease, Error> {
-    if let Some(reason) = renumber_blocker(cx, endpoint) {
-        send_message(cx, lan, dhcp::release(&lease, xid()?));
-        let (server, address) = (lease.server, lease.address.addr());
-        return Err(no_lease(
-            &network.name,
-            format!("failed to switch to address {address} from DHCP server {server}: {reason}"),
-        ));
-    }
-    let network = &match ensure_lease_subnet(cx, network, &lease) {
-        Ok(network) => network,
-        Err(error) => {
+impl DhcpManager {
+    /// Switches an endpoint from the lease `before` to `lease`. The caller must hold the endpoint's lock.
+    pub(super) fn change_lease(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        lan: &LanInterface,
+        before: &Lease,
+        lease: Lease,
+    ) -> Result<Lease, Error> {
+        if let Some(reason) = renumber_blocker(cx, endpoint) {
             send_message(cx, lan, dhcp::release(&lease, xid()?));
-            return Err(error);
+            let (server, address) = (lease.server, lease.address.addr());
+            return Err(no_lease(
+                &network.name,
+                format!("failed to switch to address {address} from DHCP server {server}: {reason}"),
+            ));
         }
-    };
-    if address_differs(before, &lease)
-        && let Some(reason) = decline_if_in_use(manager, cx, network, lan, &lease)?
-    {
-        return Err(no_lease(&network.name, reason));
+        let network = &match ensure_lease_subnet(cx, network, &lease) {
+            Ok(network) => network,
+            Err(error) => {
+                send_message(cx, lan, dhcp::release(&lease, xid()?));
+                return Err(error);
+            }
+        };
+        if address_differs(before, &lease)
+            && let Some(reason) = self.decline_if_in_use(cx, network, lan, &lease)?
+        {
+            return Err(no_lease(&network.name, reason));
+        }
+        save_lease(cx, network, &endpoint.id, &lease, Some(before))?;
+        self.set_lease(&endpoint.id, HeldLease::replacing(before.clone(), lease.clone()));
+        self.finish_renumbering(cx, network, endpoint, before, &lease, false)?;
+        Ok(lease)
     }
-    save_lease(cx, network, &endpoint.id, &lease, Some(before))?;
-    manager.set_lease(&endpoint.id, HeldLease::replacing(before.clone(), lease.clone()));
-    finish_renumbering(manager, cx, network, endpoint, before, &lease, false)?;
-    Ok(lease)
-}
 
-/// Gives an endpoint's interface the routes of `lease`, which has the address of `before`. The caller must hold the
-/// endpoint's lock.
-///
-/// This does not need the shared store, because the renewal thread updates the endpoint's record afterward.
-pub(super) fn start_route_change(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    before: Lease,
-    lease: Lease,
-) -> Result<(), Error> {
-    change_link(cx, network, endpoint, &with_lease(network, endpoint, &before, &lease), false)?;
-    save_lease(cx, network, &endpoint.id, &lease, Some(&before))?;
-    manager.set_lease(&endpoint.id, HeldLease::replacing(before, lease));
-    Ok(())
+    /// Gives an endpoint's interface the routes of `lease`, which has the address of `before`. The caller must hold the
+    /// endpoint's lock.
+    ///
+    /// This does not need the shared store, because the renewal thread updates the endpoint's record afterward.
+    pub(super) fn start_route_change(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        before: Lease,
+        lease: Lease,
+    ) -> Result<(), Error> {
+        change_link(cx, network, endpoint, &with_lease(network, endpoint, &before, &lease), false)?;
+        save_lease(cx, network, &endpoint.id, &lease, Some(&before))?;
+        self.set_lease(&endpoint.id, HeldLease::replacing(before, lease));
+        Ok(())
+    }
+
+    /// Performs the remaining steps of a renumbering. `resumed` is set if an earlier attempt was interrupted.
+    pub(super) fn finish_renumbering(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        before: &Lease,
+        lease: &Lease,
+        resumed: bool,
+    ) -> Result<(), Error> {
+        let (from, to) = (with_lease(network, endpoint, lease, before), with_lease(network, endpoint, before, lease));
+        if *endpoint != to {
+            let recorded = match address_differs(before, lease) {
+                true => record_change(cx, network, &to),
+                false => rewrite_endpoint(cx, &to, |txn| txn),
+            };
+            recorded.inspect_err(|error| self.undo_change(cx, network, &to, before, lease, error))?;
+        }
+        change_link(cx, network, &from, &to, resumed)?;
+        if address_differs(before, lease) {
+            release_claim(cx, network, &endpoint.id, before.address.addr())?;
+            cx.registry.lock().addresses.release(network, before.address.addr().into());
+        }
+        if before.address == lease.address {
+            return Ok(());
+        }
+        refresh_dns_link(cx, network);
+        let attributes = [
+            ("network", network.name.to_string()),
+            ("addresses", addresses(&to)),
+            ("before", addresses(&from)),
+            ("server", lease.server.to_string()),
+        ];
+        cx.events.emit(EventKind::EndpointRenumber, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
+        Ok(())
+    }
+
+    /// Declines the new lease and restores the previous one, if `error` is a conflict.
+    fn undo_change(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        before: &Lease,
+        lease: &Lease,
+        error: &Error,
+    ) {
+        if error.kind() != Kind::Conflict || !address_differs(before, lease) {
+            return;
+        }
+        if let (Some(lan), Ok(xid)) = (lan_interface(cx, network), xid()) {
+            send_message(cx, &lan, dhcp::decline(lease, xid));
+        }
+        if let Err(error) = save_lease(cx, network, &endpoint.id, before, None) {
+            tracing::warn!(
+                endpoint = %endpoint.display_name(), %error,
+                "failed to delete a declined DHCP lease"
+            );
+        }
+        self.set_lease(&endpoint.id, HeldLease::new(before.clone()));
+    }
 }
 
 /// Returns the reason why the endpoint cannot be renumbered now, if any.
@@ -90,68 +154,6 @@ pub(super) fn renumber_blocker(cx: &Context, endpoint: &Endpoint) -> Option<Stri
         .outbox
         .is_queued(&endpoint.id)
         .then(|| "the endpoint has not been written to the store yet".into())
-}
-
-/// Performs the remaining steps of a renumbering. `resumed` is set if an earlier attempt was interrupted.
-pub(super) fn finish_renumbering(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    before: &Lease,
-    lease: &Lease,
-    resumed: bool,
-) -> Result<(), Error> {
-    let (from, to) = (with_lease(network, endpoint, lease, before), with_lease(network, endpoint, before, lease));
-    if *endpoint != to {
-        let recorded = match address_differs(before, lease) {
-            true => record_change(cx, network, &to),
-            false => rewrite_endpoint(cx, &to, |txn| txn),
-        };
-        recorded.inspect_err(|error| undo_change(manager, cx, network, &to, before, lease, error))?;
-    }
-    change_link(cx, network, &from, &to, resumed)?;
-    if address_differs(before, lease) {
-        release_claim(cx, network, &endpoint.id, before.address.addr())?;
-        cx.registry.lock().addresses.release(network, before.address.addr().into());
-    }
-    if before.address == lease.address {
-        return Ok(());
-    }
-    refresh_dns_link(cx, network);
-    let attributes = [
-        ("network", network.name.to_string()),
-        ("addresses", addresses(&to)),
-        ("before", addresses(&from)),
-        ("server", lease.server.to_string()),
-    ];
-    cx.events.emit(EventKind::EndpointRenumber, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
-    Ok(())
-}
-
-/// Declines the new lease and restores the previous one, if `error` is a conflict.
-fn undo_change(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    before: &Lease,
-    lease: &Lease,
-    error: &Error,
-) {
-    if error.kind() != Kind::Conflict || !address_differs(before, lease) {
-        return;
-    }
-    if let (Some(lan), Ok(xid)) = (lan_interface(cx, network), xid()) {
-        send_message(cx, &lan, dhcp::decline(lease, xid));
-    }
-    if let Err(error) = save_lease(cx, network, &endpoint.id, before, None) {
-        tracing::warn!(
-            endpoint = %endpoint.display_name(), %error,
-            "failed to delete a declined DHCP lease"
-        );
-    }
-    manager.set_lease(&endpoint.id, HeldLease::new(before.clone()));
 }
 
 /// Claims an endpoint's new address and writes its record.

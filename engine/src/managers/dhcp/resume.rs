@@ -7,7 +7,6 @@ use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::last_lease::{LastLease, is_superseded};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
-use crate::managers::probe::addresses::ensure_addresses_unused;
 use crate::system::now;
 use model::{FindingCode, Lease, Network, Problem};
 use std::net::IpAddr;
@@ -30,53 +29,50 @@ pub(super) fn patience(last: &LastLease, timeout: Duration) -> Duration {
     if is_valid(last) { timeout.min(SHORT_TIMEOUT) } else { timeout }
 }
 
-/// Resumes a client's previous lease, unless its address is in use or the network's settings exclude it. The renewal
-/// thread confirms it as soon as a server responds.
-pub(super) fn resume_lease(
-    manager: &DhcpManager,
-    cx: &Context,
-    network: &Network,
-    last: LastLease,
-) -> Option<HeldLease> {
-    let (is_valid, mut lease) = (is_valid(&last), last.lease);
-    let policy = lease_policy(&network.settings, &network.subnets);
-    let is_allowed = policy.allow_other_subnets || network.subnet_of(lease.address.addr().into()).is_some();
-    if !is_allowed || !policy.allows_server(lease.server) || is_superseded(cx, &network.id, &lease).ok()? {
-        return None;
+impl DhcpManager {
+    /// Resumes a client's previous lease, unless its address is in use or the network's settings exclude it. The
+    /// renewal thread confirms it as soon as a server responds.
+    pub(super) fn resume_lease(&self, cx: &Context, network: &Network, last: LastLease) -> Option<HeldLease> {
+        let (is_valid, mut lease) = (is_valid(&last), last.lease);
+        let policy = lease_policy(&network.settings, &network.subnets);
+        let is_allowed = policy.allow_other_subnets || network.subnet_of(lease.address.addr().into()).is_some();
+        if !is_allowed || !policy.allows_server(lease.server) || is_superseded(cx, &network.id, &lease).ok()? {
+            return None;
+        }
+        // A learned subnet is removed while its containers are stopped.
+        let network = ensure_lease_subnet(cx, network, &lease).ok()?;
+        if self.find_conflict(cx, &network, &lease).is_some() {
+            return None;
+        }
+        lease.routes.retain(|route| !policy.ignore_routes || route.destination.prefix_len() == 0);
+        lease.renew_after = 0;
+        if last.is_released {
+            let age = u32::try_from(now().0.saturating_sub(lease.since.0) / 1000).unwrap_or(u32::MAX);
+            lease.seconds = lease.seconds.min(age).max(1);
+        }
+        let reason = format!("no DHCP server responded, so the container uses its previous address {}", lease.address);
+        tracing::warn!(network = %network.name, "{reason}");
+        let problem = (!is_valid).then(|| Problem::new(FindingCode::DhcpLeaseExpired, reason));
+        Some(HeldLease { problem, next: Some(now()), ..HeldLease::new(lease) })
     }
-    // A learned subnet is removed while its containers are stopped.
-    let network = ensure_lease_subnet(cx, network, &lease).ok()?;
-    if find_conflict(manager, cx, &network, &lease).is_some() {
-        return None;
-    }
-    lease.routes.retain(|route| !policy.ignore_routes || route.destination.prefix_len() == 0);
-    lease.renew_after = 0;
-    if last.is_released {
-        let age = u32::try_from(now().0.saturating_sub(lease.since.0) / 1000).unwrap_or(u32::MAX);
-        lease.seconds = lease.seconds.min(age).max(1);
-    }
-    let reason = format!("no DHCP server responded, so the container uses its previous address {}", lease.address);
-    tracing::warn!(network = %network.name, "{reason}");
-    let problem = (!is_valid).then(|| Problem::new(FindingCode::DhcpLeaseExpired, reason));
-    Some(HeldLease { problem, next: Some(now()), ..HeldLease::new(lease) })
-}
 
-/// Describes the endpoint or device that already uses the address of `lease`, if there is one.
-pub(super) fn find_conflict(manager: &DhcpManager, cx: &Context, network: &Network, lease: &Lease) -> Option<String> {
-    let address = IpAddr::from(lease.address.addr());
-    // Another host may retain the address for a stopped container whose lease has ended.
-    let is_claimed = cx.registry.lock().addresses.has_claim(network, address);
-    if is_claimed && let Err(error) = cx.records.prepare_allocation(network, &[address]) {
-        return Some(error.to_string());
-    }
-    let is_assigned = {
-        let registry = cx.registry.lock();
-        // The store may still hold the claim of a local endpoint that was already detached.
-        let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
-        registry.addresses.has_claim(network, address) && !was_released()
-    };
-    match is_assigned {
-        true => Some(format!("address {address} is assigned to another endpoint")),
-        false => ensure_addresses_unused(&manager.probe, cx, network, &[address]).err().map(|error| error.to_string()),
+    /// Describes the endpoint or device that already uses the address of `lease`, if there is one.
+    pub(super) fn find_conflict(&self, cx: &Context, network: &Network, lease: &Lease) -> Option<String> {
+        let address = IpAddr::from(lease.address.addr());
+        // Another host may retain the address for a stopped container whose lease has ended.
+        let is_claimed = cx.registry.lock().addresses.has_claim(network, address);
+        if is_claimed && let Err(error) = cx.records.prepare_allocation(network, &[address]) {
+            return Some(error.to_string());
+        }
+        let is_assigned = {
+            let registry = cx.registry.lock();
+            // The store may still hold the claim of a local endpoint that was already detached.
+            let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
+            registry.addresses.has_claim(network, address) && !was_released()
+        };
+        match is_assigned {
+            true => Some(format!("address {address} is assigned to another endpoint")),
+            false => self.probe.ensure_addresses_unused(cx, network, &[address]).err().map(|error| error.to_string()),
+        }
     }
 }

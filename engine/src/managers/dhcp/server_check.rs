@@ -26,43 +26,45 @@ pub(crate) fn leased_networks(cx: &Context) -> BTreeSet<String> {
     used.map(|network| network.id.to_string()).collect()
 }
 
-/// Tests whether any server responds on the LAN of the network with the ID `subject`. Returns `None` if the check
-/// does not apply.
-///
-/// It asks to extend an existing lease, which uses no address. Only if that goes unanswered does it ask for an offer,
-/// because a server may ignore requests for leases that it has forgotten (RFC 2131 section 4.3.2).
-pub(crate) fn check_server(manager: &DhcpManager, cx: &Context, subject: &str) -> Option<Verdict> {
-    let (network, lease) = {
-        let registry = cx.registry.lock();
-        let network = registry.network(subject).ok().filter(|network| network.settings.dhcp)?.clone();
-        let mut ready =
-            registry.endpoints.on(&network.id).into_iter().filter(|e| !registry.endpoints.is_changing(&e.id));
-        let held = ready.find_map(|endpoint| manager.lease(&endpoint.id).filter(|held| held.before.is_none()));
-        (network, held.map(|held| held.lease))
-    };
-    let lan = lan_interface(cx, &network).filter(|lan| is_connected(cx, &lan.parent))?;
-    let responded = match lease.map_or(Some(false), |lease| extends(manager, cx, &network, &lan, &lease)) {
-        Some(false) => offers(cx, &network, &lan),
-        responded => responded,
-    };
-    Some(match responded {
-        Some(true) => Verdict::Passed,
-        Some(false) => {
-            let problem = silence_problem(cx, &lan, find_gateway(cx, &lan.parent, &network.subnets));
-            Verdict::Failed(problem.into_finding("network", &network.name))
-        }
-        None => Verdict::Inconclusive,
-    })
-}
-
-/// Returns whether a server responds to a request for `lease`. Only a real renewal acts on the response.
-fn extends(manager: &DhcpManager, cx: &Context, network: &Network, lan: &LanInterface, lease: &Lease) -> Option<bool> {
-    let responded = responds(cx, network, lan, lease.client.clone(), Goal::Extend(lease.address.addr()));
-    // The request may have revived a lease that a concurrent detach released.
-    if !manager.client_ids().contains(&lease.client.id) {
-        release_unless_kept(cx, network, lease).ok()?;
+impl DhcpManager {
+    /// Tests whether any server responds on the LAN of the network with the ID `subject`. Returns `None` if the check
+    /// does not apply.
+    ///
+    /// It asks to extend an existing lease, which uses no address. Only if that goes unanswered does it ask for an
+    /// offer, because a server may ignore requests for leases that it has forgotten (RFC 2131 section 4.3.2).
+    pub(crate) fn check_server(&self, cx: &Context, subject: &str) -> Option<Verdict> {
+        let (network, lease) = {
+            let registry = cx.registry.lock();
+            let network = registry.network(subject).ok().filter(|network| network.settings.dhcp)?.clone();
+            let mut ready =
+                registry.endpoints.on(&network.id).into_iter().filter(|e| !registry.endpoints.is_changing(&e.id));
+            let held = ready.find_map(|endpoint| self.lease(&endpoint.id).filter(|held| held.before.is_none()));
+            (network, held.map(|held| held.lease))
+        };
+        let lan = lan_interface(cx, &network).filter(|lan| is_connected(cx, &lan.parent))?;
+        let responded = match lease.map_or(Some(false), |lease| self.responds_to_renewal(cx, &network, &lan, &lease)) {
+            Some(false) => offers(cx, &network, &lan),
+            responded => responded,
+        };
+        Some(match responded {
+            Some(true) => Verdict::Passed,
+            Some(false) => {
+                let problem = silence_problem(cx, &lan, find_gateway(cx, &lan.parent, &network.subnets));
+                Verdict::Failed(problem.into_finding("network", &network.name))
+            }
+            None => Verdict::Inconclusive,
+        })
     }
-    responded
+
+    /// Returns whether a server responds to a request for `lease`. Only a real renewal acts on the response.
+    fn responds_to_renewal(&self, cx: &Context, network: &Network, lan: &LanInterface, lease: &Lease) -> Option<bool> {
+        let responded = responds(cx, network, lan, lease.client.clone(), Goal::Extend(lease.address.addr()));
+        // The request may have revived a lease that a concurrent detach released.
+        if !self.client_ids().contains(&lease.client.id) {
+            release_unless_kept(cx, network, lease).ok()?;
+        }
+        responded
+    }
 }
 
 /// Returns whether a server makes an offer to this host's own client identity. The offer is never accepted.

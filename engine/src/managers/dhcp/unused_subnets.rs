@@ -14,30 +14,77 @@ use model::view::Finding;
 use model::{FindingCode, Network, Subnet};
 use store::{Entry, Txn};
 
-/// Reports unused learned subnets, and removes them unless `dry_run` is set.
-pub(super) fn collect_subnets(manager: &DhcpManager, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
-    let mut networks: Vec<Network> =
-        cx.registry.lock().ready_networks().filter(|network| !added_later(network).is_empty()).cloned().collect();
-    // Only the host that learned a subnet and the cleanup leader read the claims.
-    let is_local = |subnet: &Subnet| subnet.plan.host.as_ref() == cx.records.origin();
-    networks.retain(|network| added_later(network).iter().any(is_local) || cx.records.is_cleanup_leader());
-    manager.subnet_claims.lock().retain(|(id, _), _| networks.iter().any(|network| network.id == *id));
-    let mut findings = Vec::new();
-    for network in networks.iter().filter(|_| cx.records.outage().is_none()) {
-        let Some((entry, stored)) = read_network(cx, network)? else { continue };
-        let mut unused = Vec::new();
-        for subnet in added_later(&stored) {
-            unused.extend((!is_used(manager, cx, &stored, &subnet)?).then_some(subnet));
+impl DhcpManager {
+    /// Reports unused learned subnets, and removes them unless `dry_run` is set.
+    pub(super) fn collect_subnets(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
+        let mut networks: Vec<Network> =
+            cx.registry.lock().ready_networks().filter(|network| !added_later(network).is_empty()).cloned().collect();
+        // Only the host that learned a subnet and the cleanup leader read the claims.
+        let is_local = |subnet: &Subnet| subnet.plan.host.as_ref() == cx.records.origin();
+        networks.retain(|network| added_later(network).iter().any(is_local) || cx.records.is_cleanup_leader());
+        self.subnet_claims.lock().retain(|(id, _), _| networks.iter().any(|network| network.id == *id));
+        let mut findings = Vec::new();
+        for network in networks.iter().filter(|_| cx.records.outage().is_none()) {
+            let Some((entry, stored)) = read_network(cx, network)? else { continue };
+            let mut unused = Vec::new();
+            for subnet in added_later(&stored) {
+                unused.extend((!self.is_used(cx, &stored, &subnet)?).then_some(subnet));
+            }
+            if unused.is_empty() || !dry_run && !self.remove_subnets(cx, &entry, &stored, &unused)? {
+                continue;
+            }
+            findings.extend(unused.iter().map(|subnet| {
+                let problem = format!("subnet {} was learned from a DHCP server and is no longer used", subnet.prefix);
+                Finding::new(FindingCode::UnusedSubnet, "network", &network.name, problem)
+            }));
         }
-        if unused.is_empty() || !dry_run && !remove_subnets(manager, cx, &entry, &stored, &unused)? {
-            continue;
-        }
-        findings.extend(unused.iter().map(|subnet| {
-            let problem = format!("subnet {} was learned from a DHCP server and is no longer used", subnet.prefix);
-            Finding::new(FindingCode::UnusedSubnet, "network", &network.name, problem)
-        }));
+        Ok(findings)
     }
-    Ok(findings)
+
+    /// Returns whether `subnet` contains an address that this host has leased or that any host has claimed.
+    fn is_used(&self, cx: &Context, network: &Network, subnet: &Subnet) -> Result<bool, Error> {
+        let leases: Vec<LeaseRecord> = schema::list(&*cx.local, &format!("{LEASES}{}/", network.id))?;
+        if leases.iter().any(|record| subnet.prefix.contains(&std::net::IpAddr::V4(record.lease.address.addr()))) {
+            return Ok(true);
+        }
+        let id = (network.id.clone(), subnet.prefix);
+        let known = self.subnet_claims.lock().get(&id).cloned();
+        if let Some(key) = known
+            && cx.store.get(&key).map_err(Error::store("read", &key))?.is_some()
+        {
+            return Ok(true);
+        }
+        let is_inside = |claim: &Entry| schema::parse_claim(&claim.key).is_some_and(|a| subnet.prefix.contains(&a));
+        for prefix in schema::claim_prefixes(&Network { subnets: vec![subnet.clone()], ..network.clone() }) {
+            let (claims, _) = cx.store.list(&prefix).map_err(Error::store("list", &prefix))?;
+            if let Some(claim) = claims.into_iter().find(is_inside) {
+                self.subnet_claims.lock().insert(id, claim.key);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Removes `unused` from the network's record. Returns `false` if a concurrent change prevented that.
+    fn remove_subnets(&self, cx: &Context, entry: &Entry, stored: &Network, unused: &[Subnet]) -> Result<bool, Error> {
+        let write = |revision, value: Vec<u8>| {
+            cx.store.commit(Txn::new().unchanged(entry.key.clone(), revision).put(entry.key.clone(), value))
+        };
+        let failed = || Error::store("remove unused subnets from network", &stored.name);
+        let mut changed = stored.clone();
+        changed.subnets.retain(|subnet| !unused.contains(subnet));
+        let revision = match write(entry.revision, rewritten(&entry.value, &changed)) {
+            Err(error) if error.is_conflict() => return Ok(false),
+            written => written.map_err(failed())?.revision,
+        };
+        // An attach commits only if the network's record is unchanged, so only one that just preceded the write is
+        // missed.
+        if unused.iter().any(|subnet| self.is_used(cx, stored, subnet).unwrap_or(true)) {
+            return write(revision, entry.value.clone()).map(|_| false).map_err(failed());
+        }
+        sync_learned_subnets(&mut cx.registry.lock(), &changed);
+        Ok(true)
+    }
 }
 
 /// Returns the learned subnets except the last, which is the one that the network was created with.
@@ -49,54 +96,4 @@ fn added_later(network: &Network) -> Vec<Subnet> {
 fn read_network(cx: &Context, network: &Network) -> Result<Option<(Entry, Network)>, Error> {
     let entry = cx.store.get(&schema::network_key(&network.id)).map_err(Error::store("read network", &network.name))?;
     entry.map(|entry| validate::network(&entry.key, &entry.value).map(|stored| (entry, stored))).transpose()
-}
-
-/// Returns whether `subnet` contains an address that this host has leased or that any host has claimed.
-fn is_used(manager: &DhcpManager, cx: &Context, network: &Network, subnet: &Subnet) -> Result<bool, Error> {
-    let leases: Vec<LeaseRecord> = schema::list(&*cx.local, &format!("{LEASES}{}/", network.id))?;
-    if leases.iter().any(|record| subnet.prefix.contains(&std::net::IpAddr::V4(record.lease.address.addr()))) {
-        return Ok(true);
-    }
-    let id = (network.id.clone(), subnet.prefix);
-    let known = manager.subnet_claims.lock().get(&id).cloned();
-    if let Some(key) = known
-        && cx.store.get(&key).map_err(Error::store("read", &key))?.is_some()
-    {
-        return Ok(true);
-    }
-    let is_inside = |claim: &Entry| schema::parse_claim(&claim.key).is_some_and(|a| subnet.prefix.contains(&a));
-    for prefix in schema::claim_prefixes(&Network { subnets: vec![subnet.clone()], ..network.clone() }) {
-        let (claims, _) = cx.store.list(&prefix).map_err(Error::store("list", &prefix))?;
-        if let Some(claim) = claims.into_iter().find(is_inside) {
-            manager.subnet_claims.lock().insert(id, claim.key);
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Removes `unused` from the network's record. Returns `false` if a concurrent change prevented that.
-fn remove_subnets(
-    manager: &DhcpManager,
-    cx: &Context,
-    entry: &Entry,
-    stored: &Network,
-    unused: &[Subnet],
-) -> Result<bool, Error> {
-    let write = |revision, value: Vec<u8>| {
-        cx.store.commit(Txn::new().unchanged(entry.key.clone(), revision).put(entry.key.clone(), value))
-    };
-    let failed = || Error::store("remove unused subnets from network", &stored.name);
-    let mut changed = stored.clone();
-    changed.subnets.retain(|subnet| !unused.contains(subnet));
-    let revision = match write(entry.revision, rewritten(&entry.value, &changed)) {
-        Err(error) if error.is_conflict() => return Ok(false),
-        written => written.map_err(failed())?.revision,
-    };
-    // An attach commits only if the network's record is unchanged, so only one that just preceded the write is missed.
-    if unused.iter().any(|subnet| is_used(manager, cx, stored, subnet).unwrap_or(true)) {
-        return write(revision, entry.value.clone()).map(|_| false).map_err(failed());
-    }
-    sync_learned_subnets(&mut cx.registry.lock(), &changed);
-    Ok(true)
 }

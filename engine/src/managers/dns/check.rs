@@ -10,40 +10,43 @@ use model::view::{Finding, NameView};
 use model::{FindingCode, Network};
 use std::collections::BTreeMap;
 
-/// Reports networks that need the DNS server while it is not running, and aliases that match another endpoint's name.
-pub(crate) fn check_names(manager: &DnsManager, cx: &Context) -> Result<Vec<Finding>, Error> {
-    let dns_networks: Vec<String> = {
-        let registry = cx.registry.lock();
-        registry.ready_networks().filter(|network| network.settings.names).map(|n| n.name.to_string()).collect()
-    };
-    if dns_networks.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut found =
-        alias_conflicts(list_names(cx).into_iter().filter(|name| dns_networks.contains(&name.network)).collect());
-    for finding in &mut found {
-        let registry = cx.registry.lock();
-        let subject =
-            registry.endpoints.values().chain(registry.remote.values()).find(|e| e.name.as_str() == finding.name);
-        if let Some(endpoint) = subject {
-            finding.name = endpoint.display_name();
+impl DnsManager {
+    /// Reports networks that need the DNS server while it is not running, and aliases that match another endpoint's
+    /// name.
+    pub(crate) fn check_names(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        let dns_networks: Vec<String> = {
+            let registry = cx.registry.lock();
+            registry.ready_networks().filter(|network| network.settings.names).map(|n| n.name.to_string()).collect()
+        };
+        if dns_networks.is_empty() {
+            return Ok(Vec::new());
         }
+        let mut found =
+            alias_conflicts(list_names(cx).into_iter().filter(|name| dns_networks.contains(&name.network)).collect());
+        for finding in &mut found {
+            let registry = cx.registry.lock();
+            let subject =
+                registry.endpoints.values().chain(registry.remote.values()).find(|e| e.name.as_str() == finding.name);
+            if let Some(endpoint) = subject {
+                finding.name = endpoint.display_name();
+            }
+        }
+        found.extend(self.check_server(cx));
+        Ok(found)
     }
-    found.extend(check_server(manager, cx));
-    Ok(found)
-}
 
-/// Reports networks that need the DNS server while it is not running.
-pub(crate) fn check_server(manager: &DnsManager, cx: &Context) -> Vec<Finding> {
-    if !manager.is_stopped() {
-        return Vec::new();
+    /// Reports networks that need the DNS server while it is not running.
+    pub(crate) fn check_server(&self, cx: &Context) -> Vec<Finding> {
+        if !self.is_stopped() {
+            return Vec::new();
+        }
+        let registry = cx.registry.lock();
+        let needs_dns = |n: &&Network| self.is_expected_on(n) && registry.endpoints.count_on(&n.id) > 0;
+        let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
+                       trunkline-dns`, or `trunkline dns` without systemd";
+        let networks = registry.ready_networks().filter(needs_dns);
+        networks.map(|n| Finding::new(FindingCode::DnsNotRunning, "network", &n.name, problem)).collect()
     }
-    let registry = cx.registry.lock();
-    let needs_dns = |n: &&Network| manager.is_expected_on(n) && registry.endpoints.count_on(&n.id) > 0;
-    let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
-                   trunkline-dns`, or `trunkline dns` without systemd";
-    let networks = registry.ready_networks().filter(needs_dns);
-    networks.map(|n| Finding::new(FindingCode::DnsNotRunning, "network", &n.name, problem)).collect()
 }
 
 fn alias_conflicts(all: Vec<NameView>) -> Vec<Finding> {

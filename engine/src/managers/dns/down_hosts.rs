@@ -9,15 +9,17 @@ use std::collections::BTreeSet;
 /// The file in the runtime directory that lists the hosts' IDs as JSON.
 const FILE: &str = "dns-down-hosts";
 
-pub(super) fn load_down_hosts(manager: &DnsManager, cx: &Context) {
-    let saved = std::fs::read(cx.intents.path().join(FILE)).unwrap_or_default();
-    *manager.down_hosts.lock() = serde_json::from_slice(&saved).unwrap_or_default();
-}
+impl DnsManager {
+    pub(super) fn load_down_hosts(&self, cx: &Context) {
+        let saved = std::fs::read(cx.intents.path().join(FILE)).unwrap_or_default();
+        *self.down_hosts.lock() = serde_json::from_slice(&saved).unwrap_or_default();
+    }
 
-/// Replaces the hosts that DNS avoids. The DNS server receives the change within a second.
-pub(crate) fn set_down_hosts(manager: &DnsManager, cx: &Context, hosts: &BTreeSet<HostId>) {
-    let has_changed = std::mem::replace(&mut *manager.down_hosts.lock(), hosts.clone()) != *hosts;
-    if has_changed && let Err(error) = std::fs::write(cx.intents.path().join(FILE), schema::json(hosts)) {
-        tracing::warn!(%error, "failed to record which hosts DNS avoids");
+    /// Replaces the hosts that DNS avoids. The DNS server receives the change within a second.
+    pub(crate) fn set_down_hosts(&self, cx: &Context, hosts: &BTreeSet<HostId>) {
+        let has_changed = std::mem::replace(&mut *self.down_hosts.lock(), hosts.clone()) != *hosts;
+        if has_changed && let Err(error) = std::fs::write(cx.intents.path().join(FILE), schema::json(hosts)) {
+            tracing::warn!(%error, "failed to record which hosts DNS avoids");
+        }
     }
 }

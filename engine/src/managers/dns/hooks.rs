@@ -3,7 +3,6 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
-use crate::managers::dns::down_hosts::load_down_hosts;
 use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link, update_dns_entries, update_dns_link};
 use crate::managers::dns::{CONNECTED_MARKER, DnsManager};
 use model::{Endpoint, Network};
@@ -11,7 +10,7 @@ use model::{Endpoint, Network};
 impl Manager for DnsManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
         self.subscribers.lock().has_connected = cx.intents.path().join(CONNECTED_MARKER).exists();
-        load_down_hosts(self, cx);
+        self.load_down_hosts(cx);
         Ok(())
     }
 

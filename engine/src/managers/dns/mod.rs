@@ -1,12 +1,12 @@
 //! Connects the DNS server to networks, streams endpoint records to it, and decides each container's DNS settings.
 
-pub(crate) mod check;
-pub(crate) mod down_hosts;
+mod check;
+mod down_hosts;
 mod hooks;
 pub(crate) mod link;
 pub(crate) mod names;
 mod records;
-pub(crate) mod resolver;
+mod resolver;
 pub(crate) mod subscriber;
 
 use model::{EndpointId, HostId, Lease, Network};

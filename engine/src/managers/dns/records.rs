@@ -18,43 +18,45 @@ pub(super) struct ObservedAddresses {
     pub(super) others: Vec<IpAddr>,
 }
 
-/// Returns the record of an endpoint, or `None` if its network is unknown.
-pub(super) fn dns_endpoint(
-    manager: &DnsManager,
-    registry: &Registry,
-    endpoint: &Endpoint,
-    observed: ObservedAddresses,
-) -> Option<DnsEndpoint> {
-    let network = registry.networks.get(&endpoint.network)?;
-    let is_local = registry.endpoints.contains_key(&endpoint.id);
-    let is_in_sandbox = is_local && netns_of(&endpoint.attachment) != Netns::Host;
-    let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
-    let leased = manager.leases.address6_of(&endpoint.id).map(IpAddr::V6);
-    let local = || LocalDnsEndpoint {
-        sources: observed.others,
-        verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
-        isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
-        lease: manager.leases.lease_of(&endpoint.id).as_ref().map(lease_settings).unwrap_or_default(),
-    };
-    let availability = match endpoint.not_ready {
-        _ if manager.down_hosts.lock().contains(&endpoint.host) => Availability::HostDown,
-        true => Availability::NotReady,
-        false => Availability::Ready,
-    };
-    Some(DnsEndpoint {
-        id: endpoint.id.clone(),
-        name: endpoint.name.to_string(),
-        aliases: aliases(endpoint),
-        namespace: endpoint.container.namespace.as_ref().map(Name::to_string),
-        network: network.name.to_string(),
-        addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
-        availability,
-        internal: is_internal(network),
-        sandbox: is_in_sandbox.then(|| endpoint.attachment.namespace.clone()),
-        restricted: restricted_names(endpoint),
-        hidden: is_internal(network) || !network.settings.names,
-        local: is_local.then(local),
-    })
+impl DnsManager {
+    /// Returns the record of an endpoint, or `None` if its network is unknown.
+    pub(super) fn endpoint_record(
+        &self,
+        registry: &Registry,
+        endpoint: &Endpoint,
+        observed: ObservedAddresses,
+    ) -> Option<DnsEndpoint> {
+        let network = registry.networks.get(&endpoint.network)?;
+        let is_local = registry.endpoints.contains_key(&endpoint.id);
+        let is_in_sandbox = is_local && netns_of(&endpoint.attachment) != Netns::Host;
+        let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
+        let leased = self.leases.address6_of(&endpoint.id).map(IpAddr::V6);
+        let local = || LocalDnsEndpoint {
+            sources: observed.others,
+            verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
+            isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
+            lease: self.leases.lease_of(&endpoint.id).as_ref().map(lease_settings).unwrap_or_default(),
+        };
+        let availability = match endpoint.not_ready {
+            _ if self.down_hosts.lock().contains(&endpoint.host) => Availability::HostDown,
+            true => Availability::NotReady,
+            false => Availability::Ready,
+        };
+        Some(DnsEndpoint {
+            id: endpoint.id.clone(),
+            name: endpoint.name.to_string(),
+            aliases: aliases(endpoint),
+            namespace: endpoint.container.namespace.as_ref().map(Name::to_string),
+            network: network.name.to_string(),
+            addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
+            availability,
+            internal: is_internal(network),
+            sandbox: is_in_sandbox.then(|| endpoint.attachment.namespace.clone()),
+            restricted: restricted_names(endpoint),
+            hidden: is_internal(network) || !network.settings.names,
+            local: is_local.then(local),
+        })
+    }
 }
 
 /// Returns an endpoint's aliases, followed by its container's hostname and the name of its Nomad task group.

@@ -8,30 +8,32 @@ use std::net::IpAddr;
 /// The number of servers that glibc and musl use (`MAXNS` in resolv.conf(5)).
 const MAX_SERVERS: usize = 3;
 
-/// Returns the DNS settings of a container that has `endpoints`, oldest first.
-///
-/// Trunkline's DNS server takes precedence. It resolves names on all of the container's networks and forwards to the
-/// leased servers, so one address is enough.
-pub(crate) fn resolver(manager: &DnsManager, registry: &Registry, endpoints: &[&Endpoint]) -> Resolver {
-    let local = endpoints.iter().filter(|endpoint| registry.endpoints.contains_key(&endpoint.id));
-    let attached: Vec<_> = local.filter_map(|e| Some((registry.networks.get(&e.network)?, *e))).collect();
-    let with_dns = attached.iter().filter(|(network, _)| manager.serves(network));
-    let serving = with_dns.min_by_key(|(network, _)| is_internal(network));
-    let mut resolver = serving.map_or_else(Resolver::default, |(network, endpoint)| Resolver {
-        servers: own_servers(registry, network, endpoint),
-        search: vec![Resolver::SEARCH_DOMAIN.into()],
-    });
-    for (network, endpoint) in &attached {
-        let Some(lease) = manager.leases.lease_of(&endpoint.id) else { continue };
-        let leased = lease_settings(&lease);
-        extend_unique(&mut resolver.search, leased.search);
-        // musl queries all servers at once and takes the first response, so list more only if they may be needed.
-        if serving.is_none() || !(is_internal(network) || host_shares_subnet(registry, network, &lease)) {
-            extend_unique(&mut resolver.servers, leased.servers);
+impl DnsManager {
+    /// Returns the DNS settings of a container that has `endpoints`, oldest first.
+    ///
+    /// Trunkline's DNS server takes precedence. It resolves names on all of the container's networks and forwards to
+    /// the leased servers, so one address is enough.
+    pub(crate) fn resolver(&self, registry: &Registry, endpoints: &[&Endpoint]) -> Resolver {
+        let local = endpoints.iter().filter(|endpoint| registry.endpoints.contains_key(&endpoint.id));
+        let attached: Vec<_> = local.filter_map(|e| Some((registry.networks.get(&e.network)?, *e))).collect();
+        let with_dns = attached.iter().filter(|(network, _)| self.serves(network));
+        let serving = with_dns.min_by_key(|(network, _)| is_internal(network));
+        let mut resolver = serving.map_or_else(Resolver::default, |(network, endpoint)| Resolver {
+            servers: own_servers(registry, network, endpoint),
+            search: vec![Resolver::SEARCH_DOMAIN.into()],
+        });
+        for (network, endpoint) in &attached {
+            let Some(lease) = self.leases.lease_of(&endpoint.id) else { continue };
+            let leased = lease_settings(&lease);
+            extend_unique(&mut resolver.search, leased.search);
+            // musl queries all servers at once and takes the first response, so list more only if they may be needed.
+            if serving.is_none() || !(is_internal(network) || host_shares_subnet(registry, network, &lease)) {
+                extend_unique(&mut resolver.servers, leased.servers);
+            }
         }
+        resolver.servers.truncate(MAX_SERVERS);
+        resolver
     }
-    resolver.servers.truncate(MAX_SERVERS);
-    resolver
 }
 
 /// Returns the usable DNS settings in a lease. The host forwards queries to these servers, so a DHCP server must not

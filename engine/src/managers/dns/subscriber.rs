@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::managers::dns::names::{listeners_of, ready_endpoints};
-use crate::managers::dns::records::{ObservedAddresses, dns_endpoint};
+use crate::managers::dns::records::ObservedAddresses;
 use crate::managers::dns::{CONNECTED_MARKER, DnsManager};
 use crate::netns::netns_of;
 use crate::registry::Registry;
@@ -133,7 +133,7 @@ impl DnsSubscriber {
     }
 
     fn record(&self, registry: &Registry, endpoint: &Endpoint) -> Option<DnsEndpoint> {
-        dns_endpoint(&self.manager, registry, endpoint, self.observed.get(&endpoint.id).cloned().unwrap_or_default())
+        self.manager.endpoint_record(registry, endpoint, self.observed.get(&endpoint.id).cloned().unwrap_or_default())
     }
 
     /// Returns the endpoints whose records changed without an entry in the change feed.

@@ -30,9 +30,128 @@ pub(super) fn observe_bridge(cx: &Context) -> Result<Option<ObservedLink>, Error
     Ok(observed.map_err(Error::kernel("inspect", "the egress bridge"))?.pop())
 }
 
-/// Returns the subnets of the egress bridge, which are empty if this host has never needed it.
-pub(crate) fn egress_prefixes(manager: &EgressManager) -> Vec<IpNet> {
-    manager.pool.lock().subnets()
+impl EgressManager {
+    /// Returns the subnets of the egress bridge, which are empty if this host has never needed it.
+    pub(crate) fn prefixes(&self) -> Vec<IpNet> {
+        self.pool.lock().subnets()
+    }
+
+    /// Creates or updates the egress bridge and its rules, or removes them if they are unused.
+    ///
+    /// Unless `force` is set, assumes that the kernel still has the most recently installed state.
+    pub(super) fn ensure_bridge(&self, cx: &Context, force: bool) -> Result<(), Error> {
+        let _guard = lock_egress_bridge(cx);
+        if !is_used(&cx.registry.lock()) {
+            return self.remove_bridge(cx);
+        }
+        if !is_egress_needed(cx) && self.firewall.lock().rules.is_none() {
+            // Only orphaned interfaces use the bridge, so leave it unchanged.
+            return Ok(());
+        }
+        self.update_rules(cx, force)
+    }
+
+    /// Updates the firewall rules, the bridge's entries and the tracked flows. The caller must hold the bridge lock.
+    fn update_rules(&self, cx: &Context, force: bool) -> Result<(), Error> {
+        let prefixes = self.prefixes();
+        update::update_rules(cx, &mut self.firewall.lock(), prefixes, force, || self.repair_bridge(cx))
+    }
+
+    /// Repairs the bridge interface, but not its firewall rules. The caller must hold the bridge lock.
+    fn repair_bridge(&self, cx: &Context) -> Result<(), Error> {
+        let Some((plan, ops)) = self.bridge_delta(cx)? else { return Ok(()) };
+        let result = cx.kernel.apply(&Netns::Host, plan.link.tag, &ops);
+        result.map(drop).map_err(Error::kernel("create", "the egress bridge"))
+    }
+
+    /// Removes the bridge and its NAT rules. The caller must hold the bridge lock and have checked that it is unused.
+    fn remove_bridge(&self, cx: &Context) -> Result<(), Error> {
+        let prefixes = self.prefixes();
+        if prefixes.is_empty() {
+            return Ok(());
+        }
+        // Once the bridge is gone, other software may use its subnets, and the flows in them are no longer ours to
+        // delete.
+        let had_rules = std::mem::take(&mut *self.firewall.lock()).rules.is_some();
+        let existed = had_rules || observe_bridge(cx)?.is_some();
+        let failed = || Error::kernel("remove", "the egress bridge");
+        let result = cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
+        result.map_err(failed())?;
+        let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
+        cx.kernel.unmasquerade(&bridge).map_err(failed())?;
+        if existed {
+            delete_stale_flows(cx, &EgressRules { prefixes, ..EgressRules::default() }, &BTreeSet::new());
+        }
+        Ok(())
+    }
+
+    /// Updates the installed egress rules after the ports used by networks or hosts may have changed.
+    pub(crate) fn refresh_rules(&self, cx: &Context) {
+        if self.firewall.lock().rules.is_none() {
+            return;
+        }
+        if let Err(error) = self.ensure_bridge(cx, false) {
+            tracing::warn!(%error, "failed to update egress rules");
+        }
+    }
+
+    /// Updates the routes and rules for local containers after this host joined or left their overlay.
+    pub(crate) fn follow_host_access(&self, cx: &Context) -> Result<(), Error> {
+        if is_egress_needed(cx) { self.ensure_bridge(cx, true) } else { Ok(()) }
+    }
+
+    /// Returns the bridge's desired state and the operations to reach it, or `None` if it is up to date.
+    fn bridge_delta(&self, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
+        let observed = observe_bridge(cx)?;
+        // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
+        let neighbors = {
+            let registry = cx.registry.lock();
+            let known = registry.endpoints.values().flat_map(plan::overlay::gateway_neighbors);
+            known.chain(registry.orphans.egress_neighbors()).collect()
+        };
+        let publishes = !publications(&cx.registry.lock()).is_empty();
+        let Some(mut plan) = plan::overlay::gateway_bridge(&self.prefixes(), neighbors, publishes) else {
+            return Ok(None);
+        };
+        let endpoints: Vec<Endpoint> =
+            cx.registry.lock().endpoints.values().filter(|e| !e.egress.is_empty()).cloned().collect();
+        plan.routes = endpoints.iter().flat_map(|endpoint| inbound_routes(cx, endpoint)).collect();
+        plan.routes.extend(cx.registry.lock().orphans.gateway_routes());
+        let ops = plan::delta(&plan, observed.as_ref());
+        Ok((!ops.is_empty()).then_some((plan, ops)))
+    }
+
+    /// Returns the repairs that the bridge needs, or `None` if it is up to date or no endpoint uses it.
+    pub(super) fn bridge_drift(&self, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
+        if !is_egress_needed(cx) {
+            return Ok(None);
+        }
+        self.bridge_delta(cx)
+    }
+
+    /// Reapplies the egress bridge and its rules, or removes them if they are unused. Failures are logged.
+    pub(super) fn reconcile_bridge(&self, cx: &Context) {
+        if let Err(error) = self.ensure_bridge(cx, true) {
+            tracing::warn!(%error, "failed to repair overlay egress");
+        }
+    }
+
+    /// Reconciles egress if the bridge interface has drifted from its desired state.
+    pub(super) fn reconcile_if_drifted(&self, cx: &Context) {
+        if matches!(self.bridge_drift(cx), Ok(Some(_))) {
+            self.reconcile_bridge(cx);
+        }
+    }
+
+    /// Removes a detached endpoint's rules and entries from the bridge, or the whole bridge if it is now unused.
+    pub(super) fn drop_idle_bridge(&self, cx: &Context) -> Result<(), Error> {
+        let _guard = lock_egress_bridge(cx);
+        if !is_used(&cx.registry.lock()) {
+            return self.remove_bridge(cx);
+        }
+        let has_rules = self.firewall.lock().rules.is_some();
+        if has_rules { self.update_rules(cx, false) } else { self.repair_bridge(cx) }
+    }
 }
 
 /// Takes the lock required to create, change or remove the egress bridge.
@@ -40,101 +159,6 @@ pub(crate) fn egress_prefixes(manager: &EgressManager) -> Vec<IpNet> {
 /// Check whether the bridge is needed only after locking, because the last endpoint may be detached during the wait.
 pub(super) fn lock_egress_bridge(cx: &Context) -> LockGuard<'_> {
     cx.locks.take([Lock::EgressBridge])
-}
-
-/// Creates or updates the egress bridge and its rules, or removes them if they are unused.
-///
-/// Unless `force` is set, assumes that the kernel still has the most recently installed state.
-pub(super) fn ensure_egress_bridge(manager: &EgressManager, cx: &Context, force: bool) -> Result<(), Error> {
-    let _guard = lock_egress_bridge(cx);
-    if !is_used(&cx.registry.lock()) {
-        return remove_egress_bridge(manager, cx);
-    }
-    if !is_egress_needed(cx) && manager.firewall.lock().rules.is_none() {
-        // Only orphaned interfaces use the bridge, so leave it unchanged.
-        return Ok(());
-    }
-    update_rules(manager, cx, force)
-}
-
-/// Updates the firewall rules, the bridge's entries and the tracked flows. The caller must hold the bridge lock.
-fn update_rules(manager: &EgressManager, cx: &Context, force: bool) -> Result<(), Error> {
-    let prefixes = egress_prefixes(manager);
-    update::update_rules(cx, &mut manager.firewall.lock(), prefixes, force, || repair_bridge(manager, cx))
-}
-
-/// Repairs the bridge interface, but not its firewall rules. The caller must hold the bridge lock.
-fn repair_bridge(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    let Some((plan, ops)) = bridge_delta(manager, cx)? else { return Ok(()) };
-    let result = cx.kernel.apply(&Netns::Host, plan.link.tag, &ops);
-    result.map(drop).map_err(Error::kernel("create", "the egress bridge"))
-}
-
-/// Removes the bridge and its NAT rules. The caller must hold the bridge lock and have checked that it is unused.
-fn remove_egress_bridge(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    let prefixes = egress_prefixes(manager);
-    if prefixes.is_empty() {
-        return Ok(());
-    }
-    // Once the bridge is gone, other software may use its subnets, and the flows in them are no longer ours to delete.
-    let had_rules = std::mem::take(&mut *manager.firewall.lock()).rules.is_some();
-    let existed = had_rules || observe_bridge(cx)?.is_some();
-    let failed = || Error::kernel("remove", "the egress bridge");
-    let result = cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
-    result.map_err(failed())?;
-    let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-    cx.kernel.unmasquerade(&bridge).map_err(failed())?;
-    if existed {
-        delete_stale_flows(cx, &EgressRules { prefixes, ..EgressRules::default() }, &BTreeSet::new());
-    }
-    Ok(())
-}
-
-/// Updates the installed egress rules after the ports used by networks or hosts may have changed.
-pub(crate) fn refresh_egress_rules(manager: &EgressManager, cx: &Context) {
-    if manager.firewall.lock().rules.is_none() {
-        return;
-    }
-    if let Err(error) = ensure_egress_bridge(manager, cx, false) {
-        tracing::warn!(%error, "failed to update egress rules");
-    }
-}
-
-/// Updates the routes and rules for local containers after this host joined or left their overlay.
-pub(crate) fn follow_host_access(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    if is_egress_needed(cx) { ensure_egress_bridge(manager, cx, true) } else { Ok(()) }
-}
-
-/// Returns the bridge's desired state and the operations to reach it, or `None` if it is up to date.
-fn bridge_delta(manager: &EgressManager, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
-    let observed = observe_bridge(cx)?;
-    // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
-    let neighbors = {
-        let registry = cx.registry.lock();
-        let known = registry.endpoints.values().flat_map(plan::overlay::gateway_neighbors);
-        known.chain(registry.orphans.egress_neighbors()).collect()
-    };
-    let publishes = !publications(&cx.registry.lock()).is_empty();
-    let Some(mut plan) = plan::overlay::gateway_bridge(&egress_prefixes(manager), neighbors, publishes) else {
-        return Ok(None);
-    };
-    let endpoints: Vec<Endpoint> =
-        cx.registry.lock().endpoints.values().filter(|e| !e.egress.is_empty()).cloned().collect();
-    plan.routes = endpoints.iter().flat_map(|endpoint| inbound_routes(cx, endpoint)).collect();
-    plan.routes.extend(cx.registry.lock().orphans.gateway_routes());
-    let ops = plan::delta(&plan, observed.as_ref());
-    Ok((!ops.is_empty()).then_some((plan, ops)))
-}
-
-/// Returns the repairs that the bridge needs, or `None` if it is up to date or no endpoint uses it.
-pub(super) fn bridge_drift(
-    manager: &EgressManager,
-    cx: &Context,
-) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
-    if !is_egress_needed(cx) {
-        return Ok(None);
-    }
-    bridge_delta(manager, cx)
 }
 
 /// Returns the host routes to an endpoint's overlay addresses, which its published ports need.
@@ -161,28 +185,4 @@ pub(super) fn is_egress_needed(cx: &Context) -> bool {
 pub(super) fn is_bridge_idle(cx: &Context) -> Result<bool, Error> {
     let exists = observe_bridge(cx)?.is_some();
     Ok(exists && !is_used(&cx.registry.lock()))
-}
-
-/// Reapplies the egress bridge and its rules, or removes them if they are unused. Failures are logged.
-pub(super) fn reconcile_egress(manager: &EgressManager, cx: &Context) {
-    if let Err(error) = ensure_egress_bridge(manager, cx, true) {
-        tracing::warn!(%error, "failed to repair overlay egress");
-    }
-}
-
-/// Reconciles egress if the bridge interface has drifted from its desired state.
-pub(super) fn repair_egress_bridge(manager: &EgressManager, cx: &Context) {
-    if matches!(bridge_drift(manager, cx), Ok(Some(_))) {
-        reconcile_egress(manager, cx);
-    }
-}
-
-/// Removes a detached endpoint's rules and entries from the bridge, or the whole bridge if it is now unused.
-pub(super) fn drop_idle_egress(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    let _guard = lock_egress_bridge(cx);
-    if !is_used(&cx.registry.lock()) {
-        return remove_egress_bridge(manager, cx);
-    }
-    let has_rules = manager.firewall.lock().rules.is_some();
-    if has_rules { update_rules(manager, cx, false) } else { repair_bridge(manager, cx) }
 }

@@ -4,13 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::{host_drift_problem, with_gc_hint};
 use crate::managers::egress::EgressManager;
-use crate::managers::egress::bridge::{
-    bridge_drift, drop_idle_egress, is_bridge_idle, reconcile_egress, repair_egress_bridge,
-};
-use crate::managers::egress::firewall::{check_firewall, restore_missing_rules};
-use crate::managers::egress::link::repair_egress_link;
-use crate::managers::egress::published_ports::{needs_port_reservation, reserve_ports};
-use crate::managers::egress::subnets::{choose_egress_prefixes, load_egress_prefixes};
+use crate::managers::egress::bridge::is_bridge_idle;
 use crate::managers::{Manager, Repair};
 use crate::netns::netns_of;
 use crate::registry::Registry;
@@ -21,13 +15,16 @@ use model::{Attachment, Endpoint, FindingCode, Network};
 use plan::LinkTag;
 use std::collections::BTreeSet;
 
+impl EgressManager {
+    /// Does the I/O that [`Manager::reserve`] depends on, before an endpoint is created in `namespace`.
+    pub(crate) fn prepare(&self, cx: &Context, network: &Network, namespace: &Attachment) -> Result<(), Error> {
+        if provides_egress(network, namespace) { self.choose_prefixes(cx) } else { Ok(()) }
+    }
+}
+
 impl Manager for EgressManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
-        load_egress_prefixes(self, cx)
-    }
-
-    fn prepare(&self, cx: &Context, network: &Network, namespace: &Attachment) -> Result<(), Error> {
-        if provides_egress(network, namespace) { choose_egress_prefixes(self, cx) } else { Ok(()) }
+        self.load_prefixes(cx)
     }
 
     fn reserve(&self, registry: &Registry, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
@@ -39,28 +36,28 @@ impl Manager for EgressManager {
     }
 
     fn setup(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        reserve_ports(self, cx, endpoint)
+        self.reserve_ports(cx, endpoint)
     }
 
     fn teardown(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.links.lock().remove(&endpoint.id);
-        if endpoint.egress.is_empty() { Ok(()) } else { drop_idle_egress(self, cx) }
+        if endpoint.egress.is_empty() { Ok(()) } else { self.drop_idle_bridge(cx) }
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         match event {
             KernelEvent::AddressesChanged => {
-                repair_egress_bridge(self, cx);
+                self.reconcile_if_drifted(cx);
                 // The rules depend on which interfaces have an address, because the host could forward from those.
-                restore_missing_rules(self, cx);
+                self.restore_missing_rules(cx);
             }
-            KernelEvent::RulesChanged => restore_missing_rules(self, cx),
+            KernelEvent::RulesChanged => self.restore_missing_rules(cx),
             KernelEvent::LinkChanged(link) if link.has_tag(plan::overlay::GATEWAY_TAG) && !link.up => {
-                repair_egress_bridge(self, cx)
+                self.reconcile_if_drifted(cx)
             }
             // A NIC or tap interface turns a bridge into one that containers may reach.
             KernelEvent::LinkChanged(link) if link.master.is_some() && link.kind != plan::ObservedKind::Veth => {
-                restore_missing_rules(self, cx)
+                self.restore_missing_rules(cx)
             }
             KernelEvent::LinkChanged(link) if link.group != 0 && (!link.up || link.master.is_none()) => {
                 let registry = cx.registry.lock();
@@ -73,7 +70,7 @@ impl Manager for EgressManager {
                 return owners.map(|endpoint| Repair::Endpoint(endpoint.id.clone())).collect();
             }
             KernelEvent::LinkGone { name, .. } if name == plan::overlay::GATEWAY_BRIDGE => {
-                reconcile_egress(self, cx);
+                self.reconcile_bridge(cx);
                 let registry = cx.registry.lock();
                 let users = registry.endpoints.values().filter(|endpoint| !endpoint.egress.is_empty());
                 let networks: BTreeSet<_> = users.map(|endpoint| endpoint.network.clone()).collect();
@@ -85,20 +82,20 @@ impl Manager for EgressManager {
     }
 
     fn reconcile(&self, cx: &Context) {
-        reconcile_egress(self, cx);
+        self.reconcile_bridge(cx);
     }
 
     fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         // A port that another process holds must not prevent the repair of the interface.
-        let held = reserve_ports(self, cx, endpoint);
-        repair_egress_link(self, cx, network, endpoint).and(held)
+        let held = self.reserve_ports(cx, endpoint);
+        self.repair_link(cx, network, endpoint).and(held)
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let drift =
-            bridge_drift(self, cx)?.map(|(plan, ops)| host_drift_problem(&ops).into_finding("link", &plan.link.alias));
+            self.bridge_drift(cx)?.map(|(plan, ops)| host_drift_problem(&ops).into_finding("link", &plan.link.alias));
         let mut findings = Vec::from_iter(drift);
-        findings.extend(check_firewall(self, cx)?);
+        findings.extend(self.check_firewall(cx)?);
         findings.extend(is_bridge_idle(cx)?.then(|| with_gc_hint(unused_egress_bridge())));
         Ok(findings)
     }
@@ -113,16 +110,16 @@ impl Manager for EgressManager {
             );
             Finding::new(FindingCode::PublishedPortInUse, "endpoint", endpoint.display_name(), problem)
         };
-        Ok(endpoints.iter().filter(|endpoint| needs_port_reservation(self, endpoint)).map(finding).collect())
+        Ok(endpoints.iter().filter(|endpoint| self.needs_port_reservation(endpoint)).map(finding).collect())
     }
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
         let is_idle = is_bridge_idle(cx)?;
         if !dry_run {
             if is_idle {
-                drop_idle_egress(self, cx)?;
+                self.drop_idle_bridge(cx)?;
             }
-            repair_egress_bridge(self, cx);
+            self.reconcile_if_drifted(cx);
         }
         Ok(Vec::from_iter(is_idle.then(unused_egress_bridge)))
     }
@@ -160,7 +157,7 @@ mod tests {
             manager.reserve(&cx.registry.lock(), &network, &mut endpoint).unwrap();
             fixture.register(&endpoint);
             manager.reconcile_endpoint(cx, &network, &endpoint).unwrap();
-            assert!(bridge_drift(&manager, cx).unwrap().is_none_or(|(_, ops)| {
+            assert!(manager.bridge_drift(cx).unwrap().is_none_or(|(_, ops)| {
                 !ops.iter().any(|op| matches!(op, plan::Op::AddRoute(_) | plan::Op::DelRoute(_)))
             }));
             // The detach has released the address, but has not called `teardown` yet.

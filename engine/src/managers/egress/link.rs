@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::host::addresses::default_route_mtu;
 use crate::host::links::EXISTS;
 use crate::managers::egress::EgressManager;
-use crate::managers::egress::bridge::{ensure_egress_bridge, inbound_routes};
+use crate::managers::egress::bridge::inbound_routes;
 use crate::netns::netns_of;
 use kernel::{LinkRef, Netns};
 use model::{Endpoint, Network};
@@ -14,46 +14,43 @@ use plan::{LinkPlan, ObservedLink, Op};
 /// Minimum MTU for IPv6, in bytes (RFC 8200 section 5).
 const MIN_MTU: u32 = 1280;
 
-/// Creates or repairs an endpoint's egress interface and its port on the egress bridge.
-pub(crate) fn repair_egress_link(
-    manager: &EgressManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    if endpoint.egress.is_empty() {
-        return Ok(());
-    }
-    ensure_egress_bridge(manager, cx, false)?;
-    let netns = netns_of(&endpoint.attachment);
-    let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
-    let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
-    let failed = || Error::kernel("set up egress for endpoint", endpoint.display_name());
-    let repair = |netns: &Netns, plan: &LinkPlan, observed: Option<&ObservedLink>, ops: &[Op]| match ops {
-        [] => Ok(observed.map(|link| LinkRef::from(&link.info))),
-        ops => cx.kernel.apply(netns, plan.link.tag, ops).map_err(failed()),
-    };
-    let observed = cx.kernel.observe(&netns, Some(&[plan.link.tag])).map_err(failed())?.pop();
-    if observed.is_none() {
-        plan.link.mtu = default_route_mtu(cx).filter(|mtu| *mtu >= MIN_MTU);
-    }
-    let link = repair(&netns, &plan, observed.as_ref(), &plan::restore(&plan, observed.as_ref()))?;
-    manager.links.lock().extend(link.map(|link| (endpoint.id.clone(), link)));
-    // If the veth pair was just created, its bridge port has no configuration to read.
-    let observed_port =
-        if observed.is_some() { cx.kernel.observe_port(&Netns::Host, &port).map_err(failed())? } else { None };
-    repair(&Netns::Host, &port, observed_port.as_ref(), &plan::delta(&port, observed_port.as_ref()))?;
-    if observed.is_some() {
-        return Ok(());
-    }
-    let routes: Vec<Op> = inbound_routes(cx, endpoint).into_iter().map(Op::AddRoute).collect();
-    let add_routes = || cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &routes).map(drop);
-    match add_routes() {
-        // An address is released before the route of its previous endpoint is removed.
-        Err(error) if error.errno() == Some(EXISTS) => {
-            ensure_egress_bridge(manager, cx, true)?;
-            add_routes().map_err(failed())
+impl EgressManager {
+    /// Creates or repairs an endpoint's egress interface and its port on the egress bridge.
+    pub(crate) fn repair_link(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if endpoint.egress.is_empty() {
+            return Ok(());
         }
-        added => added.map_err(failed()),
+        self.ensure_bridge(cx, false)?;
+        let netns = netns_of(&endpoint.attachment);
+        let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
+        let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
+        let failed = || Error::kernel("set up egress for endpoint", endpoint.display_name());
+        let repair = |netns: &Netns, plan: &LinkPlan, observed: Option<&ObservedLink>, ops: &[Op]| match ops {
+            [] => Ok(observed.map(|link| LinkRef::from(&link.info))),
+            ops => cx.kernel.apply(netns, plan.link.tag, ops).map_err(failed()),
+        };
+        let observed = cx.kernel.observe(&netns, Some(&[plan.link.tag])).map_err(failed())?.pop();
+        if observed.is_none() {
+            plan.link.mtu = default_route_mtu(cx).filter(|mtu| *mtu >= MIN_MTU);
+        }
+        let link = repair(&netns, &plan, observed.as_ref(), &plan::restore(&plan, observed.as_ref()))?;
+        self.links.lock().extend(link.map(|link| (endpoint.id.clone(), link)));
+        // If the veth pair was just created, its bridge port has no configuration to read.
+        let observed_port =
+            if observed.is_some() { cx.kernel.observe_port(&Netns::Host, &port).map_err(failed())? } else { None };
+        repair(&Netns::Host, &port, observed_port.as_ref(), &plan::delta(&port, observed_port.as_ref()))?;
+        if observed.is_some() {
+            return Ok(());
+        }
+        let routes: Vec<Op> = inbound_routes(cx, endpoint).into_iter().map(Op::AddRoute).collect();
+        let add_routes = || cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &routes).map(drop);
+        match add_routes() {
+            // An address is released before the route of its previous endpoint is removed.
+            Err(error) if error.errno() == Some(EXISTS) => {
+                self.ensure_bridge(cx, true)?;
+                add_routes().map_err(failed())
+            }
+            added => added.map_err(failed()),
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! Connects overlay endpoints to external networks through a NAT bridge, and publishes their ports.
 
-pub(crate) mod bridge;
+mod bridge;
 mod firewall;
 mod held_ports;
 mod hooks;
-pub(crate) mod link;
+mod link;
 mod pool;
 pub(crate) mod published_ports;
 pub(crate) mod rules;

@@ -48,32 +48,34 @@ pub(crate) fn load_published_ports(cx: &Context) -> Vec<Publication> {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Reserves an endpoint's published ports if needed. Podman reserves the ports of its containers itself.
-pub(super) fn reserve_ports(manager: &EgressManager, cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
-    if !needs_port_reservation(manager, endpoint) {
-        return Ok(());
+impl EgressManager {
+    /// Reserves an endpoint's published ports if needed. Podman reserves the ports of its containers itself.
+    pub(super) fn reserve_ports(&self, cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+        if !self.needs_port_reservation(endpoint) {
+            return Ok(());
+        }
+        let ipv6 = cx.kernel.settings().is_ok_and(|settings| settings.ipv6);
+        let any = if ipv6 { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { Ipv4Addr::UNSPECIFIED.into() };
+        let hold = |ports: &PublishedPorts, port: u16| {
+            let at = SocketAddr::new(ports.address.unwrap_or(any), port);
+            cx.kernel.reserve_port(at, ports.protocol).map_err(|error| {
+                let limit = error.raw_os_error().and_then(|errno| kernel::explain_limit("bind", errno));
+                let (code, reason) = match limit {
+                    Some(limit) => (ErrorCode::LimitExceeded, limit.to_owned()),
+                    None => (ErrorCode::PortInUse, format!("{error}; hint: choose another port")),
+                };
+                Error::Conflict(code, format!("failed to publish host port {port}: {reason}"))
+            })
+        };
+        let each = endpoint.published.iter().flat_map(|ports| ports.host_ports().map(move |port| (ports, port)));
+        let mut held = each.map(|(ports, port)| hold(ports, port)).collect::<Result<Vec<_>, _>>();
+        self.held_ports.set(&endpoint.id, held.as_mut().ok().map(std::mem::take));
+        held.map(drop)
     }
-    let ipv6 = cx.kernel.settings().is_ok_and(|settings| settings.ipv6);
-    let any = if ipv6 { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { Ipv4Addr::UNSPECIFIED.into() };
-    let hold = |ports: &PublishedPorts, port: u16| {
-        let at = SocketAddr::new(ports.address.unwrap_or(any), port);
-        cx.kernel.reserve_port(at, ports.protocol).map_err(|error| {
-            let limit = error.raw_os_error().and_then(|errno| kernel::explain_limit("bind", errno));
-            let (code, reason) = match limit {
-                Some(limit) => (ErrorCode::LimitExceeded, limit.to_owned()),
-                None => (ErrorCode::PortInUse, format!("{error}; hint: choose another port")),
-            };
-            Error::Conflict(code, format!("failed to publish host port {port}: {reason}"))
-        })
-    };
-    let each = endpoint.published.iter().flat_map(|ports| ports.host_ports().map(move |port| (ports, port)));
-    let mut held = each.map(|(ports, port)| hold(ports, port)).collect::<Result<Vec<_>, _>>();
-    manager.held_ports.set(&endpoint.id, held.as_mut().ok().map(std::mem::take));
-    held.map(drop)
-}
 
-/// Returns whether the daemon still has to reserve the endpoint's published ports.
-pub(super) fn needs_port_reservation(manager: &EgressManager, endpoint: &Endpoint) -> bool {
-    let is_managed = !endpoint.published.is_empty() && endpoint.owner.is_none();
-    is_managed && !manager.held_ports.has(&endpoint.id)
+    /// Returns whether the daemon still has to reserve the endpoint's published ports.
+    pub(super) fn needs_port_reservation(&self, endpoint: &Endpoint) -> bool {
+        let is_managed = !endpoint.published.is_empty() && endpoint.owner.is_none();
+        is_managed && !self.held_ports.has(&endpoint.id)
+    }
 }

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::host::addresses::host_prefixes;
 use crate::locks::Lock;
 use crate::managers::egress::EgressManager;
-use crate::managers::egress::bridge::{egress_prefixes, is_used, lock_egress_bridge, observe_bridge};
+use crate::managers::egress::bridge::{is_used, lock_egress_bridge, observe_bridge};
 use crate::managers::egress::pool::{EgressPool, owner};
 use crate::registry::pools;
 use crate::schema::access::commit_to;
@@ -66,91 +66,96 @@ fn pools(chosen: Option<IpNet>) -> Result<Vec<SplitPool>, Error> {
     Ok(pools)
 }
 
-/// Loads the egress subnets at startup, if any were chosen before.
-pub(super) fn load_egress_prefixes(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    let entry = cx.local.get(KEY).map_err(Error::store("read", KEY))?;
-    if let Some(entry) = entry {
-        return adopt_egress_prefixes(manager, cx, &schema::read(KEY, &entry.value)?);
-    }
-    // If the bridge exists without a record, the local store was lost. Recover the subnets from the bridge.
-    let addresses: Vec<IpNet> = observe_bridge(cx)?.into_iter().flat_map(|bridge| bridge.addresses).collect();
-    let of = |ipv6| addresses.iter().find(|a| a.addr().is_ipv6() == ipv6).map(IpNet::trunc);
-    let prefixes = Prefixes { v4: of(false), v6: of(true) };
-    if prefixes == Prefixes::default() {
-        return Ok(());
-    }
-    commit_to(&*cx.local, "record", "the egress bridge", Txn::new().put(KEY, schema::json(&prefixes)))?;
-    adopt_egress_prefixes(manager, cx, &prefixes)
-}
-
-fn adopt_egress_prefixes(manager: &EgressManager, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
-    // Skip the IPv6 subnet if IPv6 is disabled on the host.
-    let ipv6 = prefixes.v6.filter(|_| cx.kernel.settings().is_ok_and(|settings| settings.ipv6));
-    let pools: Vec<_> = [prefixes.v4, ipv6].into_iter().flatten().map(bridge_pool).collect();
-    *manager.pool.lock() = EgressPool::new(&pools)?;
-    Ok(())
-}
-
-/// Returns whether the current egress subnets can be kept, because they are in use or conflict with nothing.
-fn can_keep_prefixes(manager: &EgressManager, cx: &Context) -> Result<bool, Error> {
-    let current = egress_prefixes(manager);
-    if current.is_empty() || is_used(&cx.registry.lock()) {
-        return Ok(!current.is_empty());
-    }
-    let avoid = host_prefixes(cx)?;
-    let overlap = |a: &IpNet, b: &IpNet| a.contains(&b.network()) || b.contains(&a.network());
-    let chosen = |p: &IpNet| cx.this_host.egress_pool.is_none_or(|pool| pool.contains(p) || p.addr().is_ipv6());
-    Ok(current.iter().all(|prefix| chosen(prefix) && !avoid.iter().any(|other| overlap(prefix, other))))
-}
-
-/// Chooses egress subnets that overlap nothing the host uses or needs to reach. Keeps the current ones if possible.
-pub(super) fn choose_egress_prefixes(manager: &EgressManager, cx: &Context) -> Result<(), Error> {
-    if can_keep_prefixes(manager, cx)? {
-        return Ok(());
-    }
-    let _guard = cx.locks.take([Lock::EgressPrefixes]);
-    if can_keep_prefixes(manager, cx)? {
-        return Ok(());
-    }
-    let avoid = host_prefixes(cx)?;
-    let prefixes = {
-        let registry = cx.registry.lock();
-        let ula = pools::ula_prefix(entropy()?);
-        Prefixes {
-            v4: Some(
-                registry
-                    .addresses
-                    .allocator()
-                    .next_from(&pools(cx.this_host.egress_pool)?, &avoid)
-                    .map_err(Error::ipam_in("egress pool"))?,
-            ),
-            v6: Some(
-                registry.addresses.allocator().next_default_v6(ula, &avoid).map_err(Error::ipam_in("egress pool"))?,
-            ),
+impl EgressManager {
+    /// Loads the egress subnets at startup, if any were chosen before.
+    pub(super) fn load_prefixes(&self, cx: &Context) -> Result<(), Error> {
+        let entry = cx.local.get(KEY).map_err(Error::store("read", KEY))?;
+        if let Some(entry) = entry {
+            return self.adopt_prefixes(cx, &schema::read(KEY, &entry.value)?);
         }
-    };
-    replace_prefixes(manager, cx, &prefixes)
-}
-
-/// Replaces the egress subnets, unless an endpoint was attached in the meantime and uses the old ones.
-fn replace_prefixes(manager: &EgressManager, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
-    let _guard = lock_egress_bridge(cx);
-    {
-        let registry = cx.registry.lock();
-        if is_used(&registry) {
+        // If the bridge exists without a record, the local store was lost. Recover the subnets from the bridge.
+        let addresses: Vec<IpNet> = observe_bridge(cx)?.into_iter().flat_map(|bridge| bridge.addresses).collect();
+        let of = |ipv6| addresses.iter().find(|a| a.addr().is_ipv6() == ipv6).map(IpNet::trunc);
+        let prefixes = Prefixes { v4: of(false), v6: of(true) };
+        if prefixes == Prefixes::default() {
             return Ok(());
         }
-        *manager.pool.lock() = EgressPool::default();
+        commit_to(&*cx.local, "record", "the egress bridge", Txn::new().put(KEY, schema::json(&prefixes)))?;
+        self.adopt_prefixes(cx, &prefixes)
     }
-    let txn = Txn::new().put(KEY, schema::json(prefixes));
-    cx.local.commit(txn).map_err(Error::store("record", "the egress bridge"))?;
-    adopt_egress_prefixes(manager, cx, prefixes)
+
+    fn adopt_prefixes(&self, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
+        // Skip the IPv6 subnet if IPv6 is disabled on the host.
+        let ipv6 = prefixes.v6.filter(|_| cx.kernel.settings().is_ok_and(|settings| settings.ipv6));
+        let pools: Vec<_> = [prefixes.v4, ipv6].into_iter().flatten().map(bridge_pool).collect();
+        *self.pool.lock() = EgressPool::new(&pools)?;
+        Ok(())
+    }
+
+    /// Returns whether the current egress subnets can be kept, because they are in use or conflict with nothing.
+    fn can_keep_prefixes(&self, cx: &Context) -> Result<bool, Error> {
+        let current = self.prefixes();
+        if current.is_empty() || is_used(&cx.registry.lock()) {
+            return Ok(!current.is_empty());
+        }
+        let avoid = host_prefixes(cx)?;
+        let overlap = |a: &IpNet, b: &IpNet| a.contains(&b.network()) || b.contains(&a.network());
+        let chosen = |p: &IpNet| cx.this_host.egress_pool.is_none_or(|pool| pool.contains(p) || p.addr().is_ipv6());
+        Ok(current.iter().all(|prefix| chosen(prefix) && !avoid.iter().any(|other| overlap(prefix, other))))
+    }
+
+    /// Chooses egress subnets that overlap nothing the host uses or needs to reach. Keeps the current ones if possible.
+    pub(super) fn choose_prefixes(&self, cx: &Context) -> Result<(), Error> {
+        if self.can_keep_prefixes(cx)? {
+            return Ok(());
+        }
+        let _guard = cx.locks.take([Lock::EgressPrefixes]);
+        if self.can_keep_prefixes(cx)? {
+            return Ok(());
+        }
+        let avoid = host_prefixes(cx)?;
+        let prefixes = {
+            let registry = cx.registry.lock();
+            let ula = pools::ula_prefix(entropy()?);
+            Prefixes {
+                v4: Some(
+                    registry
+                        .addresses
+                        .allocator()
+                        .next_from(&pools(cx.this_host.egress_pool)?, &avoid)
+                        .map_err(Error::ipam_in("egress pool"))?,
+                ),
+                v6: Some(
+                    registry
+                        .addresses
+                        .allocator()
+                        .next_default_v6(ula, &avoid)
+                        .map_err(Error::ipam_in("egress pool"))?,
+                ),
+            }
+        };
+        self.replace_prefixes(cx, &prefixes)
+    }
+
+    /// Replaces the egress subnets, unless an endpoint was attached in the meantime and uses the old ones.
+    fn replace_prefixes(&self, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
+        let _guard = lock_egress_bridge(cx);
+        {
+            let registry = cx.registry.lock();
+            if is_used(&registry) {
+                return Ok(());
+            }
+            *self.pool.lock() = EgressPool::default();
+        }
+        let txn = Txn::new().put(KEY, schema::json(prefixes));
+        cx.local.commit(txn).map_err(Error::store("record", "the egress bridge"))?;
+        self.adopt_prefixes(cx, prefixes)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::egress::bridge::ensure_egress_bridge;
     use crate::test_host::TestHost;
 
     /// Simulates a repair that waited for the lock while the last endpoint was detached.
@@ -162,7 +167,7 @@ mod tests {
         assert_eq!((host.created_links().len(), host.kernel.masquerades().len()), (2, 1));
         host.detach(&endpoint);
         for force in [false, true] {
-            ensure_egress_bridge(&host.engine.managers.egress, &host.engine.cx, force).unwrap();
+            host.engine.managers.egress.ensure_bridge(&host.engine.cx, force).unwrap();
             assert_eq!((host.created_links(), host.kernel.masquerades().len()), (vec![], 0), "{force}");
         }
     }
@@ -173,13 +178,13 @@ mod tests {
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");
         let (stored, prefixes) =
-            (host.engine.cx.local.get(KEY).unwrap().unwrap(), egress_prefixes(&host.engine.managers.egress));
+            (host.engine.cx.local.get(KEY).unwrap().unwrap(), host.engine.managers.egress.prefixes());
         let others = Prefixes { v4: Some("172.20.0.0/16".parse().unwrap()), v6: None };
-        replace_prefixes(&host.engine.managers.egress, &host.engine.cx, &others).unwrap();
+        host.engine.managers.egress.replace_prefixes(&host.engine.cx, &others).unwrap();
         assert_eq!(host.engine.cx.local.get(KEY).unwrap().unwrap().value, stored.value);
-        assert_eq!(egress_prefixes(&host.engine.managers.egress), prefixes);
+        assert_eq!(host.engine.managers.egress.prefixes(), prefixes);
         host.detach(&endpoint);
-        replace_prefixes(&host.engine.managers.egress, &host.engine.cx, &others).unwrap();
-        assert_eq!(egress_prefixes(&host.engine.managers.egress), [others.v4.unwrap()]);
+        host.engine.managers.egress.replace_prefixes(&host.engine.cx, &others).unwrap();
+        assert_eq!(host.engine.managers.egress.prefixes(), [others.v4.unwrap()]);
     }
 }

@@ -9,7 +9,6 @@ use crate::context::Context;
 use crate::locks::{Lock, LockGuard};
 use crate::managers::host_access::permission::{authorize_host_access, is_created_locally};
 use crate::managers::host_access::{HostAccessManager, uses_macvlan};
-use crate::managers::probe::addresses::reprobe_next;
 use crate::registry::Registry;
 use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
 use crate::schema::access::commit_to;
@@ -108,66 +107,207 @@ fn release_chosen(registry: &mut Registry, network: &Network, addresses: &[IpAdd
     keys.filter(|key| taken != Some(key)).for_each(|key| registry.addresses.remove_remote_claim(&key));
 }
 
-/// Moves host-access addresses into the network records after a switch from a shared store to a local one.
-///
-/// Allocates addresses on the networks where this host had none.
-pub(crate) fn migrate_host_addresses(manager: &HostAccessManager, cx: &Context) -> Result<(), Error> {
-    let (records, _) = cx.store.list(schema::HOST_ACCESS).map_err(Error::store("list", schema::HOST_ACCESS))?;
-    let lacking: Vec<Network> = {
+impl HostAccessManager {
+    /// Moves host-access addresses into the network records after a switch from a shared store to a local one.
+    ///
+    /// Allocates addresses on the networks where this host had none.
+    pub(crate) fn migrate_host_addresses(&self, cx: &Context) -> Result<(), Error> {
+        let (records, _) = cx.store.list(schema::HOST_ACCESS).map_err(Error::store("list", schema::HOST_ACCESS))?;
+        let lacking: Vec<Network> = {
+            let registry = cx.registry.lock();
+            let lacks = |n: &&Network| n.settings.host_access && n.host_access_addresses.is_empty();
+            registry.ready_networks().filter(lacks).cloned().collect()
+        };
+        for network in lacking {
+            let own = key(&network.id, &cx.this_host.id);
+            let previous = records.iter().find(|entry| entry.key == own);
+            let previous = previous.and_then(|entry| addresses(&entry.key, &entry.value).ok()).unwrap_or_default();
+            self.allocate_in_network(cx, network, previous)?;
+        }
+        for entry in records {
+            commit_to(&*cx.store, "delete host-access address", &entry.key, Txn::new().delete(entry.key.clone()))?;
+        }
+        Ok(())
+    }
+
+    /// Allocates a standalone host's addresses on an existing network, and saves them in the network's record.
+    ///
+    /// The `previous` addresses are preferred, because the interface may still have them.
+    pub(super) fn allocate_in_network(
+        &self,
+        cx: &Context,
+        mut network: Network,
+        previous: Vec<IpAddr>,
+    ) -> Result<(), Error> {
+        self.probe.reprobe_next(cx, &network)?;
+        let name = network.name.clone();
+        let mut registry = cx.registry.lock();
+        let kept =
+            previous.into_iter().filter(|address| registry.addresses.allocator_mut().replay(&name, *address).is_ok());
+        network.host_access_addresses = kept.collect();
+        let claimed = match network.host_access_addresses.is_empty() {
+            true => registry.claim_host_access_addresses(&mut network),
+            false => Ok(()),
+        };
+        set_in_network(&mut registry, &network.id, &network.host_access_addresses);
+        drop(registry);
+        let claims = network.host_access_addresses.iter().map(|address| schema::claim_key(&network, *address));
+        let txn = claims.fold(Txn::new(), |txn, claim| txn.put(claim, format!("host {}", network.id)));
+        let saved = claimed.and_then(|()| save_in_network(cx, &network, txn));
+        saved.inspect_err(|_| release_in_registry(&mut cx.registry.lock(), &network))
+    }
+
+    /// Releases the host's addresses on a network that it no longer has access to.
+    pub(crate) fn release_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if self.has_record(&network.id) {
+            delete_stale_record(cx, network, &key(&network.id, &cx.this_host.id))?;
+            return self.clear_addresses(cx, network);
+        }
+        let claims = network.host_access_addresses.iter().map(|address| schema::claim_key(network, *address));
+        let without = Network { host_access_addresses: Vec::new(), ..network.clone() };
+        save_in_network(cx, &without, claims.fold(Txn::new(), Txn::delete))?;
+        release_in_registry(&mut cx.registry.lock(), network);
+        Ok(())
+    }
+
+    /// Allocates this host's addresses on `network` in the shared store, if it needs them and has none.
+    pub(crate) fn claim_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if !self.needs_record(network) {
+            return Ok(());
+        }
+        for _ in 0..MAX_ATTEMPTS {
+            if self.has_record(&network.id) {
+                return Ok(());
+            }
+            let failed = || Error::store("allocate the host-access address of network", &network.name);
+            let Some(txn) = unless_removed(cx, network).map_err(failed())? else { return Ok(()) };
+            // An update can enable host access after the checks that precede a network's first use.
+            if uses_macvlan(network) && network.history.generation > 0 && !is_created_locally(cx, network)? {
+                authorize_host_access(&self.probe, cx, network)?;
+            } else {
+                self.probe.reprobe_next(cx, network)?;
+            }
+            let addresses = choose(&mut cx.registry.lock(), network)?;
+            let committed = cx.store.commit(put(txn, network, &cx.this_host.id, &addresses));
+            let Err(error) = committed else {
+                // Save the addresses before creating the interface, so that it can be found after a restart.
+                cache_host_addresses(cx, &network.id, Some(&addresses))?;
+                self.set_addresses(cx, &network.id, Some(addresses));
+                return Ok(());
+            };
+            cx.records.report_failure(&error);
+            let error = failed()(error);
+            let other = error.conflicting_key().map(str::to_owned);
+            release_chosen(&mut cx.registry.lock(), network, &addresses, other.as_deref());
+            match other {
+                None => return Err(error),
+                // The address was claimed or the network was changed concurrently, so try again.
+                Some(key) if key.starts_with(schema::CLAIMS) || key.starts_with(schema::NETWORKS) => {}
+                // A stale record exists, left by a crash or written by another host.
+                Some(key) if key.starts_with(schema::HOST_ACCESS) => delete_stale_record(cx, network, &key)?,
+                // The endpoint was removed, so host access is no longer needed.
+                Some(_) => return Ok(()),
+            }
+        }
+        Err(Error::Conflict(
+            ErrorCode::Busy,
+            format!(
+                "failed to allocate a host-access address on network {}: other hosts claimed every candidate first; \
+                 hint: try again",
+                network.name
+            ),
+        ))
+    }
+
+    /// Removes the host-access addresses for `network` from memory and from the local store.
+    ///
+    /// The caller must have deleted the interface, because only these addresses show that this host created one.
+    pub(super) fn clear_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if self.has_record(&network.id) {
+            cache_host_addresses(cx, &network.id, None)?;
+            self.set_addresses(cx, &network.id, None);
+        }
+        Ok(())
+    }
+
+    /// Rewrites this host's host-access record and any missing claims. The caller holds the host-access lock.
+    ///
+    /// Returns `false` if the record is no longer needed or conflicts with the store's contents.
+    pub(super) fn restore_record(&self, cx: &Context, network: &Network) -> Result<bool, store::Error> {
+        let addresses = self.addresses(network);
+        if addresses.is_empty() {
+            return Ok(false);
+        }
+        // A listing that began before the record was written reports it as missing.
+        let stored =
+            cx.store.get(&key(&network.id, &cx.this_host.id)).inspect_err(|error| cx.records.report_failure(error))?;
+        if stored.is_some_and(|entry| entry.value == record(&addresses)) {
+            return Ok(true);
+        }
+        // The resync after an outage detects the missing record again.
+        let Some(txn) = unless_removed(cx, network)? else { return Ok(cx.records.outage().is_some()) };
+        let owner = owner(&network.id, &cx.this_host.id);
+        let mut txn = put_record(txn, network, &cx.this_host.id, &addresses);
+        for address in &addresses {
+            let key = schema::claim_key(network, *address);
+            txn = match cx.store.get(&key)? {
+                Some(claim) if claim.value == owner.as_bytes() => txn.unchanged(key, claim.revision),
+                _ => txn.absent(key.clone()).put(key, owner.as_str()),
+            };
+        }
+        match cx.store.commit(txn) {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_conflict() => Ok(false),
+            Err(error) => {
+                cx.records.report_failure(&error);
+                Err(error)
+            }
+        }
+    }
+
+    /// Releases the host-access addresses of all hosts on a network that is being removed.
+    pub(crate) fn release_all_hosts(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        // A host that was down when host access was disabled still has a record.
+        if !self.needs_record(network) && network.history.generation == 0 {
+            return Ok(());
+        }
+        let prefix = host_addresses::prefix(&network.id);
+        let (entries, _) = cx.store.list(&prefix).map_err(Error::store("list", &prefix))?;
+        delete_records(cx, &entries, std::slice::from_ref(network), None)
+    }
+
+    /// Returns the transactions that restore this host's host-access records whose keys are not in `present`.
+    pub(crate) fn missing_records(&self, cx: &Context, present: &std::collections::BTreeSet<&str>) -> Vec<Txn> {
         let registry = cx.registry.lock();
-        let lacks = |n: &&Network| n.settings.host_access && n.host_access_addresses.is_empty();
-        registry.ready_networks().filter(lacks).cloned().collect()
-    };
-    for network in lacking {
-        let own = key(&network.id, &cx.this_host.id);
-        let previous = records.iter().find(|entry| entry.key == own);
-        let previous = previous.and_then(|entry| addresses(&entry.key, &entry.value).ok()).unwrap_or_default();
-        allocate_in_network(manager, cx, network, previous)?;
+        let held = self.records();
+        let missing = held.iter().filter(|(id, _)| !present.contains(key(id, &cx.this_host.id).as_str()));
+        let txn = |(id, addresses): (&NetworkId, &Vec<IpAddr>)| {
+            let network = registry.networks.get(id)?;
+            let required = match network.settings.driver.is_overlay() {
+                true => schema::network_key(id),
+                false => schema::endpoint_key(registry.endpoints.on(id).first()?),
+            };
+            Some(put(Txn::new().exists(required), network, &cx.this_host.id, addresses))
+        };
+        missing.filter_map(txn).collect()
     }
-    for entry in records {
-        commit_to(&*cx.store, "delete host-access address", &entry.key, Txn::new().delete(entry.key.clone()))?;
-    }
-    Ok(())
-}
 
-/// Allocates a standalone host's addresses on an existing network, and saves them in the network's record.
-///
-/// The `previous` addresses are preferred, because the interface may still have them.
-pub(super) fn allocate_in_network(
-    manager: &HostAccessManager,
-    cx: &Context,
-    mut network: Network,
-    previous: Vec<IpAddr>,
-) -> Result<(), Error> {
-    reprobe_next(&manager.probe, cx, &network)?;
-    let name = network.name.clone();
-    let mut registry = cx.registry.lock();
-    let kept =
-        previous.into_iter().filter(|address| registry.addresses.allocator_mut().replay(&name, *address).is_ok());
-    network.host_access_addresses = kept.collect();
-    let claimed = match network.host_access_addresses.is_empty() {
-        true => registry.claim_host_access_addresses(&mut network),
-        false => Ok(()),
-    };
-    set_in_network(&mut registry, &network.id, &network.host_access_addresses);
-    drop(registry);
-    let claims = network.host_access_addresses.iter().map(|address| schema::claim_key(&network, *address));
-    let txn = claims.fold(Txn::new(), |txn, claim| txn.put(claim, format!("host {}", network.id)));
-    let saved = claimed.and_then(|()| save_in_network(cx, &network, txn));
-    saved.inspect_err(|_| release_in_registry(&mut cx.registry.lock(), &network))
-}
-
-/// Releases the host's addresses on a network that it no longer has access to.
-pub(crate) fn release_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    if manager.has_record(&network.id) {
-        delete_stale_record(cx, network, &key(&network.id, &cx.this_host.id))?;
-        return clear_addresses(manager, cx, network);
+    /// Fails if this host's host-access interface has one of the `requested` addresses. `by_docker` is set if Docker's
+    /// own IPAM driver assigned them.
+    pub(crate) fn reject_own_address(
+        &self,
+        network: &Network,
+        requested: &[IpAddr],
+        by_docker: bool,
+    ) -> Result<(), Error> {
+        let is_own = |address: &&IpAddr| network.settings.host_access && self.addresses(network).contains(address);
+        let Some(address) = requested.iter().find(is_own) else { return Ok(()) };
+        let hint = if by_docker { DOCKER_IPAM_HINT } else { "choose another address" };
+        let name = &network.name;
+        let message =
+            format!("network {name}: address {address} is already in use by the host-access interface; hint: {hint}");
+        Err(Error::Conflict(ErrorCode::AddressInUse, message))
     }
-    let claims = network.host_access_addresses.iter().map(|address| schema::claim_key(network, *address));
-    let without = Network { host_access_addresses: Vec::new(), ..network.clone() };
-    save_in_network(cx, &without, claims.fold(Txn::new(), Txn::delete))?;
-    release_in_registry(&mut cx.registry.lock(), network);
-    Ok(())
 }
 
 /// Commits `txn` along with the record of `network`.
@@ -196,124 +336,10 @@ pub(crate) fn lock_host_access<'a>(cx: &'a Context, network: &NetworkId) -> Lock
     cx.locks.take([Lock::HostAccessLink(network.clone())])
 }
 
-/// Allocates this host's addresses on `network` in the shared store, if it needs them and has none.
-pub(crate) fn claim_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    if !manager.needs_record(network) {
-        return Ok(());
-    }
-    for _ in 0..MAX_ATTEMPTS {
-        if manager.has_record(&network.id) {
-            return Ok(());
-        }
-        let failed = || Error::store("allocate the host-access address of network", &network.name);
-        let Some(txn) = unless_removed(cx, network).map_err(failed())? else { return Ok(()) };
-        // An update can enable host access after the checks that precede a network's first use.
-        if uses_macvlan(network) && network.history.generation > 0 && !is_created_locally(cx, network)? {
-            authorize_host_access(&manager.probe, cx, network)?;
-        } else {
-            reprobe_next(&manager.probe, cx, network)?;
-        }
-        let addresses = choose(&mut cx.registry.lock(), network)?;
-        let committed = cx.store.commit(put(txn, network, &cx.this_host.id, &addresses));
-        let Err(error) = committed else {
-            // Save the addresses before creating the interface, so that it can be found after a restart.
-            cache_host_addresses(cx, &network.id, Some(&addresses))?;
-            manager.set_addresses(cx, &network.id, Some(addresses));
-            return Ok(());
-        };
-        cx.records.report_failure(&error);
-        let error = failed()(error);
-        let other = error.conflicting_key().map(str::to_owned);
-        release_chosen(&mut cx.registry.lock(), network, &addresses, other.as_deref());
-        match other {
-            None => return Err(error),
-            // The address was claimed or the network was changed concurrently, so try again.
-            Some(key) if key.starts_with(schema::CLAIMS) || key.starts_with(schema::NETWORKS) => {}
-            // A stale record exists, left by a crash or written by another host.
-            Some(key) if key.starts_with(schema::HOST_ACCESS) => delete_stale_record(cx, network, &key)?,
-            // The endpoint was removed, so host access is no longer needed.
-            Some(_) => return Ok(()),
-        }
-    }
-    Err(Error::Conflict(
-        ErrorCode::Busy,
-        format!(
-            "failed to allocate a host-access address on network {}: other hosts claimed every candidate first; \
-             hint: try again",
-            network.name
-        ),
-    ))
-}
-
 /// Deletes a host-access record that this host does not use, along with its claims.
 fn delete_stale_record(cx: &Context, network: &Network, key: &str) -> Result<(), Error> {
     let Some(entry) = cx.store.get(key).map_err(Error::store("read", key))? else { return Ok(()) };
     delete_records(cx, &[entry], std::slice::from_ref(network), None)
-}
-
-/// Removes the host-access addresses for `network` from memory and from the local store.
-///
-/// The caller must have deleted the interface, because only these addresses show that this host created one.
-pub(super) fn clear_addresses(manager: &HostAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    if manager.has_record(&network.id) {
-        cache_host_addresses(cx, &network.id, None)?;
-        manager.set_addresses(cx, &network.id, None);
-    }
-    Ok(())
-}
-
-/// Rewrites this host's host-access record and any missing claims. The caller holds the host-access lock.
-///
-/// Returns `false` if the record is no longer needed or conflicts with the store's contents.
-pub(super) fn restore_record(
-    manager: &HostAccessManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<bool, store::Error> {
-    let addresses = manager.addresses(network);
-    if addresses.is_empty() {
-        return Ok(false);
-    }
-    // A listing that began before the record was written reports it as missing.
-    let stored =
-        cx.store.get(&key(&network.id, &cx.this_host.id)).inspect_err(|error| cx.records.report_failure(error))?;
-    if stored.is_some_and(|entry| entry.value == record(&addresses)) {
-        return Ok(true);
-    }
-    // The resync after an outage detects the missing record again.
-    let Some(txn) = unless_removed(cx, network)? else { return Ok(cx.records.outage().is_some()) };
-    let owner = owner(&network.id, &cx.this_host.id);
-    let mut txn = put_record(txn, network, &cx.this_host.id, &addresses);
-    for address in &addresses {
-        let key = schema::claim_key(network, *address);
-        txn = match cx.store.get(&key)? {
-            Some(claim) if claim.value == owner.as_bytes() => txn.unchanged(key, claim.revision),
-            _ => txn.absent(key.clone()).put(key, owner.as_str()),
-        };
-    }
-    match cx.store.commit(txn) {
-        Ok(_) => Ok(true),
-        Err(error) if error.is_conflict() => Ok(false),
-        Err(error) => {
-            cx.records.report_failure(&error);
-            Err(error)
-        }
-    }
-}
-
-/// Releases the host-access addresses of all hosts on a network that is being removed.
-pub(crate) fn release_host_access_for_network(
-    manager: &HostAccessManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<(), Error> {
-    // A host that was down when host access was disabled still has a record.
-    if !manager.needs_record(network) && network.history.generation == 0 {
-        return Ok(());
-    }
-    let prefix = host_addresses::prefix(&network.id);
-    let (entries, _) = cx.store.list(&prefix).map_err(Error::store("list", &prefix))?;
-    delete_records(cx, &entries, std::slice::from_ref(network), None)
 }
 
 /// Releases all host-access addresses of a host that was removed from the cluster.
@@ -341,41 +367,4 @@ fn delete_records(cx: &Context, entries: &[Entry], networks: &[Network], unless:
         }
     }
     Ok(())
-}
-
-/// Returns the transactions that restore this host's host-access records whose keys are not in `present`.
-pub(crate) fn missing_host_access_records(
-    manager: &HostAccessManager,
-    cx: &Context,
-    present: &std::collections::BTreeSet<&str>,
-) -> Vec<Txn> {
-    let registry = cx.registry.lock();
-    let held = manager.records();
-    let missing = held.iter().filter(|(id, _)| !present.contains(key(id, &cx.this_host.id).as_str()));
-    let txn = |(id, addresses): (&NetworkId, &Vec<IpAddr>)| {
-        let network = registry.networks.get(id)?;
-        let required = match network.settings.driver.is_overlay() {
-            true => schema::network_key(id),
-            false => schema::endpoint_key(registry.endpoints.on(id).first()?),
-        };
-        Some(put(Txn::new().exists(required), network, &cx.this_host.id, addresses))
-    };
-    missing.filter_map(txn).collect()
-}
-
-/// Fails if this host's host-access interface has one of the `requested` addresses. `by_docker` is set if Docker's own
-/// IPAM driver assigned them.
-pub(crate) fn reject_host_access_address(
-    manager: &HostAccessManager,
-    network: &Network,
-    requested: &[IpAddr],
-    by_docker: bool,
-) -> Result<(), Error> {
-    let is_own = |address: &&IpAddr| network.settings.host_access && manager.addresses(network).contains(address);
-    let Some(address) = requested.iter().find(is_own) else { return Ok(()) };
-    let hint = if by_docker { DOCKER_IPAM_HINT } else { "choose another address" };
-    let name = &network.name;
-    let message =
-        format!("network {name}: address {address} is already in use by the host-access interface; hint: {hint}");
-    Err(Error::Conflict(ErrorCode::AddressInUse, message))
 }

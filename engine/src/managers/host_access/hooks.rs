@@ -3,11 +3,8 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::host_drift_problem;
-use crate::managers::host_access::addresses::{clear_addresses, lock_host_access};
-use crate::managers::host_access::link::{
-    host_access_drift, remove_link, repair_host_access_links, restore_host_access, update_host_access_routes,
-};
-use crate::managers::host_access::update::update_host_access;
+use crate::managers::host_access::addresses::lock_host_access;
+use crate::managers::host_access::link::remove_link;
 use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
@@ -28,15 +25,15 @@ impl Manager for HostAccessManager {
     }
 
     fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if uses_macvlan(network) { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
+        if uses_macvlan(network) { self.update_routes(cx, network, endpoint) } else { Ok(()) }
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if uses_macvlan(network) { update_host_access_routes(self, cx, network, endpoint) } else { Ok(()) }
+        if uses_macvlan(network) { self.update_routes(cx, network, endpoint) } else { Ok(()) }
     }
 
     fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
-        update_host_access(self, cx, previous, network)
+        self.apply_update(cx, previous, network)
     }
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
@@ -47,7 +44,7 @@ impl Manager for HostAccessManager {
             return Ok(());
         }
         remove_link(cx, network)?;
-        clear_addresses(self, cx, network)
+        self.clear_addresses(cx, network)
     }
 
     fn on_changes(&self, cx: &Context, changes: &[Change]) {
@@ -70,7 +67,7 @@ impl Manager for HostAccessManager {
 
     fn after_sync(&self, cx: &Context) {
         let lost = std::mem::take(&mut *self.lost.lock());
-        lost.iter().for_each(|network| restore_host_access(self, cx, network));
+        lost.iter().for_each(|network| self.restore_access(cx, network));
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
@@ -83,25 +80,25 @@ impl Manager for HostAccessManager {
             _ => false,
         };
         if cx.registry.lock().ready_networks().any(|network| uses_macvlan(network) && is_affected(network)) {
-            repair_host_access_links(self, cx);
+            self.repair_links(cx);
         }
         Vec::new()
     }
 
     fn reconcile(&self, cx: &Context) {
-        repair_host_access_links(self, cx);
+        self.repair_links(cx);
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
         let lacks_record = uses_macvlan(network) && self.needs_record(network) && !self.has_record(&network.id);
         if lacks_record && !cx.registry.lock().ready_endpoints(&network.id).is_empty() {
-            restore_host_access(self, cx, &network.id);
+            self.restore_access(cx, &network.id);
         }
         Ok(())
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        let drifted = host_access_drift(self, cx)?.into_iter();
+        let drifted = self.link_drift(cx)?.into_iter();
         Ok(drifted
             .map(|(_, drift)| host_drift_problem(&drift.ops).into_finding("link", &drift.plan.link.alias))
             .collect())

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::host::drift::{Drift, drifts, host_drift, log_repair};
 use crate::host::links::{apply_skipping_existing_routes, entry_ops, remove_host_link};
 use crate::locks::Lock;
-use crate::managers::host_access::addresses::{claim_addresses, clear_addresses, lock_host_access, restore_record};
+use crate::managers::host_access::addresses::lock_host_access;
 use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use kernel::Netns;
 use model::{Endpoint, Network, NetworkId};
@@ -25,151 +25,140 @@ fn remove_orphaned_links(cx: &Context, plan: &LinkPlan) -> Result<(), Error> {
     Ok(())
 }
 
-/// Creates, updates or removes the network's host-access interface to match the local endpoints.
-pub(crate) fn ensure_host_access_link(
-    manager: &HostAccessManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<(), Error> {
-    if network.settings.driver.is_overlay() {
-        return Ok(());
-    }
-    let _guard = lock_host_access(cx, &network.id);
-    let failed = || Error::kernel("set up host access to network", &network.name);
-    // The caller's copy may predate an update.
-    let current = cx.registry.lock().networks.get(&network.id).cloned();
-    let Some(network) = &current else {
-        // An interrupted operation is being rolled back after its network was removed, so remove the interface too.
-        let result = cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]);
-        return result.map(drop).map_err(failed());
-    };
-    if cx.registry.lock().is_being_removed(&network.id) {
-        // The removal may already have deleted the interface, and a new one would leak.
-        return Ok(());
-    }
-    claim_addresses(manager, cx, network)?;
-    let Some(plan) = host_access_plan(manager, cx, network) else {
-        // Delete the interface only if the store is available to confirm that it has no addresses.
-        if manager.needs_record(network) && !cx.registry.lock().sync.first_pending() && cx.records.outage().is_none() {
-            cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]).map_err(failed())?;
-        }
-        return Ok(());
-    };
-    let parent = network.parent.as_ref().map(|parent| cx.kernel.host_link(parent).map_err(failed())).transpose()?;
-    if parent.flatten().is_none() {
-        // The interface was deleted with its parent, and is recreated when the parent returns.
-        return Ok(());
-    }
-    let observed = cx.kernel.observe(&Netns::Host, Some(&[plan.link.tag])).map_err(failed())?;
-    for drift in drifts(vec![plan], &observed) {
-        apply_skipping_existing_routes(cx, &Netns::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
-    }
-    Ok(())
-}
-
-/// Updates the host-access interface after `endpoint` was attached or detached, changing only its routes if possible.
-pub(super) fn update_host_access_routes(
-    manager: &HostAccessManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    let guard = lock_host_access(cx, &network.id);
-    let (local, count) = {
-        let registry = cx.registry.lock();
-        // The caller's copy may predate an update.
-        let current = registry.networks.get(&network.id).filter(|current| current.settings.host_access);
-        (
-            current.map(|current| manager.addresses(current)).unwrap_or_default(),
-            registry.endpoints.count_on(&network.id),
-        )
-    };
-    if count > 1 && !local.is_empty() {
-        let ops = entry_ops(cx, endpoint, |endpoint| {
-            let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-            plan::host_access_link(network, &local, &addresses)
-        });
-        if let Ok(Some(_)) = apply_skipping_existing_routes(cx, &Netns::Host, plan::host_access_tag(&network.id), ops) {
+impl HostAccessManager {
+    /// Creates, updates or removes the network's host-access interface to match the local endpoints.
+    pub(crate) fn ensure_link(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if network.settings.driver.is_overlay() {
             return Ok(());
         }
-    }
-    drop(guard);
-    ensure_host_access_link(manager, cx, network)
-}
-
-/// Restores host access after its record disappeared from the store.
-///
-/// The host keeps its addresses if they are still free and a local endpoint needs them.
-pub(super) fn restore_host_access(manager: &HostAccessManager, cx: &Context, network: &NetworkId) {
-    let Some(network) = cx.registry.lock().networks.get(network).cloned() else { return };
-    if cx.records.outage().is_some() {
-        // The resync after the outage detects the missing record again.
-        return;
-    }
-    let restore = || {
         let _guard = lock_host_access(cx, &network.id);
-        let failed = Error::store("restore the host-access address of network", &network.name);
-        if !restore_record(manager, cx, &network).map_err(failed)? && manager.has_record(&network.id) {
-            remove_link(cx, &network)?;
-            clear_addresses(manager, cx, &network)?;
+        let failed = || Error::kernel("set up host access to network", &network.name);
+        // The caller's copy may predate an update.
+        let current = cx.registry.lock().networks.get(&network.id).cloned();
+        let Some(network) = &current else {
+            // An interrupted operation is being rolled back after its network was removed, so remove the interface too.
+            let result = cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]);
+            return result.map(drop).map_err(failed());
+        };
+        if cx.registry.lock().is_being_removed(&network.id) {
+            // The removal may already have deleted the interface, and a new one would leak.
+            return Ok(());
+        }
+        self.claim_addresses(cx, network)?;
+        let Some(plan) = self.link_plan(cx, network) else {
+            // Delete the interface only if the store is available to confirm that it has no addresses.
+            if self.needs_record(network) && !cx.registry.lock().sync.first_pending() && cx.records.outage().is_none() {
+                cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]).map_err(failed())?;
+            }
+            return Ok(());
+        };
+        let parent = network.parent.as_ref().map(|parent| cx.kernel.host_link(parent).map_err(failed())).transpose()?;
+        if parent.flatten().is_none() {
+            // The interface was deleted with its parent, and is recreated when the parent returns.
+            return Ok(());
+        }
+        let observed = cx.kernel.observe(&Netns::Host, Some(&[plan.link.tag])).map_err(failed())?;
+        for drift in drifts(vec![plan], &observed) {
+            apply_skipping_existing_routes(cx, &Netns::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
         }
         Ok(())
-    };
-    if let Err(error) = restore().and_then(|()| ensure_host_access_link(manager, cx, &network)) {
-        tracing::error!(network = %network.name, %error, "failed to restore host access");
+    }
+
+    /// Updates the host-access interface after `endpoint` was attached or detached, changing only its routes if
+    /// possible.
+    pub(super) fn update_routes(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let guard = lock_host_access(cx, &network.id);
+        let (local, count) = {
+            let registry = cx.registry.lock();
+            // The caller's copy may predate an update.
+            let current = registry.networks.get(&network.id).filter(|current| current.settings.host_access);
+            (
+                current.map(|current| self.addresses(current)).unwrap_or_default(),
+                registry.endpoints.count_on(&network.id),
+            )
+        };
+        if count > 1 && !local.is_empty() {
+            let ops = entry_ops(cx, endpoint, |endpoint| {
+                let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
+                plan::host_access_link(network, &local, &addresses)
+            });
+            if let Ok(Some(_)) =
+                apply_skipping_existing_routes(cx, &Netns::Host, plan::host_access_tag(&network.id), ops)
+            {
+                return Ok(());
+            }
+        }
+        drop(guard);
+        self.ensure_link(cx, network)
+    }
+
+    /// Restores host access after its record disappeared from the store.
+    ///
+    /// The host keeps its addresses if they are still free and a local endpoint needs them.
+    pub(super) fn restore_access(&self, cx: &Context, network: &NetworkId) {
+        let Some(network) = cx.registry.lock().networks.get(network).cloned() else { return };
+        if cx.records.outage().is_some() {
+            // The resync after the outage detects the missing record again.
+            return;
+        }
+        let restore = || {
+            let _guard = lock_host_access(cx, &network.id);
+            let failed = Error::store("restore the host-access address of network", &network.name);
+            if !self.restore_record(cx, &network).map_err(failed)? && self.has_record(&network.id) {
+                remove_link(cx, &network)?;
+                self.clear_addresses(cx, &network)?;
+            }
+            Ok(())
+        };
+        if let Err(error) = restore().and_then(|()| self.ensure_link(cx, &network)) {
+            tracing::error!(network = %network.name, %error, "failed to restore host access");
+        }
+    }
+
+    /// Returns the desired state of the network's host-access interface, or `None` if it should not exist.
+    pub(crate) fn link_plan(&self, cx: &Context, network: &Network) -> Option<LinkPlan> {
+        let registry = cx.registry.lock();
+        let addresses = self.addresses(network);
+        if !uses_macvlan(network) || addresses.is_empty() {
+            return None;
+        }
+        let local = registry.endpoints.on(&network.id).into_iter().flat_map(|e| e.ep_iface.addresses());
+        // Include running containers whose records were lost.
+        let unknown = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
+        let reached = local.chain(unknown.flat_map(|link| link.addresses.iter().copied())).map(|a| a.addr());
+        let reached = reached.chain(plan::floating::host_destinations(network));
+        plan::host_access_link(network, &addresses, &reached.collect::<Vec<_>>())
+    }
+
+    /// Creates the host-access interface of a new network.
+    pub(crate) fn create_link(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let Some(plan) = self.link_plan(cx, network) else { return Ok(()) };
+        remove_orphaned_links(cx, &plan)?;
+        let created = apply_skipping_existing_routes(cx, &Netns::Host, plan.link.tag, plan::delta(&plan, None));
+        created.map(drop).map_err(Error::kernel("create the host interfaces for network", &network.name))
+    }
+
+    /// Returns the host-access interfaces that differ from their desired state.
+    pub(super) fn link_drift(&self, cx: &Context) -> Result<Vec<(Network, Drift)>, Error> {
+        let networks: Vec<Network> = cx.registry.lock().ready_networks().filter(|n| uses_macvlan(n)).cloned().collect();
+        host_drift(cx, networks.into_iter().filter_map(|n| self.link_plan(cx, &n).map(|plan| (n, plan))).collect())
+    }
+
+    /// Repairs all host-access interfaces, except those of networks that are being created or removed.
+    pub(crate) fn repair_links(&self, cx: &Context) {
+        let drifted =
+            self.link_drift(cx).inspect_err(|error| tracing::error!(%error, "failed to inspect host interfaces"));
+        for (network, drift) in drifted.unwrap_or_default() {
+            let Some(_guard) = cx.locks.try_take(Lock::Network(network.id.clone())) else { continue };
+            if cx.registry.lock().networks.is_ready(&network.id) {
+                log_repair(&drift, self.ensure_link(cx, &network));
+            }
+        }
     }
 }
 
 pub(crate) fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> {
     remove_host_link(cx, plan::host_access_tag(&network.id), &plan::host_access_name(network))
-}
-
-/// Returns the desired state of the network's host-access interface, or `None` if it should not exist.
-pub(crate) fn host_access_plan(manager: &HostAccessManager, cx: &Context, network: &Network) -> Option<LinkPlan> {
-    let registry = cx.registry.lock();
-    let addresses = manager.addresses(network);
-    if !uses_macvlan(network) || addresses.is_empty() {
-        return None;
-    }
-    let local = registry.endpoints.on(&network.id).into_iter().flat_map(|e| e.ep_iface.addresses());
-    // Include running containers whose records were lost.
-    let unknown = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
-    let reached = local.chain(unknown.flat_map(|link| link.addresses.iter().copied())).map(|a| a.addr());
-    let reached = reached.chain(plan::floating::host_destinations(network));
-    plan::host_access_link(network, &addresses, &reached.collect::<Vec<_>>())
-}
-
-/// Creates the host-access interface of a new network.
-pub(crate) fn create_host_access_link(
-    manager: &HostAccessManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<(), Error> {
-    let Some(plan) = host_access_plan(manager, cx, network) else { return Ok(()) };
-    remove_orphaned_links(cx, &plan)?;
-    let created = apply_skipping_existing_routes(cx, &Netns::Host, plan.link.tag, plan::delta(&plan, None));
-    created.map(drop).map_err(Error::kernel("create the host interfaces for network", &network.name))
-}
-
-/// Returns the host-access interfaces that differ from their desired state.
-pub(super) fn host_access_drift(manager: &HostAccessManager, cx: &Context) -> Result<Vec<(Network, Drift)>, Error> {
-    let networks: Vec<Network> = cx.registry.lock().ready_networks().filter(|n| uses_macvlan(n)).cloned().collect();
-    host_drift(
-        cx,
-        networks.into_iter().filter_map(|n| host_access_plan(manager, cx, &n).map(|plan| (n, plan))).collect(),
-    )
-}
-
-/// Repairs all host-access interfaces, except those of networks that are being created or removed.
-pub(crate) fn repair_host_access_links(manager: &HostAccessManager, cx: &Context) {
-    let drifted = host_access_drift(manager, cx)
-        .inspect_err(|error| tracing::error!(%error, "failed to inspect host interfaces"));
-    for (network, drift) in drifted.unwrap_or_default() {
-        let Some(_guard) = cx.locks.try_take(Lock::Network(network.id.clone())) else { continue };
-        if cx.registry.lock().networks.is_ready(&network.id) {
-            log_repair(&drift, ensure_host_access_link(manager, cx, &network));
-        }
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::refresh_host_addresses;
 use crate::managers::probe::ProbeManager;
-use crate::managers::probe::addresses::reprobe_next;
 use crate::schema::origin::origin_marker_key;
 use ipnet::IpNet;
 use model::{ErrorCode, LinkName, Network};
@@ -28,7 +27,7 @@ pub(crate) fn probe_untrusted(probe: &ProbeManager, cx: &Context, network: &Netw
     // Probe even if the record disables probing, because the record is untrusted.
     let mut probing = network.clone();
     probing.settings.probe = true;
-    reprobe_next(probe, cx, &probing)
+    probe.reprobe_next(cx, &probing)
 }
 
 /// Fails unless every subnet is on the parent's LAN or allowed by `--host-access`, because host access reroutes the

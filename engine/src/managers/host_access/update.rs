@@ -2,48 +2,47 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::host_access::addresses::{allocate_in_network, lock_host_access, release_addresses};
-use crate::managers::host_access::link::{ensure_host_access_link, remove_link};
+use crate::managers::host_access::addresses::lock_host_access;
+use crate::managers::host_access::link::remove_link;
 use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use crate::schema::access::commit_to;
 use crate::schema::origin::delete_origin_marker;
 use model::Network;
 use store::Txn;
 
-pub(super) fn update_host_access(
-    manager: &HostAccessManager,
-    cx: &Context,
-    previous: &Network,
-    network: &Network,
-) -> Result<(), Error> {
-    // Read the record again, because the call for another previous version may have changed the addresses in it.
-    let current = cx.registry.lock().networks.get(&network.id).cloned();
-    let Some(network) = &current else { return Ok(()) };
-    if !network.settings.host_access {
-        return if previous.settings.host_access { disable(manager, cx, previous, network) } else { Ok(()) };
-    }
-    // A network that this host does not use must not affect its interfaces.
-    let is_unused = cx.registry.lock().endpoints.count_on(&network.id) == 0;
-    match (manager.addresses(network).is_empty(), manager.allocates_at_creation(network)) {
-        (true, true) => allocate_in_network(manager, cx, network.clone(), Vec::new())?,
-        (true, false) if is_unused => return Ok(()),
-        // Only a new interface inherits the parent's MTU.
-        (false, _) if uses_macvlan(network) && previous.settings.mtu.is_some() && network.settings.mtu.is_none() => {
-            let _guard = lock_host_access(cx, &network.id);
-            remove_link(cx, network)?;
+impl HostAccessManager {
+    pub(super) fn apply_update(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        // Read the record again, because the call for another previous version may have changed the addresses in it.
+        let current = cx.registry.lock().networks.get(&network.id).cloned();
+        let Some(network) = &current else { return Ok(()) };
+        if !network.settings.host_access {
+            return if previous.settings.host_access { self.disable(cx, previous, network) } else { Ok(()) };
         }
-        _ => {}
+        // A network that this host does not use must not affect its interfaces.
+        let is_unused = cx.registry.lock().endpoints.count_on(&network.id) == 0;
+        match (self.addresses(network).is_empty(), self.allocates_at_creation(network)) {
+            (true, true) => self.allocate_in_network(cx, network.clone(), Vec::new())?,
+            (true, false) if is_unused => return Ok(()),
+            // Only a new interface inherits the parent's MTU.
+            (false, _)
+                if uses_macvlan(network) && previous.settings.mtu.is_some() && network.settings.mtu.is_none() =>
+            {
+                let _guard = lock_host_access(cx, &network.id);
+                remove_link(cx, network)?;
+            }
+            _ => {}
+        }
+        self.ensure_link(cx, network)
     }
-    ensure_host_access_link(manager, cx, network)
-}
 
-/// Deletes the interface and then releases its addresses.
-fn disable(manager: &HostAccessManager, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
-    let _guard = lock_host_access(cx, &network.id);
-    if !manager.addresses(network).is_empty() {
-        remove_link(cx, network)?;
-        release_addresses(manager, cx, network)?;
+    /// Deletes the interface and then releases its addresses.
+    fn disable(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        let _guard = lock_host_access(cx, &network.id);
+        if !self.addresses(network).is_empty() {
+            remove_link(cx, network)?;
+            self.release_addresses(cx, network)?;
+        }
+        // Root's permission must not carry over to a later update from another host.
+        commit_to(&*cx.local, "update network", &network.name, delete_origin_marker(Txn::new(), previous))
     }
-    // Root's permission must not carry over to a later update from another host.
-    commit_to(&*cx.local, "update network", &network.name, delete_origin_marker(Txn::new(), previous))
 }

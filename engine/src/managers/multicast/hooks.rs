@@ -5,8 +5,7 @@ use crate::context::Context;
 use crate::host::links::apply_skipping_existing_routes;
 use crate::host::sandbox::SandboxLinks;
 use crate::managers::multicast::MulticastManager;
-use crate::managers::multicast::segment::{Scope, check_segment, clear_segment, sync_segment};
-use crate::managers::multicast::snoop::start_thread_if_needed;
+use crate::managers::multicast::segment::Scope;
 use crate::managers::overlay::observer::PeerObserver;
 use crate::managers::{Manager, Repair, SandboxNeed};
 use kernel::KernelEvent;
@@ -19,7 +18,7 @@ impl Manager for MulticastManager {
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
         *self.context.lock() = Arc::downgrade(cx);
         *self.unstarted.lock() = Some(Arc::downgrade(&self));
-        start_thread_if_needed(&self, &self.segments.lock())
+        self.start_thread_if_needed(&self.segments.lock())
     }
 
     fn stop(&self) {
@@ -52,8 +51,8 @@ impl Manager for MulticastManager {
 
     fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
         match (previous.settings.multicast, network.settings.multicast) {
-            (_, true) => sync_segment(self, cx, &network.id, Scope::Everything),
-            (true, false) => clear_segment(self, cx, network),
+            (_, true) => self.sync_segment(cx, &network.id, Scope::Everything),
+            (true, false) => self.clear_segment(cx, network),
             (false, false) => Ok(()),
         }
     }
@@ -65,17 +64,17 @@ impl Manager for MulticastManager {
             let segments = self.segments.lock();
             let network = segments.iter().find(|(_, s)| s.namespace.id == *namespace).map(|(id, _)| id.clone());
             drop(segments);
-            network.iter().for_each(|network| try_sync(self, cx, network, Scope::Everything));
+            network.iter().for_each(|network| self.try_sync(cx, network, Scope::Everything));
         }
         Vec::new()
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
-        if network.settings.multicast { sync_segment(self, cx, &network.id, Scope::Everything) } else { Ok(()) }
+        if network.settings.multicast { self.sync_segment(cx, &network.id, Scope::Everything) } else { Ok(()) }
     }
 
     fn check_network(&self, cx: &Context, network: &Network, _endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
-        if network.settings.multicast { check_segment(self, cx, network) } else { Ok(Vec::new()) }
+        if network.settings.multicast { self.check_segment(cx, network) } else { Ok(Vec::new()) }
     }
 
     fn describe_network(&self, network: &Network, view: &mut NetworkView) {
@@ -88,13 +87,15 @@ impl PeerObserver for MulticastManager {
     fn on_peers_changed(&self, cx: &Context, network: &NetworkId) {
         let has_multicast = cx.registry.lock().networks.get(network).is_some_and(|n| n.settings.multicast);
         if has_multicast || self.groups.lock().contains_key(network) {
-            try_sync(self, cx, network, Scope::Hosts);
+            self.try_sync(cx, network, Scope::Hosts);
         }
     }
 }
 
-fn try_sync(manager: &MulticastManager, cx: &Context, network: &NetworkId, scope: Scope) {
-    if let Err(error) = sync_segment(manager, cx, network, scope) {
-        tracing::warn!(network = network.short(), %error, "failed to update multicast forwarding; will retry");
+impl MulticastManager {
+    fn try_sync(&self, cx: &Context, network: &NetworkId, scope: Scope) {
+        if let Err(error) = self.sync_segment(cx, network, scope) {
+            tracing::warn!(network = network.short(), %error, "failed to update multicast forwarding; will retry");
+        }
     }
 }

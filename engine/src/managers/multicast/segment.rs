@@ -3,9 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::AUTO_REPAIR_HINT;
-use crate::managers::multicast::snoop::start_thread_if_needed;
 use crate::managers::multicast::{MulticastManager, Segment, Snooping};
-use crate::managers::overlay::flood_list::flood_list;
 use kernel::Multicast;
 use model::view::{Finding, MulticastMode};
 use model::{FindingCode, Network, NetworkId};
@@ -25,80 +23,122 @@ pub(super) enum Scope {
     Everything,
 }
 
-/// Brings an overlay's multicast state up to date. Only forgets it if the overlay has no namespace or no multicast.
-pub(super) fn sync_segment(
-    manager: &MulticastManager,
-    cx: &Context,
-    network: &NetworkId,
-    mut scope: Scope,
-) -> Result<(), Error> {
-    let (kernel, mut segments) = (cx.kernel.multicast(), manager.segments.lock());
-    let name = cx.registry.lock().networks.get(network).filter(|n| n.settings.multicast).map(|n| n.name.clone());
-    let Some((name, (overlay, hosts))) = name.zip(flood_list(&manager.overlay, network)) else {
-        forget(manager, cx, &mut segments, network);
-        return Ok(());
-    };
-    if segments.get(network).is_none_or(|segment| segment.namespace != overlay.namespace) {
-        forget(manager, cx, &mut segments, network);
-        manager.groups.lock().insert(network.clone(), None);
-        scope = Scope::Everything;
-    }
-    let new = || Segment { namespace: overlay.namespace, hosts: BTreeSet::new(), snooping: None };
-    let segment = segments.entry(network.clone()).or_insert_with(new);
-    let previous = std::mem::replace(&mut segment.hosts, hosts);
-    let result = match scope {
-        Scope::Hosts => kernel.update_entries(&segment.namespace, &delta(&flood(&segment.hosts), &flood(&previous))),
-        Scope::Everything => repair(manager, cx, segment),
-    };
-    match &mut segment.snooping {
-        Some(snooping) => {
-            snooping.snooper.set_hosts(manager.epoch.elapsed(), &segment.hosts);
-            kernel.wake();
+impl MulticastManager {
+    /// Brings an overlay's multicast state up to date. Only forgets it if the overlay has no namespace or no multicast.
+    pub(super) fn sync_segment(&self, cx: &Context, network: &NetworkId, mut scope: Scope) -> Result<(), Error> {
+        let (kernel, mut segments) = (cx.kernel.multicast(), self.segments.lock());
+        let name = cx.registry.lock().networks.get(network).filter(|n| n.settings.multicast).map(|n| n.name.clone());
+        let Some((name, (overlay, hosts))) = name.zip(self.overlay.flood_list(network)) else {
+            self.forget_segment(cx, &mut segments, network);
+            return Ok(());
+        };
+        if segments.get(network).is_none_or(|segment| segment.namespace != overlay.namespace) {
+            self.forget_segment(cx, &mut segments, network);
+            self.groups.lock().insert(network.clone(), None);
+            scope = Scope::Everything;
         }
-        None => _ = manager.groups.lock().insert(network.clone(), None),
+        let new = || Segment { namespace: overlay.namespace, hosts: BTreeSet::new(), snooping: None };
+        let segment = segments.entry(network.clone()).or_insert_with(new);
+        let previous = std::mem::replace(&mut segment.hosts, hosts);
+        let result = match scope {
+            Scope::Hosts => {
+                kernel.update_entries(&segment.namespace, &delta(&flood(&segment.hosts), &flood(&previous)))
+            }
+            Scope::Everything => self.repair_segment(cx, segment),
+        };
+        match &mut segment.snooping {
+            Some(snooping) => {
+                snooping.snooper.set_hosts(self.epoch.elapsed(), &segment.hosts);
+                kernel.wake();
+            }
+            None => _ = self.groups.lock().insert(network.clone(), None),
+        }
+        self.start_thread_if_needed(&segments)?;
+        result.map_err(Error::kernel("set up multicast on overlay", name))
     }
-    start_thread_if_needed(manager, &segments)?;
-    result.map_err(Error::kernel("set up multicast on overlay", name))
-}
 
-fn forget(manager: &MulticastManager, cx: &Context, segments: &mut BTreeMap<NetworkId, Segment>, network: &NetworkId) {
-    segments.remove(network).iter().for_each(|segment| cx.kernel.multicast().stop_snooping(&segment.namespace.id));
-    manager.groups.lock().remove(network);
+    fn forget_segment(&self, cx: &Context, segments: &mut BTreeMap<NetworkId, Segment>, network: &NetworkId) {
+        segments.remove(network).iter().for_each(|segment| cx.kernel.multicast().stop_snooping(&segment.namespace.id));
+        self.groups.lock().remove(network);
+    }
+
+    fn repair_segment(&self, cx: &Context, segment: &mut Segment) -> Result<(), kernel::Error> {
+        let kernel = cx.kernel.multicast();
+        // Flooding needs neither rules nor a socket, so it is the fallback if they fail.
+        let prepared = self.prepare_snooping(cx, segment);
+        if prepared.is_err() {
+            segment.snooping = None;
+            kernel.stop_snooping(&segment.namespace.id);
+        }
+        kernel.update_entries(&segment.namespace, &drift(kernel, segment)?).and(prepared)
+    }
+
+    /// Installs the rules, and starts snooping if the kernel has an MDB.
+    fn prepare_snooping(&self, cx: &Context, segment: &mut Segment) -> Result<(), kernel::Error> {
+        let (kernel, namespace, now) = (cx.kernel.multicast(), &segment.namespace, self.epoch.elapsed());
+        if !kernel.has_mdb(namespace)? {
+            return kernel.install_rules(namespace, Some(MulticastMode::Flood)).map(drop);
+        }
+        let lacked_rules = kernel.install_rules(namespace, Some(MulticastMode::Mdb))?;
+        if segment.snooping.as_ref().is_some_and(|snooping| !snooping.snooper.is_listening(now)) {
+            return Ok(());
+        }
+        if kernel.start_snooping(namespace)? || lacked_rules || segment.snooping.is_none() {
+            // The MDB may be left from a previous run, and reports may have been missed.
+            kernel.bypass_mdb(namespace)?;
+            let delay = plan::LinkTag::of(cx.this_host.id.as_str()).0 % MAX_QUERY_DELAY_MS;
+            let snooper = Snooper::new(now, Duration::from_millis(delay.into()));
+            segment.snooping = Some(Snooping { snooper, mdb: None, may_bypass: false });
+        }
+        Ok(())
+    }
+
+    /// Removes the multicast state from an overlay whose `multicast` option was turned off.
+    pub(super) fn clear_segment(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let (kernel, mut segments) = (cx.kernel.multicast(), self.segments.lock());
+        self.forget_segment(cx, &mut segments, &network.id);
+        let Some((overlay, _)) = self.overlay.flood_list(&network.id) else { return Ok(()) };
+        let clear = || {
+            let namespace = &overlay.namespace;
+            kernel.update_entries(namespace, &delta(&BTreeSet::new(), &kernel.entries(namespace)?))?;
+            kernel.install_rules(namespace, None).map(drop)
+        };
+        clear().map_err(Error::kernel("turn off multicast on overlay", &network.name))
+    }
+
+    /// Reports missing rules, wrong entries and an overload.
+    pub(super) fn check_segment(&self, cx: &Context, network: &Network) -> Result<Vec<Finding>, Error> {
+        let (kernel, segments) = (cx.kernel.multicast(), self.segments.lock());
+        let Some(segment) = segments.get(&network.id) else { return Ok(Vec::new()) };
+        let ops = match drift(kernel, segment) {
+            // The overlay manager reports a missing namespace or VXLAN device.
+            Err(error) if error.is_namespace_gone() || error.is_no_such_link() => return Ok(Vec::new()),
+            ops => ops.map_err(Error::kernel("read the multicast entries of overlay", &network.name))?,
+        };
+        let finding = |code, problem: &str, hint: &str| {
+            Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {hint}"))
+        };
+        let describe = |op: EntryOp| match op {
+            EntryOp::Add(entry) => {
+                finding(FindingCode::PeerEntryMissing, &format!("missing {entry}"), AUTO_REPAIR_HINT)
+            }
+            EntryOp::Delete(entry) => finding(FindingCode::PeerEntryStale, &format!("stale {entry}"), AUTO_REPAIR_HINT),
+        };
+        let mut findings: Vec<Finding> = ops.into_iter().map(describe).collect();
+        if !kernel.has_rules(&segment.namespace, segment.rules()).unwrap_or_default() {
+            findings.push(finding(FindingCode::OverlayFilterMissing, "missing multicast rules", AUTO_REPAIR_HINT));
+        }
+        if segment.snooping.as_ref().is_some_and(|snooping| snooping.snooper.is_overloaded()) {
+            let problem = "all multicast is flooded, because there are too many groups or membership reports";
+            let hint = "look for a container that joins and leaves many groups";
+            findings.push(finding(FindingCode::MulticastOverload, problem, hint));
+        }
+        Ok(findings)
+    }
 }
 
 fn flood(hosts: &BTreeSet<IpAddr>) -> BTreeSet<Entry> {
     hosts.iter().map(|vtep| Entry { group: None, vtep: *vtep }).collect()
-}
-
-fn repair(manager: &MulticastManager, cx: &Context, segment: &mut Segment) -> Result<(), kernel::Error> {
-    let kernel = cx.kernel.multicast();
-    // Flooding needs neither rules nor a socket, so it is the fallback if they fail.
-    let prepared = prepare_snooping(manager, cx, segment);
-    if prepared.is_err() {
-        segment.snooping = None;
-        kernel.stop_snooping(&segment.namespace.id);
-    }
-    kernel.update_entries(&segment.namespace, &drift(kernel, segment)?).and(prepared)
-}
-
-/// Installs the rules, and starts snooping if the kernel has an MDB.
-fn prepare_snooping(manager: &MulticastManager, cx: &Context, segment: &mut Segment) -> Result<(), kernel::Error> {
-    let (kernel, namespace, now) = (cx.kernel.multicast(), &segment.namespace, manager.epoch.elapsed());
-    if !kernel.has_mdb(namespace)? {
-        return kernel.install_rules(namespace, Some(MulticastMode::Flood)).map(drop);
-    }
-    let lacked_rules = kernel.install_rules(namespace, Some(MulticastMode::Mdb))?;
-    if segment.snooping.as_ref().is_some_and(|snooping| !snooping.snooper.is_listening(now)) {
-        return Ok(());
-    }
-    if kernel.start_snooping(namespace)? || lacked_rules || segment.snooping.is_none() {
-        // The MDB may be left from a previous run, and reports may have been missed.
-        kernel.bypass_mdb(namespace)?;
-        let delay = plan::LinkTag::of(cx.this_host.id.as_str()).0 % MAX_QUERY_DELAY_MS;
-        let snooper = Snooper::new(now, Duration::from_millis(delay.into()));
-        segment.snooping = Some(Snooping { snooper, mdb: None, may_bypass: false });
-    }
-    Ok(())
 }
 
 /// Returns the operations that would give the kernel the segment's entries.
@@ -111,49 +151,4 @@ fn drift(kernel: &dyn Multicast, segment: &Segment) -> Result<Vec<EntryOp>, kern
         None => {}
     }
     Ok(delta(&desired, &observed))
-}
-
-/// Removes the multicast state from an overlay whose `multicast` option was turned off.
-pub(super) fn clear_segment(manager: &MulticastManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let (kernel, mut segments) = (cx.kernel.multicast(), manager.segments.lock());
-    forget(manager, cx, &mut segments, &network.id);
-    let Some((overlay, _)) = flood_list(&manager.overlay, &network.id) else { return Ok(()) };
-    let clear = || {
-        let namespace = &overlay.namespace;
-        kernel.update_entries(namespace, &delta(&BTreeSet::new(), &kernel.entries(namespace)?))?;
-        kernel.install_rules(namespace, None).map(drop)
-    };
-    clear().map_err(Error::kernel("turn off multicast on overlay", &network.name))
-}
-
-/// Reports missing rules, wrong entries and an overload.
-pub(super) fn check_segment(
-    manager: &MulticastManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<Vec<Finding>, Error> {
-    let (kernel, segments) = (cx.kernel.multicast(), manager.segments.lock());
-    let Some(segment) = segments.get(&network.id) else { return Ok(Vec::new()) };
-    let ops = match drift(kernel, segment) {
-        // The overlay manager reports a missing namespace or VXLAN device.
-        Err(error) if error.is_namespace_gone() || error.is_no_such_link() => return Ok(Vec::new()),
-        ops => ops.map_err(Error::kernel("read the multicast entries of overlay", &network.name))?,
-    };
-    let finding = |code, problem: &str, hint: &str| {
-        Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {hint}"))
-    };
-    let describe = |op: EntryOp| match op {
-        EntryOp::Add(entry) => finding(FindingCode::PeerEntryMissing, &format!("missing {entry}"), AUTO_REPAIR_HINT),
-        EntryOp::Delete(entry) => finding(FindingCode::PeerEntryStale, &format!("stale {entry}"), AUTO_REPAIR_HINT),
-    };
-    let mut findings: Vec<Finding> = ops.into_iter().map(describe).collect();
-    if !kernel.has_rules(&segment.namespace, segment.rules()).unwrap_or_default() {
-        findings.push(finding(FindingCode::OverlayFilterMissing, "missing multicast rules", AUTO_REPAIR_HINT));
-    }
-    if segment.snooping.as_ref().is_some_and(|snooping| snooping.snooper.is_overloaded()) {
-        let problem = "all multicast is flooded, because there are too many groups or membership reports";
-        let hint = "look for a container that joins and leaves many groups";
-        findings.push(finding(FindingCode::MulticastOverload, problem, hint));
-    }
-    Ok(findings)
 }

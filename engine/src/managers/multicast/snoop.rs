@@ -3,7 +3,6 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::multicast::{MulticastManager, Segment, Snooping};
-use crate::managers::overlay::flood_list::with_peers;
 use kernel::SandboxPath;
 use model::view::MulticastMode;
 use model::{MacAddr, NamespaceId, NetworkId};
@@ -25,54 +24,53 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 const BROADCAST: MacAddr = MacAddr([0xff; 6]);
 
-/// Starts the thread when the first of `segments` needs it, so that other hosts do not pay for it.
-pub(super) fn start_thread_if_needed(
-    manager: &MulticastManager,
-    segments: &BTreeMap<NetworkId, Segment>,
-) -> Result<(), Error> {
-    let this = manager.unstarted.lock().take_if(|_| segments.values().any(|segment| segment.snooping.is_some()));
-    let Some((this, cx)) = this.and_then(|this| this.upgrade()).zip(manager.context.lock().upgrade()) else {
-        return Ok(());
-    };
-    let context = cx.clone();
-    cx.threads.spawn("multicast", move || run(&this, &context))
-}
-
-fn run(manager: &MulticastManager, cx: &Context) {
-    let mut ready = Vec::new();
-    while !cx.threads.is_stopping() {
-        let networks: Vec<NetworkId> = manager.segments.lock().keys().cloned().collect();
-        let deadline = networks.iter().filter_map(|network| serve(manager, cx, network, &ready)).min();
-        std::thread::sleep(PASS_INTERVAL);
-        let timeout = deadline.map(|deadline| deadline.saturating_sub(manager.epoch.elapsed()));
-        ready = cx.kernel.multicast().wait(timeout).unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to wait for membership reports; will retry");
-            Vec::new()
-        });
+impl MulticastManager {
+    /// Starts the thread when the first of `segments` needs it, so that other hosts do not pay for it.
+    pub(super) fn start_thread_if_needed(&self, segments: &BTreeMap<NetworkId, Segment>) -> Result<(), Error> {
+        let this = self.unstarted.lock().take_if(|_| segments.values().any(|segment| segment.snooping.is_some()));
+        let Some((this, cx)) = this.and_then(|this| this.upgrade()).zip(self.context.lock().upgrade()) else {
+            return Ok(());
+        };
+        let context = cx.clone();
+        cx.threads.spawn("multicast", move || this.run_snooper(&context))
     }
-}
 
-/// Does the pending work of one overlay, and returns when it next has some.
-fn serve(manager: &MulticastManager, cx: &Context, network: &NetworkId, ready: &[NamespaceId]) -> Option<Duration> {
-    let mut segments = manager.segments.lock();
-    let Segment { namespace, snooping, .. } = segments.get_mut(network)?;
-    let (state, now) = (snooping.as_mut()?, manager.epoch.elapsed());
-    let deadline = |state: &Snooping| match state.may_bypass || state.snooper.is_changed() {
-        true => Some(now),
-        false => state.snooper.deadline(),
-    };
-    if ready.contains(&namespace.id) || deadline(state).is_some_and(|deadline| deadline <= now) {
-        let mut pass = Pass { manager, cx, network, namespace, state, now };
-        if let Err(error) = pass.run() {
-            pass.fall_back(&error);
+    fn run_snooper(&self, cx: &Context) {
+        let mut ready = Vec::new();
+        while !cx.threads.is_stopping() {
+            let networks: Vec<NetworkId> = self.segments.lock().keys().cloned().collect();
+            let deadline = networks.iter().filter_map(|network| self.serve(cx, network, &ready)).min();
+            std::thread::sleep(PASS_INTERVAL);
+            let timeout = deadline.map(|deadline| deadline.saturating_sub(self.epoch.elapsed()));
+            ready = cx.kernel.multicast().wait(timeout).unwrap_or_else(|error| {
+                tracing::warn!(%error, "failed to wait for membership reports; will retry");
+                Vec::new()
+            });
         }
-        let groups = state.mdb.as_ref().map(|mdb| {
-            let groups = mdb.iter().filter_map(|entry| entry.group).filter(|group| group.is_multicast());
-            groups.collect::<BTreeSet<_>>().len()
-        });
-        manager.groups.lock().insert(network.clone(), groups);
     }
-    deadline(state)
+
+    /// Does the pending work of one overlay, and returns when it next has some.
+    fn serve(&self, cx: &Context, network: &NetworkId, ready: &[NamespaceId]) -> Option<Duration> {
+        let mut segments = self.segments.lock();
+        let Segment { namespace, snooping, .. } = segments.get_mut(network)?;
+        let (state, now) = (snooping.as_mut()?, self.epoch.elapsed());
+        let deadline = |state: &Snooping| match state.may_bypass || state.snooper.is_changed() {
+            true => Some(now),
+            false => state.snooper.deadline(),
+        };
+        if ready.contains(&namespace.id) || deadline(state).is_some_and(|deadline| deadline <= now) {
+            let mut pass = Pass { manager: self, cx, network, namespace, state, now };
+            if let Err(error) = pass.run() {
+                pass.fall_back(&error);
+            }
+            let groups = state.mdb.as_ref().map(|mdb| {
+                let groups = mdb.iter().filter_map(|entry| entry.group).filter(|group| group.is_multicast());
+                groups.collect::<BTreeSet<_>>().len()
+            });
+            self.groups.lock().insert(network.clone(), groups);
+        }
+        deadline(state)
+    }
 }
 
 /// One round of work for one overlay.
@@ -131,7 +129,7 @@ impl Pass<'_> {
                 Message::Report { station, groups } => {
                     self.manager.reports.fetch_add(1, Ordering::Relaxed);
                     records += groups.len();
-                    let host = with_peers(&self.manager.overlay, self.network, |peers| peers.vtep_of(station));
+                    let host = self.manager.overlay.with_peers(self.network, |peers| peers.vtep_of(station));
                     for (group, joins) in groups {
                         snooper.handle_report(now, station, group, joins, host.is_some());
                     }
@@ -167,7 +165,7 @@ impl Pass<'_> {
                 frames.extend([query.igmp(Query::ALL_SYSTEMS), query.mld(BROADCAST)]);
                 continue;
             };
-            let remote: Vec<MacAddr> = with_peers(&self.manager.overlay, self.network, |peers| {
+            let remote: Vec<MacAddr> = self.manager.overlay.with_peers(self.network, |peers| {
                 peers.iter().filter(|(_, peer)| peer.vtep == vtep).map(|(_, peer)| peer.mac).collect()
             });
             let stations = local.iter().copied().chain(remote).filter(|station| queried.insert(*station));
@@ -182,8 +180,7 @@ impl Pass<'_> {
             return Ok(());
         }
         let now = self.now;
-        let desired =
-            with_peers(&self.manager.overlay, self.network, |peers| snooper.entries(now, |m| peers.vtep_of(m)));
+        let desired = self.manager.overlay.with_peers(self.network, |peers| snooper.entries(now, |m| peers.vtep_of(m)));
         match (&desired, mdb.take()) {
             (Some(desired), Some(current)) => kernel.update_entries(self.namespace, &delta(desired, &current))?,
             (Some(desired), None) => {

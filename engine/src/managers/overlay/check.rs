@@ -5,8 +5,8 @@ use crate::context::Context;
 use crate::findings::{AUTO_REPAIR_HINT, changes};
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::filters::check_source_filter;
-use crate::managers::overlay::namespace::{namespace_exists, segment_plans};
-use crate::managers::overlay::peers::{overlay_namespace, peer_drift};
+use crate::managers::overlay::namespace::namespace_exists;
+use crate::managers::overlay::peers::peer_drift;
 use crate::netns::netns_of;
 use crate::persist::handoff_stage;
 use kernel::Netns;
@@ -14,77 +14,75 @@ use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Stage};
 use plan::{LinkKind, LinkPlan, PeerEntry, PeerOp};
 
-/// Reports drift in an overlay's namespace, interfaces and peer entries on this host.
-pub(crate) fn check_overlay(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    endpoints: &[Endpoint],
-) -> Result<Vec<Finding>, Error> {
-    // Skip reserved endpoints, which have no interface yet.
-    let reserved = |e: &&Endpoint| handoff_stage(cx, &e.id) == Some(Stage::Reserved);
-    let endpoints: Vec<&Endpoint> = endpoints.iter().filter(|e| !reserved(e)).collect();
-    let is_unused = || endpoints.is_empty() && cx.registry.lock().host_addresses(&network.id).is_empty();
-    if !network.settings.driver.is_overlay() || is_unused() {
-        return Ok(Vec::new());
-    }
-    let finding = |code, problem: String| {
-        Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {AUTO_REPAIR_HINT}"))
-    };
-    let Some(overlay_ns) =
-        overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
-    else {
-        return Ok(vec![finding(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
-    };
-    let mut findings = Vec::from_iter(check_source_filter(cx, network, &overlay_ns));
-    for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
-        let title = plan.link.alias.clone();
-        findings.extend(
-            plan_drift(cx, &overlay_ns.netns(), plan)?
-                .map(|problem| finding(FindingCode::OverlayInterfaceDrift, format!("{title}: {problem}"))),
-        );
-    }
-    for op in peer_drift(cx, &manager.tables.lock(), network, &overlay_ns)? {
-        findings.push(match op {
-            PeerOp::Put(entry) => finding(FindingCode::PeerEntryMissing, format!("missing {}", describe(&entry))),
-            PeerOp::Delete(entry) => finding(FindingCode::PeerEntryStale, format!("stale {}", describe(&entry))),
-        });
-    }
-    for endpoint in endpoints {
-        findings.extend(
-            changed_mac(cx, endpoint).map(|problem| {
+impl OverlayManager {
+    /// Reports drift in an overlay's namespace, interfaces and peer entries on this host.
+    pub(crate) fn check_segment(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoints: &[Endpoint],
+    ) -> Result<Vec<Finding>, Error> {
+        // Skip reserved endpoints, which have no interface yet.
+        let reserved = |e: &&Endpoint| handoff_stage(cx, &e.id) == Some(Stage::Reserved);
+        let endpoints: Vec<&Endpoint> = endpoints.iter().filter(|e| !reserved(e)).collect();
+        let is_unused = || endpoints.is_empty() && cx.registry.lock().host_addresses(&network.id).is_empty();
+        if !network.settings.driver.is_overlay() || is_unused() {
+            return Ok(Vec::new());
+        }
+        let finding = |code, problem: String| {
+            Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {AUTO_REPAIR_HINT}"))
+        };
+        let Some(overlay_ns) = self.namespace(&network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns)) else {
+            return Ok(vec![finding(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
+        };
+        let mut findings = Vec::from_iter(check_source_filter(cx, network, &overlay_ns));
+        for plan in self.segment_plans(cx, network, overlay_ns.mtu)? {
+            let title = plan.link.alias.clone();
+            findings.extend(
+                plan_drift(cx, &overlay_ns.netns(), plan)?
+                    .map(|problem| finding(FindingCode::OverlayInterfaceDrift, format!("{title}: {problem}"))),
+            );
+        }
+        for op in peer_drift(cx, &self.tables.lock(), network, &overlay_ns)? {
+            findings.push(match op {
+                PeerOp::Put(entry) => finding(FindingCode::PeerEntryMissing, format!("missing {}", describe(&entry))),
+                PeerOp::Delete(entry) => finding(FindingCode::PeerEntryStale, format!("stale {}", describe(&entry))),
+            });
+        }
+        for endpoint in endpoints {
+            findings.extend(changed_mac(cx, endpoint).map(|problem| {
                 Finding::new(FindingCode::MacAddressChanged, "endpoint", endpoint.display_name(), problem)
-            }),
-        );
-        let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
-            .map(|plan| ("overlay bridge port", overlay_ns.netns(), plan));
-        let egress = (!endpoint.egress.is_empty()).then(|| {
-            let link = plan::overlay::egress(network, endpoint, &endpoint.egress);
-            let port = plan::overlay::egress_port(endpoint).map(|port| ("egress bridge port", Netns::Host, port));
-            [Some(("egress interface", netns_of(&endpoint.attachment), link)), port]
-        });
-        for (title, netns, plan) in port.into_iter().chain(egress.into_iter().flatten().flatten()) {
-            match plan_drift(cx, &netns, plan) {
-                Ok(problem) => {
-                    findings.extend(problem.map(|p| {
-                        Finding::new(
-                            FindingCode::OverlayInterfaceDrift,
-                            "endpoint",
-                            endpoint.display_name(),
-                            format!("{title}: {p}"),
-                        )
-                    }));
+            }));
+            let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
+                .map(|plan| ("overlay bridge port", overlay_ns.netns(), plan));
+            let egress = (!endpoint.egress.is_empty()).then(|| {
+                let link = plan::overlay::egress(network, endpoint, &endpoint.egress);
+                let port = plan::overlay::egress_port(endpoint).map(|port| ("egress bridge port", Netns::Host, port));
+                [Some(("egress interface", netns_of(&endpoint.attachment), link)), port]
+            });
+            for (title, netns, plan) in port.into_iter().chain(egress.into_iter().flatten().flatten()) {
+                match plan_drift(cx, &netns, plan) {
+                    Ok(problem) => {
+                        findings.extend(problem.map(|p| {
+                            Finding::new(
+                                FindingCode::OverlayInterfaceDrift,
+                                "endpoint",
+                                endpoint.display_name(),
+                                format!("{title}: {p}"),
+                            )
+                        }));
+                    }
+                    Err(error) => findings.push(Finding::new(
+                        FindingCode::InspectionFailed,
+                        "endpoint",
+                        endpoint.display_name(),
+                        error,
+                    )),
                 }
-                Err(error) => findings.push(Finding::new(
-                    FindingCode::InspectionFailed,
-                    "endpoint",
-                    endpoint.display_name(),
-                    error,
-                )),
             }
         }
+        Ok(findings)
     }
-    Ok(findings)
 }
 
 /// Reports an endpoint whose MAC address was changed, because the bridge's anti-spoofing filter drops its frames.

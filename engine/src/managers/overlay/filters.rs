@@ -12,9 +12,20 @@ use model::{FindingCode, Network};
 use plan::floating::FloatingIps;
 use std::sync::atomic::Ordering;
 
-/// Installs or repairs the overlay's anti-spoofing rules. The caller must hold the namespace's lock.
-pub(super) fn filter_sources(manager: &OverlayManager, cx: &Context, network: &Network, overlay: &OverlayNamespace) {
-    install(manager, cx, &source_filter(cx, network, overlay));
+impl OverlayManager {
+    /// Installs or repairs the overlay's anti-spoofing rules. The caller must hold the namespace's lock.
+    pub(super) fn filter_sources(&self, cx: &Context, network: &Network, overlay: &OverlayNamespace) {
+        self.install_filter(cx, &source_filter(cx, network, overlay));
+    }
+
+    /// Installs `filter` and returns whether that succeeded. Only the first failure is logged.
+    pub(super) fn install_filter(&self, cx: &Context, filter: &Filter) -> bool {
+        let Err(error) = cx.kernel.install_filter(filter) else { return true };
+        if !self.logged_filter_error.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%error, "failed to install the nftables rules that protect overlays; will retry");
+        }
+        false
+    }
 }
 
 /// Reports if an overlay lacks its anti-spoofing rules.
@@ -30,15 +41,6 @@ pub(super) fn filter_problem(cx: &Context, title: &str, filter: &Filter) -> Opti
         Ok(false) => Some(format!("missing {title}; hint: {AUTO_REPAIR_HINT}")),
         Err(error) => Some(format!("failed to read the {title}: {error}; hint: load the nf_tables kernel module")),
     }
-}
-
-/// Installs `filter` and returns whether that succeeded. Only the first failure is logged.
-pub(super) fn install(manager: &OverlayManager, cx: &Context, filter: &Filter) -> bool {
-    let Err(error) = cx.kernel.install_filter(filter) else { return true };
-    if !manager.logged_filter_error.swap(true, Ordering::Relaxed) {
-        tracing::warn!(%error, "failed to install the nftables rules that protect overlays; will retry");
-    }
-    false
 }
 
 fn source_filter(cx: &Context, network: &Network, overlay: &OverlayNamespace) -> Filter {

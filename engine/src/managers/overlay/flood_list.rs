@@ -1,7 +1,6 @@
 //! Lets other managers follow the hosts that are on an overlay.
 
 use crate::managers::overlay::observer::PeerObserver;
-use crate::managers::overlay::peers::overlay_namespace;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use model::NetworkId;
 use plan::PeerTable;
@@ -9,22 +8,21 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Weak;
 
-/// Registers `observer` for as long as it exists.
-pub(crate) fn observe_peers(manager: &OverlayManager, observer: Weak<dyn PeerObserver>) {
-    manager.observers.lock().push(observer);
-}
+impl OverlayManager {
+    /// Registers `observer` for as long as it exists.
+    pub(crate) fn observe_peers(&self, observer: Weak<dyn PeerObserver>) {
+        self.observers.lock().push(observer);
+    }
 
-/// Returns an overlay's namespace and the tunnel destinations of the other live hosts that have an endpoint on it.
-/// Returns `None` if the overlay has no namespace on this host.
-pub(crate) fn flood_list(
-    manager: &OverlayManager,
-    network: &NetworkId,
-) -> Option<(OverlayNamespace, BTreeSet<IpAddr>)> {
-    let overlay = overlay_namespace(manager, network)?;
-    Some((overlay, manager.tables.lock().peers(network).into_iter().flat_map(PeerTable::vteps).collect()))
-}
+    /// Returns an overlay's namespace and the tunnel destinations of the other live hosts that have an endpoint on it.
+    /// Returns `None` if the overlay has no namespace on this host.
+    pub(crate) fn flood_list(&self, network: &NetworkId) -> Option<(OverlayNamespace, BTreeSet<IpAddr>)> {
+        let overlay = self.namespace(network)?;
+        Some((overlay, self.tables.lock().peers(network).into_iter().flat_map(PeerTable::vteps).collect()))
+    }
 
-/// Calls `read` with an overlay's peers, which stay locked in the meantime.
-pub(crate) fn with_peers<T>(manager: &OverlayManager, network: &NetworkId, read: impl FnOnce(&PeerTable) -> T) -> T {
-    read(manager.tables.lock().peers(network).unwrap_or(&PeerTable::default()))
+    /// Calls `read` with an overlay's peers, which stay locked in the meantime.
+    pub(crate) fn with_peers<T>(&self, network: &NetworkId, read: impl FnOnce(&PeerTable) -> T) -> T {
+        read(self.tables.lock().peers(network).unwrap_or(&PeerTable::default()))
+    }
 }

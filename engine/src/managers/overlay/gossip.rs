@@ -4,7 +4,6 @@ use crate::Error;
 use crate::context::Context;
 use crate::gossip::{PEER_LOOKUP, PeerEvent, event_name, parse_peer_event};
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::peers::update_peers;
 use crate::managers::overlay::tables::{GossipSequence, PeerSource, PeerTables, vxlan};
 use crate::registry::Registry;
 use ipnet::IpNet;
@@ -52,7 +51,7 @@ fn host_at(registry: &Registry, vtep: IpAddr) -> Option<&HostId> {
 }
 
 /// Broadcasts an endpoint's addresses to the other hosts. `action` is `join` or `leave`.
-pub(super) fn broadcast_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, action: &str) {
+pub(crate) fn broadcast_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, action: &str) {
     let (Some(gossip), true) = (cx.gossip.get(), network.settings.driver.has_stored_peers()) else { return };
     let (Some(vtep), Some(mac)) = (endpoint.locator, endpoint.ep_iface.mac) else { return };
     let revision = cx.registry.lock().sync.revision();
@@ -63,32 +62,59 @@ pub(super) fn broadcast_endpoint(cx: &Context, network: &Network, endpoint: &End
     }
 }
 
-/// Applies an authenticated join or leave event from another host.
-///
-/// Events are ignored while the store is reachable, because the store watch delivers the same information.
-pub(crate) fn handle_gossip_event(manager: &OverlayManager, cx: &Context, name: &str, payload: &[u8]) {
-    let Some(hint) = parse_peer_event(name, payload) else { return };
-    let Some(reason) = cx.records.outage().filter(|_| Some(hint.vtep) != cx.this_host.vtep()) else { return };
-    // The store client can detect an outage before any operation times out. Reporting it here guarantees a later
-    // resync, which discards the peers learned from gossip.
-    cx.records.report_outage(reason);
-    update_peers(manager, cx, |tables, registry| {
-        let network = registry.networks.get(&hint.network).filter(|n| n.settings.driver.has_stored_peers());
-        let Some(network) = network else { return };
-        let Some(vtep) = manager.underlay.peer_address(network, host_at(registry, hint.vtep), hint.vtep) else {
-            return;
-        };
-        if !accept_event(tables, registry, &hint) {
-            let endpoint = hint.endpoint.short();
-            return tracing::debug!(endpoint, ?hint, "ignoring a gossip update that is stale or from the wrong host");
-        }
-        let peer = hint.joins.then(|| {
-            let known = tables.peer(&hint.network, &hint.endpoint).into_iter().flat_map(|peer| &peer.addresses);
-            let addresses = known.copied().filter(|address| *address != hint.address).chain([hint.address]).collect();
-            with_link_local(network, Peer { addresses, mac: hint.mac, vtep, revision: hint.revision.saturating_add(1) })
+impl OverlayManager {
+    /// Applies an authenticated join or leave event from another host.
+    ///
+    /// Events are ignored while the store is reachable, because the store watch delivers the same information.
+    pub(crate) fn handle_gossip_event(&self, cx: &Context, name: &str, payload: &[u8]) {
+        let Some(hint) = parse_peer_event(name, payload) else { return };
+        let Some(reason) = cx.records.outage().filter(|_| Some(hint.vtep) != cx.this_host.vtep()) else { return };
+        // The store client can detect an outage before any operation times out. Reporting it here guarantees a later
+        // resync, which discards the peers learned from gossip.
+        cx.records.report_outage(reason);
+        self.update_peers(cx, |tables, registry| {
+            let network = registry.networks.get(&hint.network).filter(|n| n.settings.driver.has_stored_peers());
+            let Some(network) = network else { return };
+            let Some(vtep) = self.underlay.peer_address(network, host_at(registry, hint.vtep), hint.vtep) else {
+                return;
+            };
+            if !accept_event(tables, registry, &hint) {
+                let endpoint = hint.endpoint.short();
+                return tracing::debug!(
+                    endpoint,
+                    ?hint,
+                    "ignoring a gossip update that is stale or from the wrong host"
+                );
+            }
+            let peer = hint.joins.then(|| {
+                let known = tables.peer(&hint.network, &hint.endpoint).into_iter().flat_map(|peer| &peer.addresses);
+                let addresses =
+                    known.copied().filter(|address| *address != hint.address).chain([hint.address]).collect();
+                with_link_local(
+                    network,
+                    Peer { addresses, mac: hint.mac, vtep, revision: hint.revision.saturating_add(1) },
+                )
+            });
+            tables.submit(PeerSource::Gossip, &hint.network, &hint.endpoint, peer);
         });
-        tables.submit(PeerSource::Gossip, &hint.network, &hint.endpoint, peer);
-    });
+    }
+
+    /// Queries the other hosts for the peer that has `address`. Blocks for up to [`LOOKUP_TIMEOUT`].
+    pub(super) fn lookup_peer(&self, cx: &Context, network: &Network, address: IpAddr) -> Vec<PeerEntry> {
+        let (Some(gossip), Some(link)) = (cx.gossip.get(), vxlan()) else { return Vec::new() };
+        let Some(response) = gossip.query(PEER_LOOKUP, format!("{} {address}", network.id).as_bytes(), LOOKUP_TIMEOUT)
+        else {
+            return Vec::new();
+        };
+        let destination = |vtep| self.underlay.peer_address(network, host_at(&cx.registry.lock(), vtep), vtep);
+        parse_lookup_response(&response)
+            .filter(|(_, vtep)| cx.registry.lock().hosts().values().any(|h| h.host.vtep == *vtep))
+            .and_then(|(mac, vtep)| Some((mac, destination(vtep)?)))
+            .map(|(mac, vtep)| {
+                vec![PeerEntry::Neighbor { link: link.clone(), address, mac }, PeerEntry::Fdb { link, mac, vtep }]
+            })
+            .unwrap_or_default()
+    }
 }
 
 /// Builds the response to another host's `peerlookup` query. Returns `None` if the address is unknown.
@@ -107,28 +133,6 @@ pub(crate) fn answer_peer_lookup(cx: &Context, payload: &[u8]) -> Option<Vec<u8>
 /// Returns whether `address` should be resolved through gossip, which happens only during a store outage.
 pub(super) fn should_query_gossip(cx: &Context, network: &Network, address: IpAddr) -> bool {
     cx.records.outage().is_some() && cx.gossip.get().is_some() && network.subnet_of(address).is_some()
-}
-
-/// Queries the other hosts for the peer that has `address`. Blocks for up to [`LOOKUP_TIMEOUT`].
-pub(super) fn lookup_peer(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    address: IpAddr,
-) -> Vec<PeerEntry> {
-    let (Some(gossip), Some(link)) = (cx.gossip.get(), vxlan()) else { return Vec::new() };
-    let Some(response) = gossip.query(PEER_LOOKUP, format!("{} {address}", network.id).as_bytes(), LOOKUP_TIMEOUT)
-    else {
-        return Vec::new();
-    };
-    let destination = |vtep| manager.underlay.peer_address(network, host_at(&cx.registry.lock(), vtep), vtep);
-    parse_lookup_response(&response)
-        .filter(|(_, vtep)| cx.registry.lock().hosts().values().any(|h| h.host.vtep == *vtep))
-        .and_then(|(mac, vtep)| Some((mac, destination(vtep)?)))
-        .map(|(mac, vtep)| {
-            vec![PeerEntry::Neighbor { link: link.clone(), address, mac }, PeerEntry::Fdb { link, mac, vtep }]
-        })
-        .unwrap_or_default()
 }
 
 /// Fails if a host that has not rewritten its records since a restore uses one of `addresses`, which the store would

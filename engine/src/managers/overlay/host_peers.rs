@@ -9,45 +9,42 @@ use crate::schema::host_addresses;
 use model::{HostId, NetworkId};
 use plan::Peer;
 
-/// Updates the desired peers of hosts for one registry change.
-pub(super) fn apply_host_change(
-    manager: &OverlayManager,
-    tables: &mut PeerTables,
-    registry: &Registry,
-    change: &Change,
-) {
-    let hosts = &registry.overlay_hosts;
-    let mut submit = |network: &NetworkId, host: &HostId, only_missing: bool| {
-        let Some(id) = peer_id(network, host) else { return };
-        let (peer, is_known) = (host_peer(manager, registry, network, host), tables.peer(network, &id).is_some());
-        let is_due = if is_known { !only_missing } else { peer.is_some() };
-        if is_due {
-            tables.submit(PeerSource::Store, network, &id, peer);
+impl OverlayManager {
+    /// Updates the desired peers of hosts for one registry change.
+    pub(super) fn apply_host_change(&self, tables: &mut PeerTables, registry: &Registry, change: &Change) {
+        let hosts = &registry.overlay_hosts;
+        let mut submit = |network: &NetworkId, host: &HostId, only_missing: bool| {
+            let Some(id) = peer_id(network, host) else { return };
+            let (peer, is_known) = (self.host_peer(registry, network, host), tables.peer(network, &id).is_some());
+            let is_due = if is_known { !only_missing } else { peer.is_some() };
+            if is_due {
+                tables.submit(PeerSource::Store, network, &id, peer);
+            }
+        };
+        match change {
+            Change::Record(event) => {
+                host_addresses::parse_key(&event.key).iter().for_each(|(network, host)| submit(network, host, false))
+            }
+            Change::Host(host) => hosts.networks().for_each(|network| submit(network, host, false)),
+            // A host's addresses can arrive before its VTEP is known.
+            Change::Members => {
+                hosts.networks().for_each(|network| hosts.on(network).for_each(|(host, _)| submit(network, host, true)))
+            }
+            _ => {}
         }
-    };
-    match change {
-        Change::Record(event) => {
-            host_addresses::parse_key(&event.key).iter().for_each(|(network, host)| submit(network, host, false))
-        }
-        Change::Host(host) => hosts.networks().for_each(|network| submit(network, host, false)),
-        // A host's addresses can arrive before its VTEP is known.
-        Change::Members => {
-            hosts.networks().for_each(|network| hosts.on(network).for_each(|(host, _)| submit(network, host, true)))
-        }
-        _ => {}
     }
-}
 
-/// Returns the peer for `host`, or `None` if it has no addresses on `network`, or is unknown or has failed.
-fn host_peer(manager: &OverlayManager, registry: &Registry, network: &NetworkId, host: &HostId) -> Option<Peer> {
-    let record = registry.overlay_hosts.get(network, host)?;
-    let network = registry.networks.get(network).filter(|network| network.settings.driver.has_stored_peers())?;
-    let state = registry.hosts().get(host).filter(|state| !state.failed)?;
-    let peer = Peer {
-        addresses: record.addresses.clone(),
-        mac: plan::host_access_mac(&record.addresses)?,
-        vtep: manager.underlay.peer_address(network, Some(host), state.host.vtep)?,
-        revision: record.revision,
-    };
-    Some(plan::multicast::with_link_local(network, peer))
+    /// Returns the peer for `host`, or `None` if it has no addresses on `network`, or is unknown or has failed.
+    fn host_peer(&self, registry: &Registry, network: &NetworkId, host: &HostId) -> Option<Peer> {
+        let record = registry.overlay_hosts.get(network, host)?;
+        let network = registry.networks.get(network).filter(|network| network.settings.driver.has_stored_peers())?;
+        let state = registry.hosts().get(host).filter(|state| !state.failed)?;
+        let peer = Peer {
+            addresses: record.addresses.clone(),
+            mac: plan::host_access_mac(&record.addresses)?,
+            vtep: self.underlay.peer_address(network, Some(host), state.host.vtep)?,
+            revision: record.revision,
+        };
+        Some(plan::multicast::with_link_local(network, peer))
+    }
 }

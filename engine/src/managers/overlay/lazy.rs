@@ -1,8 +1,8 @@
 //! Installs the entries of lazy overlays when the kernel reports a miss, and expires idle ones.
 
 use crate::context::Context;
-use crate::managers::overlay::gossip::{lookup_peer, should_query_gossip};
-use crate::managers::overlay::peers::{is_lazy, network_of_namespace, overlay_namespace};
+use crate::managers::overlay::gossip::should_query_gossip;
+use crate::managers::overlay::peers::is_lazy;
 use crate::managers::overlay::tables::{PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use kernel::MissTarget;
@@ -10,53 +10,82 @@ use model::{NamespaceId, Network, NetworkId};
 use plan::{PeerEntry, PeerOp};
 use std::net::IpAddr;
 
-/// Removes the entries of lazy overlays that were learned from gossip during an outage and are not in the store.
-pub(crate) fn prune_gossip_only_peers(manager: &OverlayManager, cx: &Context) {
-    let mut tables = manager.tables.lock();
-    for id in tables.lazy.networks() {
-        let known = vxlan().and_then(|link| tables.peers(&id).map(|t| t.entries(&link))).unwrap_or_default();
-        let ops = tables.lazy.retain(&id, |entry, _| known.contains(entry));
-        let Some(overlay_ns) = overlay_namespace(manager, &id).filter(|_| !ops.is_empty()) else { continue };
-        if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &ops) {
-            tracing::warn!(network = id.short(), %error, "failed to remove peer entries learned from gossip");
+impl OverlayManager {
+    /// Removes the entries of lazy overlays that were learned from gossip during an outage and are not in the store.
+    pub(crate) fn prune_gossip_only_peers(&self, cx: &Context) {
+        let mut tables = self.tables.lock();
+        for id in tables.lazy.networks() {
+            let known = vxlan().and_then(|link| tables.peers(&id).map(|t| t.entries(&link))).unwrap_or_default();
+            let ops = tables.lazy.retain(&id, |entry, _| known.contains(entry));
+            let Some(overlay_ns) = self.namespace(&id).filter(|_| !ops.is_empty()) else { continue };
+            if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &ops) {
+                tracing::warn!(network = id.short(), %error, "failed to remove peer entries learned from gossip");
+            }
         }
     }
-}
 
-/// Handles a kernel neighbor or FDB miss by installing the peer's entries or queuing a gossip lookup.
-pub(super) fn resolve_miss(manager: &OverlayManager, cx: &Context, namespace: &NamespaceId, target: &MissTarget) {
-    let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
-    let mut tables = manager.tables.lock();
-    if !is_lazy(&network) || tables.lazy.recently_unresolved(&network.id, target) {
-        return;
-    }
-    manager.counters.lock().misses += 1;
-    let found = known_entries(&tables, &network, target);
-    if !found.is_empty() {
-        return program_resolved(cx, &mut tables, &network, &overlay_ns, &found);
-    }
-    match target {
-        MissTarget::Address(address) if should_query_gossip(cx, &network, *address) => {
-            manager.peer_queries.push((network.id, *address));
+    /// Handles a kernel neighbor or FDB miss by installing the peer's entries or queuing a gossip lookup.
+    pub(super) fn resolve_miss(&self, cx: &Context, namespace: &NamespaceId, target: &MissTarget) {
+        let Some((network, overlay_ns)) = self.network_of_namespace(cx, namespace) else { return };
+        let mut tables = self.tables.lock();
+        if !is_lazy(&network) || tables.lazy.recently_unresolved(&network.id, target) {
+            return;
         }
-        _ => record_unresolved(manager, &mut tables, &network.id, target),
+        self.counters.lock().misses += 1;
+        let found = known_entries(&tables, &network, target);
+        if !found.is_empty() {
+            return program_resolved(cx, &mut tables, &network, &overlay_ns, &found);
+        }
+        match target {
+            MissTarget::Address(address) if should_query_gossip(cx, &network, *address) => {
+                self.peer_queries.push((network.id, *address));
+            }
+            _ => self.record_unresolved(&mut tables, &network.id, target),
+        }
     }
-}
 
-/// Looks up a peer through gossip and installs its entries.
-fn query_peer(manager: &OverlayManager, cx: &Context, (id, address): &(NetworkId, IpAddr)) {
-    let Some(network) = cx.registry.lock().networks.get(id).cloned() else { return };
-    let found = lookup_peer(manager, cx, &network, *address);
-    let Some(overlay_ns) = overlay_namespace(manager, id) else { return };
-    let mut tables = manager.tables.lock();
-    // Prefer the store's data, in case the store reconnected during the lookup.
-    let found = match known_entries(&tables, &network, &MissTarget::Address(*address)) {
-        known if known.is_empty() && cx.records.outage().is_some() => found,
-        known => known,
-    };
-    match found.is_empty() {
-        true => record_unresolved(manager, &mut tables, id, &MissTarget::Address(*address)),
-        false => program_resolved(cx, &mut tables, &network, &overlay_ns, &found),
+    /// Looks up a peer through gossip and installs its entries.
+    fn query_peer(&self, cx: &Context, (id, address): &(NetworkId, IpAddr)) {
+        let Some(network) = cx.registry.lock().networks.get(id).cloned() else { return };
+        let found = self.lookup_peer(cx, &network, *address);
+        let Some(overlay_ns) = self.namespace(id) else { return };
+        let mut tables = self.tables.lock();
+        // Prefer the store's data, in case the store reconnected during the lookup.
+        let found = match known_entries(&tables, &network, &MissTarget::Address(*address)) {
+            known if known.is_empty() && cx.records.outage().is_some() => found,
+            known => known,
+        };
+        match found.is_empty() {
+            true => self.record_unresolved(&mut tables, id, &MissTarget::Address(*address)),
+            false => program_resolved(cx, &mut tables, &network, &overlay_ns, &found),
+        }
+    }
+
+    fn record_unresolved(&self, tables: &mut PeerTables, network: &NetworkId, target: &MissTarget) {
+        self.counters.lock().misses_unanswered += 1;
+        tables.lazy.record_unresolved(network, target);
+    }
+
+    /// Removes idle entries from lazy overlays.
+    ///
+    /// The kernel tracks usage only for FDB entries, so a neighbor entry expires with the FDB entry for its MAC
+    /// address.
+    pub(super) fn expire_idle_peers(&self, cx: &Context) {
+        let mut tables = self.tables.lock();
+        for id in tables.lazy.networks() {
+            let Some(overlay_ns) = self.namespace(&id) else { continue };
+            if let Err(error) = expire_network_peers(cx, &mut tables, &id, &overlay_ns) {
+                tracing::warn!(network = id.short(), %error, "failed to remove idle peer entries");
+            }
+        }
+    }
+
+    /// Resolves queued misses through gossip, until shutdown.
+    pub(crate) fn run_peer_lookups(&self, cx: &Context) {
+        while let Some(query) = self.peer_queries.next() {
+            self.query_peer(cx, &query);
+            self.peer_queries.done(&query);
+        }
     }
 }
 
@@ -88,24 +117,6 @@ fn known_entries(tables: &PeerTables, network: &Network, target: &MissTarget) ->
     }
 }
 
-fn record_unresolved(manager: &OverlayManager, tables: &mut PeerTables, network: &NetworkId, target: &MissTarget) {
-    manager.counters.lock().misses_unanswered += 1;
-    tables.lazy.record_unresolved(network, target);
-}
-
-/// Removes idle entries from lazy overlays.
-///
-/// The kernel tracks usage only for FDB entries, so a neighbor entry expires with the FDB entry for its MAC address.
-pub(super) fn expire_idle_peers(manager: &OverlayManager, cx: &Context) {
-    let mut tables = manager.tables.lock();
-    for id in tables.lazy.networks() {
-        let Some(overlay_ns) = overlay_namespace(manager, &id) else { continue };
-        if let Err(error) = expire_network_peers(cx, &mut tables, &id, &overlay_ns) {
-            tracing::warn!(network = id.short(), %error, "failed to remove idle peer entries");
-        }
-    }
-}
-
 fn expire_network_peers(
     cx: &Context,
     tables: &mut PeerTables,
@@ -120,12 +131,4 @@ fn expire_network_peers(
     let is_idle = |mac| idle.get(&mac).is_none_or(|idle| *idle > max_idle);
     let ops = tables.lazy.retain(network, |entry, at| at.elapsed() <= max_idle || !is_idle(entry.mac()));
     if ops.is_empty() { Ok(()) } else { cx.kernel.program(&overlay_ns.namespace, &ops) }
-}
-
-/// Resolves queued misses through gossip, until shutdown.
-pub(crate) fn run_peer_lookups(manager: &OverlayManager, cx: &Context) {
-    while let Some(query) = manager.peer_queries.next() {
-        query_peer(manager, cx, &query);
-        manager.peer_queries.done(&query);
-    }
 }

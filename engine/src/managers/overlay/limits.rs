@@ -48,29 +48,31 @@ pub(crate) fn mtu_findings(cx: &Context) -> Vec<Finding> {
     .collect()
 }
 
-/// Reports if local containers may need more neighbor entries than the host-wide kernel limit.
-///
-/// Exceeding the limit causes intermittent packet loss that only the kernel log explains.
-pub(super) fn neighbor_findings(manager: &OverlayManager, cx: &Context) -> Vec<Finding> {
-    let Some(limit) = cx.kernel.settings().ok().and_then(|settings| settings.neighbor_limit) else {
-        return Vec::new();
-    };
-    let needed: usize = {
-        let tables = manager.tables.lock();
-        let registry = cx.registry.lock();
-        let local = |network: &Network| registry.endpoints.count_on(&network.id);
-        let remote = |network: &Network| tables.peers(&network.id).map_or(0, plan::PeerTable::len);
-        registry.networks.values().map(|network| local(network) * (local(network) + remote(network))).sum()
-    };
-    if needed <= limit as usize {
-        return Vec::new();
+impl OverlayManager {
+    /// Reports if local containers may need more neighbor entries than the host-wide kernel limit.
+    ///
+    /// Exceeding the limit causes intermittent packet loss that only the kernel log explains.
+    pub(super) fn neighbor_findings(&self, cx: &Context) -> Vec<Finding> {
+        let Some(limit) = cx.kernel.settings().ok().and_then(|settings| settings.neighbor_limit) else {
+            return Vec::new();
+        };
+        let needed: usize = {
+            let tables = self.tables.lock();
+            let registry = cx.registry.lock();
+            let local = |network: &Network| registry.endpoints.count_on(&network.id);
+            let remote = |network: &Network| tables.peers(&network.id).map_or(0, plan::PeerTable::len);
+            registry.networks.values().map(|network| local(network) * (local(network) + remote(network))).sum()
+        };
+        if needed <= limit as usize {
+            return Vec::new();
+        }
+        let enough = needed.next_power_of_two() * 2;
+        let problem = format!(
+            "containers on this host may need {needed} neighbor entries, but the kernel limit is {limit}; hint: run \
+             `sysctl -w net.ipv4.neigh.default.gc_thresh3={enough} net.ipv6.neigh.default.gc_thresh3={enough}`"
+        );
+        vec![Finding::new(FindingCode::NeighborTableTooSmall, "host", &cx.this_host.name, problem)]
     }
-    let enough = needed.next_power_of_two() * 2;
-    let problem = format!(
-        "containers on this host may need {needed} neighbor entries, but the kernel limit is {limit}; hint: run \
-         `sysctl -w net.ipv4.neigh.default.gc_thresh3={enough} net.ipv6.neigh.default.gc_thresh3={enough}`"
-    );
-    vec![Finding::new(FindingCode::NeighborTableTooSmall, "host", &cx.this_host.name, problem)]
 }
 
 /// Reports the overlays on which a broadcast has more copies than the kernel can queue.

@@ -2,11 +2,6 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::egress::link::repair_egress_link;
-use crate::managers::overlay::namespace::{
-    ensure_overlay_namespace, overlay_mtu, segment_plans, unregister_lost_namespace,
-};
-use crate::managers::overlay::peers::overlay_namespace;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::netns::netns_of;
 use kernel::{LinkRef, Netns};
@@ -14,18 +9,103 @@ use model::{Endpoint, Network};
 use plan::{LinkPlan, LinkTag, Op};
 use std::path::PathBuf;
 
-/// Returns the network's overlay namespace, creating it if needed. Returns `None` for other drivers.
-pub(crate) fn ensure_segment(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<Option<OverlayNamespace>, Error> {
-    network.settings.driver.is_overlay().then(|| ensure_overlay_namespace(manager, cx, network)).transpose()
-}
+impl OverlayManager {
+    /// Returns the network's overlay namespace, creating it if needed. Returns `None` for other drivers.
+    pub(crate) fn ensure_segment(&self, cx: &Context, network: &Network) -> Result<Option<OverlayNamespace>, Error> {
+        network.settings.driver.is_overlay().then(|| self.ensure_namespace(cx, network)).transpose()
+    }
 
-/// Returns the network's overlay namespace, if it currently has one.
-pub(crate) fn segment_of(manager: &OverlayManager, network: &Network) -> Option<OverlayNamespace> {
-    overlay_namespace(manager, &network.id).filter(|_| network.settings.driver.is_overlay())
+    /// Returns the network's overlay namespace, if it currently has one.
+    pub(crate) fn segment_of(&self, network: &Network) -> Option<OverlayNamespace> {
+        self.namespace(&network.id).filter(|_| network.settings.driver.is_overlay())
+    }
+
+    /// Removes an endpoint's port from the overlay bridge, if it has one.
+    pub(crate) fn remove_port(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+    ) -> Result<(), kernel::Error> {
+        let Some(overlay_ns) = self.segment_of(network) else { return Ok(()) };
+        // Deleting one end of a veth pair also deletes the other.
+        let tag = LinkTag::of(endpoint.id.as_str());
+        cx.kernel.apply(&Netns::Overlay(overlay_ns.namespace), tag, &[Op::DelLink]).map(drop)
+    }
+
+    /// Returns the commands that a dry run shows for creating an overlay's namespace and first endpoint.
+    pub(crate) fn dry_run_commands(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        sandbox: &str,
+    ) -> Result<Vec<String>, Error> {
+        let overlay = plan::overlay::namespace_name(network).to_owned();
+        let mtu = self.mtu(cx, network);
+        let show = |plan: &LinkPlan, netns: &str| plan::commands(&plan::delta(plan, None), &plan.link, Some(netns));
+        let mut commands =
+            vec!["# when the first endpoint is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
+        commands.extend(self.segment_plans(cx, network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
+        let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
+        let overlay_ns = (PathBuf::from(&overlay), namespace);
+        if let Some([link, port]) =
+            plan::overlay_access::links(network, &network.host_access_addresses, overlay_ns.clone(), mtu)
+        {
+            commands.push("# for host access:".to_owned());
+            commands.extend(plan::commands(&plan::delta(&link, None), &link.link, None));
+            commands.extend(show(&port, &overlay));
+        }
+        commands.push(format!("# for each endpoint (the first one is shown, in namespace {sandbox}):"));
+        commands.extend(show(&plan::overlay::endpoint(network, endpoint, Some(&overlay_ns), mtu), sandbox));
+        commands.extend(plan::overlay::port(network, endpoint, mtu).iter().flat_map(|plan| show(plan, &overlay)));
+        Ok(commands)
+    }
+
+    /// Creates an endpoint's veth pair to the overlay, and its egress interface.
+    ///
+    /// `claimed` must block until the address claims are committed. Until then, the interface stays down and
+    /// unaddressed.
+    pub(crate) fn create_links(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        claimed: impl FnOnce() -> Result<(), Error>,
+    ) -> Result<Option<LinkRef>, Error> {
+        let failed = || Error::kernel("attach to network", &network.name);
+        let overlay_ns = self.ensure_namespace(cx, network)?;
+        let plan = endpoint_plan(network, endpoint, Some(&overlay_ns));
+        let ops = plan::delta(&plan, None);
+        let bare = ops.iter().take_while(|op| !matches!(op, Op::AddAddress { .. } | Op::SetUp { .. })).count();
+        let (bare, rest) = ops.split_at(bare);
+        let netns = netns_of(&endpoint.attachment);
+        if let Err(error) = cx.kernel.apply(&netns, plan.link.tag, bare) {
+            self.unregister_lost_namespace(cx, network, &overlay_ns);
+            return Err(failed()(error));
+        }
+        claimed()?;
+        if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
+            let ops = plan::delta(&port, None);
+            cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
+        }
+        let link = cx.kernel.apply(&netns, plan.link.tag, rest).map_err(failed())?;
+        self.egress.repair_link(cx, network, endpoint)?;
+        Ok(link)
+    }
+
+    /// Repairs the settings of an endpoint's bridge port, if the port exists.
+    pub(super) fn repair_port(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let Some(overlay_ns) = self.namespace(&network.id) else { return Ok(()) };
+        let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
+        let failed = || Error::kernel("repair the bridge port of endpoint", endpoint.display_name());
+        let observed = cx.kernel.observe_port(&overlay_ns.netns(), &port).map_err(failed())?;
+        let ops = plan::delta(&port, observed.as_ref());
+        if !ops.is_empty() && observed.is_some() {
+            cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
+        }
+        Ok(())
+    }
 }
 
 /// Returns the desired state of an endpoint's interface. `segment` is `None` unless the network is an overlay.
@@ -39,79 +119,6 @@ pub(crate) fn endpoint_plan(network: &Network, endpoint: &Endpoint, segment: Opt
     }
 }
 
-/// Removes an endpoint's port from the overlay bridge, if it has one.
-pub(crate) fn remove_port(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), kernel::Error> {
-    let Some(overlay_ns) = segment_of(manager, network) else { return Ok(()) };
-    // Deleting one end of a veth pair also deletes the other.
-    let tag = LinkTag::of(endpoint.id.as_str());
-    cx.kernel.apply(&Netns::Overlay(overlay_ns.namespace), tag, &[Op::DelLink]).map(drop)
-}
-
-/// Returns the commands that a dry run shows for creating an overlay's namespace and first endpoint.
-pub(crate) fn dry_run_commands(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    sandbox: &str,
-) -> Result<Vec<String>, Error> {
-    let overlay = plan::overlay::namespace_name(network).to_owned();
-    let mtu = overlay_mtu(manager, cx, network);
-    let show = |plan: &LinkPlan, netns: &str| plan::commands(&plan::delta(plan, None), &plan.link, Some(netns));
-    let mut commands =
-        vec!["# when the first endpoint is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
-    commands.extend(segment_plans(manager, cx, network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
-    let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
-    let overlay_ns = (PathBuf::from(&overlay), namespace);
-    if let Some([link, port]) =
-        plan::overlay_access::links(network, &network.host_access_addresses, overlay_ns.clone(), mtu)
-    {
-        commands.push("# for host access:".to_owned());
-        commands.extend(plan::commands(&plan::delta(&link, None), &link.link, None));
-        commands.extend(show(&port, &overlay));
-    }
-    commands.push(format!("# for each endpoint (the first one is shown, in namespace {sandbox}):"));
-    commands.extend(show(&plan::overlay::endpoint(network, endpoint, Some(&overlay_ns), mtu), sandbox));
-    commands.extend(plan::overlay::port(network, endpoint, mtu).iter().flat_map(|plan| show(plan, &overlay)));
-    Ok(commands)
-}
-
-/// Creates an endpoint's veth pair to the overlay, and its egress interface.
-///
-/// `claimed` must block until the address claims are committed. Until then, the interface stays down and unaddressed.
-pub(crate) fn create_overlay_links(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    claimed: impl FnOnce() -> Result<(), Error>,
-) -> Result<Option<LinkRef>, Error> {
-    let failed = || Error::kernel("attach to network", &network.name);
-    let overlay_ns = ensure_overlay_namespace(manager, cx, network)?;
-    let plan = endpoint_plan(network, endpoint, Some(&overlay_ns));
-    let ops = plan::delta(&plan, None);
-    let bare = ops.iter().take_while(|op| !matches!(op, Op::AddAddress { .. } | Op::SetUp { .. })).count();
-    let (bare, rest) = ops.split_at(bare);
-    let netns = netns_of(&endpoint.attachment);
-    if let Err(error) = cx.kernel.apply(&netns, plan.link.tag, bare) {
-        unregister_lost_namespace(manager, cx, network, &overlay_ns);
-        return Err(failed()(error));
-    }
-    claimed()?;
-    if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
-        let ops = plan::delta(&port, None);
-        cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
-    }
-    let link = cx.kernel.apply(&netns, plan.link.tag, rest).map_err(failed())?;
-    repair_egress_link(&manager.egress, cx, network, endpoint)?;
-    Ok(link)
-}
-
 /// Deletes an endpoint's overlay and egress interfaces.
 pub(crate) fn remove_overlay_links(cx: &Context, endpoint: &Endpoint) -> Result<(), kernel::Error> {
     let netns = netns_of(&endpoint.attachment);
@@ -119,22 +126,4 @@ pub(crate) fn remove_overlay_links(cx: &Context, endpoint: &Endpoint) -> Result<
         cx.kernel.apply(&netns, plan::overlay::egress_tag(endpoint), &[Op::DelLink])?;
     }
     cx.kernel.apply(&netns, plan::LinkTag::of(endpoint.id.as_str()), &[Op::DelLink]).map(drop)
-}
-
-/// Repairs the settings of an endpoint's bridge port, if the port exists.
-pub(super) fn repair_port(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    let Some(overlay_ns) = overlay_namespace(manager, &network.id) else { return Ok(()) };
-    let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
-    let failed = || Error::kernel("repair the bridge port of endpoint", endpoint.display_name());
-    let observed = cx.kernel.observe_port(&overlay_ns.netns(), &port).map_err(failed())?;
-    let ops = plan::delta(&port, observed.as_ref());
-    if !ops.is_empty() && observed.is_some() {
-        cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
-    }
-    Ok(())
 }

@@ -1,22 +1,22 @@
 //! VXLAN overlays: their namespaces, the endpoints' bridge ports, and the FDB and neighbor entries of remote peers.
 
-pub(crate) mod check;
+mod check;
 mod conflicts;
 mod filters;
-pub(crate) mod flood_list;
+mod flood_list;
 pub(crate) mod gossip;
 mod hooks;
 mod host_peers;
-pub(crate) mod lazy;
+mod lazy;
 mod lazy_entries;
 pub(crate) mod limits;
 pub(crate) mod links;
-pub(crate) mod namespace;
+mod namespace;
 pub(crate) mod observer;
 mod peer_queries;
-pub(crate) mod peer_view;
-pub(crate) mod peers;
-pub(crate) mod tables;
+mod peer_view;
+mod peers;
+mod tables;
 pub(crate) mod underlay;
 mod update;
 mod vxlan_guard;

@@ -6,224 +6,221 @@ use crate::host::links::successors;
 use crate::host::namespaces::{has_ports, namespace_path, orphaned_namespaces};
 use crate::locks::Lock;
 use crate::managers::overlay::conflicts::{port_in_use_error, vni_in_use_error};
-use crate::managers::overlay::filters::filter_sources;
-use crate::managers::overlay::peers::{notify_observers, overlay_namespace, restore_shadowed_peer, sync_peers};
-use crate::managers::overlay::vxlan_guard::guard_vxlan_ports;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use kernel::SandboxPath;
 use model::{Endpoint, Network};
 use plan::{LinkPlan, Neighbor, Op};
 
-/// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
-pub(super) fn overlay_mtu(manager: &OverlayManager, cx: &Context, network: &Network) -> u32 {
-    network.settings.mtu.unwrap_or_else(|| manager.underlay.payload_mtu(cx, network))
-}
-
-/// Returns the desired state of an overlay's bridge and VXLAN interface.
-///
-/// The VXLAN source address is unset if the host has no address yet, which cannot happen with a shared store.
-pub(super) fn segment_plans(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    mtu: u32,
-) -> Result<[LinkPlan; 2], Error> {
-    let (source, origin) = (manager.underlay.local_address(cx, network), manager.underlay.origin(cx, network));
-    let registry = cx.registry.lock();
-    // The caller's copy may predate an update.
-    let network = registry.networks.get(&network.id).unwrap_or(network);
-    let [mut bridge, vxlan] = plan::overlay::segment(network, source, origin, mtu, &registry.endpoints.on(&network.id))
-        .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))?;
-    bridge.neighbors.extend(plan::overlay_access::neighbors(registry.host_addresses(&network.id)));
-    Ok([bridge, vxlan])
-}
-
-/// Returns the overlay's namespace, creating it with its bridge, VXLAN interface and peers if needed.
-pub(super) fn ensure_overlay_namespace(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<OverlayNamespace, Error> {
-    if let Some(overlay_ns) = overlay_namespace(manager, &network.id) {
-        return Ok(overlay_ns);
+impl OverlayManager {
+    /// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
+    pub(super) fn mtu(&self, cx: &Context, network: &Network) -> u32 {
+        network.settings.mtu.unwrap_or_else(|| self.underlay.payload_mtu(cx, network))
     }
-    let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    match overlay_namespace(manager, &network.id) {
-        Some(overlay_ns) => Ok(overlay_ns),
-        None => create_overlay_namespace(manager, cx, network),
-    }
-}
 
-fn create_overlay_namespace(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-) -> Result<OverlayNamespace, Error> {
-    let failed = || Error::kernel("create the namespace of overlay", &network.name);
-    let path = namespace_path(cx, network);
-    let mtu = overlay_mtu(manager, cx, network);
-    // Fail on an invalid configuration before creating anything.
-    segment_plans(manager, cx, network, mtu)?;
-    // A failed lookup does not prove that the namespace of running containers is gone.
-    let existed = cx.kernel.namespace(&path).is_ok() || !cx.registry.lock().ready_endpoints(&network.id).is_empty();
-    let id = cx.kernel.create_namespace(&path, true).map_err(failed())?;
-    let overlay_ns = OverlayNamespace { namespace: SandboxPath { path, id }, mtu };
-    guard_vxlan_ports(manager, cx);
-    let result = repair_segment(manager, cx, network, &overlay_ns).and_then(|()| {
-        cx.kernel.watch_overlay(&overlay_ns.namespace).map_err(failed())?;
-        // Hold the lock until the namespace is registered, so that it misses no peer update.
-        let tables = manager.tables.lock();
-        sync_peers(manager, cx, &tables, network, &overlay_ns)?;
-        manager.namespaces.lock().insert(network.id.clone(), overlay_ns.clone());
-        Ok(())
-    });
-    if let Err(error) = result {
-        if existed {
-            // Keep a preexisting namespace, because endpoints may be using it.
+    /// Returns the desired state of an overlay's bridge and VXLAN interface.
+    ///
+    /// The VXLAN source address is unset if the host has no address yet, which cannot happen with a shared store.
+    pub(super) fn segment_plans(&self, cx: &Context, network: &Network, mtu: u32) -> Result<[LinkPlan; 2], Error> {
+        let (source, origin) = (self.underlay.local_address(cx, network), self.underlay.origin(cx, network));
+        let registry = cx.registry.lock();
+        // The caller's copy may predate an update.
+        let network = registry.networks.get(&network.id).unwrap_or(network);
+        let [mut bridge, vxlan] =
+            plan::overlay::segment(network, source, origin, mtu, &registry.endpoints.on(&network.id))
+                .ok_or_else(|| Error::Internal(format!("network {} has no VNI", network.name)))?;
+        bridge.neighbors.extend(plan::overlay_access::neighbors(registry.host_addresses(&network.id)));
+        Ok([bridge, vxlan])
+    }
+
+    /// Returns the overlay's namespace, creating it with its bridge, VXLAN interface and peers if needed.
+    pub(super) fn ensure_namespace(&self, cx: &Context, network: &Network) -> Result<OverlayNamespace, Error> {
+        if let Some(overlay_ns) = self.namespace(&network.id) {
+            return Ok(overlay_ns);
+        }
+        let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+        match self.namespace(&network.id) {
+            Some(overlay_ns) => Ok(overlay_ns),
+            None => self.create_namespace(cx, network),
+        }
+    }
+
+    fn create_namespace(&self, cx: &Context, network: &Network) -> Result<OverlayNamespace, Error> {
+        let failed = || Error::kernel("create the namespace of overlay", &network.name);
+        let path = namespace_path(cx, network);
+        let mtu = self.mtu(cx, network);
+        // Fail on an invalid configuration before creating anything.
+        self.segment_plans(cx, network, mtu)?;
+        // A failed lookup does not prove that the namespace of running containers is gone.
+        let existed = cx.kernel.namespace(&path).is_ok() || !cx.registry.lock().ready_endpoints(&network.id).is_empty();
+        let id = cx.kernel.create_namespace(&path, true).map_err(failed())?;
+        let overlay_ns = OverlayNamespace { namespace: SandboxPath { path, id }, mtu };
+        self.guard_vxlan_ports(cx);
+        let result = self.repair_segment(cx, network, &overlay_ns).and_then(|()| {
+            cx.kernel.watch_overlay(&overlay_ns.namespace).map_err(failed())?;
+            // Hold the lock until the namespace is registered, so that it misses no peer update.
+            let tables = self.tables.lock();
+            self.sync_peers(cx, &tables, network, &overlay_ns)?;
+            self.namespaces.lock().insert(network.id.clone(), overlay_ns.clone());
+            Ok(())
+        });
+        if let Err(error) = result {
+            if existed {
+                // Keep a preexisting namespace, because endpoints may be using it.
+                return Err(error);
+            }
+            // The new namespace has no endpoints, so remove it and let the next attach start over.
+            if let Err(undo) = cx.kernel.remove_namespace(&overlay_ns.namespace.path) {
+                tracing::error!(
+                    network = %network.name, error = %undo,
+                    "failed to remove a partially created namespace"
+                );
+            }
             return Err(error);
         }
-        // The new namespace has no endpoints, so remove it and let the next attach start over.
-        if let Err(undo) = cx.kernel.remove_namespace(&overlay_ns.namespace.path) {
-            tracing::error!(
-                network = %network.name, error = %undo,
-                "failed to remove a partially created namespace"
-            );
-        }
-        return Err(error);
+        self.notify_observers(cx, &network.id);
+        Ok(overlay_ns)
     }
-    notify_observers(manager, cx, &network.id);
-    Ok(overlay_ns)
-}
 
-fn repair_segment(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    overlay_ns: &OverlayNamespace,
-) -> Result<(), Error> {
-    let tags = [plan::overlay::bridge_tag(network), plan::overlay::vxlan_tag(network)];
-    let observed = cx
-        .kernel
-        .observe(&overlay_ns.netns(), Some(&tags))
-        .map_err(Error::kernel("inspect", "the overlay namespace"))?;
-    // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
-    for plan in segment_plans(manager, cx, network, overlay_ns.mtu)? {
-        let ops = plan::delta(&plan, observed.iter().find(|s| s.info.has_tag(plan.link.tag)));
-        if !ops.is_empty() {
-            let result = cx.kernel.apply(&overlay_ns.netns(), plan.link.tag, &ops);
-            result.map_err(|error| {
-                let conflict = port_in_use_error(cx, &plan, &error).or_else(|| vni_in_use_error(cx, &plan, &error));
-                conflict.unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
-            })?;
+    fn repair_segment(&self, cx: &Context, network: &Network, overlay_ns: &OverlayNamespace) -> Result<(), Error> {
+        let tags = [plan::overlay::bridge_tag(network), plan::overlay::vxlan_tag(network)];
+        let observed = cx
+            .kernel
+            .observe(&overlay_ns.netns(), Some(&tags))
+            .map_err(Error::kernel("inspect", "the overlay namespace"))?;
+        // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
+        for plan in self.segment_plans(cx, network, overlay_ns.mtu)? {
+            let ops = plan::delta(&plan, observed.iter().find(|s| s.info.has_tag(plan.link.tag)));
+            if !ops.is_empty() {
+                let result = cx.kernel.apply(&overlay_ns.netns(), plan.link.tag, &ops);
+                result.map_err(|error| {
+                    let conflict = port_in_use_error(cx, &plan, &error).or_else(|| vni_in_use_error(cx, &plan, &error));
+                    conflict.unwrap_or_else(|| Error::kernel("create", &plan.link.alias)(error))
+                })?;
+            }
+        }
+        self.filter_sources(cx, network, overlay_ns);
+        Ok(())
+    }
+
+    /// Unregisters a namespace that was deleted externally, so that the next attach recreates it.
+    pub(super) fn unregister_lost_namespace(&self, cx: &Context, network: &Network, lost: &OverlayNamespace) {
+        let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+        if !namespace_exists(cx, lost) && self.namespace(&network.id).as_ref() == Some(lost) {
+            self.namespaces.lock().remove(&network.id);
         }
     }
-    filter_sources(manager, cx, network, overlay_ns);
-    Ok(())
-}
 
-/// Unregisters a namespace that was deleted externally, so that the next attach recreates it.
-pub(super) fn unregister_lost_namespace(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    lost: &OverlayNamespace,
-) {
-    let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    if !namespace_exists(cx, lost) && overlay_namespace(manager, &network.id).as_ref() == Some(lost) {
-        manager.namespaces.lock().remove(&network.id);
+    /// Removes a detached endpoint from the overlay bridge's entries and filter, if the namespace exists.
+    pub(super) fn remove_entries(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+        let Some(overlay_ns) = self.namespace(&network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns)) else {
+            return Ok(());
+        };
+        let apply = |ops: Vec<Op>| match ops.is_empty() {
+            true => Ok(()),
+            false => cx.kernel.apply(&overlay_ns.netns(), plan::overlay::bridge_tag(network), &ops).map(drop),
+        };
+        let reused = || -> Vec<Neighbor> {
+            let registry = cx.registry.lock();
+            successors(&registry, endpoint).flat_map(plan::overlay::neighbors).collect()
+        };
+        let in_use = reused();
+        let stale = plan::overlay::neighbors(endpoint).filter(|entry| !in_use.contains(entry));
+        // An attach adds its entries without this lock, so restore those of any endpoint that has reused an address.
+        apply(stale.map(Op::DelNeighbor).collect())
+            .and_then(|()| apply(reused().into_iter().map(Op::PutNeighbor).collect()))
+            .map_err(Error::kernel("update the bridge of overlay", &network.name))?;
+        endpoint.ep_iface.mac.into_iter().for_each(|mac| self.restore_shadowed_peer(cx, network, &overlay_ns, mac));
+        if !network.settings.routers.is_empty() {
+            self.filter_sources(cx, network, &overlay_ns);
+        }
+        Ok(())
     }
-}
 
-/// Removes a detached endpoint from the overlay bridge's entries and filter, if the namespace exists.
-pub(super) fn remove_entries(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    let Some(overlay_ns) =
-        overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
-    else {
-        return Ok(());
-    };
-    let apply = |ops: Vec<Op>| match ops.is_empty() {
-        true => Ok(()),
-        false => cx.kernel.apply(&overlay_ns.netns(), plan::overlay::bridge_tag(network), &ops).map(drop),
-    };
-    let reused = || -> Vec<Neighbor> {
-        let registry = cx.registry.lock();
-        successors(&registry, endpoint).flat_map(plan::overlay::neighbors).collect()
-    };
-    let in_use = reused();
-    let stale = plan::overlay::neighbors(endpoint).filter(|entry| !in_use.contains(entry));
-    // An attach adds its entries without this lock, so restore those of any endpoint that has reused an address.
-    apply(stale.map(Op::DelNeighbor).collect())
-        .and_then(|()| apply(reused().into_iter().map(Op::PutNeighbor).collect()))
-        .map_err(Error::kernel("update the bridge of overlay", &network.name))?;
-    endpoint.ep_iface.mac.into_iter().for_each(|mac| restore_shadowed_peer(manager, cx, network, &overlay_ns, mac));
-    if !network.settings.routers.is_empty() {
-        filter_sources(manager, cx, network, &overlay_ns);
+    /// Removes an overlay's namespace when no endpoint of this host needs it.
+    pub(crate) fn drop_idle_namespace(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+        self.remove_idle_namespace(cx, network).map(drop)
     }
-    Ok(())
-}
 
-/// Removes an overlay's namespace when no endpoint of this host needs it.
-pub(crate) fn drop_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    remove_idle_namespace(manager, cx, network).map(drop)
-}
-
-/// Removes the overlay's namespace, or returns `false` if it is in use. The caller must hold the namespace's lock.
-fn remove_idle_namespace(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<bool, Error> {
-    // A container whose record was skipped would lose its interface along with the namespace.
-    let has_unknown = cx.registry.lock().orphans.are_on(network.name.as_str());
-    if has_unknown && has_ports(cx, &namespace_path(cx, network)) {
-        return Ok(false);
-    }
-    {
-        // Check and unregister atomically. A later attach then finds no namespace and waits for the lock to create one.
-        let registry = cx.registry.lock();
-        if registry.is_on(&network.id) {
+    /// Removes the overlay's namespace, or returns `false` if it is in use. The caller must hold the namespace's lock.
+    fn remove_idle_namespace(&self, cx: &Context, network: &Network) -> Result<bool, Error> {
+        // A container whose record was skipped would lose its interface along with the namespace.
+        let has_unknown = cx.registry.lock().orphans.are_on(network.name.as_str());
+        if has_unknown && has_ports(cx, &namespace_path(cx, network)) {
             return Ok(false);
         }
-        manager.namespaces.lock().remove(&network.id);
+        {
+            // Check and unregister atomically. A later attach then finds no namespace and waits for the lock to create
+            // one.
+            let registry = cx.registry.lock();
+            if registry.is_on(&network.id) {
+                return Ok(false);
+            }
+            self.namespaces.lock().remove(&network.id);
+        }
+        self.tables.lock().lazy.remove_network(&network.id);
+        self.notify_observers(cx, &network.id);
+        let failed = Error::kernel("remove the namespace of overlay", &network.name);
+        cx.kernel.remove_namespace(&namespace_path(cx, network)).map_err(failed)?;
+        if network.settings.driver.is_overlay() {
+            self.guard_vxlan_ports(cx);
+        }
+        Ok(true)
     }
-    manager.tables.lock().lazy.remove_network(&network.id);
-    notify_observers(manager, cx, &network.id);
-    let failed = Error::kernel("remove the namespace of overlay", &network.name);
-    cx.kernel.remove_namespace(&namespace_path(cx, network)).map_err(failed)?;
-    if network.settings.driver.is_overlay() {
-        guard_vxlan_ports(manager, cx);
-    }
-    Ok(true)
-}
 
-/// Repairs the namespace, bridge, VXLAN interface and peer entries of an overlay that this host is on.
-pub(crate) fn reconcile_overlay(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    if !network.settings.driver.is_overlay() {
-        return Ok(());
+    /// Repairs the namespace, bridge, VXLAN interface and peer entries of an overlay that this host is on.
+    pub(crate) fn reconcile_segment(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if !network.settings.driver.is_overlay() {
+            return Ok(());
+        }
+        let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
+        if !cx.registry.lock().is_on(&network.id) {
+            return Ok(());
+        }
+        let Some(overlay_ns) = self.namespace(&network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns)) else {
+            return self.create_namespace(cx, network).map(drop);
+        };
+        self.repair_segment(cx, network, &overlay_ns)?;
+        let synced = self.sync_peers(cx, &self.tables.lock(), network, &overlay_ns);
+        self.notify_observers(cx, &network.id);
+        synced
     }
-    let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-    if !cx.registry.lock().is_on(&network.id) {
-        return Ok(());
-    }
-    let Some(overlay_ns) =
-        overlay_namespace(manager, &network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns))
-    else {
-        return create_overlay_namespace(manager, cx, network).map(drop);
-    };
-    repair_segment(manager, cx, network, &overlay_ns)?;
-    let synced = sync_peers(manager, cx, &manager.tables.lock(), network, &overlay_ns);
-    notify_observers(manager, cx, &network.id);
-    synced
-}
 
-/// Recreates an overlay's namespace if it was deleted. Unlike [`reconcile_overlay`], this is cheap if it exists.
-pub(crate) fn restore_lost_namespace(manager: &OverlayManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    match overlay_namespace(manager, &network.id) {
-        Some(overlay_ns) if namespace_exists(cx, &overlay_ns) => Ok(()),
-        _ => reconcile_overlay(manager, cx, network),
+    /// Recreates an overlay's namespace if it was deleted. Unlike [`Self::reconcile_segment`], this is cheap if it
+    /// exists.
+    pub(crate) fn restore_lost_namespace(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        match self.namespace(&network.id) {
+            Some(overlay_ns) if namespace_exists(cx, &overlay_ns) => Ok(()),
+            _ => self.reconcile_segment(cx, network),
+        }
+    }
+
+    /// Removes the namespaces that no endpoint uses. Failures are logged.
+    pub(super) fn drop_stray_namespaces(&self, cx: &Context) {
+        let found = match orphaned_namespaces(cx) {
+            Ok(found) => found,
+            Err(error) => return tracing::warn!(%error, "failed to list overlay namespaces"),
+        };
+        for path in found {
+            let Some(_guard) = cx.locks.try_take(Lock::namespace_file(&path)) else { continue };
+            // Check again under the lock, because an endpoint may have been attached since the listing.
+            let network = cx.registry.lock().networks.values().find(|n| namespace_path(cx, n) == path).cloned();
+            let removed = match network {
+                Some(network) => self.remove_idle_namespace(cx, &network),
+                None => {
+                    let failed = Error::kernel("remove namespace", path.display());
+                    let removed = cx.kernel.remove_namespace(&path).map(|()| true).map_err(failed);
+                    self.guard_vxlan_ports(cx);
+                    removed
+                }
+            };
+            match removed {
+                Ok(true) => tracing::warn!(path = %path.display(), "removed unused namespace"),
+                Ok(false) => {}
+                Err(error) => tracing::error!(path = %path.display(), %error, "failed to remove unused namespace"),
+            }
+        }
     }
 }
 
@@ -231,36 +228,8 @@ pub(super) fn namespace_exists(cx: &Context, overlay_ns: &OverlayNamespace) -> b
     cx.kernel.namespace(&overlay_ns.namespace.path).is_ok_and(|id| id == overlay_ns.namespace.id)
 }
 
-/// Removes the namespaces that no endpoint uses. Failures are logged.
-pub(super) fn drop_stray_namespaces(manager: &OverlayManager, cx: &Context) {
-    let found = match orphaned_namespaces(cx) {
-        Ok(found) => found,
-        Err(error) => return tracing::warn!(%error, "failed to list overlay namespaces"),
-    };
-    for path in found {
-        let Some(_guard) = cx.locks.try_take(Lock::namespace_file(&path)) else { continue };
-        // Check again under the lock, because an endpoint may have been attached since the listing.
-        let network = cx.registry.lock().networks.values().find(|n| namespace_path(cx, n) == path).cloned();
-        let removed = match network {
-            Some(network) => remove_idle_namespace(manager, cx, &network),
-            None => {
-                let failed = Error::kernel("remove namespace", path.display());
-                let removed = cx.kernel.remove_namespace(&path).map(|()| true).map_err(failed);
-                guard_vxlan_ports(manager, cx);
-                removed
-            }
-        };
-        match removed {
-            Ok(true) => tracing::warn!(path = %path.display(), "removed unused namespace"),
-            Ok(false) => {}
-            Err(error) => tracing::error!(path = %path.display(), %error, "failed to remove unused namespace"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::managers::overlay::links::remove_overlay_links;
     use crate::test_host::TestHost;
 
@@ -270,7 +239,7 @@ mod tests {
         let host = TestHost::new();
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");
-        drop_stray_namespaces(&host.engine.managers.overlay, &host.engine.cx);
+        host.engine.managers.overlay.drop_stray_namespaces(&host.engine.cx);
         assert_eq!(host.namespaces(), 1);
         // Unregister first, or the kernel watcher would recreate the interface.
         host.engine.cx.registry.lock().remove_endpoint(&network, &endpoint);
@@ -279,7 +248,7 @@ mod tests {
         let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while host.namespaces() > 0 {
             assert!(std::time::Instant::now() < end, "the namespace is not removed");
-            drop_stray_namespaces(&host.engine.managers.overlay, &host.engine.cx);
+            host.engine.managers.overlay.drop_stray_namespaces(&host.engine.cx);
         }
         host.attach(&network, "b");
         assert_eq!(host.namespaces(), 1);

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::peers::{is_lazy, overlay_namespace};
+use crate::managers::overlay::peers::is_lazy;
 use crate::registry::overlay_hosts::peer_id;
 use model::view::PeerView;
 use model::{ErrorCode, MacAddr, Network};
@@ -28,88 +28,88 @@ fn index(entries: Option<&BTreeSet<PeerEntry>>) -> KernelEntries {
     observed
 }
 
-fn peer_views(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    entries: Option<&BTreeSet<PeerEntry>>,
-) -> Vec<PeerView> {
-    let mut observed = index(entries);
-    let expects = entries.is_some() && !is_lazy(network);
-    let tables = manager.tables.lock();
-    let registry = cx.registry.lock();
-    let hosts: BTreeMap<_, _> =
-        registry.overlay_hosts.on(&network.id).filter_map(|(id, _)| Some((peer_id(&network.id, id)?, id))).collect();
-    let mut views = Vec::new();
-    for (id, peer) in tables.peers(&network.id).into_iter().flat_map(plan::PeerTable::iter) {
-        let endpoint = registry.remote.get(id);
-        let host = endpoint.map(|endpoint| &endpoint.host).or(hosts.get(id).copied());
-        let host = host.and_then(|host| registry.hosts().get(host)).map(|state| state.host.name.clone());
-        let fdb = observed.fdb.remove(&peer.mac);
-        for address in &peer.addresses {
-            let neighbor = observed.neighbors.remove(address);
-            let drift = match (neighbor, fdb) {
-                (None, _) | (_, None) if expects => Some("missing kernel entry".to_owned()),
-                (Some(mac), _) if mac != peer.mac => Some("wrong MAC address in the neighbor table".to_owned()),
-                (_, Some(vtep)) if vtep != peer.vtep => Some("wrong VTEP in the FDB".to_owned()),
-                _ => None,
-            };
+impl OverlayManager {
+    fn peer_views(&self, cx: &Context, network: &Network, entries: Option<&BTreeSet<PeerEntry>>) -> Vec<PeerView> {
+        let mut observed = index(entries);
+        let expects = entries.is_some() && !is_lazy(network);
+        let tables = self.tables.lock();
+        let registry = cx.registry.lock();
+        let hosts: BTreeMap<_, _> = registry
+            .overlay_hosts
+            .on(&network.id)
+            .filter_map(|(id, _)| Some((peer_id(&network.id, id)?, id)))
+            .collect();
+        let mut views = Vec::new();
+        for (id, peer) in tables.peers(&network.id).into_iter().flat_map(plan::PeerTable::iter) {
+            let endpoint = registry.remote.get(id);
+            let host = endpoint.map(|endpoint| &endpoint.host).or(hosts.get(id).copied());
+            let host = host.and_then(|host| registry.hosts().get(host)).map(|state| state.host.name.clone());
+            let fdb = observed.fdb.remove(&peer.mac);
+            for address in &peer.addresses {
+                let neighbor = observed.neighbors.remove(address);
+                let drift = match (neighbor, fdb) {
+                    (None, _) | (_, None) if expects => Some("missing kernel entry".to_owned()),
+                    (Some(mac), _) if mac != peer.mac => Some("wrong MAC address in the neighbor table".to_owned()),
+                    (_, Some(vtep)) if vtep != peer.vtep => Some("wrong VTEP in the FDB".to_owned()),
+                    _ => None,
+                };
+                views.push(PeerView {
+                    endpoint: endpoint.map(|e| e.display_name()),
+                    host: host.clone(),
+                    address: Some(*address),
+                    mac: peer.mac,
+                    vtep: Some(peer.vtep),
+                    neighbor,
+                    fdb,
+                    drift,
+                });
+            }
+        }
+        drop(registry);
+        let unknown = || Some("stale kernel entry".to_owned());
+        for (address, mac) in observed.neighbors {
+            let fdb = observed.fdb.remove(&mac);
+            let (endpoint, host, vtep) = (None, None, None);
+            let address = Some(address);
+            views.push(PeerView { endpoint, host, address, mac, vtep, neighbor: Some(mac), fdb, drift: unknown() });
+        }
+        for (mac, vtep) in observed.fdb {
+            let (endpoint, host, address) = (None, None, None);
             views.push(PeerView {
-                endpoint: endpoint.map(|e| e.display_name()),
-                host: host.clone(),
-                address: Some(*address),
-                mac: peer.mac,
-                vtep: Some(peer.vtep),
-                neighbor,
-                fdb,
-                drift,
+                endpoint,
+                host,
+                address,
+                mac,
+                vtep: None,
+                neighbor: None,
+                fdb: Some(vtep),
+                drift: unknown(),
             });
         }
+        views.sort_by_key(|view| (view.address, view.mac));
+        views
     }
-    drop(registry);
-    let unknown = || Some("stale kernel entry".to_owned());
-    for (address, mac) in observed.neighbors {
-        let fdb = observed.fdb.remove(&mac);
-        let (endpoint, host, vtep) = (None, None, None);
-        let address = Some(address);
-        views.push(PeerView { endpoint, host, address, mac, vtep, neighbor: Some(mac), fdb, drift: unknown() });
-    }
-    for (mac, vtep) in observed.fdb {
-        let (endpoint, host, address) = (None, None, None);
-        views.push(PeerView {
-            endpoint,
-            host,
-            address,
-            mac,
-            vtep: None,
-            neighbor: None,
-            fdb: Some(vtep),
-            drift: unknown(),
-        });
-    }
-    views.sort_by_key(|view| (view.address, view.mac));
-    views
-}
 
-/// Compares the desired peers of an overlay with the kernel's entries.
-pub(crate) fn list_peers(manager: &OverlayManager, cx: &Context, reference: &str) -> Result<Vec<PeerView>, Error> {
-    let network = cx.registry.lock().network(reference)?.clone();
-    if !network.settings.driver.is_overlay() {
-        return Err(Error::Invalid(
-            ErrorCode::Unsupported,
-            format!(
-                "network {} uses the {} driver, but only overlay networks have peers",
-                network.name,
-                network.settings.driver.kind()
-            ),
-        ));
-    }
-    let observed = match overlay_namespace(manager, &network.id) {
-        Some(overlay_ns) => {
-            let failed = Error::kernel("read the peers of overlay", &network.name);
-            Some(cx.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?)
+    /// Compares the desired peers of an overlay with the kernel's entries.
+    pub(crate) fn list_peers(&self, cx: &Context, reference: &str) -> Result<Vec<PeerView>, Error> {
+        let network = cx.registry.lock().network(reference)?.clone();
+        if !network.settings.driver.is_overlay() {
+            return Err(Error::Invalid(
+                ErrorCode::Unsupported,
+                format!(
+                    "network {} uses the {} driver, but only overlay networks have peers",
+                    network.name,
+                    network.settings.driver.kind()
+                ),
+            ));
         }
-        None => None,
-    };
-    Ok(peer_views(manager, cx, &network, observed.as_ref()))
+        let observed = match self.namespace(&network.id) {
+            Some(overlay_ns) => {
+                let failed = Error::kernel("read the peers of overlay", &network.name);
+                Some(cx.kernel.peer_entries(&overlay_ns.namespace).map_err(failed)?)
+            }
+            None => None,
+        };
+        Ok(self.peer_views(cx, &network, observed.as_ref()))
+    }
 }

@@ -2,7 +2,6 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::overlay::host_peers::apply_host_change;
 use crate::managers::overlay::tables::{PeerSource, PeerTables, vxlan};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::registry::Registry;
@@ -13,32 +12,204 @@ use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 use std::collections::BTreeSet;
 use std::sync::Weak;
 
-/// Returns the overlay's namespace, if one is registered on this host.
-pub(super) fn overlay_namespace(manager: &OverlayManager, network: &NetworkId) -> Option<OverlayNamespace> {
-    manager.namespaces.lock().get(network).cloned()
+impl OverlayManager {
+    /// Returns the overlay's namespace, if one is registered on this host.
+    pub(super) fn namespace(&self, network: &NetworkId) -> Option<OverlayNamespace> {
+        self.namespaces.lock().get(network).cloned()
+    }
+
+    /// Applies `ops` to the kernel if the overlay has a local namespace. `tables` must stay locked after computing
+    /// `ops`.
+    fn program_peers(&self, cx: &Context, tables: &mut PeerTables, network: &NetworkId, ops: &[PeerOp]) {
+        let (overlay_ns, lazy) = {
+            let registry = cx.registry.lock();
+            let Some(overlay_ns) = self.namespaces.lock().get(network).cloned() else { return };
+            (overlay_ns, registry.networks.get(network).is_some_and(is_lazy))
+        };
+        let chosen = if lazy { tables.lazy.update(network, ops) } else { ops.to_vec() };
+        if chosen.is_empty() {
+            return;
+        }
+        self.counters.lock().peer_changes += chosen.len() as u64;
+        if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &chosen) {
+            // The next audit repairs the entries.
+            tracing::warn!(network = network.short(), %error, "failed to update peer entries");
+        }
+    }
+
+    /// Makes the kernel's FDB and neighbor entries match the desired peers.
+    pub(super) fn sync_peers(
+        &self,
+        cx: &Context,
+        tables: &PeerTables,
+        network: &Network,
+        overlay_ns: &OverlayNamespace,
+    ) -> Result<(), Error> {
+        if !network.settings.driver.has_stored_peers() {
+            return Ok(());
+        }
+        let failed = || Error::kernel("program the peers of overlay", &network.name);
+        let ops = peer_drift(cx, tables, network, overlay_ns)?;
+        if !ops.is_empty() {
+            self.counters.lock().peer_changes += ops.len() as u64;
+            cx.kernel.program(&overlay_ns.namespace, &ops).map_err(failed())?;
+        }
+        cx.kernel.repair_bridge_fdb(&overlay_ns.namespace).map_err(failed())
+    }
+
+    /// Restores the bridge's FDB entry for a peer with the MAC address of a local endpoint that was just removed. The
+    /// two overlap when a container moves to another host.
+    pub(super) fn restore_shadowed_peer(
+        &self,
+        cx: &Context,
+        network: &Network,
+        overlay_ns: &OverlayNamespace,
+        mac: MacAddr,
+    ) {
+        let tables = self.tables.lock();
+        let Some(entry) = vxlan().and_then(|link| desired_peer(&tables, network, &PeerKey::Fdb { link, mac })) else {
+            return;
+        };
+        if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &[PeerOp::Put(entry)]) {
+            tracing::warn!(network = %network.name, %error, "failed to update peer entries");
+        }
+    }
+
+    pub(super) fn network_of_namespace(
+        &self,
+        cx: &Context,
+        namespace: &NamespaceId,
+    ) -> Option<(Network, OverlayNamespace)> {
+        let registry = cx.registry.lock();
+        let namespaces = self.namespaces.lock();
+        let (id, overlay_ns) = namespaces.iter().find(|(_, overlay_ns)| overlay_ns.namespace.id == *namespace)?;
+        Some((registry.networks.get(id)?.clone(), overlay_ns.clone()))
+    }
+
+    /// Restores peer entries after the kernel reports that they were deleted or changed.
+    pub(super) fn repair_peer_entries(
+        &self,
+        cx: &Context,
+        namespace: &NamespaceId,
+        keys: &[PeerKey],
+        observed: Option<&PeerEntry>,
+    ) {
+        let Some((network, overlay_ns)) = self.network_of_namespace(cx, namespace) else { return };
+        if !network.settings.driver.has_stored_peers() {
+            return;
+        }
+        let tables = self.tables.lock();
+        let ops: Vec<PeerOp> = keys
+            .iter()
+            .filter_map(|key| match (desired_peer(&tables, &network, key), observed) {
+                (Some(entry), observed) if Some(&entry) != observed => Some(PeerOp::Put(entry)),
+                (Some(_), _) | (None, None) => None,
+                // Delete entries that belong to no known peer.
+                (None, Some(stray)) => Some(PeerOp::Delete(stray.clone())),
+            })
+            .collect();
+        if ops.is_empty() {
+            return;
+        }
+        match cx.kernel.program(&overlay_ns.namespace, &ops) {
+            Ok(()) => {
+                self.counters.lock().peer_repairs += ops.len() as u64;
+                tracing::info!(
+                    network = %network.name, entries = ops.len(),
+                    "repaired externally modified peer entries"
+                );
+            }
+            Err(error) => tracing::warn!(network = %network.name, %error, "failed to repair peer entries"),
+        }
+    }
+
+    /// Resynchronizes all of an overlay's peer entries after netlink notifications were lost.
+    pub(super) fn resync_after_overrun(&self, cx: &Context, namespace: &NamespaceId) {
+        let Some((network, overlay_ns)) = self.network_of_namespace(cx, namespace) else { return };
+        if let Err(error) = self.sync_peers(cx, &self.tables.lock(), &network, &overlay_ns) {
+            tracing::warn!(network = %network.name, %error, "failed to resynchronize peer entries");
+        }
+    }
+
+    /// Lets `update` submit peers, then programs the resulting changes into the kernel.
+    pub(super) fn update_peers(&self, cx: &Context, update: impl FnOnce(&mut PeerTables, &Registry)) {
+        let mut tables = self.tables.lock();
+        update(&mut tables, &cx.registry.lock());
+        let pending = tables.take_pending();
+        for (network, ops) in &pending {
+            self.program_peers(cx, &mut tables, network, ops);
+        }
+        drop(tables);
+        pending.keys().for_each(|network| self.notify_observers(cx, network));
+    }
+
+    pub(super) fn notify_observers(&self, cx: &Context, network: &NetworkId) {
+        let observers: Vec<_> = self.observers.lock().iter().filter_map(Weak::upgrade).collect();
+        observers.iter().for_each(|observer| observer.on_peers_changed(cx, network));
+    }
+
+    /// Updates the desired peers for one registry change.
+    pub(super) fn apply_peer_change(&self, tables: &mut PeerTables, registry: &Registry, change: &Change) {
+        self.apply_host_change(tables, registry, change);
+        match change {
+            Change::RemoteEndpoint { network, id, revision } => {
+                match registry.remote.get(id).filter(|e| e.network == *network) {
+                    Some(endpoint) => self.submit_stored_peer(tables, registry, endpoint, *revision),
+                    None => tables.submit(PeerSource::Store, network, id, None),
+                }
+            }
+            Change::Host(host) => {
+                for endpoint in registry.remote.on_host(host) {
+                    // The peers of a recovered host get revision 0, so they lose to any that took their addresses.
+                    let revision = tables.peer(&endpoint.network, &endpoint.id).map_or(0, |peer| peer.revision);
+                    self.submit_stored_peer(tables, registry, &endpoint, revision);
+                }
+            }
+            Change::NetworkRemoved(network) => tables.remove_network(network),
+            Change::Resync(_) => {
+                tables.retract(PeerSource::Gossip);
+                tables.gossiped.clear();
+            }
+            Change::LocalEndpoint(_) | Change::Members | Change::Record(_) => {}
+        }
+    }
+
+    /// Submits the peer for a remote endpoint, or removes it if the endpoint's host has failed.
+    fn submit_stored_peer(&self, tables: &mut PeerTables, registry: &Registry, endpoint: &Endpoint, revision: u64) {
+        let Some(network) = registry.networks.get(&endpoint.network).filter(|n| n.settings.driver.has_stored_peers())
+        else {
+            return;
+        };
+        if registry.hosts().get(&endpoint.host).is_some_and(|host| host.failed) {
+            return tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
+        }
+        let vtep =
+            registry.vtep_of(endpoint).and_then(|vtep| self.underlay.peer_address(network, Some(&endpoint.host), vtep));
+        let Some((mac, vtep)) = endpoint.ep_iface.mac.zip(vtep) else { return };
+        let addresses =
+            endpoint.ep_iface.addresses().map(|a| a.addr()).filter(|a| network.subnet_of(*a).is_some()).collect();
+        let peer = with_link_local(network, Peer { addresses, mac, vtep, revision });
+        tables.submit(PeerSource::Store, &network.id, &endpoint.id, Some(peer));
+    }
+
+    /// Submits the stored peers of `network` again, after an update of the settings that they depend on.
+    pub(super) fn resubmit_peers(&self, cx: &Context, network: &NetworkId) {
+        self.update_peers(cx, |tables, registry| {
+            for endpoint in registry.remote.on(network) {
+                if let Some(revision) = tables.peer(network, &endpoint.id).map(|peer| peer.revision) {
+                    self.submit_stored_peer(tables, registry, endpoint, revision);
+                }
+            }
+            for (host, _) in registry.overlay_hosts.on(network) {
+                self.apply_host_change(tables, registry, &Change::Host(host.clone()));
+            }
+        });
+    }
 }
 
 /// Returns whether the network's peers are programmed only on a kernel miss.
 pub(super) fn is_lazy(network: &Network) -> bool {
     matches!(network.settings.driver, Driver::Overlay { peers: PeersMode::Lazy, .. })
-}
-
-/// Applies `ops` to the kernel if the overlay has a local namespace. `tables` must stay locked after computing `ops`.
-fn program_peers(manager: &OverlayManager, cx: &Context, tables: &mut PeerTables, network: &NetworkId, ops: &[PeerOp]) {
-    let (overlay_ns, lazy) = {
-        let registry = cx.registry.lock();
-        let Some(overlay_ns) = manager.namespaces.lock().get(network).cloned() else { return };
-        (overlay_ns, registry.networks.get(network).is_some_and(is_lazy))
-    };
-    let chosen = if lazy { tables.lazy.update(network, ops) } else { ops.to_vec() };
-    if chosen.is_empty() {
-        return;
-    }
-    manager.counters.lock().peer_changes += chosen.len() as u64;
-    if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &chosen) {
-        // The next audit repairs the entries.
-        tracing::warn!(network = network.short(), %error, "failed to update peer entries");
-    }
 }
 
 /// Returns the FDB and neighbor entries that the overlay should have.
@@ -67,190 +238,10 @@ pub(super) fn peer_drift(
     Ok(plan::peer_delta(&desired_peers(tables, network), &observed))
 }
 
-/// Makes the kernel's FDB and neighbor entries match the desired peers.
-pub(super) fn sync_peers(
-    manager: &OverlayManager,
-    cx: &Context,
-    tables: &PeerTables,
-    network: &Network,
-    overlay_ns: &OverlayNamespace,
-) -> Result<(), Error> {
-    if !network.settings.driver.has_stored_peers() {
-        return Ok(());
-    }
-    let failed = || Error::kernel("program the peers of overlay", &network.name);
-    let ops = peer_drift(cx, tables, network, overlay_ns)?;
-    if !ops.is_empty() {
-        manager.counters.lock().peer_changes += ops.len() as u64;
-        cx.kernel.program(&overlay_ns.namespace, &ops).map_err(failed())?;
-    }
-    cx.kernel.repair_bridge_fdb(&overlay_ns.namespace).map_err(failed())
-}
-
-/// Restores the bridge's FDB entry for a peer with the MAC address of a local endpoint that was just removed. The two
-/// overlap when a container moves to another host.
-pub(super) fn restore_shadowed_peer(
-    manager: &OverlayManager,
-    cx: &Context,
-    network: &Network,
-    overlay_ns: &OverlayNamespace,
-    mac: MacAddr,
-) {
-    let tables = manager.tables.lock();
-    let Some(entry) = vxlan().and_then(|link| desired_peer(&tables, network, &PeerKey::Fdb { link, mac })) else {
-        return;
-    };
-    if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &[PeerOp::Put(entry)]) {
-        tracing::warn!(network = %network.name, %error, "failed to update peer entries");
-    }
-}
-
-pub(super) fn network_of_namespace(
-    manager: &OverlayManager,
-    cx: &Context,
-    namespace: &NamespaceId,
-) -> Option<(Network, OverlayNamespace)> {
-    let registry = cx.registry.lock();
-    let namespaces = manager.namespaces.lock();
-    let (id, overlay_ns) = namespaces.iter().find(|(_, overlay_ns)| overlay_ns.namespace.id == *namespace)?;
-    Some((registry.networks.get(id)?.clone(), overlay_ns.clone()))
-}
-
-/// Restores peer entries after the kernel reports that they were deleted or changed.
-pub(super) fn repair_peer_entries(
-    manager: &OverlayManager,
-    cx: &Context,
-    namespace: &NamespaceId,
-    keys: &[PeerKey],
-    observed: Option<&PeerEntry>,
-) {
-    let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
-    if !network.settings.driver.has_stored_peers() {
-        return;
-    }
-    let tables = manager.tables.lock();
-    let ops: Vec<PeerOp> = keys
-        .iter()
-        .filter_map(|key| match (desired_peer(&tables, &network, key), observed) {
-            (Some(entry), observed) if Some(&entry) != observed => Some(PeerOp::Put(entry)),
-            (Some(_), _) | (None, None) => None,
-            // Delete entries that belong to no known peer.
-            (None, Some(stray)) => Some(PeerOp::Delete(stray.clone())),
-        })
-        .collect();
-    if ops.is_empty() {
-        return;
-    }
-    match cx.kernel.program(&overlay_ns.namespace, &ops) {
-        Ok(()) => {
-            manager.counters.lock().peer_repairs += ops.len() as u64;
-            tracing::info!(
-                network = %network.name, entries = ops.len(),
-                "repaired externally modified peer entries"
-            );
-        }
-        Err(error) => tracing::warn!(network = %network.name, %error, "failed to repair peer entries"),
-    }
-}
-
 /// Returns the entry that should exist for `key`, if any.
 fn desired_peer(tables: &PeerTables, network: &Network, key: &PeerKey) -> Option<PeerEntry> {
     if is_lazy(network) {
         return tables.lazy.entry(&network.id, key);
     }
     tables.peers(&network.id)?.entry(key)
-}
-
-/// Resynchronizes all of an overlay's peer entries after netlink notifications were lost.
-pub(super) fn resync_after_overrun(manager: &OverlayManager, cx: &Context, namespace: &NamespaceId) {
-    let Some((network, overlay_ns)) = network_of_namespace(manager, cx, namespace) else { return };
-    if let Err(error) = sync_peers(manager, cx, &manager.tables.lock(), &network, &overlay_ns) {
-        tracing::warn!(network = %network.name, %error, "failed to resynchronize peer entries");
-    }
-}
-
-/// Lets `update` submit peers, then programs the resulting changes into the kernel.
-pub(crate) fn update_peers(manager: &OverlayManager, cx: &Context, update: impl FnOnce(&mut PeerTables, &Registry)) {
-    let mut tables = manager.tables.lock();
-    update(&mut tables, &cx.registry.lock());
-    let pending = tables.take_pending();
-    for (network, ops) in &pending {
-        program_peers(manager, cx, &mut tables, network, ops);
-    }
-    drop(tables);
-    pending.keys().for_each(|network| notify_observers(manager, cx, network));
-}
-
-pub(super) fn notify_observers(manager: &OverlayManager, cx: &Context, network: &NetworkId) {
-    let observers: Vec<_> = manager.observers.lock().iter().filter_map(Weak::upgrade).collect();
-    observers.iter().for_each(|observer| observer.on_peers_changed(cx, network));
-}
-
-/// Updates the desired peers for one registry change.
-pub(super) fn apply_peer_change(
-    manager: &OverlayManager,
-    tables: &mut PeerTables,
-    registry: &Registry,
-    change: &Change,
-) {
-    apply_host_change(manager, tables, registry, change);
-    match change {
-        Change::RemoteEndpoint { network, id, revision } => {
-            match registry.remote.get(id).filter(|e| e.network == *network) {
-                Some(endpoint) => submit_stored_peer(manager, tables, registry, endpoint, *revision),
-                None => tables.submit(PeerSource::Store, network, id, None),
-            }
-        }
-        Change::Host(host) => {
-            for endpoint in registry.remote.on_host(host) {
-                // The peers of a recovered host get revision 0, so they lose to any that took their addresses.
-                let revision = tables.peer(&endpoint.network, &endpoint.id).map_or(0, |peer| peer.revision);
-                submit_stored_peer(manager, tables, registry, &endpoint, revision);
-            }
-        }
-        Change::NetworkRemoved(network) => tables.remove_network(network),
-        Change::Resync(_) => {
-            tables.retract(PeerSource::Gossip);
-            tables.gossiped.clear();
-        }
-        Change::LocalEndpoint(_) | Change::Members | Change::Record(_) => {}
-    }
-}
-
-/// Submits the peer for a remote endpoint, or removes it if the endpoint's host has failed.
-fn submit_stored_peer(
-    manager: &OverlayManager,
-    tables: &mut PeerTables,
-    registry: &Registry,
-    endpoint: &Endpoint,
-    revision: u64,
-) {
-    let Some(network) = registry.networks.get(&endpoint.network).filter(|n| n.settings.driver.has_stored_peers())
-    else {
-        return;
-    };
-    if registry.hosts().get(&endpoint.host).is_some_and(|host| host.failed) {
-        return tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
-    }
-    let vtep =
-        registry.vtep_of(endpoint).and_then(|vtep| manager.underlay.peer_address(network, Some(&endpoint.host), vtep));
-    let Some((mac, vtep)) = endpoint.ep_iface.mac.zip(vtep) else { return };
-    let addresses =
-        endpoint.ep_iface.addresses().map(|a| a.addr()).filter(|a| network.subnet_of(*a).is_some()).collect();
-    let peer = with_link_local(network, Peer { addresses, mac, vtep, revision });
-    tables.submit(PeerSource::Store, &network.id, &endpoint.id, Some(peer));
-}
-
-/// Submits the stored peers of `network` again, after an update of the settings that they depend on.
-pub(super) fn resubmit_peers(manager: &OverlayManager, cx: &Context, network: &NetworkId) {
-    update_peers(manager, cx, |tables, registry| {
-        for endpoint in registry.remote.on(network) {
-            if let Some(revision) = tables.peer(network, &endpoint.id).map(|peer| peer.revision) {
-                submit_stored_peer(manager, tables, registry, endpoint, revision);
-            }
-        }
-        for (host, _) in registry.overlay_hosts.on(network) {
-            apply_host_change(manager, tables, registry, &Change::Host(host.clone()));
-        }
-    });
 }

@@ -4,7 +4,7 @@
 
 use crate::context::Context;
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::filters::{filter_problem, install};
+use crate::managers::overlay::filters::filter_problem;
 use crate::registry::Registry;
 use crate::registry::change::Change;
 use kernel::{Filter, VxlanPolicy, VxlanSenders};
@@ -13,95 +13,99 @@ use model::{Driver, FindingCode, Network, Resolution};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Updates the rules after an overlay got or lost its namespace, and removes them with the last one.
-pub(super) fn guard_vxlan_ports(manager: &OverlayManager, cx: &Context) {
-    update(manager, cx, false);
-}
-
-/// Restores the rules, without touching nftables on a host that has no overlays.
-pub(super) fn repair_vxlan_guard(manager: &OverlayManager, cx: &Context) {
-    if !manager.namespaces.lock().is_empty() {
-        update(manager, cx, true);
+impl OverlayManager {
+    /// Updates the rules after an overlay got or lost its namespace, and removes them with the last one.
+    pub(super) fn guard_vxlan_ports(&self, cx: &Context) {
+        self.update_vxlan_guard(cx, false);
     }
-}
 
-/// Updates the allowed senders if `changes` may affect them.
-pub(super) fn follow_members(manager: &OverlayManager, cx: &Context, changes: &[Change]) {
-    let is_affected = {
-        let guard = manager.vxlan_guard.lock();
-        let matters = |change: &Change| match change {
-            Change::Members => true,
-            Change::RemoteEndpoint { revision: 0, .. } => guard.has_unregistered_members,
-            _ => false,
+    /// Restores the rules, without touching nftables on a host that has no overlays.
+    pub(super) fn repair_vxlan_guard(&self, cx: &Context) {
+        if !self.namespaces.lock().is_empty() {
+            self.update_vxlan_guard(cx, true);
+        }
+    }
+
+    /// Updates the allowed senders if `changes` may affect them.
+    pub(super) fn follow_members(&self, cx: &Context, changes: &[Change]) {
+        let is_affected = {
+            let guard = self.vxlan_guard.lock();
+            let matters = |change: &Change| match change {
+                Change::Members => true,
+                Change::RemoteEndpoint { revision: 0, .. } => guard.has_unregistered_members,
+                _ => false,
+            };
+            !guard.policy.overlays.is_empty() && changes.iter().any(matters)
         };
-        !guard.policy.overlays.is_empty() && changes.iter().any(matters)
-    };
-    if is_affected {
-        update(manager, cx, false);
+        if is_affected {
+            self.update_vxlan_guard(cx, false);
+        }
     }
-}
 
-/// Reports if the rules are missing or were modified.
-pub(super) fn check_vxlan_guard(manager: &OverlayManager, cx: &Context) -> Option<Finding> {
-    let guard = manager.vxlan_guard.lock();
-    let filter = (!guard.policy.ports.is_empty()).then(|| Filter::Vxlan(guard.policy.clone()))?;
-    let problem = filter_problem(cx, "rules for the VXLAN port", &filter)?;
-    Some(Finding::new(FindingCode::OverlayFilterMissing, "host", &cx.this_host.name, problem))
-}
+    /// Reports if the rules are missing or were modified.
+    pub(super) fn check_vxlan_guard(&self, cx: &Context) -> Option<Finding> {
+        let guard = self.vxlan_guard.lock();
+        let filter = (!guard.policy.ports.is_empty()).then(|| Filter::Vxlan(guard.policy.clone()))?;
+        let problem = filter_problem(cx, "rules for the VXLAN port", &filter)?;
+        Some(Finding::new(FindingCode::OverlayFilterMissing, "host", &cx.this_host.name, problem))
+    }
 
-/// Installs the rules if they have changed. With `verify`, also rereads the kernel's rules and the host's firewall.
-fn update(manager: &OverlayManager, cx: &Context, verify: bool) {
-    let mut guard = manager.vxlan_guard.lock();
-    let mut policy = {
-        let registry = cx.registry.lock();
-        let mut policy = overlays_in_use(manager, cx, &registry);
-        if policy.ports.is_empty() && !registry.orphans.vnis().is_empty() {
-            // The ports of overlays whose records were lost are unknown, so keep their rules.
-            return;
+    /// Installs the rules if they have changed. With `verify`, also rereads the kernel's rules and the host's firewall.
+    fn update_vxlan_guard(&self, cx: &Context, verify: bool) {
+        let mut guard = self.vxlan_guard.lock();
+        let mut policy = {
+            let registry = cx.registry.lock();
+            let mut policy = self.overlays_in_use(cx, &registry);
+            if policy.ports.is_empty() && !registry.orphans.vnis().is_empty() {
+                // The ports of overlays whose records were lost are unknown, so keep their rules.
+                return;
+            }
+            policy.members = registered_members(&registry);
+            let registered = policy.members.len();
+            // A store that loses a host's record must not interrupt its traffic, so keep the hosts of all known
+            // endpoints.
+            if verify || !guard.is_installed || !guard.policy.members.is_subset(&policy.members) {
+                policy.members.extend(registry.remote.values().filter_map(|endpoint| registry.vtep_of(endpoint)));
+            }
+            guard.has_unregistered_members = policy.members.len() > registered;
+            policy
+        };
+        let vxlan_ports = |policy: &VxlanPolicy| BTreeSet::from_iter(policy.overlays.keys().map(|(port, _)| *port));
+        policy.tracked = match verify || vxlan_ports(&policy) != vxlan_ports(&guard.policy) {
+            true => tracked_ports(cx, &vxlan_ports(&policy), &guard.policy.tracked),
+            false => guard.policy.tracked.clone(),
+        };
+        if verify || !guard.is_installed || policy != guard.policy {
+            guard.is_installed = self.install_filter(cx, &Filter::Vxlan(policy.clone()));
+            guard.policy = policy;
         }
-        policy.members = registered_members(&registry);
-        let registered = policy.members.len();
-        // A store that loses a host's record must not interrupt its traffic, so keep the hosts of all known endpoints.
-        if verify || !guard.is_installed || !guard.policy.members.is_subset(&policy.members) {
-            policy.members.extend(registry.remote.values().filter_map(|endpoint| registry.vtep_of(endpoint)));
+    }
+
+    /// Returns a policy with the overlays that have a namespace or are about to get one.
+    fn overlays_in_use(&self, cx: &Context, registry: &Registry) -> VxlanPolicy {
+        let namespaces = self.namespaces.lock();
+        let is_used = |network: &&Network| namespaces.contains_key(&network.id) || registry.is_on(&network.id);
+        let mut policy = VxlanPolicy::default();
+        for network in registry.networks.values().filter(|network| network.settings.driver.is_overlay()).filter(is_used)
+        {
+            let (Driver::Overlay { port, resolution, .. }, Some(vni)) = (network.settings.driver, network.vni) else {
+                continue;
+            };
+            if network.settings.encrypted {
+                // WireGuard authenticates its peers, which may be behind NAT. Only keep containers off its port.
+                policy.ports.insert(cx.this_host.wireguard.port);
+                continue;
+            }
+            let senders = match resolution {
+                Resolution::Store => VxlanSenders::Members,
+                Resolution::Remote(peer) => VxlanSenders::MembersAnd(peer),
+                Resolution::Group(_) => VxlanSenders::Any,
+            };
+            policy.ports.insert(port);
+            policy.overlays.insert((port, vni), senders);
         }
-        guard.has_unregistered_members = policy.members.len() > registered;
         policy
-    };
-    let vxlan_ports = |policy: &VxlanPolicy| BTreeSet::from_iter(policy.overlays.keys().map(|(port, _)| *port));
-    policy.tracked = match verify || vxlan_ports(&policy) != vxlan_ports(&guard.policy) {
-        true => tracked_ports(cx, &vxlan_ports(&policy), &guard.policy.tracked),
-        false => guard.policy.tracked.clone(),
-    };
-    if verify || !guard.is_installed || policy != guard.policy {
-        guard.is_installed = install(manager, cx, &Filter::Vxlan(policy.clone()));
-        guard.policy = policy;
     }
-}
-
-/// Returns a policy with the overlays that have a namespace or are about to get one.
-fn overlays_in_use(manager: &OverlayManager, cx: &Context, registry: &Registry) -> VxlanPolicy {
-    let namespaces = manager.namespaces.lock();
-    let is_used = |network: &&Network| namespaces.contains_key(&network.id) || registry.is_on(&network.id);
-    let mut policy = VxlanPolicy::default();
-    for network in registry.networks.values().filter(|network| network.settings.driver.is_overlay()).filter(is_used) {
-        let (Driver::Overlay { port, resolution, .. }, Some(vni)) = (network.settings.driver, network.vni) else {
-            continue;
-        };
-        if network.settings.encrypted {
-            // WireGuard authenticates its peers, which may be behind NAT. Only keep containers off its port.
-            policy.ports.insert(cx.this_host.wireguard.port);
-            continue;
-        }
-        let senders = match resolution {
-            Resolution::Store => VxlanSenders::Members,
-            Resolution::Remote(peer) => VxlanSenders::MembersAnd(peer),
-            Resolution::Group(_) => VxlanSenders::Any,
-        };
-        policy.ports.insert(port);
-        policy.overlays.insert((port, vni), senders);
-    }
-    policy
 }
 
 /// Returns the underlay addresses of the cluster's hosts. Failed hosts count, because their containers may be running.

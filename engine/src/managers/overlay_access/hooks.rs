@@ -4,10 +4,8 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::host_drift_problem;
 use crate::host::drift::Drift;
-use crate::managers::overlay::links::segment_of;
 use crate::managers::overlay_access::OverlayAccessManager;
-use crate::managers::overlay_access::firewall::{check_rules, repair_rules, update_rules};
-use crate::managers::overlay_access::link::{converge, leave, link_drift};
+use crate::managers::overlay_access::link::link_drift;
 use crate::managers::overlay_access::participation::check_routes;
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
@@ -42,7 +40,7 @@ impl Manager for OverlayAccessManager {
         // A new overlay may open another VXLAN port on this host.
         if network.settings.driver.is_overlay()
             && self.firewall.lock().lacks_port_of(network)
-            && let Err(error) = update_rules(self, cx, None)
+            && let Err(error) = self.update_rules(cx, None)
         {
             tracing::warn!(%error, "failed to update the host access rules; will retry");
         }
@@ -50,7 +48,7 @@ impl Manager for OverlayAccessManager {
     }
 
     fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
-        let result = converge(self, cx, if is_enabled(network) { network } else { previous });
+        let result = self.converge(cx, if is_enabled(network) { network } else { previous });
         // A host that cannot join has still applied the update, and reports a finding instead.
         let is_outside = is_enabled(network) && cx.registry.lock().host_addresses(&network.id).is_empty();
         if is_outside { Ok(()) } else { result }
@@ -59,7 +57,7 @@ impl Manager for OverlayAccessManager {
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         // The update that disabled host access may be incomplete.
         if is_enabled(network) || network.settings.driver.is_overlay() && network.history.generation > 0 {
-            leave(self, cx, &mut self.joined.lock(), network)?;
+            self.leave(cx, &mut self.joined.lock(), network)?;
             self.failures.lock().remove(&network.id);
         }
         Ok(())
@@ -89,7 +87,7 @@ impl Manager for OverlayAccessManager {
                 |network: &&Network| is_enabled(network) && registry.host_addresses(&network.id).is_empty();
             registry.ready_networks().filter(is_outside).cloned().collect()
         };
-        outside.iter().for_each(|network| drop(converge(self, cx, network)));
+        outside.iter().for_each(|network| drop(self.converge(cx, network)));
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
@@ -102,10 +100,10 @@ impl Manager for OverlayAccessManager {
             _ if cx.registry.lock().host_addresses(&network.id).is_empty() => {
                 self.failures.lock().contains_key(&network.id)
             }
-            _ => has_drift(self, cx, network),
+            _ => self.has_drift(cx, network),
         };
         match event {
-            KernelEvent::RulesChanged => repair_rules(self, cx, false),
+            KernelEvent::RulesChanged => self.repair_rules(cx, false),
             KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. } | KernelEvent::AddressesChanged => {
                 let enabled: Vec<Network> =
                     cx.registry.lock().ready_networks().filter(|n| is_enabled(n)).cloned().collect();
@@ -117,19 +115,19 @@ impl Manager for OverlayAccessManager {
     }
 
     fn reconcile(&self, cx: &Context) {
-        repair_rules(self, cx, true);
+        self.repair_rules(cx, true);
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, parent_ready: bool) -> Result<(), Error> {
         // The network's containers work without host access, so a failure is only a finding.
         if parent_ready {
-            drop(converge(self, cx, network));
+            drop(self.converge(cx, network));
         }
         Ok(())
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        Ok(check_rules(self, cx))
+        Ok(self.check_rules(cx))
     }
 
     fn check_network(&self, cx: &Context, network: &Network, _endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
@@ -144,7 +142,7 @@ impl Manager for OverlayAccessManager {
             return Ok(unavailable(failure.clone()));
         }
         let is_joined = !cx.registry.lock().host_addresses(&network.id).is_empty();
-        let Some(overlay) = segment_of(&self.overlay, network).filter(|_| is_joined) else { return Ok(Vec::new()) };
+        let Some(overlay) = self.overlay.segment_of(network).filter(|_| is_joined) else { return Ok(Vec::new()) };
         if let Err(conflict) = check_routes(cx, &network.id, &network.subnets) {
             return Ok(unavailable(conflict.to_string()));
         }
@@ -156,7 +154,9 @@ impl Manager for OverlayAccessManager {
     }
 }
 
-fn has_drift(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> bool {
-    let drifts = segment_of(&manager.overlay, network).and_then(|overlay| link_drift(cx, network, &overlay).ok());
-    drifts.is_some_and(|drifts| !drifts.is_empty())
+impl OverlayAccessManager {
+    fn has_drift(&self, cx: &Context, network: &Network) -> bool {
+        let drifts = self.overlay.segment_of(network).and_then(|overlay| link_drift(cx, network, &overlay).ok());
+        drifts.is_some_and(|drifts| !drifts.is_empty())
+    }
 }

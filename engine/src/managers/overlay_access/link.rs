@@ -3,16 +3,11 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::drift::Drift;
-use crate::managers::egress::bridge::follow_host_access;
-use crate::managers::host_access::addresses::{claim_addresses, lock_host_access, release_addresses};
+use crate::managers::host_access::addresses::lock_host_access;
 use crate::managers::host_access::link::remove_link;
 use crate::managers::overlay::OverlayNamespace;
-use crate::managers::overlay::links::segment_of;
-use crate::managers::overlay::namespace::{drop_idle_namespace, reconcile_overlay};
 use crate::managers::overlay_access::OverlayAccessManager;
-use crate::managers::overlay_access::firewall::update_rules;
 use crate::managers::overlay_access::participation::{check_joinable, is_opted_out};
-use crate::managers::wireguard::tunnel::{ensure_tunnel, release_tunnel};
 use crate::registry::request::unsupported;
 use ipnet::IpNet;
 use kernel::Netns;
@@ -21,134 +16,121 @@ use plan::overlay_access::is_enabled;
 use plan::{ObservedLink, Op, Route};
 use std::collections::BTreeSet;
 
-/// Joins a network that this host has just created, if it is an overlay with host access. Returns a warning if that
-/// fails, in which case the audit tries again.
-pub(crate) fn join_new_network(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Option<String> {
-    let error = converge(manager, cx, network).err()?;
-    Some(format!("this host has no access to the network yet: {error}"))
-}
-
-/// Brings this host's access to `network` in line with the registry. Does nothing unless the given version has host
-/// access. A failure is also logged and reported by `check`.
-pub(super) fn converge(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    if !is_enabled(network) {
-        return Ok(());
+impl OverlayAccessManager {
+    /// Joins a network that this host has just created, if it is an overlay with host access. Returns a warning if that
+    /// fails, in which case the audit tries again.
+    pub(crate) fn join_new_network(&self, cx: &Context, network: &Network) -> Option<String> {
+        let error = self.converge(cx, network).err()?;
+        Some(format!("this host has no access to the network yet: {error}"))
     }
-    let mut joined = manager.joined.lock();
-    let current = {
-        let registry = cx.registry.lock();
-        // The caller's copy may predate an update.
-        registry.networks.get(&network.id).filter(|n| registry.networks.is_ready(&n.id)).cloned()
-    };
-    let Some(network) = current.filter(|network| unsupported(network).is_none()) else { return Ok(()) };
-    let result = join_or_leave(manager, cx, &mut joined, &network);
-    if let Err(error) = &result {
-        let previous = manager.failures.lock().insert(network.id.clone(), error.to_string());
-        if previous != Some(error.to_string()) {
-            tracing::warn!(network = %network.name, %error, "failed to update host access; will retry");
+
+    /// Brings this host's access to `network` in line with the registry. Does nothing unless the given version has host
+    /// access. A failure is also logged and reported by `check`.
+    pub(super) fn converge(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if !is_enabled(network) {
+            return Ok(());
         }
-    } else {
-        manager.failures.lock().remove(&network.id);
-    }
-    result
-}
-
-fn join_or_leave(
-    manager: &OverlayAccessManager,
-    cx: &Context,
-    joined: &mut BTreeSet<NetworkId>,
-    network: &Network,
-) -> Result<(), Error> {
-    if !is_enabled(network) {
-        return leave(manager, cx, joined, network);
-    }
-    let has_addresses = || !cx.registry.lock().host_addresses(&network.id).is_empty();
-    let had_joined = has_addresses() || joined.contains(&network.id);
-    let updated = match (is_opted_out(cx, network)?, has_addresses()) {
-        (false, false) => take_addresses(manager, cx, network),
-        (true, true) => give_up_addresses(manager, cx, network),
-        _ => Ok(()),
-    };
-    updated.and(match has_addresses() {
-        true => join(manager, cx, joined, network),
-        false if had_joined => leave(manager, cx, joined, network),
-        false => Ok(()),
-    })
-}
-
-/// Allocates this host's addresses in the shared store. Does nothing during an outage.
-fn take_addresses(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    check_joinable(cx, network)?;
-    cx.records.watch_network(network)?;
-    let _guard = lock_host_access(cx, &network.id);
-    claim_addresses(&manager.addresses, cx, network)
-}
-
-/// Deletes this host's interface, and then releases its addresses. Does nothing during an outage.
-fn give_up_addresses(manager: &OverlayAccessManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    if cx.records.outage().is_some() {
-        return Ok(());
-    }
-    let _guard = lock_host_access(cx, &network.id);
-    remove_link(cx, network)?;
-    release_addresses(&manager.addresses, cx, network)
-}
-
-fn join(
-    manager: &OverlayAccessManager,
-    cx: &Context,
-    joined: &mut BTreeSet<NetworkId>,
-    network: &Network,
-) -> Result<(), Error> {
-    if let Err(error) = update_rules(manager, cx, None) {
-        // Without the rules, containers could reach the store.
-        return remove_link(cx, network).and(Err(error));
-    }
-    if !joined.contains(&network.id) || segment_of(&manager.overlay, network).is_none() {
-        if network.settings.encrypted {
-            ensure_tunnel(&manager.wireguard, cx, network)?;
+        let mut joined = self.joined.lock();
+        let current = {
+            let registry = cx.registry.lock();
+            // The caller's copy may predate an update.
+            registry.networks.get(&network.id).filter(|n| registry.networks.is_ready(&n.id)).cloned()
+        };
+        let Some(network) = current.filter(|network| unsupported(network).is_none()) else { return Ok(()) };
+        let result = self.join_or_leave(cx, &mut joined, &network);
+        if let Err(error) = &result {
+            let previous = self.failures.lock().insert(network.id.clone(), error.to_string());
+            if previous != Some(error.to_string()) {
+                tracing::warn!(network = %network.name, %error, "failed to update host access; will retry");
+            }
+        } else {
+            self.failures.lock().remove(&network.id);
         }
-        reconcile_overlay(&manager.overlay, cx, network)?;
+        result
     }
-    let Some(overlay) = segment_of(&manager.overlay, network) else { return Ok(()) };
-    let guard = lock_host_access(cx, &network.id);
-    for (netns, Drift { plan, ops }) in link_drift(cx, network, &overlay)? {
-        let failed = Error::kernel("set up host access to network", &network.name);
-        cx.kernel.apply(&netns, plan.link.tag, &ops).map_err(failed)?;
-    }
-    drop(guard);
-    if !joined.contains(&network.id) {
-        follow_host_access(&manager.egress, cx)?;
-        joined.insert(network.id.clone());
-    }
-    Ok(())
-}
 
-/// Removes the host's interface, and then whatever only it needed.
-pub(super) fn leave(
-    manager: &OverlayAccessManager,
-    cx: &Context,
-    joined: &mut BTreeSet<NetworkId>,
-    network: &Network,
-) -> Result<(), Error> {
-    // The network's creator chose the tag, so delete only an interface that also has the network's name.
-    let name = plan::host_access_name(network).parse()?;
-    let link = cx.kernel.host_link(&name).map_err(Error::kernel("inspect", &name))?;
-    if link.is_some_and(|link| link.has_tag(plan::host_access_tag(&network.id))) {
+    fn join_or_leave(&self, cx: &Context, joined: &mut BTreeSet<NetworkId>, network: &Network) -> Result<(), Error> {
+        if !is_enabled(network) {
+            return self.leave(cx, joined, network);
+        }
+        let has_addresses = || !cx.registry.lock().host_addresses(&network.id).is_empty();
+        let had_joined = has_addresses() || joined.contains(&network.id);
+        let updated = match (is_opted_out(cx, network)?, has_addresses()) {
+            (false, false) => self.take_addresses(cx, network),
+            (true, true) => self.give_up_addresses(cx, network),
+            _ => Ok(()),
+        };
+        updated.and(match has_addresses() {
+            true => self.join(cx, joined, network),
+            false if had_joined => self.leave(cx, joined, network),
+            false => Ok(()),
+        })
+    }
+
+    /// Allocates this host's addresses in the shared store. Does nothing during an outage.
+    fn take_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        check_joinable(cx, network)?;
+        cx.records.watch_network(network)?;
+        let _guard = lock_host_access(cx, &network.id);
+        self.addresses.claim_addresses(cx, network)
+    }
+
+    /// Deletes this host's interface, and then releases its addresses. Does nothing during an outage.
+    fn give_up_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if cx.records.outage().is_some() {
+            return Ok(());
+        }
+        let _guard = lock_host_access(cx, &network.id);
         remove_link(cx, network)?;
+        self.addresses.release_addresses(cx, network)
     }
-    update_rules(manager, cx, Some(network))?;
-    drop_idle_namespace(&manager.overlay, cx, network)?;
-    // If endpoints remain, this removes the host's entries from the bridge.
-    if cx.registry.lock().endpoints.count_on(&network.id) > 0 {
-        reconcile_overlay(&manager.overlay, cx, network)?;
-        follow_host_access(&manager.egress, cx)?;
+
+    fn join(&self, cx: &Context, joined: &mut BTreeSet<NetworkId>, network: &Network) -> Result<(), Error> {
+        if let Err(error) = self.update_rules(cx, None) {
+            // Without the rules, containers could reach the store.
+            return remove_link(cx, network).and(Err(error));
+        }
+        if !joined.contains(&network.id) || self.overlay.segment_of(network).is_none() {
+            if network.settings.encrypted {
+                self.wireguard.ensure_tunnel(cx, network)?;
+            }
+            self.overlay.reconcile_segment(cx, network)?;
+        }
+        let Some(overlay) = self.overlay.segment_of(network) else { return Ok(()) };
+        let guard = lock_host_access(cx, &network.id);
+        for (netns, Drift { plan, ops }) in link_drift(cx, network, &overlay)? {
+            let failed = Error::kernel("set up host access to network", &network.name);
+            cx.kernel.apply(&netns, plan.link.tag, &ops).map_err(failed)?;
+        }
+        drop(guard);
+        if !joined.contains(&network.id) {
+            self.egress.follow_host_access(cx)?;
+            joined.insert(network.id.clone());
+        }
+        Ok(())
     }
-    if network.settings.encrypted {
-        release_tunnel(&manager.wireguard, cx, network)?;
+
+    /// Removes the host's interface, and then whatever only it needed.
+    pub(super) fn leave(&self, cx: &Context, joined: &mut BTreeSet<NetworkId>, network: &Network) -> Result<(), Error> {
+        // The network's creator chose the tag, so delete only an interface that also has the network's name.
+        let name = plan::host_access_name(network).parse()?;
+        let link = cx.kernel.host_link(&name).map_err(Error::kernel("inspect", &name))?;
+        if link.is_some_and(|link| link.has_tag(plan::host_access_tag(&network.id))) {
+            remove_link(cx, network)?;
+        }
+        self.update_rules(cx, Some(network))?;
+        self.overlay.drop_idle_namespace(cx, network)?;
+        // If endpoints remain, this removes the host's entries from the bridge.
+        if cx.registry.lock().endpoints.count_on(&network.id) > 0 {
+            self.overlay.reconcile_segment(cx, network)?;
+            self.egress.follow_host_access(cx)?;
+        }
+        if network.settings.encrypted {
+            self.wireguard.release_tunnel(cx, network)?;
+        }
+        joined.remove(&network.id);
+        Ok(())
     }
-    joined.remove(&network.id);
-    Ok(())
 }
 
 /// Returns the repairs that the host's interface and its bridge port need, in order.

@@ -6,7 +6,7 @@
 
 mod firewall;
 mod hooks;
-pub(crate) mod link;
+mod link;
 pub(crate) mod participation;
 mod state;
 

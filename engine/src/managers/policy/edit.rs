@@ -24,79 +24,78 @@ const MAX_ATTEMPTS: u32 = 64;
 /// The new version of each policy that a request names, or `None` to remove it.
 pub(super) type Edits = BTreeMap<String, Option<Policy>>;
 
-/// Changes the stored policies. With `dry_run`, only validates and reports the changes.
-pub(super) fn edit(
-    manager: &PolicyManager,
-    cx: &Context,
-    edits: &Edits,
-    dry_run: bool,
-) -> Result<PoliciesChanged, Error> {
-    if let Some(outage) = cx.records.outage() {
-        return Err(Error::PoliciesOffline(outage));
-    }
-    let mut result = try_edit(manager, cx, edits, dry_run);
-    for _ in 1..MAX_ATTEMPTS {
-        if result.as_ref().err().and_then(Error::conflicting_key).is_none() {
-            break;
+impl PolicyManager {
+    /// Changes the stored policies. With `dry_run`, only validates and reports the changes.
+    pub(super) fn edit(&self, cx: &Context, edits: &Edits, dry_run: bool) -> Result<PoliciesChanged, Error> {
+        if let Some(outage) = cx.records.outage() {
+            return Err(Error::PoliciesOffline(outage));
         }
-        result = try_edit(manager, cx, edits, dry_run);
-    }
-    // After an error, the commit may have succeeded although its response was lost.
-    if !dry_run
-        && (result.is_ok() || manager.source.refresh(cx).is_ok())
-        && !manager.source.is_invalid()
-        && let Err(error) = unmark_networks(cx, manager.source.compiled(cx).policies())
-    {
-        tracing::warn!(%error, "failed to reopen networks without policies to older versions");
-    }
-    result
-}
-
-fn try_edit(manager: &PolicyManager, cx: &Context, edits: &Edits, dry_run: bool) -> Result<PoliciesChanged, Error> {
-    let entry = manager.source.refresh(cx)?;
-    let (old, is_invalid) = (manager.source.record(), manager.source.is_invalid());
-    let find = |name: &str| old.policies.iter().find(|policy| policy.name == name);
-    let changes = edits.iter().map(|(name, new)| compare(name, find(name), new.as_ref()));
-    let changes = changes.collect::<Result<Vec<_>, _>>()?;
-    let kept = old.policies.iter().filter(|policy| !edits.contains_key(&policy.name));
-    let new = old.next(kept.chain(edits.values().flatten()).cloned().collect())?;
-    let (before, after) = (effective(cx, &old.policies), effective(cx, &new.policies));
-    let applied: Vec<&Policy> = after.iter().filter(|policy| edits.contains_key(&policy.name)).collect();
-    let members = stored_members(cx)?;
-    check_enforceable(&applied, &members)?;
-    let mut warnings: Vec<String> = applied.iter().flat_map(|policy| warnings(cx, policy, &members)).collect();
-    if is_invalid {
-        warnings
-            .push("this replaces an invalid policy record; hint: check the result with `trunkline policy ls`".into());
-    }
-    warnings.extend(older_hosts(cx).filter(|_| !applied.is_empty()));
-    let endpoints = affected(&before, &after, &members);
-    if !dry_run && (is_invalid || new.policies != old.policies) {
-        commit(manager, cx, new, entry.as_ref(), &applied)?;
-        for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
-            let kind = if *action == PolicyAction::Removed { EventKind::PolicyRemove } else { EventKind::PolicyApply };
-            cx.events.emit(kind, "", name, &[]);
+        let mut result = self.try_edit(cx, edits, dry_run);
+        for _ in 1..MAX_ATTEMPTS {
+            if result.as_ref().err().and_then(Error::conflicting_key).is_none() {
+                break;
+            }
+            result = self.try_edit(cx, edits, dry_run);
         }
+        // After an error, the commit may have succeeded although its response was lost.
+        if !dry_run
+            && (result.is_ok() || self.source.refresh(cx).is_ok())
+            && !self.source.is_invalid()
+            && let Err(error) = unmark_networks(cx, self.source.compiled(cx).policies())
+        {
+            tracing::warn!(%error, "failed to reopen networks without policies to older versions");
+        }
+        result
     }
-    Ok(PoliciesChanged { policies: changes, endpoints, warnings, hosts: Vec::new() })
-}
 
-fn commit(
-    manager: &PolicyManager,
-    cx: &Context,
-    new: PolicyRecord,
-    current: Option<&Entry>,
-    applied: &[&Policy],
-) -> Result<(), Error> {
-    mark_networks(cx, &effective(cx, &new.policies))?;
-    // The marks stop older hosts from attaching, but one of them may have done so since the first check.
-    if older_hosts(cx).is_some() {
-        check_enforceable(applied, &stored_members(cx)?)?;
+    fn try_edit(&self, cx: &Context, edits: &Edits, dry_run: bool) -> Result<PoliciesChanged, Error> {
+        let entry = self.source.refresh(cx)?;
+        let (old, is_invalid) = (self.source.record(), self.source.is_invalid());
+        let find = |name: &str| old.policies.iter().find(|policy| policy.name == name);
+        let changes = edits.iter().map(|(name, new)| compare(name, find(name), new.as_ref()));
+        let changes = changes.collect::<Result<Vec<_>, _>>()?;
+        let kept = old.policies.iter().filter(|policy| !edits.contains_key(&policy.name));
+        let new = old.next(kept.chain(edits.values().flatten()).cloned().collect())?;
+        let (before, after) = (effective(cx, &old.policies), effective(cx, &new.policies));
+        let applied: Vec<&Policy> = after.iter().filter(|policy| edits.contains_key(&policy.name)).collect();
+        let members = stored_members(cx)?;
+        check_enforceable(&applied, &members)?;
+        let mut warnings: Vec<String> = applied.iter().flat_map(|policy| warnings(cx, policy, &members)).collect();
+        if is_invalid {
+            warnings.push(
+                "this replaces an invalid policy record; hint: check the result with `trunkline policy ls`".into(),
+            );
+        }
+        warnings.extend(older_hosts(cx).filter(|_| !applied.is_empty()));
+        let endpoints = affected(&before, &after, &members);
+        if !dry_run && (is_invalid || new.policies != old.policies) {
+            self.commit(cx, new, entry.as_ref(), &applied)?;
+            for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
+                let kind =
+                    if *action == PolicyAction::Removed { EventKind::PolicyRemove } else { EventKind::PolicyApply };
+                cx.events.emit(kind, "", name, &[]);
+            }
+        }
+        Ok(PoliciesChanged { policies: changes, endpoints, warnings, hosts: Vec::new() })
     }
-    let committed = cx.store.commit(new.replace(current)).inspect_err(|error| cx.records.report_failure(error));
-    committed.map_err(Error::store("write", "the policies"))?;
-    manager.source.adopt(new);
-    Ok(())
+
+    fn commit(
+        &self,
+        cx: &Context,
+        new: PolicyRecord,
+        current: Option<&Entry>,
+        applied: &[&Policy],
+    ) -> Result<(), Error> {
+        mark_networks(cx, &effective(cx, &new.policies))?;
+        // The marks stop older hosts from attaching, but one of them may have done so since the first check.
+        if older_hosts(cx).is_some() {
+            check_enforceable(applied, &stored_members(cx)?)?;
+        }
+        let committed = cx.store.commit(new.replace(current)).inspect_err(|error| cx.records.report_failure(error));
+        committed.map_err(Error::store("write", "the policies"))?;
+        self.source.adopt(new);
+        Ok(())
+    }
 }
 
 fn effective(cx: &Context, policies: &[Policy]) -> Vec<Policy> {

@@ -5,11 +5,9 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::overlay::links::ensure_segment;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::firewalls::{Firewalls, overlay_firewall};
 use crate::managers::policy::identity::{identity, is_isolated};
-use crate::managers::policy::status::refresh_views;
 use crate::registry::change::Change;
 use kernel::Firewall;
 use model::{Endpoint, EndpointId, Network};
@@ -30,25 +28,128 @@ pub(super) struct Enforcement {
     is_swept: bool,
 }
 
-/// Locks the state, and updates it with the current policies and endpoints. Does not change the kernel.
-pub(super) fn advance<'a>(manager: &'a PolicyManager, cx: &Context) -> MutexGuard<'a, Enforcement> {
-    let mut state = manager.enforcement.lock();
-    let compiled = manager.source.compiled(cx);
-    if !state.is_started || (compiled.is_empty() && state.firewalls.compiled().is_empty()) {
-        return state;
+impl PolicyManager {
+    /// Locks the state, and updates it with the current policies and endpoints. Does not change the kernel.
+    pub(super) fn advance<'a>(&'a self, cx: &Context) -> MutexGuard<'a, Enforcement> {
+        let mut state = self.enforcement.lock();
+        let compiled = self.source.compiled(cx);
+        if !state.is_started || (compiled.is_empty() && state.firewalls.compiled().is_empty()) {
+            return state;
+        }
+        let is_current = Arc::ptr_eq(&compiled, state.firewalls.compiled());
+        let changes = state.cursor.as_mut().filter(|_| is_current).and_then(|at| cx.changes.read(at, Duration::ZERO));
+        let ids: Option<BTreeSet<EndpointId>> =
+            changes.map(|all| all.into_iter().filter_map(changed_endpoint).collect());
+        if ids.is_none() {
+            state.cursor = Some(cx.changes.cursor());
+        }
+        self.refresh_views(cx, &compiled, ids.as_ref());
+        match ids {
+            Some(ids) => state.firewalls.update(cx, ids),
+            None => state.firewalls.rebuild(cx, &compiled),
+        }
+        state
     }
-    let is_current = Arc::ptr_eq(&compiled, state.firewalls.compiled());
-    let changes = state.cursor.as_mut().filter(|_| is_current).and_then(|at| cx.changes.read(at, Duration::ZERO));
-    let ids: Option<BTreeSet<EndpointId>> = changes.map(|all| all.into_iter().filter_map(changed_endpoint).collect());
-    if ids.is_none() {
-        state.cursor = Some(cx.changes.cursor());
+
+    /// Brings all firewalls in line with the current policies and endpoints.
+    pub(super) fn sync(&self, cx: &Context) -> Result<(), Error> {
+        self.advance(cx).firewalls.commit(cx)
     }
-    refresh_views(manager, cx, &compiled, ids.as_ref());
-    match ids {
-        Some(ids) => state.firewalls.update(cx, ids),
-        None => state.firewalls.rebuild(cx, &compiled),
+
+    /// Works like [`Self::sync`], but only logs a failure, which `check` reports and the next audit retries.
+    pub(super) fn sync_or_log(&self, cx: &Context) {
+        log_failure(self.sync(cx));
     }
-    state
+
+    /// Puts the rules of an overlay endpoint in force, and lets its local peers recognize it.
+    ///
+    /// Its interfaces need not exist. Fails only if the endpoint itself would be unprotected.
+    pub(super) fn enforce_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let compiled = self.source.compiled(cx);
+        if compiled.is_empty() {
+            return Ok(());
+        }
+        // The caller's copy may predate the endpoint's identification.
+        let current = identity(network, cx.registry.lock().endpoints.get(&endpoint.id).unwrap_or(endpoint));
+        let needs_rules = is_isolated(&compiled, &current) && self.overlay.ensure_segment(cx, network)?.is_some();
+        let mut state = self.advance(cx);
+        let firewalls = &mut state.firewalls;
+        firewalls.follow_namespace(cx, network);
+        if needs_rules {
+            let missing = || Error::Internal(format!("the namespace of overlay {} has disappeared", network.name));
+            match firewalls.overlays.get_mut(&network.id) {
+                Some(overlay) => overlay.commit(cx)?,
+                None if firewalls.egress.compiled().covers(network.name.as_str()) => return Err(missing()),
+                None => {}
+            }
+            if !endpoint.egress.is_empty() {
+                firewalls.egress.commit(cx)?;
+            }
+        }
+        log_failure(firewalls.commit(cx));
+        Ok(())
+    }
+
+    /// Removes a detached endpoint's rules and connections, and the state of an overlay whose namespace is gone.
+    pub(super) fn release_endpoint(&self, cx: &Context, network: &Network) {
+        let mut state = self.advance(cx);
+        if state.firewalls.overlays.contains_key(&network.id) && overlay_firewall(cx, network).is_none() {
+            state.firewalls.forget(cx, &network.id);
+        }
+        log_failure(state.firewalls.commit(cx));
+    }
+
+    /// Drops the state of a removed network.
+    pub(super) fn release_network(&self, cx: &Context, network: &Network) {
+        self.enforcement.lock().firewalls.forget(cx, &network.id);
+    }
+
+    /// Reads all endpoints again, after a change that the feed does not report, such as a network's new name.
+    pub(super) fn reload(&self, cx: &Context) -> Result<(), Error> {
+        self.enforcement.lock().cursor = None;
+        self.sync(cx)
+    }
+
+    /// Starts enforcement, and repairs the firewall of the egress bridge.
+    pub(super) fn start_enforcement(&self, cx: &Context) {
+        {
+            let mut state = self.enforcement.lock();
+            state.is_started = true;
+            // Interfaces without records appear and disappear without notice.
+            if state.firewalls.has_orphans || !cx.registry.lock().orphans.links().is_empty() {
+                state.cursor = None;
+            }
+        }
+        self.repair_egress(cx);
+        let mut state = self.enforcement.lock();
+        // Without the store and without a cached snapshot, the policies are unknown rather than absent.
+        if !state.is_swept && !cx.registry.lock().sync.first_pending() {
+            let swept = sweep(&state.firewalls, cx, self.source.record().generation > 0);
+            state.is_swept = swept.is_ok();
+            log_failure(swept);
+        }
+    }
+
+    /// Restores the firewalls of the egress bridge and Docker's, which a reload of the host's firewall may have
+    /// removed.
+    pub(super) fn repair_egress(&self, cx: &Context) {
+        let firewalls = &mut self.advance(cx).firewalls;
+        if firewalls.egress.is_needed() {
+            log_failure(firewalls.egress.repair(cx));
+        }
+        log_failure(firewalls.docker.repair(cx));
+        log_failure(firewalls.commit(cx));
+    }
+
+    /// Restores the firewall of an overlay.
+    pub(super) fn repair_overlay(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let firewalls = &mut self.advance(cx).firewalls;
+        firewalls.follow_namespace(cx, network);
+        let overlay = firewalls.overlays.get_mut(&network.id).filter(|overlay| overlay.ruleset.is_needed());
+        let repaired = overlay.map_or(Ok(()), |overlay| overlay.ruleset.repair(cx));
+        log_failure(firewalls.commit(cx));
+        repaired
+    }
 }
 
 fn changed_endpoint(change: Change) -> Option<EndpointId> {
@@ -56,110 +157,6 @@ fn changed_endpoint(change: Change) -> Option<EndpointId> {
         Change::LocalEndpoint(id) | Change::RemoteEndpoint { id, .. } => Some(id),
         _ => None,
     }
-}
-
-/// Brings all firewalls in line with the current policies and endpoints.
-pub(super) fn sync(manager: &PolicyManager, cx: &Context) -> Result<(), Error> {
-    advance(manager, cx).firewalls.commit(cx)
-}
-
-/// Works like [`sync`], but only logs a failure, which `check` reports and the next audit retries.
-pub(super) fn sync_or_log(manager: &PolicyManager, cx: &Context) {
-    log_failure(sync(manager, cx));
-}
-
-/// Puts the rules of an overlay endpoint in force, and lets its local peers recognize it.
-///
-/// Its interfaces need not exist. Fails only if the endpoint itself would be unprotected.
-pub(super) fn enforce_endpoint(
-    manager: &PolicyManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    let compiled = manager.source.compiled(cx);
-    if compiled.is_empty() {
-        return Ok(());
-    }
-    // The caller's copy may predate the endpoint's identification.
-    let current = identity(network, cx.registry.lock().endpoints.get(&endpoint.id).unwrap_or(endpoint));
-    let needs_rules = is_isolated(&compiled, &current) && ensure_segment(&manager.overlay, cx, network)?.is_some();
-    let mut state = advance(manager, cx);
-    let firewalls = &mut state.firewalls;
-    firewalls.follow_namespace(cx, network);
-    if needs_rules {
-        let missing = || Error::Internal(format!("the namespace of overlay {} has disappeared", network.name));
-        match firewalls.overlays.get_mut(&network.id) {
-            Some(overlay) => overlay.commit(cx)?,
-            None if firewalls.egress.compiled().covers(network.name.as_str()) => return Err(missing()),
-            None => {}
-        }
-        if !endpoint.egress.is_empty() {
-            firewalls.egress.commit(cx)?;
-        }
-    }
-    log_failure(firewalls.commit(cx));
-    Ok(())
-}
-
-/// Removes a detached endpoint's rules and connections, and the state of an overlay whose namespace is gone.
-pub(super) fn release_endpoint(manager: &PolicyManager, cx: &Context, network: &Network) {
-    let mut state = advance(manager, cx);
-    if state.firewalls.overlays.contains_key(&network.id) && overlay_firewall(cx, network).is_none() {
-        state.firewalls.forget(cx, &network.id);
-    }
-    log_failure(state.firewalls.commit(cx));
-}
-
-/// Drops the state of a removed network.
-pub(super) fn release_network(manager: &PolicyManager, cx: &Context, network: &Network) {
-    manager.enforcement.lock().firewalls.forget(cx, &network.id);
-}
-
-/// Reads all endpoints again, after a change that the feed does not report, such as a network's new name.
-pub(super) fn reload(manager: &PolicyManager, cx: &Context) -> Result<(), Error> {
-    manager.enforcement.lock().cursor = None;
-    sync(manager, cx)
-}
-
-/// Starts enforcement, and repairs the firewall of the egress bridge.
-pub(super) fn reconcile(manager: &PolicyManager, cx: &Context) {
-    {
-        let mut state = manager.enforcement.lock();
-        state.is_started = true;
-        // Interfaces without records appear and disappear without notice.
-        if state.firewalls.has_orphans || !cx.registry.lock().orphans.links().is_empty() {
-            state.cursor = None;
-        }
-    }
-    repair_egress(manager, cx);
-    let mut state = manager.enforcement.lock();
-    // Without the store and without a cached snapshot, the policies are unknown rather than absent.
-    if !state.is_swept && !cx.registry.lock().sync.first_pending() {
-        let swept = sweep(&state.firewalls, cx, manager.source.record().generation > 0);
-        state.is_swept = swept.is_ok();
-        log_failure(swept);
-    }
-}
-
-/// Restores the firewalls of the egress bridge and Docker's, which a reload of the host's firewall may have removed.
-pub(super) fn repair_egress(manager: &PolicyManager, cx: &Context) {
-    let firewalls = &mut advance(manager, cx).firewalls;
-    if firewalls.egress.is_needed() {
-        log_failure(firewalls.egress.repair(cx));
-    }
-    log_failure(firewalls.docker.repair(cx));
-    log_failure(firewalls.commit(cx));
-}
-
-/// Restores the firewall of an overlay.
-pub(super) fn repair_overlay(manager: &PolicyManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let firewalls = &mut advance(manager, cx).firewalls;
-    firewalls.follow_namespace(cx, network);
-    let overlay = firewalls.overlays.get_mut(&network.id).filter(|overlay| overlay.ruleset.is_needed());
-    let repaired = overlay.map_or(Ok(()), |overlay| overlay.ruleset.repair(cx));
-    log_failure(firewalls.commit(cx));
-    repaired
 }
 
 /// Removes the firewalls whose policies or containers were removed while no daemon was running.

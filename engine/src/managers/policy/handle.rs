@@ -3,10 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::PolicyManager;
-use crate::managers::policy::edit::edit;
-use crate::managers::policy::enforce;
 use crate::managers::policy::impact::{can_enforce, describe, members};
-use crate::managers::policy::sandbox_hooks::refresh_unprotected;
 use crate::schema::access::commit_to;
 use crate::schema::{POLICY, SNAPSHOT};
 use model::{ErrorCode, HostId};
@@ -48,7 +45,7 @@ impl<'a> Policies<'a> {
         let policies = parsed.map_err(|error| Error::Invalid(ErrorCode::InvalidPolicy, error.to_string()))?;
         reject_network_ids(self.cx, &policies, &request.source)?;
         let edits = policies.into_iter().map(|policy| (policy.name.clone(), Some(policy))).collect();
-        edit(self.manager, self.cx, &edits, request.dry_run)
+        self.manager.edit(self.cx, &edits, request.dry_run)
     }
 
     /// Removes policies, all in one transaction. Call [`Self::sync`] afterward.
@@ -58,7 +55,7 @@ impl<'a> Policies<'a> {
     /// Fails and changes nothing if a policy does not exist, or if the store is unusable.
     pub fn remove(&self, request: &RemovePolicies) -> Result<PoliciesChanged, Error> {
         let edits = request.names.iter().map(|name| (name.clone(), None)).collect();
-        edit(self.manager, self.cx, &edits, request.dry_run)
+        self.manager.edit(self.cx, &edits, request.dry_run)
     }
 
     /// Returns the policies that this host enforces.
@@ -95,8 +92,8 @@ impl<'a> Policies<'a> {
         if record.generation < generation {
             return Err(Error::record(POLICY, "this host cannot read the latest policies"));
         }
-        enforce::sync(manager, cx)?;
-        refresh_unprotected(manager, cx);
+        manager.sync(cx)?;
+        manager.refresh_unprotected(cx);
         if cx.records.origin().is_some() && record.generation > 0 {
             // The watch caches the record later, and a restart during an outage must not undo a confirmed change.
             let txn = Txn::new().put(format!("{SNAPSHOT}{POLICY}"), record.to_json());

@@ -14,7 +14,7 @@ mod identity;
 mod impact;
 mod members;
 pub(crate) mod record;
-pub(crate) mod requires;
+mod requires;
 mod ruleset;
 mod sandbox_hooks;
 mod sandboxes;

@@ -20,40 +20,42 @@ pub(super) fn is_covered(policies: &[Policy], network: &Network) -> bool {
     policies.iter().any(|policy| policy.covers(network.name.as_str()))
 }
 
-/// Fails if Docker has not reported the network's name yet, and that name could decide which policies apply.
-pub(super) fn require_final_name(manager: &PolicyManager, network: &Network) -> Result<(), Error> {
-    let is_unnamed = is_provisional(network) && !network.labels.contains_key(&name_label(Runtime::Docker));
-    if !is_unnamed || manager.source.record().policies.iter().all(|policy| policy.covers(network.name.as_str())) {
-        return Ok(());
+impl PolicyManager {
+    /// Fails if Docker has not reported the network's name yet, and that name could decide which policies apply.
+    pub(super) fn require_final_name(&self, network: &Network) -> Result<(), Error> {
+        let is_unnamed = is_provisional(network) && !network.labels.contains_key(&name_label(Runtime::Docker));
+        if !is_unnamed || self.source.record().policies.iter().all(|policy| policy.covers(network.name.as_str())) {
+            return Ok(());
+        }
+        let message = "cannot select the network's policies, because Docker has not reported its name; hint: try \
+                       again, check the docker_socket setting, or recreate the network with -o name=NAME";
+        Err(Error::Conflict(ErrorCode::Busy, message.into()))
     }
-    let message = "cannot select the network's policies, because Docker has not reported its name; hint: try \
-                   again, check the docker_socket setting, or recreate the network with -o name=NAME";
-    Err(Error::Conflict(ErrorCode::Busy, message.into()))
-}
 
-/// Marks a network that is about to be written to the store for the first time, if a policy applies to it.
-pub(crate) fn mark_new_network(manager: &PolicyManager, cx: &Context, network: &mut Network) {
-    manager.source.review_networks();
-    if is_covered(manager.source.compiled(cx).policies(), network) {
-        set_mark(network, true);
-        cx.registry.lock().networks.get_mut(&network.id).into_iter().for_each(|known| set_mark(known, true));
+    /// Marks a network that is about to be written to the store for the first time, if a policy applies to it.
+    pub(crate) fn mark_new_network(&self, cx: &Context, network: &mut Network) {
+        self.source.review_networks();
+        if is_covered(self.source.compiled(cx).policies(), network) {
+            set_mark(network, true);
+            cx.registry.lock().networks.get_mut(&network.id).into_iter().for_each(|known| set_mark(known, true));
+        }
+    }
+
+    /// Marks the networks that were renamed, or that an older version created.
+    pub(super) fn repair_marks(&self, cx: &Context) -> Result<(), Error> {
+        let compiled = self.source.compiled(cx);
+        if compiled.is_empty() || due_networks(cx, compiled.policies(), true).is_empty() {
+            return Ok(());
+        }
+        // The watch can report that a mark was removed before it reports that the policy was.
+        self.source.refresh(cx)?;
+        mark_networks(cx, self.source.compiled(cx).policies())
     }
 }
 
 /// Marks the networks to which `policies` apply.
 pub(super) fn mark_networks(cx: &Context, policies: &[Policy]) -> Result<(), Error> {
     update_marks(cx, policies, true)
-}
-
-/// Marks the networks that were renamed, or that an older version created.
-pub(super) fn repair_marks(manager: &PolicyManager, cx: &Context) -> Result<(), Error> {
-    let compiled = manager.source.compiled(cx);
-    if compiled.is_empty() || due_networks(cx, compiled.policies(), true).is_empty() {
-        return Ok(());
-    }
-    // The watch can report that a mark was removed before it reports that the policy was.
-    manager.source.refresh(cx)?;
-    mark_networks(cx, manager.source.compiled(cx).policies())
 }
 
 /// Removes the mark from the networks to which `policies` do not apply.

@@ -6,7 +6,7 @@ use crate::findings::AUTO_REPAIR_HINT;
 use crate::host::sandbox::{SandboxLinks, docker_bridge, observe_sandbox};
 use crate::managers::SandboxNeed;
 use crate::managers::policy::PolicyManager;
-use crate::managers::policy::enforce::{advance, enforce_endpoint, log_failure};
+use crate::managers::policy::enforce::log_failure;
 use crate::managers::policy::identity::{identity, is_isolated};
 use crate::managers::policy::sandboxes::{check_driver, unsealed_firewall};
 use crate::managers::policy::status::problem;
@@ -18,177 +18,166 @@ use plan::{LinkInfo, LinkTag};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub(super) fn need(manager: &PolicyManager, cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
-    let compiled = manager.source.compiled(cx);
-    match compiled.covers(network.name.as_str()) && is_isolated(&compiled, &identity(network, endpoint)) {
-        false => SandboxNeed::None,
-        true if network.settings.driver.is_overlay() => SandboxNeed::Configure,
-        true => SandboxNeed::Hold,
-    }
-}
-
-/// Rejects a new endpoint whose policies could not be enforced. Docker's containers are identified only at `Join`.
-pub(super) fn admit(
-    manager: &PolicyManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    let is_selected = || endpoint.is_identified() && need(manager, cx, network, endpoint) != SandboxNeed::None;
-    check_driver(network).or_else(|error| if is_selected() { Err(error) } else { Ok(()) })
-}
-
-/// Installs all rules that can precede the interfaces of a Docker container.
-pub(super) fn on_join(
-    manager: &PolicyManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    enforce_endpoint(manager, cx, network, endpoint)?;
-    match need(manager, cx, network, endpoint) {
-        SandboxNeed::None => Ok(()),
-        _ => check_driver(network).and_then(|()| repair(manager, cx, network, endpoint, false)),
-    }
-}
-
-pub(super) fn configure(
-    manager: &PolicyManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    links: &SandboxLinks,
-) -> Result<(), Error> {
-    repair(manager, cx, network, endpoint, !links.link.up)?;
-    record_unprotected(manager, cx, endpoint, links);
-    Ok(())
-}
-
-fn repair(
-    manager: &PolicyManager,
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    is_new: bool,
-) -> Result<(), Error> {
-    let mut state = advance(manager, cx);
-    let firewalls = &mut state.firewalls;
-    let compiled = Arc::clone(firewalls.compiled());
-    if !network.settings.driver.is_overlay() {
-        return firewalls.sandboxes.repair(cx, &compiled, &endpoint.id, is_new);
-    }
-    // The feed does not report the stages of a handoff.
-    if !firewalls.docker.contains(&endpoint.id) {
-        firewalls.docker.update(cx, [&endpoint.id]);
-    }
-    firewalls.docker.commit(cx)
-}
-
-/// Covers an endpoint whose first policy arrived during its attach, before it had an interface to protect.
-pub(super) fn on_attached(manager: &PolicyManager, cx: &Context, network: &Network, endpoint: &Endpoint) {
-    if need(manager, cx, network, endpoint) == SandboxNeed::Hold {
-        let is_guarded = manager.enforcement.lock().firewalls.sandboxes.get(&endpoint.id).is_some();
-        log_failure(if is_guarded { Ok(()) } else { repair(manager, cx, network, endpoint, false) });
-    }
-}
-
-/// Forgets a detached endpoint, and removes its rules even if an earlier process installed them.
-pub(super) fn release(manager: &PolicyManager, cx: &Context, network: &Network, endpoint: &Endpoint) {
-    manager.unprotected.lock().remove(&endpoint.id);
-    if need(manager, cx, network, endpoint) == SandboxNeed::Hold
-        && let Some(firewall) = unsealed_firewall(endpoint)
-        && let Err(error) = cx.kernel.install_firewall(&firewall, &BTreeSet::new())
-        && !error.is_namespace_gone()
-    {
-        tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove the network policy rules");
-    }
-}
-
-/// Follows the ports of Docker's bridge.
-pub(super) fn on_link_event(manager: &PolicyManager, cx: &Context, event: &KernelEvent) {
-    if matches!(event, KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. }) {
-        let docker = &mut manager.enforcement.lock().firewalls.docker;
-        if docker.observe(event) {
-            log_failure(docker.commit(cx));
+impl PolicyManager {
+    pub(super) fn need(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
+        let compiled = self.source.compiled(cx);
+        match compiled.covers(network.name.as_str()) && is_isolated(&compiled, &identity(network, endpoint)) {
+            false => SandboxNeed::None,
+            true if network.settings.driver.is_overlay() => SandboxNeed::Configure,
+            true => SandboxNeed::Hold,
         }
     }
-}
 
-/// Reports if the firewalls of Docker's bridge differ from the policies.
-pub(super) fn check_docker(manager: &PolicyManager, cx: &Context) -> Option<Finding> {
-    let docker = &manager.enforcement.lock().firewalls.docker;
-    let missing = || format!("the rules for the bridge's ports are missing or were modified; hint: {AUTO_REPAIR_HINT}");
-    let problem = problem(cx, &docker.ruleset).or_else(|| (!docker.has_port_rules(cx)).then(missing))?;
-    Some(Finding::new(FindingCode::PolicyNotEnforced, "egress", DOCKER_BRIDGE, problem))
-}
+    /// Rejects a new endpoint whose policies could not be enforced. Docker's containers are identified only at `Join`.
+    pub(super) fn admit(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let is_selected = || endpoint.is_identified() && self.need(cx, network, endpoint) != SandboxNeed::None;
+        check_driver(network).or_else(|error| if is_selected() { Err(error) } else { Ok(()) })
+    }
 
-/// Reports the isolated ones of `endpoints` whose rules are not in force or do not cover all interfaces.
-pub(super) fn check_endpoints(
-    manager: &PolicyManager,
-    cx: &Context,
-    network: &Network,
-    endpoints: &[Endpoint],
-) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for endpoint in endpoints.iter().filter(|it| need(manager, cx, network, it) != SandboxNeed::None) {
-        // Other checks report an interface that is missing or cannot be read.
-        let Ok(Some(links)) = observe_sandbox(cx, endpoint) else { continue };
-        let mut report =
-            |code, message: String| findings.push(Finding::new(code, "endpoint", endpoint.display_name(), message));
-        if let Err(error) = check_driver(network) {
-            report(FindingCode::PolicyNotEnforced, error.to_string());
-        }
-        let broken = manager.enforcement.lock().firewalls.sandboxes.get(&endpoint.id).and_then(|it| problem(cx, it));
-        if let Some(message) = broken {
-            report(FindingCode::PolicyNotEnforced, message);
-        }
-        for name in record_unprotected(manager, cx, endpoint, &links) {
-            let message = format!(
-                "network policies do not cover interface {name}, which Trunkline does not manage; hint: disconnect the \
-                 container from that interface's network"
-            );
-            report(FindingCode::InterfaceUnprotected, message);
+    /// Returns whether a Docker container's name and labels should be known before it starts on `network`.
+    pub(crate) fn needs_identity(&self, cx: &Context, network: &Network) -> bool {
+        self.source.compiled(cx).needs_identity(network.name.as_str())
+    }
+
+    /// Installs all rules that can precede the interfaces of a Docker container. An error rejects the container.
+    pub(crate) fn protect_on_join(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.enforce_endpoint(cx, network, endpoint)?;
+        match self.need(cx, network, endpoint) {
+            SandboxNeed::None => Ok(()),
+            _ => check_driver(network).and_then(|()| self.repair_sandbox(cx, network, endpoint, false)),
         }
     }
-    findings
-}
 
-/// Finds the unprotected interfaces of all isolated endpoints, for their views.
-pub(super) fn refresh_unprotected(manager: &PolicyManager, cx: &Context) {
-    let isolated: Vec<_> = manager.views.lock().keys().cloned().collect();
-    for id in isolated {
-        let Some(endpoint) = cx.registry.lock().endpoints.get(&id).cloned() else { continue };
-        if let Ok(Some(links)) = observe_sandbox(cx, &endpoint) {
-            record_unprotected(manager, cx, &endpoint, &links);
+    pub(super) fn protect_sandbox(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        links: &SandboxLinks,
+    ) -> Result<(), Error> {
+        self.repair_sandbox(cx, network, endpoint, !links.link.up)?;
+        self.record_unprotected(cx, endpoint, links);
+        Ok(())
+    }
+
+    fn repair_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint, is_new: bool) -> Result<(), Error> {
+        let mut state = self.advance(cx);
+        let firewalls = &mut state.firewalls;
+        let compiled = Arc::clone(firewalls.compiled());
+        if !network.settings.driver.is_overlay() {
+            return firewalls.sandboxes.repair(cx, &compiled, &endpoint.id, is_new);
+        }
+        // The feed does not report the stages of a handoff.
+        if !firewalls.docker.contains(&endpoint.id) {
+            firewalls.docker.update(cx, [&endpoint.id]);
+        }
+        firewalls.docker.commit(cx)
+    }
+
+    /// Covers an endpoint whose first policy arrived during its attach, before it had an interface to protect.
+    pub(super) fn protect_if_unguarded(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        if self.need(cx, network, endpoint) == SandboxNeed::Hold {
+            let is_guarded = self.enforcement.lock().firewalls.sandboxes.get(&endpoint.id).is_some();
+            log_failure(if is_guarded { Ok(()) } else { self.repair_sandbox(cx, network, endpoint, false) });
         }
     }
-}
 
-/// Returns the names of the sandbox's interfaces that no policy can cover, and keeps them for the endpoint's view.
-fn record_unprotected(manager: &PolicyManager, cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> Vec<String> {
-    let (managed, has_egress): (Vec<LinkTag>, bool) = {
-        let registry = cx.registry.lock();
-        let endpoints = registry.endpoints.inside(&endpoint.attachment.namespace);
-        let mut networks = endpoints.iter().filter_map(|it| registry.networks.get(&it.network));
-        let has_egress = networks.any(|network| network.settings.driver.is_overlay() && !network.settings.internal);
-        let tags = |it: &Endpoint| [LinkTag::of(it.id.as_str()), plan::overlay::egress_tag(it)];
-        (endpoints.into_iter().flat_map(tags).collect(), has_egress)
-    };
-    // Docker's egress interface belongs to an overlay, and is as open as that overlay's policies leave it.
-    let is_egress = |link: &LinkInfo| {
-        let port = link.lower.and_then(|peer| cx.kernel.host_link_by_index(peer).ok()?);
-        let bridge = port.filter(|port| port.lower == Some(link.index)).and_then(|port| port.master);
-        bridge.is_some() && docker_bridge(cx).is_ok_and(|dockers| dockers == bridge)
-    };
-    let is_unprotected = |link: &&LinkInfo| {
-        // An ifb device only queues the packets of other interfaces.
-        let is_covered = link.is_ifb() || managed.iter().any(|tag| link.has_tag(*tag)) || has_egress && is_egress(link);
-        link.up && !is_covered
-    };
-    let dockers = links.egress.iter().filter(|egress| egress.is_dockers).map(|egress| &egress.inner);
-    let names: Vec<String> = links.others.iter().chain(dockers).filter(is_unprotected).map(printable_name).collect();
-    manager.unprotected.lock().insert(endpoint.id.clone(), names.clone());
-    names
+    /// Forgets a detached endpoint, and removes its rules even if an earlier process installed them.
+    pub(super) fn release_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        self.unprotected.lock().remove(&endpoint.id);
+        if self.need(cx, network, endpoint) == SandboxNeed::Hold
+            && let Some(firewall) = unsealed_firewall(endpoint)
+            && let Err(error) = cx.kernel.install_firewall(&firewall, &BTreeSet::new())
+            && !error.is_namespace_gone()
+        {
+            tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove the network policy rules");
+        }
+    }
+
+    /// Follows the ports of Docker's bridge.
+    pub(super) fn on_link_event(&self, cx: &Context, event: &KernelEvent) {
+        if matches!(event, KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. }) {
+            let docker = &mut self.enforcement.lock().firewalls.docker;
+            if docker.observe(event) {
+                log_failure(docker.commit(cx));
+            }
+        }
+    }
+
+    /// Reports if the firewalls of Docker's bridge differ from the policies.
+    pub(super) fn check_docker(&self, cx: &Context) -> Option<Finding> {
+        let docker = &self.enforcement.lock().firewalls.docker;
+        let missing =
+            || format!("the rules for the bridge's ports are missing or were modified; hint: {AUTO_REPAIR_HINT}");
+        let problem = problem(cx, &docker.ruleset).or_else(|| (!docker.has_port_rules(cx)).then(missing))?;
+        Some(Finding::new(FindingCode::PolicyNotEnforced, "egress", DOCKER_BRIDGE, problem))
+    }
+
+    /// Reports the isolated ones of `endpoints` whose rules are not in force or do not cover all interfaces.
+    pub(super) fn check_endpoints(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for endpoint in endpoints.iter().filter(|it| self.need(cx, network, it) != SandboxNeed::None) {
+            // Other checks report an interface that is missing or cannot be read.
+            let Ok(Some(links)) = observe_sandbox(cx, endpoint) else { continue };
+            let mut report =
+                |code, message: String| findings.push(Finding::new(code, "endpoint", endpoint.display_name(), message));
+            if let Err(error) = check_driver(network) {
+                report(FindingCode::PolicyNotEnforced, error.to_string());
+            }
+            let broken = self.enforcement.lock().firewalls.sandboxes.get(&endpoint.id).and_then(|it| problem(cx, it));
+            if let Some(message) = broken {
+                report(FindingCode::PolicyNotEnforced, message);
+            }
+            for name in self.record_unprotected(cx, endpoint, &links) {
+                let message = format!(
+                    "network policies do not cover interface {name}, which Trunkline does not manage; hint: disconnect \
+                     the container from that interface's network"
+                );
+                report(FindingCode::InterfaceUnprotected, message);
+            }
+        }
+        findings
+    }
+
+    /// Finds the unprotected interfaces of all isolated endpoints, for their views.
+    pub(super) fn refresh_unprotected(&self, cx: &Context) {
+        let isolated: Vec<_> = self.views.lock().keys().cloned().collect();
+        for id in isolated {
+            let Some(endpoint) = cx.registry.lock().endpoints.get(&id).cloned() else { continue };
+            if let Ok(Some(links)) = observe_sandbox(cx, &endpoint) {
+                self.record_unprotected(cx, &endpoint, &links);
+            }
+        }
+    }
+
+    /// Returns the names of the sandbox's interfaces that no policy can cover, and keeps them for the endpoint's view.
+    fn record_unprotected(&self, cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> Vec<String> {
+        let (managed, has_egress): (Vec<LinkTag>, bool) = {
+            let registry = cx.registry.lock();
+            let endpoints = registry.endpoints.inside(&endpoint.attachment.namespace);
+            let mut networks = endpoints.iter().filter_map(|it| registry.networks.get(&it.network));
+            let has_egress = networks.any(|network| network.settings.driver.is_overlay() && !network.settings.internal);
+            let tags = |it: &Endpoint| [LinkTag::of(it.id.as_str()), plan::overlay::egress_tag(it)];
+            (endpoints.into_iter().flat_map(tags).collect(), has_egress)
+        };
+        // Docker's egress interface belongs to an overlay, and is as open as that overlay's policies leave it.
+        let is_egress = |link: &LinkInfo| {
+            let port = link.lower.and_then(|peer| cx.kernel.host_link_by_index(peer).ok()?);
+            let bridge = port.filter(|port| port.lower == Some(link.index)).and_then(|port| port.master);
+            bridge.is_some() && docker_bridge(cx).is_ok_and(|dockers| dockers == bridge)
+        };
+        let is_unprotected = |link: &&LinkInfo| {
+            // An ifb device only queues the packets of other interfaces.
+            let is_covered =
+                link.is_ifb() || managed.iter().any(|tag| link.has_tag(*tag)) || has_egress && is_egress(link);
+            link.up && !is_covered
+        };
+        let dockers = links.egress.iter().filter(|egress| egress.is_dockers).map(|egress| &egress.inner);
+        let names: Vec<String> =
+            links.others.iter().chain(dockers).filter(is_unprotected).map(printable_name).collect();
+        self.unprotected.lock().insert(endpoint.id.clone(), names.clone());
+        names
+    }
 }
 
 /// Returns an interface's name without the control characters that a container could have put in it.

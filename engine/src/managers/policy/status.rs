@@ -10,29 +10,60 @@ use model::{Endpoint, EndpointId, FindingCode, Network};
 use policy::{Compiled, Direction, Identity};
 use std::collections::BTreeSet;
 
-/// Updates the cached views of the local endpoints among `changed`, or of all of them.
-pub(super) fn refresh_views(
-    manager: &PolicyManager,
-    cx: &Context,
-    compiled: &Compiled,
-    changed: Option<&BTreeSet<EndpointId>>,
-) {
-    let identities: Vec<(EndpointId, Identity)> = {
-        let registry = cx.registry.lock();
-        let endpoints: Vec<&Endpoint> = match changed {
-            Some(ids) => ids.iter().filter_map(|id| registry.endpoints.get(id)).collect(),
-            None => registry.endpoints.values().collect(),
+impl PolicyManager {
+    /// Updates the cached views of the local endpoints among `changed`, or of all of them.
+    pub(super) fn refresh_views(&self, cx: &Context, compiled: &Compiled, changed: Option<&BTreeSet<EndpointId>>) {
+        let identities: Vec<(EndpointId, Identity)> = {
+            let registry = cx.registry.lock();
+            let endpoints: Vec<&Endpoint> = match changed {
+                Some(ids) => ids.iter().filter_map(|id| registry.endpoints.get(id)).collect(),
+                None => registry.endpoints.values().collect(),
+            };
+            let identify = |it: &Endpoint| Some((it.id.clone(), identity(registry.networks.get(&it.network)?, it)));
+            endpoints.into_iter().filter_map(identify).collect()
         };
-        let identify = |it: &Endpoint| Some((it.id.clone(), identity(registry.networks.get(&it.network)?, it)));
-        endpoints.into_iter().filter_map(identify).collect()
-    };
-    let new: Vec<_> = identities.into_iter().filter_map(|(id, it)| Some((id, describe(compiled, &it)?))).collect();
-    let mut views = manager.views.lock();
-    match changed {
-        Some(ids) => ids.iter().for_each(|id| drop(views.remove(id))),
-        None => views.clear(),
+        let new: Vec<_> = identities.into_iter().filter_map(|(id, it)| Some((id, describe(compiled, &it)?))).collect();
+        let mut views = self.views.lock();
+        match changed {
+            Some(ids) => ids.iter().for_each(|id| drop(views.remove(id))),
+            None => views.clear(),
+        }
+        views.extend(new);
     }
-    views.extend(new);
+
+    /// Reports if the firewall of the egress bridge differs from the policies.
+    pub(super) fn check_egress(&self, cx: &Context) -> Option<Finding> {
+        let problem = problem(cx, &self.enforcement.lock().firewalls.egress)?;
+        Some(Finding::new(FindingCode::PolicyNotEnforced, "egress", plan::overlay::GATEWAY_BRIDGE, problem))
+    }
+
+    /// Reports if an overlay's firewall differs from the policies.
+    pub(super) fn check_overlay(&self, cx: &Context, network: &Network) -> Option<Finding> {
+        let problem = problem(cx, &self.enforcement.lock().firewalls.overlays.get(&network.id)?.ruleset)?;
+        Some(Finding::new(FindingCode::PolicyNotEnforced, "overlay", &network.name, problem))
+    }
+
+    /// Reports a network that is isolated because a policy might refer to it by its name in Docker.
+    pub(super) fn check_network_name(&self, network: &Network) -> Option<Finding> {
+        let problem = "Docker has not reported the network's name, and a policy lists a network that does not exist, \
+                       so its containers are isolated; hint: check that the daemon can reach Docker's API, or recreate \
+                       the network with -o name=NAME";
+        let is_in_doubt = self.source.is_in_doubt(network.name.as_str());
+        is_in_doubt.then(|| Finding::new(FindingCode::PolicyIdentityUnknown, "network", &network.name, problem))
+    }
+
+    /// Reports the endpoints that policies cannot select or admit, because their names and labels are unknown.
+    pub(super) fn check_identities(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Vec<Finding> {
+        if !self.source.compiled(cx).needs_identity(network.name.as_str()) {
+            return Vec::new();
+        }
+        let problem = "the container's name and labels are unknown, so network policies deny its traffic; hint: check \
+                       that the daemon can reach Docker's API, and that the container has at most 8 KiB of labels";
+        let unknown = endpoints.iter().filter(|endpoint| identity(network, endpoint).container.is_none());
+        unknown
+            .map(|it| Finding::new(FindingCode::PolicyIdentityUnknown, "endpoint", it.display_name(), problem))
+            .collect()
+    }
 }
 
 fn describe(compiled: &Compiled, identity: &Identity) -> Option<EndpointPolicy> {
@@ -40,18 +71,6 @@ fn describe(compiled: &Compiled, identity: &Identity) -> Option<EndpointPolicy> 
     let selecting = compiled.policies().iter().filter(|policy| policy.selects(identity));
     let policies = selecting.map(|policy| policy.name.to_string()).collect();
     (ingress || egress).then_some(EndpointPolicy { policies, ingress, egress, unprotected: Vec::new() })
-}
-
-/// Reports if the firewall of the egress bridge differs from the policies.
-pub(super) fn check_egress(manager: &PolicyManager, cx: &Context) -> Option<Finding> {
-    let problem = problem(cx, &manager.enforcement.lock().firewalls.egress)?;
-    Some(Finding::new(FindingCode::PolicyNotEnforced, "egress", plan::overlay::GATEWAY_BRIDGE, problem))
-}
-
-/// Reports if an overlay's firewall differs from the policies.
-pub(super) fn check_overlay(manager: &PolicyManager, cx: &Context, network: &Network) -> Option<Finding> {
-    let problem = problem(cx, &manager.enforcement.lock().firewalls.overlays.get(&network.id)?.ruleset)?;
-    Some(Finding::new(FindingCode::PolicyNotEnforced, "overlay", &network.name, problem))
 }
 
 /// Returns a message with a hint unless the kernel enforces `ruleset`.
@@ -64,29 +83,4 @@ pub(super) fn problem(cx: &Context, ruleset: &Ruleset) -> Option<String> {
         Ok(false) => Some(format!("the network policy rules are missing or were modified; hint: {AUTO_REPAIR_HINT}")),
         Err(error) => Some(error.to_string()),
     }
-}
-
-/// Reports a network that is isolated because a policy might refer to it by its name in Docker.
-pub(super) fn check_network_name(manager: &PolicyManager, network: &Network) -> Option<Finding> {
-    let problem = "Docker has not reported the network's name, and a policy lists a network that does not exist, so \
-                   its containers are isolated; hint: check that the daemon can reach Docker's API, or recreate the \
-                   network with -o name=NAME";
-    let is_in_doubt = manager.source.is_in_doubt(network.name.as_str());
-    is_in_doubt.then(|| Finding::new(FindingCode::PolicyIdentityUnknown, "network", &network.name, problem))
-}
-
-/// Reports the endpoints that policies cannot select or admit, because their names and labels are unknown.
-pub(super) fn check_identities(
-    manager: &PolicyManager,
-    cx: &Context,
-    network: &Network,
-    endpoints: &[Endpoint],
-) -> Vec<Finding> {
-    if !manager.source.compiled(cx).needs_identity(network.name.as_str()) {
-        return Vec::new();
-    }
-    let problem = "the container's name and labels are unknown, so network policies deny its traffic; hint: check that \
-                   the daemon can reach Docker's API, and that the container has at most 8 KiB of labels";
-    let unknown = endpoints.iter().filter(|endpoint| identity(network, endpoint).container.is_none());
-    unknown.map(|it| Finding::new(FindingCode::PolicyIdentityUnknown, "endpoint", it.display_name(), problem)).collect()
 }

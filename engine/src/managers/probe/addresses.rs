@@ -13,7 +13,6 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;
 use crate::managers::probe::lan::{LanListener, Probe, REPLY_WAIT, Replies, has_reply};
-use crate::managers::probe::listen::{ensure_listener, existing_listener};
 use crate::registry::excluded_addresses::{describe_device, probed_lan};
 use kernel::AddressOwner;
 use model::{Driver, Endpoint, ErrorCode, MacAddr, MacvlanMode, Network};
@@ -34,34 +33,184 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of excluded addresses at which a network's exclusions are discarded, because a device can forge any number.
 const MAX_EXCLUSIONS: usize = 4096;
 
-/// Returns how many upcoming addresses to probe in advance. On a crowded parent, that depends on the network's size.
-pub(super) fn lookahead(manager: &ProbeManager, cx: &Context, network: &Network) -> usize {
-    let networks = existing_listener(manager, network).map_or(1, |lan| lan.network_count().max(1));
-    let endpoints = cx.registry.lock().endpoints.count_on(&network.id);
-    (SHARED_LOOKAHEAD / networks).max(2 * endpoints).clamp(MIN_LOOKAHEAD, MAX_LOOKAHEAD)
-}
-
-/// Returns the number of probed addresses below which probing resumes. This many concurrent attaches need not wait.
-pub(super) fn low_watermark(manager: &ProbeManager, cx: &Context, network: &Network) -> usize {
-    lookahead(manager, cx, network) * 2 / 3
-}
-
-/// Schedules background probing if the network is running low on probed addresses.
-pub(crate) fn schedule_probes(manager: &ProbeManager, cx: &Context, network: &Network) {
-    if probed_lan(network).is_some() && needs_probes(manager, cx, network, low_watermark(manager, cx, network)) {
-        manager.listeners.queue(&network.id);
+impl ProbeManager {
+    /// Returns how many upcoming addresses to probe in advance. On a crowded parent, that depends on the network's
+    /// size.
+    pub(super) fn lookahead(&self, cx: &Context, network: &Network) -> usize {
+        let networks = self.existing_listener(network).map_or(1, |lan| lan.network_count().max(1));
+        let endpoints = cx.registry.lock().endpoints.count_on(&network.id);
+        (SHARED_LOOKAHEAD / networks).max(2 * endpoints).clamp(MIN_LOOKAHEAD, MAX_LOOKAHEAD)
     }
-}
 
-/// Blocks until the next address to be allocated has been probed. Usually returns immediately.
-///
-/// Fails if devices keep replying for every address.
-pub(crate) fn probe_next(manager: &ProbeManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    if probe_ahead(manager, cx, network, 1) {
-        return Ok(());
+    /// Returns the number of probed addresses below which probing resumes. This many concurrent attaches need not wait.
+    pub(super) fn low_watermark(&self, cx: &Context, network: &Network) -> usize {
+        self.lookahead(cx, network) * 2 / 3
     }
-    let problem = describe_occupied_range(network);
-    Err(Error::Conflict(ErrorCode::AddressInUse, format!("network {}: {problem}", network.name)))
+
+    /// Schedules background probing if the network is running low on probed addresses.
+    pub(crate) fn schedule_probes(&self, cx: &Context, network: &Network) {
+        if probed_lan(network).is_some() && self.needs_probes(cx, network, self.low_watermark(cx, network)) {
+            self.listeners.queue(&network.id);
+        }
+    }
+
+    /// Blocks until the next address to be allocated has been probed. Usually returns immediately.
+    ///
+    /// Fails if devices keep replying for every address.
+    pub(crate) fn probe_next(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if self.probe_ahead(cx, network, 1) {
+            return Ok(());
+        }
+        let problem = describe_occupied_range(network);
+        Err(Error::Conflict(ErrorCode::AddressInUse, format!("network {}: {problem}", network.name)))
+    }
+
+    /// Probes the next address to be allocated, ignoring cached results. Used for addresses that get no final probe.
+    pub(crate) fn reprobe_next(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let next = upcoming(cx, network, MAX_LOOKAHEAD);
+        self.existing_listener(network).inspect(|lan| lan.expire(|address| next.contains(address)));
+        self.probe_next(cx, network)
+    }
+
+    /// Returns the subset of `addresses` that must be probed before use.
+    pub(crate) fn filter_unprobed(&self, network: &Network, addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+        match self.existing_listener(network) {
+            Some(lan) => lan.unprobed(addresses),
+            None => addresses,
+        }
+    }
+
+    fn needs_probes(&self, cx: &Context, network: &Network, count: usize) -> bool {
+        probed_lan(network).is_some() && !self.filter_unprobed(network, upcoming(cx, network, count)).is_empty()
+    }
+
+    /// Probes until the next `count` addresses are known to be unused. Returns `false` if it gives up.
+    pub(super) fn probe_ahead(&self, cx: &Context, network: &Network, count: usize) -> bool {
+        // Watch the network first, or replies from remote endpoints would be attributed to external devices.
+        if !self.needs_probes(cx, network, count) || cx.records.watch_network(network).is_err() {
+            return true;
+        }
+        let Some(lan) = self.ensure_listener(cx, network) else { return true };
+        let excluded = cx.registry.lock().addresses.excluded().on(network);
+        if excluded.len() >= MAX_EXCLUSIONS {
+            discard_exclusions(cx, network, &lan, &excluded);
+        }
+        let deadline = Instant::now() + PROBE_TIMEOUT;
+        for round in 0..MAX_ROUNDS {
+            let _guard = lan.lock_ahead();
+            if lan.unprobed(upcoming(cx, network, count)).is_empty() || cx.threads.is_stopping() {
+                return true;
+            }
+            // A slow machine alone must not cause a failure, so the first rounds always run.
+            if round > 2 && Instant::now() >= deadline {
+                break;
+            }
+            // Further rounds mean that devices use the addresses, so skip them in large steps.
+            let batch = if round == 0 { self.lookahead(cx, network).max(count) } else { MAX_LOOKAHEAD };
+            let mut replies = lan.find_owners(network, &lan.unprobed(upcoming(cx, network, batch)), &[]);
+            // Ignore addresses that were allocated to an endpoint during the probe.
+            replies.retain(|(address, _)| !cx.registry.lock().addresses.has_claim(network, *address));
+            update_exclusions(cx, network, &lan, &[], &replies);
+        }
+        false
+    }
+
+    /// Sends the final probe for newly allocated addresses.
+    ///
+    /// Blocks only for addresses that were not probed in advance, which happens with concurrent attaches, and fails if
+    /// one of them is in use.
+    pub(crate) fn send_final_probe(
+        &self,
+        cx: &Context,
+        network: &Network,
+        chosen: &[IpAddr],
+    ) -> Result<Option<Probe>, Error> {
+        let Some(lan) = self.existing_listener(network) else { return Ok(None) };
+        let chosen: Vec<IpAddr> = chosen.iter().copied().filter(|address| is_allocatable(network, *address)).collect();
+        lan.drain();
+        let unprobed = lan.unprobed(chosen.clone());
+        if !unprobed.is_empty() {
+            fail_on_reply(cx, network, &lan, &lan.find_owners(network, &unprobed, &[]))?;
+        }
+        Ok(Some(lan.send_final_probe(&chosen)))
+    }
+
+    /// Probes unallocated `addresses` and updates which of them are excluded from allocation.
+    pub(crate) fn exclude_used_addresses(&self, cx: &Context, network: &Network, addresses: &[IpAddr]) {
+        let Some(lan) = addresses.first().and_then(|_| self.ensure_listener(cx, network)) else { return };
+        let excluded = filter_excluded(cx, network, addresses);
+        update_exclusions(cx, network, &lan, &excluded, &lan.find_owners(network, addresses, &excluded));
+    }
+
+    /// Frees the excluded addresses of devices that have left the LAN. Called when a pool is exhausted.
+    pub(crate) fn free_abandoned(&self, cx: &Context, reference: &str) {
+        let Ok(network) = cx.registry.lock().network(reference).cloned() else { return };
+        let excluded = cx.registry.lock().addresses.excluded().on(&network);
+        self.exclude_used_addresses(cx, &network, &excluded);
+    }
+
+    /// Fails if a device on the LAN uses one of the `requested` static addresses. Skips already allocated addresses.
+    pub(crate) fn ensure_addresses_unused(
+        &self,
+        cx: &Context,
+        network: &Network,
+        requested: &[IpAddr],
+    ) -> Result<(), Error> {
+        let is_free =
+            |a: &IpAddr| !cx.registry.lock().addresses.has_claim(network, *a) && network.subnet_of(*a).is_some();
+        let free: Vec<IpAddr> = requested.iter().copied().filter(is_free).collect();
+        let Some(lan) = free.first().and_then(|_| self.ensure_listener(cx, network)) else { return Ok(()) };
+        let excluded = filter_excluded(cx, network, &free);
+        let expected = [lan.addresses_in_use(), excluded.clone()].concat();
+        let mut found = lan.find_owners(network, &free, &expected);
+        // Retry, because a removed endpoint keeps replying until the kernel has finished destroying its namespace.
+        for _ in 0..2 {
+            let taken: Vec<IpAddr> = found.iter().map(|(address, _)| *address).collect();
+            if !taken.is_empty() {
+                std::thread::sleep(REPLY_WAIT);
+                lan.evict(|address| taken.contains(address));
+                found = lan.find_owners(network, &taken, &expected);
+            }
+        }
+        if let Some((address, mac)) = found.first() {
+            return Err(in_use_error(network, &lan, *address, *mac));
+        }
+        update_exclusions(cx, network, &lan, &excluded, &found);
+        Ok(())
+    }
+
+    /// Probes the addresses of detached local endpoints, which are reused during a store outage.
+    ///
+    /// Excludes any that another device has taken, and fails if one of them is in `requested`.
+    pub(crate) fn probe_vacant_addresses(
+        &self,
+        cx: &Context,
+        network: &Network,
+        requested: &[IpAddr],
+    ) -> Result<(), Error> {
+        let vacant = cx.registry.lock().outbox.vacant_on(&network.id);
+        let Some(lan) = vacant.first().and_then(|_| self.ensure_listener(cx, network)) else { return Ok(()) };
+        let addresses: Vec<IpAddr> = vacant.iter().map(|(address, _)| *address).collect();
+        let excluded = filter_excluded(cx, network, &addresses);
+        let mut replies = lan.find_owners(network, &addresses, &excluded);
+        // Ignore replies from the detached endpoint itself, whose namespace may still exist.
+        replies.retain(|(address, mac)| !vacant.contains(&(*address, Some(*mac))));
+        update_exclusions(cx, network, &lan, &excluded, &replies);
+        let registry = cx.registry.lock();
+        let taken = requested.iter().find_map(|a| Some((a, registry.addresses.excluded().device_at(network, *a)?)));
+        taken.map_or(Ok(()), |(address, owner)| {
+            Err(Error::Conflict(
+                ErrorCode::AddressInUse,
+                format!("network {}: address {address} is already in use: {owner}", network.name),
+            ))
+        })
+    }
+
+    /// Records that an endpoint just released its addresses, so they can be reused without waiting for a probe.
+    pub(crate) fn record_released(&self, network: &Network, endpoint: &Endpoint) {
+        let Some(lan) = self.existing_listener(network) else { return };
+        endpoint.ep_iface.addresses().for_each(|address| lan.record_released(address.addr(), endpoint.ep_iface.mac));
+    }
 }
 
 /// Describes a range for which other devices respond, with a hint.
@@ -73,86 +222,16 @@ pub(super) fn describe_occupied_range(network: &Network) -> String {
     )
 }
 
-/// Probes the next address to be allocated, ignoring cached results. Used for addresses that get no final probe.
-pub(crate) fn reprobe_next(manager: &ProbeManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let next = upcoming(cx, network, MAX_LOOKAHEAD);
-    existing_listener(manager, network).inspect(|lan| lan.expire(|address| next.contains(address)));
-    probe_next(manager, cx, network)
-}
-
 /// Returns the next `count` addresses that the network will allocate from each subnet.
 pub(super) fn upcoming(cx: &Context, network: &Network, count: usize) -> Vec<IpAddr> {
     let next = cx.registry.lock().addresses.allocator().upcoming(&network.name, count).unwrap_or_default();
     next.iter().map(|claim| claim.address).filter(|address| is_allocatable(network, *address)).collect()
 }
 
-/// Returns the subset of `addresses` that must be probed before use.
-pub(crate) fn filter_unprobed(manager: &ProbeManager, network: &Network, addresses: Vec<IpAddr>) -> Vec<IpAddr> {
-    match existing_listener(manager, network) {
-        Some(lan) => lan.unprobed(addresses),
-        None => addresses,
-    }
-}
-
-fn needs_probes(manager: &ProbeManager, cx: &Context, network: &Network, count: usize) -> bool {
-    probed_lan(network).is_some() && !filter_unprobed(manager, network, upcoming(cx, network, count)).is_empty()
-}
-
-/// Probes until the next `count` addresses are known to be unused. Returns `false` if it gives up.
-pub(super) fn probe_ahead(manager: &ProbeManager, cx: &Context, network: &Network, count: usize) -> bool {
-    // Watch the network first, or replies from remote endpoints would be attributed to external devices.
-    if !needs_probes(manager, cx, network, count) || cx.records.watch_network(network).is_err() {
-        return true;
-    }
-    let Some(lan) = ensure_listener(manager, cx, network) else { return true };
-    let excluded = cx.registry.lock().addresses.excluded().on(network);
-    if excluded.len() >= MAX_EXCLUSIONS {
-        discard_exclusions(cx, network, &lan, &excluded);
-    }
-    let deadline = Instant::now() + PROBE_TIMEOUT;
-    for round in 0..MAX_ROUNDS {
-        let _guard = lan.lock_ahead();
-        if lan.unprobed(upcoming(cx, network, count)).is_empty() || cx.threads.is_stopping() {
-            return true;
-        }
-        // A slow machine alone must not cause a failure, so the first rounds always run.
-        if round > 2 && Instant::now() >= deadline {
-            break;
-        }
-        // Further rounds mean that devices use the addresses, so skip them in large steps.
-        let batch = if round == 0 { lookahead(manager, cx, network).max(count) } else { MAX_LOOKAHEAD };
-        let mut replies = lan.find_owners(network, &lan.unprobed(upcoming(cx, network, batch)), &[]);
-        // Ignore addresses that were allocated to an endpoint during the probe.
-        replies.retain(|(address, _)| !cx.registry.lock().addresses.has_claim(network, *address));
-        update_exclusions(cx, network, &lan, &[], &replies);
-    }
-    false
-}
-
 /// Makes the `excluded` addresses allocatable again. Each is probed before it is used.
 pub(super) fn discard_exclusions(cx: &Context, network: &Network, lan: &LanListener, excluded: &[IpAddr]) {
     cx.registry.lock().update_external_devices(network, excluded.iter().map(|address| (*address, None)));
     lan.evict(|address| network.subnet_of(*address).is_some());
-}
-
-/// Sends the final probe for newly allocated addresses.
-///
-/// Blocks only for addresses that were not probed in advance, which happens with concurrent attaches, and fails if one
-/// of them is in use.
-pub(crate) fn send_final_probe(
-    manager: &ProbeManager,
-    cx: &Context,
-    network: &Network,
-    chosen: &[IpAddr],
-) -> Result<Option<Probe>, Error> {
-    let Some(lan) = existing_listener(manager, network) else { return Ok(None) };
-    let chosen: Vec<IpAddr> = chosen.iter().copied().filter(|address| is_allocatable(network, *address)).collect();
-    lan.drain();
-    let unprobed = lan.unprobed(chosen.clone());
-    if !unprobed.is_empty() {
-        fail_on_reply(cx, network, &lan, &lan.find_owners(network, &unprobed, &[]))?;
-    }
-    Ok(Some(lan.send_final_probe(&chosen)))
 }
 
 /// Waits for `wait`, then fails if another device replied to the final probe, and excludes its address from allocation.
@@ -195,86 +274,10 @@ fn update_exclusions(cx: &Context, network: &Network, lan: &LanListener, exclude
     cx.registry.lock().update_external_devices(network, freed.map(|address| (*address, None)).chain(found));
 }
 
-/// Probes unallocated `addresses` and updates which of them are excluded from allocation.
-pub(crate) fn exclude_used_addresses(manager: &ProbeManager, cx: &Context, network: &Network, addresses: &[IpAddr]) {
-    let Some(lan) = addresses.first().and_then(|_| ensure_listener(manager, cx, network)) else { return };
-    let excluded = filter_excluded(cx, network, addresses);
-    update_exclusions(cx, network, &lan, &excluded, &lan.find_owners(network, addresses, &excluded));
-}
-
-/// Frees the excluded addresses of devices that have left the LAN. Called when a pool is exhausted.
-pub(crate) fn free_abandoned(manager: &ProbeManager, cx: &Context, reference: &str) {
-    let Ok(network) = cx.registry.lock().network(reference).cloned() else { return };
-    let excluded = cx.registry.lock().addresses.excluded().on(&network);
-    exclude_used_addresses(manager, cx, &network, &excluded);
-}
-
-/// Fails if a device on the LAN uses one of the `requested` static addresses. Skips already allocated addresses.
-pub(crate) fn ensure_addresses_unused(
-    manager: &ProbeManager,
-    cx: &Context,
-    network: &Network,
-    requested: &[IpAddr],
-) -> Result<(), Error> {
-    let is_free = |a: &IpAddr| !cx.registry.lock().addresses.has_claim(network, *a) && network.subnet_of(*a).is_some();
-    let free: Vec<IpAddr> = requested.iter().copied().filter(is_free).collect();
-    let Some(lan) = free.first().and_then(|_| ensure_listener(manager, cx, network)) else { return Ok(()) };
-    let excluded = filter_excluded(cx, network, &free);
-    let expected = [lan.addresses_in_use(), excluded.clone()].concat();
-    let mut found = lan.find_owners(network, &free, &expected);
-    // Retry, because a removed endpoint keeps replying until the kernel has finished destroying its namespace.
-    for _ in 0..2 {
-        let taken: Vec<IpAddr> = found.iter().map(|(address, _)| *address).collect();
-        if !taken.is_empty() {
-            std::thread::sleep(REPLY_WAIT);
-            lan.evict(|address| taken.contains(address));
-            found = lan.find_owners(network, &taken, &expected);
-        }
-    }
-    if let Some((address, mac)) = found.first() {
-        return Err(in_use_error(network, &lan, *address, *mac));
-    }
-    update_exclusions(cx, network, &lan, &excluded, &found);
-    Ok(())
-}
-
 /// Returns the subset of `addresses` that are excluded because an external device was using them.
 pub(crate) fn filter_excluded(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Vec<IpAddr> {
     let registry = cx.registry.lock();
     addresses.iter().copied().filter(|a| registry.addresses.excluded().device_at(network, *a).is_some()).collect()
-}
-
-/// Probes the addresses of detached local endpoints, which are reused during a store outage.
-///
-/// Excludes any that another device has taken, and fails if one of them is in `requested`.
-pub(crate) fn probe_vacant_addresses(
-    manager: &ProbeManager,
-    cx: &Context,
-    network: &Network,
-    requested: &[IpAddr],
-) -> Result<(), Error> {
-    let vacant = cx.registry.lock().outbox.vacant_on(&network.id);
-    let Some(lan) = vacant.first().and_then(|_| ensure_listener(manager, cx, network)) else { return Ok(()) };
-    let addresses: Vec<IpAddr> = vacant.iter().map(|(address, _)| *address).collect();
-    let excluded = filter_excluded(cx, network, &addresses);
-    let mut replies = lan.find_owners(network, &addresses, &excluded);
-    // Ignore replies from the detached endpoint itself, whose namespace may still exist.
-    replies.retain(|(address, mac)| !vacant.contains(&(*address, Some(*mac))));
-    update_exclusions(cx, network, &lan, &excluded, &replies);
-    let registry = cx.registry.lock();
-    let taken = requested.iter().find_map(|a| Some((a, registry.addresses.excluded().device_at(network, *a)?)));
-    taken.map_or(Ok(()), |(address, owner)| {
-        Err(Error::Conflict(
-            ErrorCode::AddressInUse,
-            format!("network {}: address {address} is already in use: {owner}", network.name),
-        ))
-    })
-}
-
-/// Records that an endpoint just released its addresses, so they can be reused without waiting for a probe.
-pub(crate) fn record_released(manager: &ProbeManager, network: &Network, endpoint: &Endpoint) {
-    let Some(lan) = existing_listener(manager, network) else { return };
-    endpoint.ep_iface.addresses().for_each(|address| lan.record_released(address.addr(), endpoint.ep_iface.mac));
 }
 
 /// Returns whether `address` is in a subnet from which the network allocates.

@@ -2,13 +2,8 @@
 
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;
-use crate::managers::probe::addresses::{
-    describe_occupied_range, discard_exclusions, exclude_used_addresses, lookahead, low_watermark, probe_ahead,
-    schedule_probes, upcoming,
-};
-use crate::managers::probe::conflicts::report_conflicts;
+use crate::managers::probe::addresses::{describe_occupied_range, discard_exclusions, upcoming};
 use crate::managers::probe::lan::LanListener;
-use crate::managers::probe::listen::ensure_listener;
 use crate::managers::probe::listeners::Task;
 use crate::registry::excluded_addresses::probed_lan;
 use crate::registry::index::Key;
@@ -30,24 +25,108 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of networks per listener whose supply of probed addresses one review checks.
 const NETWORKS_PER_REVIEW: usize = 32;
 
-/// Reopens the listener after a parent or its carrier returns, and schedules a new probe of the endpoints' addresses.
-pub(crate) fn probe_after_outage(manager: &ProbeManager, cx: &Context, network: &Network) {
-    if cx.registry.lock().endpoints.count_on(&network.id) > 0 {
-        // Delay the probe, because the switch port may come up slightly later.
-        ensure_listener(manager, cx, network).inspect(|lan| lan.repeat_after(REVIEW_INTERVAL));
+impl ProbeManager {
+    /// Reopens the listener after a parent or its carrier returns, and schedules a new probe of the endpoints'
+    /// addresses.
+    pub(crate) fn probe_after_outage(&self, cx: &Context, network: &Network) {
+        if cx.registry.lock().endpoints.count_on(&network.id) > 0 {
+            // Delay the probe, because the switch port may come up slightly later.
+            self.ensure_listener(cx, network).inspect(|lan| lan.repeat_after(REVIEW_INTERVAL));
+        }
     }
-}
 
-fn probe_in_background(manager: &ProbeManager, cx: &Context, network: &NetworkId) {
-    let Ok(network) = cx.registry.lock().network(network.as_str()).cloned() else { return };
-    let excluded = cx.registry.lock().addresses.excluded().on(&network);
-    if excluded.len() < MAX_TRACKED_ADDRESSES {
-        probe_ahead(manager, cx, &network, low_watermark(manager, cx, &network));
-        exclude_used_addresses(manager, cx, &network, &excluded);
-    } else if let Some(lan) = ensure_listener(manager, cx, &network)
-        && !still_respond(&lan, &network, &excluded)
-    {
-        discard_exclusions(cx, &network, &lan, &excluded);
+    fn probe_in_background(&self, cx: &Context, network: &NetworkId) {
+        let Ok(network) = cx.registry.lock().network(network.as_str()).cloned() else { return };
+        let excluded = cx.registry.lock().addresses.excluded().on(&network);
+        if excluded.len() < MAX_TRACKED_ADDRESSES {
+            self.probe_ahead(cx, &network, self.low_watermark(cx, &network));
+            self.exclude_used_addresses(cx, &network, &excluded);
+        } else if let Some(lan) = self.ensure_listener(cx, &network)
+            && !still_respond(&lan, &network, &excluded)
+        {
+            discard_exclusions(cx, &network, &lan, &excluded);
+        }
+    }
+
+    /// Reports a network whose free addresses are all, or in implausible numbers, in use by other devices.
+    pub(super) fn occupied_range(&self, cx: &Context, network: &Network) -> Option<Finding> {
+        let excluded = cx.registry.lock().addresses.excluded().on(network);
+        let is_full = || excluded.len() >= SAMPLE_SIZE && upcoming(cx, network, 1).is_empty() && !network.settings.dhcp;
+        let is_occupied = (excluded.len() >= MAX_TRACKED_ADDRESSES || is_full())
+            && still_respond(&self.ensure_listener(cx, network)?, network, &excluded);
+        let problem = is_occupied.then(|| describe_occupied_range(network))?;
+        Some(Finding::new(FindingCode::AddressRangeOccupied, "network", &network.name, problem))
+    }
+
+    /// Reports conflicts, closes idle listeners, and schedules more probing, because other hosts also consume
+    /// addresses.
+    ///
+    /// `round` counts the reviews. On a parent with many networks, it selects the ones whose turn it is.
+    fn review_listeners(&self, cx: &Context, now: Instant, round: usize) {
+        let mut by_parent: BTreeMap<LinkName, Vec<NetworkId>> = BTreeMap::new();
+        for network in cx.registry.lock().ready_networks() {
+            probed_lan(network)
+                .inspect(|parent| by_parent.entry((*parent).clone()).or_default().push(network.id.clone()));
+        }
+        for lan in self.listeners.all() {
+            let (review, all) = (lan.review(now), by_parent.remove(&lan.interface.parent).unwrap_or_default());
+            lan.set_network_count(all.len());
+            let turns = all.len().div_ceil(NETWORKS_PER_REVIEW).max(1);
+            if round.is_multiple_of(turns) {
+                self.prune_cache(cx, &lan, &all);
+            }
+            let (due, is_unused) = {
+                let registry = cx.registry.lock();
+                let senders =
+                    review.senders.iter().flat_map(|(address, _)| registry.endpoints.with(Key::Address(*address)));
+                let suspect: BTreeSet<&NetworkId> = senders.map(|endpoint| &endpoint.network).collect();
+                let in_use = || all.iter().enumerate().filter(|(_, id)| registry.endpoints.count_on(id) > 0);
+                let due =
+                    in_use().filter(|(n, id)| review.repeat || n % turns == round % turns || suspect.contains(id));
+                (
+                    Vec::from_iter(due.filter_map(|(_, id)| registry.networks.get(id).cloned())),
+                    in_use().next().is_none(),
+                )
+            };
+            for network in &due {
+                self.report_conflicts(cx, &lan, network, &review);
+                self.schedule_probes(cx, network);
+            }
+            if review.idle && is_unused {
+                self.listeners.close(|open| open.interface == lan.interface);
+            }
+        }
+    }
+
+    /// Drops a listener's cached results for addresses that were allocated on any host.
+    ///
+    /// Otherwise the cache would grow without bound, and later probes would wait for replies from removed endpoints.
+    fn prune_cache(&self, cx: &Context, lan: &LanListener, networks: &[NetworkId]) {
+        let networks: Vec<Network> =
+            networks.iter().filter_map(|id| cx.registry.lock().networks.get(id).cloned()).collect();
+        let is_claimed =
+            |a: &IpAddr| networks.iter().any(|network| cx.registry.lock().addresses.has_claim(network, *a));
+        let claimed: BTreeSet<IpAddr> = lan.addresses_in_use().into_iter().filter(is_claimed).collect();
+        lan.evict(|address| claimed.contains(address));
+        if lan.cache_len() > MAX_TRACKED_ADDRESSES {
+            let next = |network: &Network| upcoming(cx, network, self.lookahead(cx, network));
+            let next: BTreeSet<IpAddr> = networks.iter().flat_map(next).collect();
+            lan.evict(|address| !next.contains(address));
+        }
+    }
+
+    /// Probes upcoming addresses and reviews the open listeners, until shutdown.
+    pub(super) fn run_probes(&self, cx: &Context) {
+        let (mut review_at, mut round) = (Instant::now() + REVIEW_INTERVAL, 0);
+        while let Some(task) = self.listeners.next(review_at) {
+            match task {
+                Task::Probe(network) => self.probe_in_background(cx, &network),
+                Task::Review => {
+                    self.review_listeners(cx, Instant::now(), round);
+                    (review_at, round) = (Instant::now() + REVIEW_INTERVAL, round.wrapping_add(1));
+                }
+            }
+        }
     }
 }
 
@@ -57,85 +136,9 @@ fn still_respond(lan: &Arc<LanListener>, network: &Network, excluded: &[IpAddr])
     !lan.find_owners(network, &sample, &sample).is_empty()
 }
 
-/// Reports a network whose free addresses are all, or in implausible numbers, in use by other devices.
-pub(super) fn occupied_range(manager: &ProbeManager, cx: &Context, network: &Network) -> Option<Finding> {
-    let excluded = cx.registry.lock().addresses.excluded().on(network);
-    let is_full = || excluded.len() >= SAMPLE_SIZE && upcoming(cx, network, 1).is_empty() && !network.settings.dhcp;
-    let is_occupied = (excluded.len() >= MAX_TRACKED_ADDRESSES || is_full())
-        && still_respond(&ensure_listener(manager, cx, network)?, network, &excluded);
-    let problem = is_occupied.then(|| describe_occupied_range(network))?;
-    Some(Finding::new(FindingCode::AddressRangeOccupied, "network", &network.name, problem))
-}
-
-/// Reports conflicts, closes idle listeners, and schedules more probing, because other hosts also consume addresses.
-///
-/// `round` counts the reviews. On a parent with many networks, it selects the ones whose turn it is.
-fn review_listeners(manager: &ProbeManager, cx: &Context, now: Instant, round: usize) {
-    let mut by_parent: BTreeMap<LinkName, Vec<NetworkId>> = BTreeMap::new();
-    for network in cx.registry.lock().ready_networks() {
-        probed_lan(network).inspect(|parent| by_parent.entry((*parent).clone()).or_default().push(network.id.clone()));
-    }
-    for lan in manager.listeners.all() {
-        let (review, all) = (lan.review(now), by_parent.remove(&lan.interface.parent).unwrap_or_default());
-        lan.set_network_count(all.len());
-        let turns = all.len().div_ceil(NETWORKS_PER_REVIEW).max(1);
-        if round.is_multiple_of(turns) {
-            prune_cache(manager, cx, &lan, &all);
-        }
-        let (due, is_unused) = {
-            let registry = cx.registry.lock();
-            let senders =
-                review.senders.iter().flat_map(|(address, _)| registry.endpoints.with(Key::Address(*address)));
-            let suspect: BTreeSet<&NetworkId> = senders.map(|endpoint| &endpoint.network).collect();
-            let in_use = || all.iter().enumerate().filter(|(_, id)| registry.endpoints.count_on(id) > 0);
-            let due = in_use().filter(|(n, id)| review.repeat || n % turns == round % turns || suspect.contains(id));
-            (Vec::from_iter(due.filter_map(|(_, id)| registry.networks.get(id).cloned())), in_use().next().is_none())
-        };
-        for network in &due {
-            report_conflicts(manager, cx, &lan, network, &review);
-            schedule_probes(manager, cx, network);
-        }
-        if review.idle && is_unused {
-            manager.listeners.close(|open| open.interface == lan.interface);
-        }
-    }
-}
-
-/// Drops a listener's cached results for addresses that were allocated on any host.
-///
-/// Otherwise the cache would grow without bound, and later probes would wait for replies from removed endpoints.
-fn prune_cache(manager: &ProbeManager, cx: &Context, lan: &LanListener, networks: &[NetworkId]) {
-    let networks: Vec<Network> =
-        networks.iter().filter_map(|id| cx.registry.lock().networks.get(id).cloned()).collect();
-    let is_claimed = |a: &IpAddr| networks.iter().any(|network| cx.registry.lock().addresses.has_claim(network, *a));
-    let claimed: BTreeSet<IpAddr> = lan.addresses_in_use().into_iter().filter(is_claimed).collect();
-    lan.evict(|address| claimed.contains(address));
-    if lan.cache_len() > MAX_TRACKED_ADDRESSES {
-        let next = |network: &Network| upcoming(cx, network, lookahead(manager, cx, network));
-        let next: BTreeSet<IpAddr> = networks.iter().flat_map(next).collect();
-        lan.evict(|address| !next.contains(address));
-    }
-}
-
-/// Probes upcoming addresses and reviews the open listeners, until shutdown.
-pub(super) fn run_probes(manager: &ProbeManager, cx: &Context) {
-    let (mut review_at, mut round) = (Instant::now() + REVIEW_INTERVAL, 0);
-    while let Some(task) = manager.listeners.next(review_at) {
-        match task {
-            Task::Probe(network) => probe_in_background(manager, cx, &network),
-            Task::Review => {
-                review_listeners(manager, cx, Instant::now(), round);
-                (review_at, round) = (Instant::now() + REVIEW_INTERVAL, round.wrapping_add(1));
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::probe::addresses::{probe_next, send_final_probe};
-    use crate::managers::probe::listen::existing_listener;
     use crate::test_host::TestHost;
 
     /// Two concurrent attaches both check only the next address, but one of them gets the address after it.
@@ -143,12 +146,12 @@ mod tests {
     fn final_probe_waits_for_slow_device_seen_earlier() {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
-        probe_next(&host.engine.managers.probe, &host.engine.cx, &network).unwrap();
+        host.engine.managers.probe.probe_next(&host.engine.cx, &network).unwrap();
         let (second, mac) = (upcoming(&host.engine.cx, &network, 2)[1], "02:00:00:00:00:03".parse().unwrap());
         host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), second, mac, Duration::from_millis(300));
         // Traffic from an address must be noticed even after its probe result has expired.
-        existing_listener(&host.engine.managers.probe, &network).unwrap().expire(|_| true);
-        assert!(send_final_probe(&host.engine.managers.probe, &host.engine.cx, &network, &[second]).is_err());
+        host.engine.managers.probe.existing_listener(&network).unwrap().expire(|_| true);
+        assert!(host.engine.managers.probe.send_final_probe(&host.engine.cx, &network, &[second]).is_err());
     }
 
     #[test]
@@ -159,7 +162,7 @@ mod tests {
         for last in 0..20 {
             let mac = model::MacAddr([2, 0, 0, 0, 0, last]);
             host.kernel.add_slow_neighbor(&"eth0".parse().unwrap(), address, mac, Duration::ZERO);
-            review_listeners(&host.engine.managers.probe, &host.engine.cx, Instant::now(), 0);
+            host.engine.managers.probe.review_listeners(&host.engine.cx, Instant::now(), 0);
         }
         testkit::until!(host.engine.event_counts().get(&("endpoint", "conflict")) == Some(&1));
     }
@@ -169,13 +172,12 @@ mod tests {
         let host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let is_open_after = |seconds| {
-            review_listeners(
-                &host.engine.managers.probe,
+            host.engine.managers.probe.review_listeners(
                 &host.engine.cx,
                 Instant::now() + Duration::from_secs(seconds),
                 0,
             );
-            existing_listener(&host.engine.managers.probe, &network).is_some()
+            host.engine.managers.probe.existing_listener(&network).is_some()
         };
         let endpoint = host.attach(&network, "a");
         assert!(is_open_after(3600));

@@ -5,7 +5,7 @@ use crate::events::EventKind;
 use crate::host::lan::lan_interface;
 use crate::managers::probe::ProbeManager;
 use crate::managers::probe::lan::{LanListener, REPLY_WAIT, Replies, Review};
-use crate::managers::probe::listen::{ensure_listener, open_listener};
+use crate::managers::probe::listen::open_listener;
 use crate::registry::runtime_networks::uses_docker_ipam;
 use kernel::LanInterface;
 use model::view::Finding;
@@ -17,77 +17,81 @@ use std::time::Duration;
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Emits an event for each new address conflict, but at most one per endpoint and minute.
-///
-/// Checks the endpoints whose address another device was seen using, or all endpoints if probes may have been lost.
-pub(super) fn report_conflicts(
-    manager: &ProbeManager,
-    cx: &Context,
-    lan: &Arc<LanListener>,
-    network: &Network,
-    review: &Review,
-) {
-    if !review.repeat && review.senders.is_empty() {
-        return;
-    }
-    let senders = |e: &Endpoint| {
-        let with = |address| review.senders.range((address, MacAddr([0; 6]))..=(address, MacAddr([0xff; 6])));
-        e.ep_iface.addresses().map(|address| address.addr()).flat_map(with).copied().collect::<Vec<_>>()
-    };
-    let mut examined: Vec<Endpoint> = {
-        let registry = cx.registry.lock();
-        let all = registry.endpoints.on(&network.id).into_iter();
-        all.filter(|e| (review.repeat || !senders(e).is_empty()) && !registry.endpoints.is_changing(&e.id))
-            .cloned()
-            .collect()
-    };
-    examined.retain(|endpoint| {
-        let own = macs_of(cx, endpoint);
-        review.repeat
-            || senders(endpoint)
-                .into_iter()
-                .any(|(address, mac)| !own.contains(&mac) && lan.add_suspect((address, mac)))
-    });
-    for (endpoint, problem) in conflicts(manager, cx, network, &examined) {
-        if lan.mark_reported(&endpoint.id, &problem.reason) {
-            let attributes = problem.into_attributes();
-            cx.events.emit(EventKind::EndpointConflict, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
+impl ProbeManager {
+    /// Emits an event for each new address conflict, but at most one per endpoint and minute.
+    ///
+    /// Checks the endpoints whose address another device was seen using, or all endpoints if probes may have been lost.
+    pub(super) fn report_conflicts(&self, cx: &Context, lan: &Arc<LanListener>, network: &Network, review: &Review) {
+        if !review.repeat && review.senders.is_empty() {
+            return;
+        }
+        let senders = |e: &Endpoint| {
+            let with = |address| review.senders.range((address, MacAddr([0; 6]))..=(address, MacAddr([0xff; 6])));
+            e.ep_iface.addresses().map(|address| address.addr()).flat_map(with).copied().collect::<Vec<_>>()
+        };
+        let mut examined: Vec<Endpoint> = {
+            let registry = cx.registry.lock();
+            let all = registry.endpoints.on(&network.id).into_iter();
+            all.filter(|e| (review.repeat || !senders(e).is_empty()) && !registry.endpoints.is_changing(&e.id))
+                .cloned()
+                .collect()
+        };
+        examined.retain(|endpoint| {
+            let own = macs_of(cx, endpoint);
+            review.repeat
+                || senders(endpoint)
+                    .into_iter()
+                    .any(|(address, mac)| !own.contains(&mac) && lan.add_suspect((address, mac)))
+        });
+        for (endpoint, problem) in self.conflicts(cx, network, &examined) {
+            if lan.mark_reported(&endpoint.id, &problem.reason) {
+                let attributes = problem.into_attributes();
+                cx.events.emit(
+                    EventKind::EndpointConflict,
+                    endpoint.id.as_str(),
+                    &endpoint.display_name(),
+                    &attributes,
+                );
+            }
         }
     }
-}
 
-/// Probes the addresses of `endpoints` and returns a problem for each one that another device also uses.
-pub(super) fn conflicts<'a>(
-    manager: &ProbeManager,
-    cx: &Context,
-    network: &Network,
-    endpoints: &'a [Endpoint],
-) -> Vec<(&'a Endpoint, Problem)> {
-    let Some(lan) = endpoints.first().and_then(|_| ensure_listener(manager, cx, network)) else { return Vec::new() };
-    let owners: BTreeMap<IpAddr, (&Endpoint, Vec<MacAddr>)> = endpoints
-        .iter()
-        .flat_map(|e| e.ep_iface.addresses().map(move |address| (address.addr(), (e, macs_of(cx, e)))))
-        .collect();
-    let is_own = |(address, mac): &(IpAddr, MacAddr)| owners.get(address).is_some_and(|(_, own)| own.contains(mac));
-    let addresses: Vec<IpAddr> = owners.keys().copied().collect();
-    let probe = lan.probe(&addresses);
-    let external = probe.replies(REPLY_WAIT).into_iter().filter(|reply| !is_own(reply)).collect();
-    lan.find_proxies(network, &addresses, &external, REPLY_WAIT);
-    let mut others: Replies = probe.owners(Duration::ZERO).iter().map(|sender| (sender.address, sender.mac)).collect();
-    others.retain(|reply| !is_own(reply));
-    others.extend(probe_from_parent(cx, network, &addresses).into_iter().filter(is_own));
-    let on_lan = others.into_iter().map(|reply @ (address, mac)| {
-        let both = if is_own(&reply) { " (duplicate MAC address)" } else { "" };
-        (address, format!("{mac} on {}{both}", lan.interface.parent))
-    });
-    // Probes do not reach this host, so check its addresses separately.
-    let registry = cx.registry.lock();
-    let on_host = registry.host_addresses_on(network).map(|(link, address)| (*address, format!("this host on {link}")));
-    let conflict = |(address, owner): (IpAddr, String)| {
-        let problem = format!("IP address {address} is also used by {owner}; hint: change one of the two addresses");
-        Some((owners.get(&address)?.0, Problem::new(FindingCode::AddressConflict, problem)))
-    };
-    on_lan.chain(on_host).filter_map(conflict).collect()
+    /// Probes the addresses of `endpoints` and returns a problem for each one that another device also uses.
+    pub(super) fn conflicts<'a>(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoints: &'a [Endpoint],
+    ) -> Vec<(&'a Endpoint, Problem)> {
+        let Some(lan) = endpoints.first().and_then(|_| self.ensure_listener(cx, network)) else { return Vec::new() };
+        let owners: BTreeMap<IpAddr, (&Endpoint, Vec<MacAddr>)> = endpoints
+            .iter()
+            .flat_map(|e| e.ep_iface.addresses().map(move |address| (address.addr(), (e, macs_of(cx, e)))))
+            .collect();
+        let is_own = |(address, mac): &(IpAddr, MacAddr)| owners.get(address).is_some_and(|(_, own)| own.contains(mac));
+        let addresses: Vec<IpAddr> = owners.keys().copied().collect();
+        let probe = lan.probe(&addresses);
+        let external = probe.replies(REPLY_WAIT).into_iter().filter(|reply| !is_own(reply)).collect();
+        lan.find_proxies(network, &addresses, &external, REPLY_WAIT);
+        let mut others: Replies =
+            probe.owners(Duration::ZERO).iter().map(|sender| (sender.address, sender.mac)).collect();
+        others.retain(|reply| !is_own(reply));
+        others.extend(probe_from_parent(cx, network, &addresses).into_iter().filter(is_own));
+        let on_lan = others.into_iter().map(|reply @ (address, mac)| {
+            let both = if is_own(&reply) { " (duplicate MAC address)" } else { "" };
+            (address, format!("{mac} on {}{both}", lan.interface.parent))
+        });
+        // Probes do not reach this host, so check its addresses separately.
+        let registry = cx.registry.lock();
+        let on_host =
+            registry.host_addresses_on(network).map(|(link, address)| (*address, format!("this host on {link}")));
+        let conflict = |(address, owner): (IpAddr, String)| {
+            let problem =
+                format!("IP address {address} is also used by {owner}; hint: change one of the two addresses");
+            Some((owners.get(&address)?.0, Problem::new(FindingCode::AddressConflict, problem)))
+        };
+        on_lan.chain(on_host).filter_map(conflict).collect()
+    }
 }
 
 /// Returns all MAC addresses from which an endpoint may reply.

@@ -4,9 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::probe::ProbeManager;
-use crate::managers::probe::addresses::schedule_probes;
-use crate::managers::probe::background::{occupied_range, run_probes};
-use crate::managers::probe::conflicts::{conflicts, wrong_gateway};
+use crate::managers::probe::conflicts::wrong_gateway;
 use model::view::Finding;
 use model::{Endpoint, Network};
 use std::sync::Arc;
@@ -14,7 +12,7 @@ use std::sync::Arc;
 impl Manager for ProbeManager {
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
         let context = Arc::clone(cx);
-        cx.threads.spawn("probe", move || run_probes(&self, &context))
+        cx.threads.spawn("probe", move || self.run_probes(&context))
     }
 
     fn stop(&self) {
@@ -22,20 +20,19 @@ impl Manager for ProbeManager {
     }
 
     fn on_attached(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) {
-        schedule_probes(self, cx, network);
+        self.schedule_probes(cx, network);
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
-        let conflicts = conflicts(self, cx, network, endpoints).into_iter();
+        let conflicts = self.conflicts(cx, network, endpoints).into_iter();
         let conflicts = conflicts.map(|(endpoint, problem)| problem.into_finding("endpoint", endpoint.display_name()));
-        Ok(conflicts.chain(wrong_gateway(cx, network)).chain(occupied_range(self, cx, network)).collect())
+        Ok(conflicts.chain(wrong_gateway(cx, network)).chain(self.occupied_range(cx, network)).collect())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::probe::addresses::ensure_addresses_unused;
     use crate::test_context::TestContext;
     use model::{ErrorCode, FindingCode};
     use std::net::IpAddr;
@@ -47,9 +44,9 @@ mod tests {
         let network = fixture.add_network("macvlan", &[("parent", "eth0")]);
         let taken = IpAddr::from([10, 9, 0, 5]);
         fixture.kernel.add_neighbor(&"eth0".parse().unwrap(), taken, "02:00:00:00:00:02".parse().unwrap());
-        ensure_addresses_unused(manager, cx, &network, &[[10, 9, 0, 6].into()]).unwrap();
+        manager.ensure_addresses_unused(cx, &network, &[[10, 9, 0, 6].into()]).unwrap();
         assert_eq!(
-            ensure_addresses_unused(manager, cx, &network, &[taken]).unwrap_err().code(),
+            manager.ensure_addresses_unused(cx, &network, &[taken]).unwrap_err().code(),
             ErrorCode::AddressInUse
         );
         let findings = manager.check_network(cx, &network, &[fixture.endpoint(&network, 5)]).unwrap();

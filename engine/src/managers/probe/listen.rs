@@ -13,26 +13,37 @@ use kernel::LanInterface;
 use model::{LinkName, Network};
 use std::sync::Arc;
 
-/// Returns the network's listener if probing is enabled and the listener is open. Does not call the kernel.
-pub(super) fn existing_listener(manager: &ProbeManager, network: &Network) -> Option<Arc<LanListener>> {
-    manager.listeners.get(probed_lan(network)?)
-}
-
-/// Returns the network's listener, opening it if needed. Returns `None` if probing is off or the parent is unusable.
-pub(super) fn ensure_listener(manager: &ProbeManager, cx: &Context, network: &Network) -> Option<Arc<LanListener>> {
-    let name = probed_lan(network)?;
-    let interface = lan_interface_on(cx, name.clone(), network.settings.driver);
-    // Read the parent directly, because a change notification may still be pending.
-    let parent = cx.kernel.host_link(name).ok()??;
-    manager
-        .listeners
-        .close(|lan| lan.is_outdated_by(&parent) || lan.interface.parent == *name && lan.interface != interface);
-    if let Some(lan) = manager.listeners.get(name) {
-        return Some(lan);
+impl ProbeManager {
+    /// Returns the network's listener if probing is enabled and the listener is open. Does not call the kernel.
+    pub(super) fn existing_listener(&self, network: &Network) -> Option<Arc<LanListener>> {
+        self.listeners.get(probed_lan(network)?)
     }
-    let lan = manager.listeners.insert(open_listener(cx, interface)?);
-    // The network may have been removed meanwhile.
-    (!close_unused_listener(manager, cx, name)).then_some(lan)
+
+    /// Returns the network's listener, opening it if needed. Returns `None` if probing is off or the parent is
+    /// unusable.
+    pub(super) fn ensure_listener(&self, cx: &Context, network: &Network) -> Option<Arc<LanListener>> {
+        let name = probed_lan(network)?;
+        let interface = lan_interface_on(cx, name.clone(), network.settings.driver);
+        // Read the parent directly, because a change notification may still be pending.
+        let parent = cx.kernel.host_link(name).ok()??;
+        self.listeners
+            .close(|lan| lan.is_outdated_by(&parent) || lan.interface.parent == *name && lan.interface != interface);
+        if let Some(lan) = self.listeners.get(name) {
+            return Some(lan);
+        }
+        let lan = self.listeners.insert(open_listener(cx, interface)?);
+        // The network may have been removed meanwhile.
+        (!self.close_unused_listener(cx, name)).then_some(lan)
+    }
+
+    /// Closes the listener on `parent` if no network uses that parent. Returns whether the parent is unused.
+    pub(crate) fn close_unused_listener(&self, cx: &Context, parent: &LinkName) -> bool {
+        let unused = !cx.registry.lock().networks.values().any(|network| lan(network) == Some(parent));
+        if unused {
+            self.listeners.close(|lan| lan.interface.parent == *parent);
+        }
+        unused
+    }
 }
 
 /// Opens a listener that closes when dropped. Returns `None` if the parent is unusable.
@@ -41,13 +52,4 @@ pub(super) fn open_listener(cx: &Context, interface: LanInterface) -> Option<Lan
     let prober = cx.kernel.probe_lan(&interface).map_err(Error::kernel("probe the LAN on", &interface.parent));
     let prober = prober.inspect_err(|error| tracing::info!(%error, "skipping address conflict detection")).ok()?;
     Some(LanListener::new(interface, parent, prober))
-}
-
-/// Closes the listener on `parent` if no network uses that parent. Returns whether the parent is unused.
-pub(crate) fn close_unused_listener(manager: &ProbeManager, cx: &Context, parent: &LinkName) -> bool {
-    let unused = !cx.registry.lock().networks.values().any(|network| lan(network) == Some(parent));
-    if unused {
-        manager.listeners.close(|lan| lan.interface.parent == *parent);
-    }
-    unused
 }

@@ -1,11 +1,11 @@
 //! Detects IP address conflicts with other devices on a LAN (RFC 5227).
 
 pub(crate) mod addresses;
-pub(crate) mod background;
+mod background;
 mod conflicts;
 mod hooks;
 mod lan;
-pub(crate) mod listen;
+mod listen;
 mod listeners;
 
 use crate::managers::probe::lan::LanListener;

@@ -1,7 +1,7 @@
 //! Reads traffic counters on demand, and keeps the totals of each network. See `docs/decisions/statistics.md`.
 
 mod read;
-pub(crate) mod sample;
+mod sample;
 
 use crate::Error;
 use crate::context::Context;

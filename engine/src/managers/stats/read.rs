@@ -6,7 +6,6 @@
 use crate::context::Context;
 use crate::host::links::staged_link;
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::links::segment_of;
 use crate::netns::netns_of;
 use kernel::{CountedLink, Netns};
 use model::{Endpoint, Network};
@@ -75,7 +74,7 @@ pub(super) fn read_departing(
     network: &Network,
     endpoint: &Endpoint,
 ) -> BTreeMap<Role, Counters> {
-    let overlay = segment_of(overlays, network).map(|segment| segment.netns());
+    let overlay = overlays.segment_of(network).map(|segment| segment.netns());
     let index = cx.registry.lock().endpoints.link(&endpoint.id).map(|link| link.index);
     let source = |role| {
         // Docker moves the interface back to the host first, which preserves its counters.

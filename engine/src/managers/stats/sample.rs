@@ -2,7 +2,6 @@
 
 use crate::context::Context;
 use crate::host::namespaces::transit_path;
-use crate::managers::overlay::links::segment_of;
 use crate::managers::stats::read::{Source, read};
 use crate::managers::stats::{StatsManager, Traffic};
 use crate::registry::Registry;
@@ -30,54 +29,86 @@ const MAX_VLAN_DEPTH: usize = 2;
 /// The namespace of each overlay that exists on this host.
 type Overlays = BTreeMap<NetworkId, Netns>;
 
-/// Returns a current sample. Concurrent callers share one.
-pub(crate) fn current_sample(manager: &StatsManager, cx: &Context) -> Arc<Traffic> {
-    let requested = Instant::now();
-    *manager.last_request.lock() = Some(requested);
-    let mut latest = manager.latest.lock();
-    if let Some((traffic, _)) = latest.as_ref().filter(|(_, reuse_until)| requested < *reuse_until) {
-        return Arc::clone(traffic);
+impl StatsManager {
+    /// Returns a current sample. Concurrent callers share one.
+    pub(crate) fn current_sample(&self, cx: &Context) -> Arc<Traffic> {
+        let requested = Instant::now();
+        *self.last_request.lock() = Some(requested);
+        let mut latest = self.latest.lock();
+        if let Some((traffic, _)) = latest.as_ref().filter(|(_, reuse_until)| requested < *reuse_until) {
+            return Arc::clone(traffic);
+        }
+        let start = Instant::now();
+        let traffic = Arc::new(self.take_sample(cx));
+        let reuse_until = (start + MAX_REUSE.min(start.elapsed() * REUSE_FACTOR)).max(Instant::now());
+        *latest = Some((Arc::clone(&traffic), reuse_until));
+        traffic
     }
-    let start = Instant::now();
-    let traffic = Arc::new(take_sample(manager, cx));
-    let reuse_until = (start + MAX_REUSE.min(start.elapsed() * REUSE_FACTOR)).max(Instant::now());
-    *latest = Some((Arc::clone(&traffic), reuse_until));
-    traffic
-}
 
-fn take_sample(manager: &StatsManager, cx: &Context) -> Traffic {
-    let networks = used_networks(manager, cx);
-    let netns = |network: &Network| Some((network.id.clone(), segment_of(&manager.overlay, network)?.netns()));
-    let overlays: Overlays = networks.iter().filter_map(netns).collect();
-    let sources = endpoint_sources(&cx.registry.lock(), &overlays);
-    let (time, uptime) = (now(), manager.started.1.elapsed());
-    let endpoints = record_endpoints(manager, cx, &read(cx, sources));
-    let (parents, tunnels) = (read_parents(cx, &networks), read_tunnels(cx, &networks, &overlays));
-    let ledger = manager.ledger.lock();
-    let totals = |part| networks.iter().map(|network| network_traffic(&ledger, network, part)).collect();
-    let sample = Sample {
-        time,
-        started: manager.started.0,
-        uptime_ms: uptime.as_millis().try_into().unwrap_or(u64::MAX),
-        endpoints,
-        networks: totals(|totals| totals.all),
-        parents,
-        tunnels,
-    };
-    let host = (cx.this_host.id.clone(), cx.this_host.name.clone());
-    Traffic { host, sample, networks_since_start: totals(|totals| totals.since_start) }
-}
+    fn take_sample(&self, cx: &Context) -> Traffic {
+        let networks = self.used_networks(cx);
+        let netns = |network: &Network| Some((network.id.clone(), self.overlay.segment_of(network)?.netns()));
+        let overlays: Overlays = networks.iter().filter_map(netns).collect();
+        let sources = endpoint_sources(&cx.registry.lock(), &overlays);
+        let (time, uptime) = (now(), self.started.1.elapsed());
+        let endpoints = self.record_endpoints(cx, &read(cx, sources));
+        let (parents, tunnels) = (read_parents(cx, &networks), read_tunnels(cx, &networks, &overlays));
+        let ledger = self.ledger.lock();
+        let totals = |part| networks.iter().map(|network| network_traffic(&ledger, network, part)).collect();
+        let sample = Sample {
+            time,
+            started: self.started.0,
+            uptime_ms: uptime.as_millis().try_into().unwrap_or(u64::MAX),
+            endpoints,
+            networks: totals(|totals| totals.all),
+            parents,
+            tunnels,
+        };
+        let host = (cx.this_host.id.clone(), cx.this_host.name.clone());
+        Traffic { host, sample, networks_since_start: totals(|totals| totals.since_start) }
+    }
 
-/// Returns the networks that have or had local endpoints, or all networks of a standalone host, oldest first.
-fn used_networks(manager: &StatsManager, cx: &Context) -> Vec<Network> {
-    let is_standalone = cx.records.watched_revision().is_none();
-    let registry = cx.registry.lock();
-    let mut ledger = manager.ledger.lock();
-    ledger.retain_networks(|id| registry.networks.contains_key(id));
-    let is_used = |id| is_standalone || registry.endpoints.count_on(id) > 0 || ledger.has_network(id);
-    let mut networks: Vec<Network> = registry.networks.ready_by_name().filter(|n| is_used(&n.id)).cloned().collect();
-    networks.sort_by_key(|network| network.created);
-    networks
+    /// Returns the networks that have or had local endpoints, or all networks of a standalone host, oldest first.
+    fn used_networks(&self, cx: &Context) -> Vec<Network> {
+        let is_standalone = cx.records.watched_revision().is_none();
+        let registry = cx.registry.lock();
+        let mut ledger = self.ledger.lock();
+        ledger.retain_networks(|id| registry.networks.contains_key(id));
+        let is_used = |id| is_standalone || registry.endpoints.count_on(id) > 0 || ledger.has_network(id);
+        let mut networks: Vec<Network> =
+            registry.networks.ready_by_name().filter(|n| is_used(&n.id)).cloned().collect();
+        networks.sort_by_key(|network| network.created);
+        networks
+    }
+
+    /// Adds the readings to the ledger, and returns them with their endpoints' names, oldest first.
+    fn record_endpoints(
+        &self,
+        cx: &Context,
+        readings: &BTreeMap<(EndpointId, Role), Counters>,
+    ) -> Vec<EndpointTraffic> {
+        // The registry lock keeps a detach from recording a newer reading first, which would look like a counter reset.
+        let registry = cx.registry.lock();
+        let mut ledger = self.ledger.lock();
+        let mut endpoints: Vec<&Endpoint> = ready_endpoints(&registry).collect();
+        endpoints.sort_by_key(|endpoint| endpoint.created);
+        let record = |endpoint: &Endpoint| {
+            let [counters, egress] = Role::ALL.map(|role| {
+                let counters = *readings.get(&(endpoint.id.clone(), role))?;
+                ledger.record(&endpoint.network, &endpoint.id, role, counters, endpoint.created < self.started.0);
+                Some(counters)
+            });
+            let network = registry.networks.get(&endpoint.network)?.name.to_string();
+            Some(EndpointTraffic {
+                id: endpoint.id.clone(),
+                name: endpoint.display_name(),
+                network,
+                counters: counters?,
+                egress,
+            })
+        };
+        endpoints.into_iter().filter_map(record).collect()
+    }
 }
 
 fn ready_endpoints(registry: &Registry) -> impl Iterator<Item = &Endpoint> {
@@ -97,35 +128,6 @@ fn endpoint_sources(registry: &Registry, overlays: &Overlays) -> Vec<((EndpointI
         }
     }
     sources
-}
-
-/// Adds the readings to the ledger, and returns them with their endpoints' names, oldest first.
-fn record_endpoints(
-    manager: &StatsManager,
-    cx: &Context,
-    readings: &BTreeMap<(EndpointId, Role), Counters>,
-) -> Vec<EndpointTraffic> {
-    // The registry lock keeps a detach from recording a newer reading first, which would look like a counter reset.
-    let registry = cx.registry.lock();
-    let mut ledger = manager.ledger.lock();
-    let mut endpoints: Vec<&Endpoint> = ready_endpoints(&registry).collect();
-    endpoints.sort_by_key(|endpoint| endpoint.created);
-    let record = |endpoint: &Endpoint| {
-        let [counters, egress] = Role::ALL.map(|role| {
-            let counters = *readings.get(&(endpoint.id.clone(), role))?;
-            ledger.record(&endpoint.network, &endpoint.id, role, counters, endpoint.created < manager.started.0);
-            Some(counters)
-        });
-        let network = registry.networks.get(&endpoint.network)?.name.to_string();
-        Some(EndpointTraffic {
-            id: endpoint.id.clone(),
-            name: endpoint.display_name(),
-            network,
-            counters: counters?,
-            egress,
-        })
-    };
-    endpoints.into_iter().filter_map(record).collect()
 }
 
 fn network_traffic(ledger: &Ledger, network: &Network, part: fn(Totals) -> Counters) -> NetworkTraffic {

@@ -6,7 +6,6 @@ use crate::findings::{AUTO_REPAIR_HINT, changes};
 use crate::managers::wireguard::WireguardManager;
 use crate::managers::wireguard::members::Members;
 use crate::managers::wireguard::peers::peer_drift;
-use crate::managers::wireguard::publish::is_published;
 use crate::managers::wireguard::record::encode_key;
 use crate::managers::wireguard::tunnel::{device_drift, link_drift, transit_namespace};
 use crate::system::now;
@@ -20,35 +19,82 @@ use std::time::Duration;
 /// How long a new peer may take to complete a handshake. WireGuard retries every 5 seconds.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(12);
 
-/// Reports what is missing from the tunnel, and the peers that cannot exchange traffic with this host.
-pub(super) fn check_tunnel(manager: &WireguardManager, cx: &Context) -> Result<Vec<Finding>, Error> {
-    let state = manager.tunnel.lock();
-    if manager.members.lock().active.is_empty() {
-        return Ok(Vec::new());
-    }
-    let finding = |code, problem: String| Finding::new(code, "tunnel", &cx.this_host.name, problem);
-    let drift = |problem: String| finding(FindingCode::WireguardDrift, format!("{problem}; hint: {AUTO_REPAIR_HINT}"));
-    let Some(namespace) = transit_namespace(cx) else { return Ok(vec![drift("transit namespace is missing".into())]) };
-    let link = match link_drift(cx, namespace) {
-        Ok((link, ops)) if ops.is_empty() => link,
-        Ok((link, ops)) => return Ok(vec![drift(format!("{}: {}", link.name, changes(&ops)))]),
-        Err(error) => return Ok(vec![finding(FindingCode::WireguardDrift, error.to_string())]),
-    };
-    let mut findings = Vec::new();
-    if state.key.as_ref().is_some_and(|key| !is_published(manager, cx, key)) {
-        let problem = "this host's public key is not in the store; hint: check that the store is reachable";
-        findings.push(finding(FindingCode::WireguardKeyMissing, problem.into()));
-    }
-    let members = manager.members.lock();
-    match cx.kernel.wireguard(&link) {
-        Ok(device) => {
-            let own = state.key.iter().flat_map(|key| device_drift(cx, &device, key));
-            findings.extend(own.chain(peer_drift(cx, &members, &device)).filter_map(describe).map(drift));
-            findings.extend(peer_findings(cx, &members, &device));
+impl WireguardManager {
+    /// Reports what is missing from the tunnel, and the peers that cannot exchange traffic with this host.
+    pub(super) fn check_tunnel(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        let state = self.tunnel.lock();
+        if self.members.lock().active.is_empty() {
+            return Ok(Vec::new());
         }
-        Err(error) => findings.push(finding(FindingCode::InspectionFailed, error.to_string())),
+        let finding = |code, problem: String| Finding::new(code, "tunnel", &cx.this_host.name, problem);
+        let drift =
+            |problem: String| finding(FindingCode::WireguardDrift, format!("{problem}; hint: {AUTO_REPAIR_HINT}"));
+        let Some(namespace) = transit_namespace(cx) else {
+            return Ok(vec![drift("transit namespace is missing".into())]);
+        };
+        let link = match link_drift(cx, namespace) {
+            Ok((link, ops)) if ops.is_empty() => link,
+            Ok((link, ops)) => return Ok(vec![drift(format!("{}: {}", link.name, changes(&ops)))]),
+            Err(error) => return Ok(vec![finding(FindingCode::WireguardDrift, error.to_string())]),
+        };
+        let mut findings = Vec::new();
+        if state.key.as_ref().is_some_and(|key| !self.is_published(cx, key)) {
+            let problem = "this host's public key is not in the store; hint: check that the store is reachable";
+            findings.push(finding(FindingCode::WireguardKeyMissing, problem.into()));
+        }
+        let members = self.members.lock();
+        match cx.kernel.wireguard(&link) {
+            Ok(device) => {
+                let own = state.key.iter().flat_map(|key| device_drift(cx, &device, key));
+                findings.extend(own.chain(peer_drift(cx, &members, &device)).filter_map(describe).map(drift));
+                findings.extend(peer_findings(cx, &members, &device));
+            }
+            Err(error) => findings.push(finding(FindingCode::InspectionFailed, error.to_string())),
+        }
+        Ok(findings)
     }
-    Ok(findings)
+
+    /// Returns the interface if `host` is one of its peers.
+    fn link_to(&self, host: &HostId) -> Option<WireguardLink> {
+        let members = self.members.lock();
+        members.link.clone().filter(|_| members.is_peer(host))
+    }
+
+    /// Sends echo requests to `host` through the tunnel. Returns `None` if it is not a peer.
+    ///
+    /// A reply needs no daemon, and unlike a probe of the host's advertised address, it works through NAT.
+    pub(crate) fn probe_peer(&self, cx: &Context, host: &HostId, timeout: Duration) -> Option<Result<(), Problem>> {
+        self.probe_peer_with_size(cx, host, 0, timeout)
+    }
+
+    /// Works like [`Self::probe_peer`], with packets of at least `size` bytes before encryption.
+    pub(crate) fn probe_peer_with_size(
+        &self,
+        cx: &Context,
+        host: &HostId,
+        size: u32,
+        timeout: Duration,
+    ) -> Option<Result<(), Problem>> {
+        Some(match cx.kernel.probe_wireguard(&self.link_to(host)?, address(host).into(), size, timeout) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(unreachable_problem(&self.members.lock(), host)),
+            Err(error) => Err(Problem::new(FindingCode::PeerTestError, error)),
+        })
+    }
+
+    /// Returns the names of the peers whose packets come from another address than their own, so gossip cannot reach
+    /// them.
+    pub(crate) fn hosts_behind_nat(&self, cx: &Context) -> BTreeSet<String> {
+        let link = self.members.lock().link.clone();
+        let Some(device) = link.and_then(|link| cx.kernel.wireguard(&link).ok()) else { return BTreeSet::new() };
+        let (peers, registry) = (device.by_address(), cx.registry.lock());
+        let source = |host: &HostId| peers.get(&address(host).into()).filter(|peer| peer.has_session(now()))?.endpoint;
+        let hosts = registry.hosts().values().map(|known| &known.host);
+        hosts
+            .filter(|host| source(&host.id).is_some_and(|at| at.ip() != host.vtep))
+            .map(|host| host.name.clone())
+            .collect()
+    }
 }
 
 /// Describes the drift that `change` would repair. A learned endpoint that has expired is not drift.
@@ -79,47 +125,4 @@ fn unreachable_problem(members: &Members, host: &HostId) -> Problem {
     let at = record.endpoint.map(|endpoint| format!(" from {endpoint}")).unwrap_or_default();
     let hint = "open the WireGuard UDP port on both hosts; if both are behind NAT, set `wireguard_endpoint` on one";
     Problem::new(FindingCode::WireguardPeerUnreachable, format!("no response{at} through WireGuard; hint: {hint}"))
-}
-
-/// Returns the interface if `host` is one of its peers.
-fn link_to(manager: &WireguardManager, host: &HostId) -> Option<WireguardLink> {
-    let members = manager.members.lock();
-    members.link.clone().filter(|_| members.is_peer(host))
-}
-
-/// Sends echo requests to `host` through the tunnel. Returns `None` if it is not a peer.
-///
-/// A reply needs no daemon, and unlike a probe of the host's advertised address, it works through NAT.
-pub(crate) fn probe_peer(
-    manager: &WireguardManager,
-    cx: &Context,
-    host: &HostId,
-    timeout: Duration,
-) -> Option<Result<(), Problem>> {
-    probe_peer_with_size(manager, cx, host, 0, timeout)
-}
-
-/// Works like [`probe_peer`], with packets of at least `size` bytes before encryption.
-pub(crate) fn probe_peer_with_size(
-    manager: &WireguardManager,
-    cx: &Context,
-    host: &HostId,
-    size: u32,
-    timeout: Duration,
-) -> Option<Result<(), Problem>> {
-    Some(match cx.kernel.probe_wireguard(&link_to(manager, host)?, address(host).into(), size, timeout) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(unreachable_problem(&manager.members.lock(), host)),
-        Err(error) => Err(Problem::new(FindingCode::PeerTestError, error)),
-    })
-}
-
-/// Returns the names of the peers whose packets come from another address than their own, so gossip cannot reach them.
-pub(crate) fn hosts_behind_nat(manager: &WireguardManager, cx: &Context) -> BTreeSet<String> {
-    let link = manager.members.lock().link.clone();
-    let Some(device) = link.and_then(|link| cx.kernel.wireguard(&link).ok()) else { return BTreeSet::new() };
-    let (peers, registry) = (device.by_address(), cx.registry.lock());
-    let source = |host: &HostId| peers.get(&address(host).into()).filter(|peer| peer.has_session(now()))?.endpoint;
-    let hosts = registry.hosts().values().map(|known| &known.host);
-    hosts.filter(|host| source(&host.id).is_some_and(|at| at.ip() != host.vtep)).map(|host| host.name.clone()).collect()
 }

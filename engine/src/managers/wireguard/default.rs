@@ -13,61 +13,64 @@ use store::{EventKind, Txn};
 
 const SUBJECT: &str = "the default for encryption";
 
-/// Applies the default to a new network. Fails if the network is encrypted and this host cannot encrypt.
-pub(crate) fn resolve_encryption(
-    manager: &WireguardManager,
-    cx: &Context,
-    spec: &mut NetworkSpec,
-    resolved: &mut Resolved,
-) -> Result<(), Error> {
-    if resolved.encrypted.is_none() && resolved.settings.driver.has_stored_peers() && read_default(manager, cx)? {
-        // Record the choice as an option, so that the network keeps it when the default changes.
-        spec.options.insert(option::ENCRYPTED.into(), "true".into());
-        resolved.settings.encrypted = true;
+impl WireguardManager {
+    /// Applies the default to a new network. Fails if the network is encrypted and this host cannot encrypt.
+    pub(crate) fn resolve_encryption(
+        &self,
+        cx: &Context,
+        spec: &mut NetworkSpec,
+        resolved: &mut Resolved,
+    ) -> Result<(), Error> {
+        if resolved.encrypted.is_none() && resolved.settings.driver.has_stored_peers() && self.read_default(cx)? {
+            // Record the choice as an option, so that the network keeps it when the default changes.
+            spec.options.insert(option::ENCRYPTED.into(), "true".into());
+            resolved.settings.encrypted = true;
+        }
+        if resolved.settings.encrypted { needs_userspace(cx).map(drop) } else { Ok(()) }
     }
-    if resolved.settings.encrypted { needs_userspace(cx).map(drop) } else { Ok(()) }
-}
 
-/// Reads the default from the store, because the watch may not have delivered a recent change yet.
-pub(super) fn read_default(manager: &WireguardManager, cx: &Context) -> Result<bool, Error> {
-    let cached = manager.default.lock().encrypted;
-    if cx.records.outage().is_some() {
-        return Ok(cached);
+    /// Reads the default from the store, because the watch may not have delivered a recent change yet.
+    pub(super) fn read_default(&self, cx: &Context) -> Result<bool, Error> {
+        let cached = self.default.lock().encrypted;
+        if cx.records.outage().is_some() {
+            return Ok(cached);
+        }
+        let stored = cx.store.get(DEFAULT).inspect_err(|error| cx.records.report_failure(error));
+        let Some(entry) = stored.map_err(Error::store("read", SUBJECT))? else { return Ok(cached) };
+        schema::read::<DefaultRecord>(DEFAULT, &entry.value).map(|record| record.encrypted)
     }
-    let stored = cx.store.get(DEFAULT).inspect_err(|error| cx.records.report_failure(error));
-    let Some(entry) = stored.map_err(Error::store("read", SUBJECT))? else { return Ok(cached) };
-    schema::read::<DefaultRecord>(DEFAULT, &entry.value).map(|record| record.encrypted)
-}
 
-pub(super) fn set_default(manager: &WireguardManager, cx: &Context, encrypted: bool) -> Result<(), Error> {
-    let committed = cx.store.commit(Txn::new().put(DEFAULT, schema::json(&DefaultRecord { encrypted })));
-    committed.inspect_err(|error| cx.records.report_failure(error)).map_err(Error::store("change", SUBJECT))?;
-    *manager.default.lock() = CachedDefault { encrypted, is_lost: false };
-    Ok(())
-}
+    pub(super) fn set_default(&self, cx: &Context, encrypted: bool) -> Result<(), Error> {
+        let committed = cx.store.commit(Txn::new().put(DEFAULT, schema::json(&DefaultRecord { encrypted })));
+        committed.inspect_err(|error| cx.records.report_failure(error)).map_err(Error::store("change", SUBJECT))?;
+        *self.default.lock() = CachedDefault { encrypted, is_lost: false };
+        Ok(())
+    }
 
-/// Updates the cached default for one registry change.
-pub(super) fn track_default(manager: &WireguardManager, change: &Change) {
-    match change {
-        Change::Record(event) if event.key == DEFAULT => match &event.kind {
-            EventKind::Put(value) => match schema::read(DEFAULT, value) {
-                Ok(DefaultRecord { encrypted }) => {
-                    *manager.default.lock() = CachedDefault { encrypted, is_lost: false }
-                }
-                Err(error) => log_invalid_record(&error),
+    /// Updates the cached default for one registry change.
+    pub(super) fn track_default(&self, change: &Change) {
+        match change {
+            Change::Record(event) if event.key == DEFAULT => match &event.kind {
+                EventKind::Put(value) => match schema::read(DEFAULT, value) {
+                    Ok(DefaultRecord { encrypted }) => {
+                        *self.default.lock() = CachedDefault { encrypted, is_lost: false }
+                    }
+                    Err(error) => log_invalid_record(&error),
+                },
+                EventKind::Delete => self.default.lock().is_lost = true,
             },
-            EventKind::Delete => manager.default.lock().is_lost = true,
-        },
-        Change::Resync(listing) if listing.is_missing(DEFAULT) => manager.default.lock().is_lost = true,
-        _ => {}
+            Change::Resync(listing) if listing.is_missing(DEFAULT) => self.default.lock().is_lost = true,
+            _ => {}
+        }
     }
-}
 
-/// Writes the default again if the store has lost it, so that new overlays do not silently become unencrypted.
-pub(super) fn restore_default(manager: &WireguardManager, cx: &Context) {
-    let CachedDefault { encrypted: true, is_lost: true } = *manager.default.lock() else { return };
-    match cx.store.commit(Txn::new().absent(DEFAULT).put(DEFAULT, schema::json(&DefaultRecord { encrypted: true }))) {
-        Err(error) if !error.is_conflict() => tracing::warn!(%error, "failed to restore {SUBJECT}; will retry"),
-        _ => manager.default.lock().is_lost = false,
+    /// Writes the default again if the store has lost it, so that new overlays do not silently become unencrypted.
+    pub(super) fn restore_default(&self, cx: &Context) {
+        let CachedDefault { encrypted: true, is_lost: true } = *self.default.lock() else { return };
+        match cx.store.commit(Txn::new().absent(DEFAULT).put(DEFAULT, schema::json(&DefaultRecord { encrypted: true })))
+        {
+            Err(error) if !error.is_conflict() => tracing::warn!(%error, "failed to restore {SUBJECT}; will retry"),
+            _ => self.default.lock().is_lost = false,
+        }
     }
 }

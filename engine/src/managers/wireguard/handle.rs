@@ -3,11 +3,8 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::wireguard::WireguardManager;
-use crate::managers::wireguard::check::probe_peer;
-use crate::managers::wireguard::default::set_default;
 use crate::managers::wireguard::publish::advertised_endpoint;
 use crate::managers::wireguard::record::encode_key;
-use crate::managers::wireguard::rotation::{check_peers_can_follow, rotate};
 use model::encryption::{EncryptionView, TunnelView};
 use model::{HostId, Problem};
 use std::time::Duration;
@@ -46,7 +43,7 @@ impl<'a> Encryption<'a> {
     ///
     /// Fails if the store cannot be written.
     pub fn set_default(&self, encrypted: bool) -> Result<EncryptionView, Error> {
-        set_default(self.manager, self.cx, encrypted).map(|()| self.view())
+        self.manager.set_default(self.cx, encrypted).map(|()| self.view())
     }
 
     /// Replaces this host's key. Encrypted traffic pauses until the peers have read the new key from the store.
@@ -57,14 +54,14 @@ impl<'a> Encryption<'a> {
     /// unreachable and `force` is not set.
     pub fn rotate_key(&self, force: bool) -> Result<EncryptionView, Error> {
         if !force && self.cx.records.outage().is_none() {
-            check_peers_can_follow(self.manager, self.cx)?;
+            self.manager.check_peers_can_follow(self.cx)?;
         }
-        rotate(self.manager, self.cx, &mut self.manager.tunnel.lock())?;
+        self.manager.rotate(self.cx, &mut self.manager.tunnel.lock())?;
         Ok(self.view())
     }
 
     /// Tests whether `host` responds through the tunnel within `timeout`. Returns `None` if it is not a peer.
     pub fn probe(&self, host: &HostId, timeout: Duration) -> Option<Result<(), Problem>> {
-        probe_peer(self.manager, self.cx, host, timeout)
+        self.manager.probe_peer(self.cx, host, timeout)
     }
 }

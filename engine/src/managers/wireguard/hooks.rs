@@ -4,11 +4,8 @@ use crate::context::Context;
 use crate::findings::with_gc_hint;
 use crate::host::namespaces::transit_path;
 use crate::managers::wireguard::WireguardManager;
-use crate::managers::wireguard::check::check_tunnel;
-use crate::managers::wireguard::default::{read_default, restore_default, track_default};
 use crate::managers::wireguard::peers::{apply_change, sync_peers};
-use crate::managers::wireguard::publish::republish;
-use crate::managers::wireguard::tunnel::{clean_up, ensure_tunnel, is_unused, release_tunnel};
+use crate::managers::wireguard::tunnel::is_unused;
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
@@ -25,18 +22,18 @@ impl Manager for WireguardManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
         // In a cluster, the watch delivers the default. An invalid record fails the creation of overlays instead.
         if cx.records.origin().is_none() {
-            let encrypted = read_default(self, cx).unwrap_or_default();
+            let encrypted = self.read_default(cx).unwrap_or_default();
             self.default.lock().encrypted = encrypted;
         }
         Ok(())
     }
 
     fn setup(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.encrypted { ensure_tunnel(self, cx, network) } else { Ok(()) }
+        if network.settings.encrypted { self.ensure_tunnel(cx, network) } else { Ok(()) }
     }
 
     fn teardown(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        if network.settings.encrypted { release_tunnel(self, cx, network) } else { Ok(()) }
+        if network.settings.encrypted { self.release_tunnel(cx, network) } else { Ok(()) }
     }
 
     fn update_network(&self, cx: &Context, _previous: &Network, network: &Network) -> Result<(), Error> {
@@ -46,7 +43,7 @@ impl Manager for WireguardManager {
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if network.settings.encrypted {
-            log_cleanup(clean_up(self, cx, Some(&network.id)));
+            log_cleanup(self.clean_up(cx, Some(&network.id)));
         }
         Ok(())
     }
@@ -57,7 +54,7 @@ impl Manager for WireguardManager {
         }
         let (mut members, mut is_outdated) = (self.members.lock(), false);
         for change in changes {
-            track_default(self, change);
+            self.track_default(change);
             is_outdated |= apply_change(cx, &mut members, change);
         }
         if is_outdated && let Err(error) = sync_peers(cx, &mut members) {
@@ -66,8 +63,8 @@ impl Manager for WireguardManager {
     }
 
     fn after_sync(&self, cx: &Context) {
-        republish(self, cx);
-        restore_default(self, cx);
+        self.republish(cx);
+        self.restore_default(cx);
     }
 
     fn on_kernel_event(&self, _cx: &Context, event: &KernelEvent) -> Vec<Repair> {
@@ -86,21 +83,21 @@ impl Manager for WireguardManager {
     fn reconcile(&self, cx: &Context) {
         // The first network that needs the tunnel repairs it.
         self.tunnel.lock().is_ready = false;
-        log_cleanup(clean_up(self, cx, None));
+        log_cleanup(self.clean_up(cx, None));
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
-        if network.settings.encrypted { ensure_tunnel(self, cx, network) } else { Ok(()) }
+        if network.settings.encrypted { self.ensure_tunnel(cx, network) } else { Ok(()) }
     }
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        if is_unused(cx) { Ok(vec![with_gc_hint(unused_tunnel(cx))]) } else { check_tunnel(self, cx) }
+        if is_unused(cx) { Ok(vec![with_gc_hint(unused_tunnel(cx))]) } else { self.check_tunnel(cx) }
     }
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
         let findings = Vec::from_iter(is_unused(cx).then(|| unused_tunnel(cx)));
         if !dry_run && !findings.is_empty() {
-            clean_up(self, cx, None)?;
+            self.clean_up(cx, None)?;
         }
         Ok(findings)
     }

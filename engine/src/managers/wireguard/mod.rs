@@ -3,8 +3,8 @@
 //! While a host has endpoints on encrypted overlays, it has one tunnel for all of them ([`plan::wireguard`]). It
 //! publishes its public key in the store, and adds as peers the hosts that have endpoints on the same overlays.
 
-pub(crate) mod check;
-pub(crate) mod default;
+mod check;
+mod default;
 pub(crate) mod handle;
 mod hooks;
 mod key;
@@ -13,7 +13,7 @@ mod peers;
 mod publish;
 pub(crate) mod record;
 mod rotation;
-pub(crate) mod tunnel;
+mod tunnel;
 pub(crate) mod underlay;
 
 use crate::managers::wireguard::key::HostKey;

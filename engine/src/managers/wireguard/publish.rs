@@ -25,50 +25,54 @@ fn own_record(cx: &Context, key: &HostKey) -> HostRecord {
     HostRecord { key: key.public, endpoint: advertised_endpoint(cx) }
 }
 
-/// Returns whether other hosts can learn `key` from the store. A standalone host has nobody to tell.
-pub(super) fn is_published(manager: &WireguardManager, cx: &Context, key: &HostKey) -> bool {
-    cx.records.origin().is_none() || manager.members.lock().records.get(&cx.this_host.id) == Some(&own_record(cx, key))
-}
-
-/// Writes this host's record for `key`, unless the store already has it.
-pub(super) fn publish(manager: &WireguardManager, cx: &Context, key: &HostKey) -> Result<(), Error> {
-    if is_published(manager, cx, key) {
-        return Ok(());
+impl WireguardManager {
+    /// Returns whether other hosts can learn `key` from the store. A standalone host has nobody to tell.
+    pub(super) fn is_published(&self, cx: &Context, key: &HostKey) -> bool {
+        cx.records.origin().is_none() || self.members.lock().records.get(&cx.this_host.id) == Some(&own_record(cx, key))
     }
-    let record = own_record(cx, key);
-    let unsigned = |reason| Error::Invalid(ErrorCode::Internal, format!("failed to sign the WireGuard key: {reason}"));
-    let value = record.to_json(cx.this_host.signer.as_deref()).map_err(unsigned)?;
-    commit(cx, "publish", Txn::new().put(host_key(&cx.this_host.id), value))?;
-    manager.members.lock().records.insert(cx.this_host.id.clone(), record);
-    Ok(())
-}
 
-/// Works like [`publish`], but logs a failure, and does nothing during an outage. [`republish`] catches up afterward.
-pub(super) fn try_publish(manager: &WireguardManager, cx: &Context, key: &HostKey) {
-    if cx.records.outage().is_none()
-        && let Err(error) = publish(manager, cx, key)
-    {
-        tracing::warn!(%error, "other hosts cannot reach this host's encrypted overlays yet; will retry");
+    /// Writes this host's record for `key`, unless the store already has it.
+    pub(super) fn publish(&self, cx: &Context, key: &HostKey) -> Result<(), Error> {
+        if self.is_published(cx, key) {
+            return Ok(());
+        }
+        let record = own_record(cx, key);
+        let unsigned =
+            |reason| Error::Invalid(ErrorCode::Internal, format!("failed to sign the WireGuard key: {reason}"));
+        let value = record.to_json(cx.this_host.signer.as_deref()).map_err(unsigned)?;
+        commit(cx, "publish", Txn::new().put(host_key(&cx.this_host.id), value))?;
+        self.members.lock().records.insert(cx.this_host.id.clone(), record);
+        Ok(())
     }
-}
 
-/// Writes this host's record if an outage delayed it, or if the store has lost it or holds an older one.
-pub(super) fn republish(manager: &WireguardManager, cx: &Context) {
-    let mut state = manager.tunnel.lock();
-    let Some(key) = state.key.as_ref().filter(|key| !is_published(manager, cx, key)) else { return };
-    if state.republished.is_none_or(|at| at.elapsed() > REPUBLISH_INTERVAL) {
-        try_publish(manager, cx, key);
-        state.republished = is_published(manager, cx, key).then(Instant::now);
+    /// Works like [`Self::publish`], but logs a failure, and does nothing during an outage. [`Self::republish`] catches
+    /// up afterward.
+    pub(super) fn try_publish(&self, cx: &Context, key: &HostKey) {
+        if cx.records.outage().is_none()
+            && let Err(error) = self.publish(cx, key)
+        {
+            tracing::warn!(%error, "other hosts cannot reach this host's encrypted overlays yet; will retry");
+        }
     }
-}
 
-/// Deletes this host's record, if it has one and the store is reachable.
-pub(super) fn unpublish(manager: &WireguardManager, cx: &Context) -> Result<(), Error> {
-    if cx.records.outage().is_none() && manager.members.lock().records.contains_key(&cx.this_host.id) {
-        commit(cx, "delete", Txn::new().delete(host_key(&cx.this_host.id)))?;
-        manager.members.lock().records.remove(&cx.this_host.id);
+    /// Writes this host's record if an outage delayed it, or if the store has lost it or holds an older one.
+    pub(super) fn republish(&self, cx: &Context) {
+        let mut state = self.tunnel.lock();
+        let Some(key) = state.key.as_ref().filter(|key| !self.is_published(cx, key)) else { return };
+        if state.republished.is_none_or(|at| at.elapsed() > REPUBLISH_INTERVAL) {
+            self.try_publish(cx, key);
+            state.republished = self.is_published(cx, key).then(Instant::now);
+        }
     }
-    Ok(())
+
+    /// Deletes this host's record, if it has one and the store is reachable.
+    pub(super) fn unpublish(&self, cx: &Context) -> Result<(), Error> {
+        if cx.records.outage().is_none() && self.members.lock().records.contains_key(&cx.this_host.id) {
+            commit(cx, "delete", Txn::new().delete(host_key(&cx.this_host.id)))?;
+            self.members.lock().records.remove(&cx.this_host.id);
+        }
+        Ok(())
+    }
 }
 
 fn commit(cx: &Context, operation: &'static str, txn: Txn) -> Result<(), Error> {

@@ -6,7 +6,6 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::wireguard::key::HostKey;
-use crate::managers::wireguard::publish::publish;
 use crate::managers::wireguard::record::{encode_key, host_key};
 use crate::managers::wireguard::{TunnelState, WireguardManager};
 use model::ErrorCode;
@@ -16,55 +15,60 @@ fn rejected(reason: &str) -> Error {
     Error::Conflict(ErrorCode::RotationRejected, format!("cannot replace the WireGuard key: {reason}"))
 }
 
-/// Fails if a peer may be running containers without a daemon that could add a new key.
-pub(super) fn check_peers_can_follow(manager: &WireguardManager, cx: &Context) -> Result<(), Error> {
-    let peers = manager.members.lock().peers();
-    let registry = cx.registry.lock();
-    let absent = peers.iter().filter_map(|id| registry.hosts().get(id)).filter(|h| h.missing_since.is_some());
-    let names: Vec<&str> = absent.filter(|h| !h.failed).map(|h| h.host.name.as_str()).collect();
-    if names.is_empty() {
-        return Ok(());
+impl WireguardManager {
+    /// Fails if a peer may be running containers without a daemon that could add a new key.
+    pub(super) fn check_peers_can_follow(&self, cx: &Context) -> Result<(), Error> {
+        let peers = self.members.lock().peers();
+        let registry = cx.registry.lock();
+        let absent = peers.iter().filter_map(|id| registry.hosts().get(id)).filter(|h| h.missing_since.is_some());
+        let names: Vec<&str> = absent.filter(|h| !h.failed).map(|h| h.host.name.as_str()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(rejected(&format!(
+            "containers on {} would be cut off, because the daemon there is unreachable; hint: start that daemon, or \
+             use --force",
+            names.join(", ")
+        )))
     }
-    Err(rejected(&format!(
-        "containers on {} would be cut off, because the daemon there is unreachable; hint: start that daemon, or use \
-         --force",
-        names.join(", ")
-    )))
-}
 
-/// Switches to a new key and publishes it. Returns to the previous key if that fails.
-pub(super) fn rotate(manager: &WireguardManager, cx: &Context, state: &mut TunnelState) -> Result<(), Error> {
-    let Some(previous) = state.key.clone() else {
-        return Err(rejected("this host has no endpoint on an encrypted overlay, and creates a new key for the next"));
-    };
-    if let Some(reason) = cx.records.outage() {
-        let message = format!("cannot replace the WireGuard key: the store is {}: {reason}", reason.state());
-        return Err(Error::Conflict(reason.error_code(), message));
+    /// Switches to a new key and publishes it. Returns to the previous key if that fails.
+    pub(super) fn rotate(&self, cx: &Context, state: &mut TunnelState) -> Result<(), Error> {
+        let Some(previous) = state.key.clone() else {
+            return Err(rejected(
+                "this host has no endpoint on an encrypted overlay, and creates a new key for the next",
+            ));
+        };
+        if let Some(reason) = cx.records.outage() {
+            let message = format!("cannot replace the WireGuard key: the store is {}: {reason}", reason.state());
+            return Err(Error::Conflict(reason.error_code(), message));
+        }
+        // Traffic would stop while a write waits for a store that has just failed, so try a read first.
+        let reached = cx.store.get(&host_key(&cx.this_host.id)).inspect_err(|error| cx.records.report_failure(error));
+        reached.map_err(Error::store("replace", "the WireGuard key"))?;
+        let key = HostKey::generate()?;
+        if let Err(error) = self.switch_key(cx, &key).and_then(|()| self.publish(cx, &key)) {
+            // If this fails too, the next repair installs and publishes `previous`.
+            state.is_ready &= self.switch_key(cx, &previous).is_ok();
+            return Err(error);
+        }
+        tracing::info!(public_key = encode_key(key.public.0), "replaced the WireGuard key");
+        state.key = Some(key);
+        Ok(())
     }
-    // Traffic would stop while a write waits for a store that has just failed, so try a read first.
-    let reached = cx.store.get(&host_key(&cx.this_host.id)).inspect_err(|error| cx.records.report_failure(error));
-    reached.map_err(Error::store("replace", "the WireGuard key"))?;
-    let key = HostKey::generate()?;
-    if let Err(error) = switch_key(manager, cx, &key).and_then(|()| publish(manager, cx, &key)) {
-        // If this fails too, the next repair installs and publishes `previous`.
-        state.is_ready &= switch_key(manager, cx, &previous).is_ok();
-        return Err(error);
-    }
-    tracing::info!(public_key = encode_key(key.public.0), "replaced the WireGuard key");
-    state.key = Some(key);
-    Ok(())
-}
 
-fn switch_key(manager: &WireguardManager, cx: &Context, key: &HostKey) -> Result<(), Error> {
-    key.save(cx)?;
-    let members = manager.members.lock();
-    let Some(link) = &members.link else { return Ok(()) };
-    let failed = || Error::kernel("set the key of", &link.name);
-    let peers = cx.kernel.wireguard(link).map_err(failed())?.peers.into_keys();
-    // Two handshakes that cross both fail. Re-enabling keepalives starts this side's now, when the peer still ignores
-    // it, and WireGuard's rate limit then keeps traffic from starting another one while the peer's is on its way.
-    let put = |key, keepalive_secs| Change::PutPeer { key, address: None, endpoint: None, keepalive_secs };
-    let handshakes = peers.flat_map(|peer| [put(peer, 0), put(peer, KEEPALIVE_SECS)]);
-    let changes: Vec<Change> = [Change::SetPrivateKey(key.private.clone())].into_iter().chain(handshakes).collect();
-    cx.kernel.configure_wireguard(link, &changes).map_err(failed())
+    fn switch_key(&self, cx: &Context, key: &HostKey) -> Result<(), Error> {
+        key.save(cx)?;
+        let members = self.members.lock();
+        let Some(link) = &members.link else { return Ok(()) };
+        let failed = || Error::kernel("set the key of", &link.name);
+        let peers = cx.kernel.wireguard(link).map_err(failed())?.peers.into_keys();
+        // Two handshakes that cross both fail. Re-enabling keepalives starts this side's now, when the peer still
+        // ignores it, and WireGuard's rate limit then keeps traffic from starting another one while the peer's is on
+        // its way.
+        let put = |key, keepalive_secs| Change::PutPeer { key, address: None, endpoint: None, keepalive_secs };
+        let handshakes = peers.flat_map(|peer| [put(peer, 0), put(peer, KEEPALIVE_SECS)]);
+        let changes: Vec<Change> = [Change::SetPrivateKey(key.private.clone())].into_iter().chain(handshakes).collect();
+        cx.kernel.configure_wireguard(link, &changes).map_err(failed())
+    }
 }

@@ -5,8 +5,6 @@ use crate::context::Context;
 use crate::host::namespaces::transit_path;
 use crate::managers::wireguard::key::HostKey;
 use crate::managers::wireguard::peers::sync_peers;
-use crate::managers::wireguard::publish::{try_publish, unpublish};
-use crate::managers::wireguard::rotation::{check_peers_can_follow, rotate};
 use crate::managers::wireguard::{TunnelState, WireguardManager};
 use kernel::{Netns, SandboxPath, WireguardLink};
 use model::{ErrorCode, LinkName, Network, NetworkId};
@@ -61,46 +59,86 @@ pub(super) fn device_drift(cx: &Context, device: &Device, key: &HostKey) -> Vec<
     set_key.into_iter().chain((device.port != port).then_some(Change::SetPort(port))).collect()
 }
 
-/// Makes the tunnel carry `network`, if this host is on it. Does no I/O if it already does.
-pub(crate) fn ensure_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let mut state = manager.tunnel.lock();
-    let mut members = manager.members.lock();
-    if state.is_ready && members.active.contains(&network.id) || !is_used(cx, &network.id) {
-        return Ok(());
-    }
-    members.active.insert(network.id.clone());
-    if state.is_ready {
-        return sync_peers(cx, &mut members).inspect_err(|_| state.is_ready = false);
-    }
-    // Include the other networks, or the peers that only they need would be removed.
-    members.active = used_networks(cx).into_iter().collect();
-    drop(members);
-    converge(manager, cx, &mut state)
-}
-
-fn converge(manager: &WireguardManager, cx: &Context, state: &mut TunnelState) -> Result<(), Error> {
-    let link = converge_link(cx)?;
-    let failed = || Error::kernel("configure", &link.name);
-    let device = cx.kernel.wireguard(&link).map_err(failed())?;
-    let key = state.key.insert(choose_key(cx, state.key.clone(), &device)?).clone();
-    let changes = device_drift(cx, &device, &key);
-    if !changes.is_empty() {
-        cx.kernel.configure_wireguard(&link, &changes).map_err(|error| explain(cx, error, failed()))?;
-    }
-    {
-        let mut members = manager.members.lock();
-        members.link = Some(link);
-        sync_peers(cx, &mut members)?;
-    }
-    state.is_ready = true;
-    if key.is_due() && cx.records.outage().is_none() && check_peers_can_follow(manager, cx).is_ok() {
-        match rotate(manager, cx, state) {
-            Ok(()) => return Ok(()),
-            Err(error) => tracing::warn!(%error, "keeping the WireGuard key for now; will retry"),
+impl WireguardManager {
+    /// Makes the tunnel carry `network`, if this host is on it. Does no I/O if it already does.
+    pub(crate) fn ensure_tunnel(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let mut state = self.tunnel.lock();
+        let mut members = self.members.lock();
+        if state.is_ready && members.active.contains(&network.id) || !is_used(cx, &network.id) {
+            return Ok(());
         }
+        members.active.insert(network.id.clone());
+        if state.is_ready {
+            return sync_peers(cx, &mut members).inspect_err(|_| state.is_ready = false);
+        }
+        // Include the other networks, or the peers that only they need would be removed.
+        members.active = used_networks(cx).into_iter().collect();
+        drop(members);
+        self.converge_tunnel(cx, &mut state)
     }
-    try_publish(manager, cx, &key);
-    Ok(())
+
+    fn converge_tunnel(&self, cx: &Context, state: &mut TunnelState) -> Result<(), Error> {
+        let link = converge_link(cx)?;
+        let failed = || Error::kernel("configure", &link.name);
+        let device = cx.kernel.wireguard(&link).map_err(failed())?;
+        let key = state.key.insert(choose_key(cx, state.key.clone(), &device)?).clone();
+        let changes = device_drift(cx, &device, &key);
+        if !changes.is_empty() {
+            cx.kernel.configure_wireguard(&link, &changes).map_err(|error| explain(cx, error, failed()))?;
+        }
+        {
+            let mut members = self.members.lock();
+            members.link = Some(link);
+            sync_peers(cx, &mut members)?;
+        }
+        state.is_ready = true;
+        if key.is_due() && cx.records.outage().is_none() && self.check_peers_can_follow(cx).is_ok() {
+            match self.rotate(cx, state) {
+                Ok(()) => return Ok(()),
+                Err(error) => tracing::warn!(%error, "keeping the WireGuard key for now; will retry"),
+            }
+        }
+        self.try_publish(cx, &key);
+        Ok(())
+    }
+
+    /// Removes the peers that only `network` needed if this host is no longer on it, or the tunnel if it is unused.
+    pub(crate) fn release_tunnel(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let mut state = self.tunnel.lock();
+        if is_used(cx, &network.id) || self.remove_if_unused(cx, &mut state)? || may_have_unknown_users(cx) {
+            return Ok(());
+        }
+        let mut members = self.members.lock();
+        if members.active.remove(&network.id) && state.is_ready { sync_peers(cx, &mut members) } else { Ok(()) }
+    }
+
+    /// Removes the tunnel if nothing needs it, and returns whether it did.
+    fn remove_if_unused(&self, cx: &Context, state: &mut TunnelState) -> Result<bool, Error> {
+        if !is_unused(cx) {
+            return Ok(false);
+        }
+        (state.key, state.is_ready) = (None, false);
+        self.members.lock().forget_tunnel();
+        let failed = || Error::kernel("remove", "the WireGuard tunnel");
+        cx.kernel.stop_wireguard_go(&link_name(cx)?).map_err(failed())?;
+        cx.kernel.remove_namespace(&transit_path(cx)).map_err(failed()).map(|()| true)
+    }
+
+    /// Removes an unused tunnel. If no encrypted overlay is left other than `removed`, also deletes the key and the
+    /// record.
+    ///
+    /// Until then they are kept, so that the host can rejoin its peers during a store outage.
+    pub(super) fn clean_up(&self, cx: &Context, removed: Option<&NetworkId>) -> Result<(), Error> {
+        let mut state = self.tunnel.lock();
+        self.remove_if_unused(cx, &mut state)?;
+        let remains = |network: &Network| network.settings.encrypted && Some(&network.id) != removed;
+        let is_needed = cx.registry.lock().networks.values().any(remains);
+        if is_needed || may_have_unknown_users(cx) {
+            return Ok(());
+        }
+        HostKey::delete(cx)?;
+        self.unpublish(cx)
+    }
 }
 
 fn converge_link(cx: &Context) -> Result<WireguardLink, Error> {
@@ -166,41 +204,4 @@ fn may_have_unknown_users(cx: &Context) -> bool {
 /// Returns whether the transit namespace exists although nothing needs it.
 pub(super) fn is_unused(cx: &Context) -> bool {
     transit_namespace(cx).is_some() && used_networks(cx).is_empty() && !may_have_unknown_users(cx)
-}
-
-/// Removes the peers that only `network` needed if this host is no longer on it, or the tunnel if it is unused.
-pub(crate) fn release_tunnel(manager: &WireguardManager, cx: &Context, network: &Network) -> Result<(), Error> {
-    let mut state = manager.tunnel.lock();
-    if is_used(cx, &network.id) || remove_if_unused(manager, cx, &mut state)? || may_have_unknown_users(cx) {
-        return Ok(());
-    }
-    let mut members = manager.members.lock();
-    if members.active.remove(&network.id) && state.is_ready { sync_peers(cx, &mut members) } else { Ok(()) }
-}
-
-/// Removes the tunnel if nothing needs it, and returns whether it did.
-fn remove_if_unused(manager: &WireguardManager, cx: &Context, state: &mut TunnelState) -> Result<bool, Error> {
-    if !is_unused(cx) {
-        return Ok(false);
-    }
-    (state.key, state.is_ready) = (None, false);
-    manager.members.lock().forget_tunnel();
-    let failed = || Error::kernel("remove", "the WireGuard tunnel");
-    cx.kernel.stop_wireguard_go(&link_name(cx)?).map_err(failed())?;
-    cx.kernel.remove_namespace(&transit_path(cx)).map_err(failed()).map(|()| true)
-}
-
-/// Removes an unused tunnel. If no encrypted overlay is left other than `removed`, also deletes the key and the record.
-///
-/// Until then they are kept, so that the host can rejoin its peers during a store outage.
-pub(super) fn clean_up(manager: &WireguardManager, cx: &Context, removed: Option<&NetworkId>) -> Result<(), Error> {
-    let mut state = manager.tunnel.lock();
-    remove_if_unused(manager, cx, &mut state)?;
-    let remains = |network: &Network| network.settings.encrypted && Some(&network.id) != removed;
-    let is_needed = cx.registry.lock().networks.values().any(remains);
-    if is_needed || may_have_unknown_users(cx) {
-        return Ok(());
-    }
-    HostKey::delete(cx)?;
-    unpublish(manager, cx)
 }

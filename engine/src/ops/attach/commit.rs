@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::links::{announce, watch_sandbox_of};
 use crate::intent::{Intent, Subject};
-use crate::managers::probe::addresses::{check_final_probe, send_final_probe};
+use crate::managers::probe::addresses::check_final_probe;
 use crate::managers::set::Managers;
 use crate::ops::attach::reserve::{Allocation, Reservation};
 use crate::ops::attach::{HandoffRequest, Workload};
@@ -86,7 +86,7 @@ fn create_link_and_record(
         cx.records.save_local_copy(endpoint).map_err(failed())
     };
     // Replies arrive while the interface is created. A probe may precede the claims, because it has no source address.
-    let created = send_final_probe(&managers.probe, cx, network, &allocation.chosen).and_then(|probe| {
+    let created = managers.probe.send_final_probe(cx, network, &allocation.chosen).and_then(|probe| {
         // The claims are awaited just before the interface can send, so a host that loses them has sent nothing.
         Ok((
             create_endpoint_links(cx, managers, network, endpoint, allocation.link_attempts, &mut await_claims)?,

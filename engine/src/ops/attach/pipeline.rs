@@ -5,8 +5,6 @@ use crate::context::Context;
 use crate::events::EventKind;
 use crate::failed_starts::FailedStarts;
 use crate::locks::Lock;
-use crate::managers::dhcp::acquire::schedule_renewal;
-use crate::managers::dhcp::release::end_unused_lease;
 use crate::managers::set::Managers;
 use crate::ops::attach::commit::{commit_reservation, roll_back, roll_back_handoff};
 use crate::ops::attach::prepare::{acquire_addresses, prepare};
@@ -140,9 +138,9 @@ fn try_attach(
     let _guard = cx.locks.endpoint(&id);
     let (request, lease) = acquire_addresses(cx, managers, &network, &id, workload)?;
     let reservation = reserve(cx, managers, &network.id, &id, workload, request, priority)
-        .inspect_err(|_| end_unused_lease(&managers.dhcp, cx, &network, &id))?;
+        .inspect_err(|_| managers.dhcp.end_unused_lease(cx, &network, &id))?;
     if let Some(lease) = lease {
-        schedule_renewal(&managers.dhcp, cx, &id, lease);
+        managers.dhcp.schedule_renewal(cx, &id, lease);
     }
     let error = match commit_reservation(cx, managers, workload, &reservation) {
         Ok(link) => return Ok(publish(cx, managers, workload, &reservation, link)?),

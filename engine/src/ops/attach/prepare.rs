@@ -3,11 +3,9 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::reject_host_mac;
-use crate::managers::dhcp::acquire::{ipam_driver_error, obtain_lease};
+use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::host_access::addresses::reject_host_access_address;
 use crate::managers::overlay::gossip::reject_unrecorded_addresses;
-use crate::managers::probe::addresses::{ensure_addresses_unused, probe_next, probe_vacant_addresses, reprobe_next};
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::detach::{detach, detach_stale};
@@ -38,9 +36,9 @@ fn probe_for_handoff(
 ) -> Result<(), Error> {
     let assigned: Vec<IpAddr> = v4.map(|a| a.addr().into()).into_iter().chain(v6.map(|a| a.addr().into())).collect();
     if assigned.is_empty() {
-        reprobe_next(&managers.probe, cx, network)?;
+        managers.probe.reprobe_next(cx, network)?;
     }
-    ensure_addresses_unused(&managers.probe, cx, network, &assigned).map_err(|error| {
+    managers.probe.ensure_addresses_unused(cx, network, &assigned).map_err(|error| {
         Error::Conflict(
             error.code(),
             format!("{error}; hint: choose another --ip, or create the network with --ipam-driver trunkline"),
@@ -60,13 +58,13 @@ fn check_address_conflicts(
         || network.ipv6() && request.ip6.is_none()
         || !request.range_sets.is_empty()
     {
-        probe_next(&managers.probe, cx, network)?;
+        managers.probe.probe_next(cx, network)?;
     }
     let requested = request.addresses();
     if cx.records.outage().is_some() {
-        probe_vacant_addresses(&managers.probe, cx, network, &requested)?;
+        managers.probe.probe_vacant_addresses(cx, network, &requested)?;
     }
-    ensure_addresses_unused(&managers.probe, cx, network, &requested)
+    managers.probe.ensure_addresses_unused(cx, network, &requested)
 }
 
 /// Detaches endpoints that conflict with `request` and whose namespace no longer exists.
@@ -133,7 +131,7 @@ pub(super) fn prepare(
     recall_previous_addresses(cx, &network, &workload.request);
     reject_unrecorded_addresses(cx, &network, &workload.addresses())?;
     managers.deliver_changes(cx);
-    managers.iter().try_for_each(|manager| manager.prepare(cx, &network, &workload.namespace))?;
+    managers.egress.prepare(cx, &network, &workload.namespace)?;
     prepare_network(cx, managers, &network)?;
     // For a handoff, stale names and addresses were freed when the runtime requested its addresses.
     if workload.handoff.is_none() {
@@ -154,7 +152,7 @@ pub(super) fn acquire_addresses(
     workload: &Workload,
 ) -> Result<(EndpointRequest, Option<HeldLease>), Error> {
     let mut request = workload.request.clone();
-    reject_host_access_address(&managers.host_access, network, &workload.addresses(), workload.handoff.is_some())?;
+    managers.host_access.reject_own_address(network, &workload.addresses(), workload.handoff.is_some())?;
     request.mac.map_or(Ok(()), |mac| reject_host_mac(cx, network, mac))?;
     if let Some(HandoffRequest { assigned, .. }) = &workload.handoff {
         probe_for_handoff(cx, managers, network, assigned.addr, assigned.addrv6)?;
@@ -174,6 +172,6 @@ pub(super) fn acquire_addresses(
     if network.settings.dhcp && request.mac.is_none() {
         restore_dhcp_identity(cx, managers, network, &mut request);
     }
-    let lease = obtain_lease(&managers.dhcp, cx, network.id.as_str(), id, &mut request, &workload.namespace)?;
+    let lease = managers.dhcp.obtain_lease(cx, network.id.as_str(), id, &mut request, &workload.namespace)?;
     Ok((request, lease))
 }

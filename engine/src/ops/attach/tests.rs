@@ -13,7 +13,7 @@ use crate::registry::request::EndpointRequest;
 use crate::test_host::TestHost;
 use kernel::{Kernel, Netns, SandboxPath};
 use model::request::{ConnectRequest, EndpointSpec, SandboxRequest, Target};
-use model::{Attachment, Endpoint, EndpointId, EndpointInterface, Name, Network, NetworkSpec, Owner, Runtime};
+use model::{Endpoint, EndpointId, EndpointInterface, Name, Network, NetworkSpec, Owner, Runtime};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,7 +22,6 @@ use store::Store;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Hook {
-    Prepare,
     Reserve,
     Setup,
     Activate,
@@ -43,10 +42,6 @@ impl FailingManager {
 }
 
 impl Manager for FailingManager {
-    fn prepare(&self, _: &Context, _: &Network, _: &Attachment) -> Result<(), Error> {
-        self.run(Hook::Prepare)
-    }
-
     fn reserve(&self, _: &Registry, _: &Network, _: &mut Endpoint) -> Result<(), Error> {
         self.run(Hook::Reserve)
     }
@@ -111,7 +106,7 @@ fn failing_manager_rejects_attach_cleanly_for_every_runtime() {
                 (keys, links, host.created_links(), host.namespaces(), host.engine.network("n").unwrap())
             };
             let before = snapshot();
-            for hook in [Hook::Prepare, Hook::Reserve, Hook::Setup, Hook::Activate] {
+            for hook in [Hook::Reserve, Hook::Setup, Hook::Activate] {
                 let case = format!("{driver}, {runtime:?}, {hook:?}");
                 *manager.fail_in.lock() = Some(hook);
                 assert_eq!(attach_as(&host, runtime, &sandbox).unwrap_err().to_string(), "denied by policy", "{case}");

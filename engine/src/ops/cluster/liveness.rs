@@ -6,11 +6,8 @@
 
 use crate::context::Context;
 use crate::events::EventKind;
-use crate::managers::dns::down_hosts::set_down_hosts;
-use crate::managers::egress::bridge::refresh_egress_rules;
 use crate::managers::overlay::limits::mtu_findings;
 use crate::managers::set::Managers;
-use crate::managers::wireguard::check::probe_peer;
 use crate::ops::view::duplicates::{duplicate_findings, namesake, was_rebuilt};
 use crate::ops::view::hosts::is_alive_in_gossip;
 use crate::records::cluster::ClusterRecords;
@@ -121,12 +118,12 @@ fn track_down_hosts(cx: &Context, managers: &Managers, cluster: &ClusterRecords,
             false => down.insert(host.id.clone()),
         };
     }
-    set_down_hosts(&managers.dns, cx, &down);
+    managers.dns.set_down_hosts(cx, &down);
 }
 
 /// Returns whether `host` responds at its VTEP or, as a host behind NAT can only do, through the WireGuard tunnel.
 fn is_reachable(cx: &Context, managers: &Managers, host: &Host) -> bool {
-    answers_probe(cx, &host.id) || probe_peer(&managers.wireguard, cx, &host.id, PROBE_TIMEOUT) == Some(Ok(()))
+    answers_probe(cx, &host.id) || managers.wireguard.probe_peer(cx, &host.id, PROBE_TIMEOUT) == Some(Ok(()))
 }
 
 /// Returns whether a host's VTEP responds to a probe. Returns `true` if the probe cannot be sent.
@@ -162,7 +159,7 @@ pub(crate) fn detect_failures(cx: &Context, managers: &Managers, cluster: &Clust
         if Instant::now() >= next {
             check_liveness(cx, managers, cluster);
             track_down_hosts(cx, managers, cluster, round);
-            refresh_egress_rules(&managers.egress, cx);
+            managers.egress.refresh_rules(cx);
             (next, round) = (Instant::now() + interval, round.wrapping_add(1));
         }
     }

@@ -1,7 +1,6 @@
 //! Rewrites this host's records after the shared store was restored or replaced.
 
 use crate::context::Context;
-use crate::managers::host_access::addresses::missing_host_access_records;
 use crate::managers::set::Managers;
 use crate::ops::cluster::eviction::is_removed;
 use crate::ops::endpoint::detach::detach;
@@ -66,7 +65,7 @@ pub(super) fn restore_local_records(
             restore_lost_endpoint(cluster, id, &|id| detach(cx, managers, id));
         }
     }
-    for txn in missing_host_access_records(&managers.host_access, cx, &stored.keys().copied().collect()) {
+    for txn in managers.host_access.missing_records(cx, &stored.keys().copied().collect()) {
         check_restore("host access addresses", cx.store.commit(txn))?;
     }
     Ok(())

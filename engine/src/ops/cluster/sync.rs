@@ -5,7 +5,6 @@ use crate::context::Context;
 use crate::events::EventKind;
 use crate::host::addresses::local_host_record;
 use crate::locks::Lock;
-use crate::managers::overlay::lazy::prune_gossip_only_peers;
 use crate::managers::set::Managers;
 use crate::ops::cluster::epoch::{Standing, accept_listing, verify_epoch};
 use crate::ops::cluster::eviction::handle_eviction;
@@ -153,7 +152,7 @@ fn apply_listing(
 /// Runs the work that was deferred while the store was unreachable.
 fn catch_up(cx: &Context, managers: &Managers) {
     drain_outbox(cx, managers);
-    prune_gossip_only_peers(&managers.overlay, cx);
+    managers.overlay.prune_gossip_only_peers(cx);
     if let Err(error) = roll_back_stale_intents(cx, managers) {
         tracing::warn!(%error, "failed to clean up an interrupted operation; will retry");
     }

@@ -7,11 +7,7 @@
 
 use crate::context::Context;
 use crate::managers::dhcp::acquire::ipam_driver_error;
-use crate::managers::host_access::addresses::reject_host_access_address;
-use crate::managers::probe::addresses::{
-    check_final_probe, ensure_addresses_unused, exclude_used_addresses, filter_unprobed, probe_next,
-    probe_vacant_addresses, send_final_probe,
-};
+use crate::managers::probe::addresses::check_final_probe;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach_stale;
 use crate::ops::endpoint::failover::release_failed_holders;
@@ -53,11 +49,11 @@ pub(super) fn reserve_address(
         return Err(ipam_driver_error(&record.name));
     }
     let static_address = if let AddressRequest::Address(address) = request { Some(address) } else { None };
-    reject_host_access_address(&managers.host_access, &record, static_address.as_slice(), false)?;
+    managers.host_access.reject_own_address(&record, static_address.as_slice(), false)?;
     release_failed_holders(cx, &record, static_address.as_slice(), None)?;
     if let Some(reason) = cx.records.outage() {
         cx.records.prepare_allocation(&record, &[])?;
-        probe_vacant_addresses(&managers.probe, cx, &record, static_address.as_slice())?;
+        managers.probe.probe_vacant_addresses(cx, &record, static_address.as_slice())?;
         let name = record.name.to_string();
         return reserve_offline(cx, network, request, candidates)?
             .ok_or(Error::NoOfflineAddress { network: name, reason });
@@ -111,12 +107,12 @@ fn previous_address(
             |old: &PreviousAssignment| old.addresses.iter().copied().find(is_free).filter(|_| is_restorable(old));
         docker_assignment(&registry, network, candidates, 0, |old| free(old).is_some()).and_then(free)?
     };
-    exclude_used_addresses(&managers.probe, cx, network, &filter_unprobed(&managers.probe, network, vec![address]));
+    managers.probe.exclude_used_addresses(cx, network, &managers.probe.filter_unprobed(network, vec![address]));
     Some(address)
 }
 
 fn await_final_probe(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
-    let probe = send_final_probe(&managers.probe, cx, network, &[address])?;
+    let probe = managers.probe.send_final_probe(cx, network, &[address])?;
     probe.map_or(Ok(()), |probe| check_final_probe(cx, network, &probe, None, FINAL_PROBE_TIMEOUT))
 }
 
@@ -136,8 +132,8 @@ fn try_claim(
     }
     let record = cx.registry.lock().network(network.as_str())?.clone();
     match request {
-        AddressRequest::Address(address) => ensure_addresses_unused(&managers.probe, cx, &record, &[address])?,
-        AddressRequest::In(_) => probe_next(&managers.probe, cx, &record)?,
+        AddressRequest::Address(address) => managers.probe.ensure_addresses_unused(cx, &record, &[address])?,
+        AddressRequest::In(_) => managers.probe.probe_next(cx, &record)?,
     }
     let (network, revision, claimed) = {
         let mut registry = cx.registry.lock();

@@ -7,7 +7,6 @@
 use crate::context::Context;
 use crate::events::EventKind;
 use crate::locks::Lock;
-use crate::managers::dhcp::confine::confine_siblings;
 use crate::managers::set::Managers;
 use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
@@ -148,7 +147,7 @@ pub(crate) fn join_endpoint(
     };
     set_handoff(cx, staged)?;
     // The sandbox is known only now. Docker rejects an address whose subnet already contains a route.
-    let link = confine_siblings(&managers.dhcp, cx, &id).and_then(|()| stage_link(cx, managers, &network, &endpoint));
+    let link = managers.dhcp.confine_siblings(cx, &id).and_then(|()| stage_link(cx, managers, &network, &endpoint));
     let link = match link {
         Ok(link) => link,
         Err(error) => {

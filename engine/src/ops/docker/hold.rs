@@ -58,7 +58,7 @@ pub(super) fn prepare_join(
         );
         return Err(Error::Conflict(ErrorCode::Unsupported, message));
     }
-    managers.iter().try_for_each(|manager| manager.on_join(cx, network, endpoint))?;
+    managers.policy.protect_on_join(cx, network, endpoint)?;
     let progress = HandoffProgress { is_held, ..HandoffProgress::default() };
     cx.registry.lock().endpoints.set_handoff_progress(&endpoint.id, progress);
     Ok(is_held.then_some(Op::Hold))

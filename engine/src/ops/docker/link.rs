@@ -11,7 +11,7 @@ use crate::host::links::{
 };
 use crate::host::sandbox::{candidate_sandboxes, docker_bridge};
 use crate::managers::SandboxNeed;
-use crate::managers::overlay::links::{endpoint_plan, ensure_segment};
+use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::accept_ra::apply_accept_ra;
@@ -38,7 +38,7 @@ pub(super) fn stage_link(
 ) -> Result<String, Error> {
     let failed = || Error::kernel("attach to network", &network.name);
     let tag = LinkTag::of(endpoint.id.as_str());
-    let segment = ensure_segment(&managers.overlay, cx, network)?;
+    let segment = managers.overlay.ensure_segment(cx, network)?;
     let hold = prepare_join(cx, managers, network, endpoint)?;
     let name = match staged_link(cx, &endpoint.id).map_err(failed())? {
         Some(link) => link.name,

@@ -5,6 +5,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::events::EventKind;
 use crate::intent::Intent;
+use crate::managers::overlay::gossip::broadcast_endpoint;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::endpoint::permission::authorize_target;
@@ -63,7 +64,7 @@ pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
     // If the runtime called `Leave`, the disconnect event has already been emitted.
     let has_left = handoff_stage(cx, id) == Some(Stage::Returned);
     teardown_endpoint(cx, managers, &network, &endpoint)?;
-    managers.iter().for_each(|manager| manager.on_detached(cx, &network, &endpoint));
+    broadcast_endpoint(cx, &network, &endpoint, "leave");
     if !has_left {
         let attributes = [("network", network.name.to_string())];
         cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), &endpoint.display_name(), &attributes);

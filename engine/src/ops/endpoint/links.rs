@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::links::{ADDRESS_IN_USE, staged_link, staged_link_name};
 use crate::host::sandbox::candidate_sandboxes;
-use crate::managers::overlay::links::{create_overlay_links, remove_overlay_links, remove_port};
+use crate::managers::overlay::links::remove_overlay_links;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::endpoint::sandbox::{configure_sandbox, ops_before_configuration};
@@ -25,7 +25,7 @@ fn remove_handoff_links(
     handoff: &Handoff,
 ) -> Result<(), kernel::Error> {
     let tag = LinkTag::of(endpoint.id.as_str());
-    remove_port(&managers.overlay, cx, network, endpoint)?;
+    managers.overlay.remove_port(cx, network, endpoint)?;
     for sandbox in candidate_sandboxes(cx, handoff) {
         cx.kernel.apply(&Netns::Sandbox(sandbox), tag, &[Op::DelLink])?;
     }
@@ -49,7 +49,7 @@ pub(crate) fn create_endpoint_links(
     await_claims: impl FnOnce() -> Result<(), Error>,
 ) -> Result<Option<LinkRef>, Error> {
     if network.settings.driver.is_overlay() {
-        let link = create_overlay_links(&managers.overlay, cx, network, endpoint, await_claims)?;
+        let link = managers.overlay.create_links(cx, network, endpoint, await_claims)?;
         return configure_sandbox(cx, managers, network, endpoint).map(|()| link);
     }
     await_claims()?;

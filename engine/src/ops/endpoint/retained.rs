@@ -1,7 +1,6 @@
 //! Frees the addresses that hosts retain for stopped containers ([`crate::records::cluster::retention`]).
 
 use crate::context::Context;
-use crate::managers::probe::addresses::free_abandoned;
 use crate::managers::set::Managers;
 use crate::registry::index::Key;
 use crate::registry::request::EndpointRequest;
@@ -54,7 +53,7 @@ impl FullPool {
     ) -> Result<(), Error> {
         self.rounds += 1;
         if self.rounds == 1 {
-            free_abandoned(&managers.probe, cx, network);
+            managers.probe.free_abandoned(cx, network);
             return Ok(());
         }
         let network = cx.registry.lock().network(network)?.clone();

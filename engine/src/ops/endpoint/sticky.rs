@@ -2,7 +2,6 @@
 
 use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
-use crate::managers::probe::addresses::{exclude_used_addresses, filter_unprobed};
 use crate::managers::set::Managers;
 use crate::registry::index::Key;
 use crate::registry::request::{EndpointRequest, mac_holder};
@@ -62,7 +61,7 @@ pub(crate) fn probe_sticky_addresses(cx: &Context, managers: &Managers, network:
             |a: &&IpAddr| !is_leased(network, **a) && registry.addresses.allocator().is_allocatable(&network.name, **a);
         previous.addresses.iter().filter(is_dynamic).filter(free).copied().collect()
     };
-    exclude_used_addresses(&managers.probe, cx, network, &filter_unprobed(&managers.probe, network, addresses));
+    managers.probe.exclude_used_addresses(cx, network, &managers.probe.filter_unprobed(network, addresses));
 }
 
 /// Gives `request` the DHCP identity that its container had before, so that the server offers the same IP address.

@@ -4,7 +4,6 @@
 use crate::Error;
 use crate::context::Context;
 use crate::intent::Subject;
-use crate::managers::probe::addresses::record_released;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::links::remove_endpoint_links;
 use crate::persist::delete_handoff;
@@ -51,7 +50,7 @@ fn teardown(
     let removal = EndpointRemoval { network, endpoint, reservation, claimed, departure };
     cx.records.remove_endpoint(removal, &|| remove_endpoint_links(cx, managers, network, endpoint))?;
     if is_sticky {
-        record_released(&managers.probe, network, endpoint);
+        managers.probe.record_released(network, endpoint);
     }
     managers.teardown(cx, network, endpoint)?;
     delete_handoff(cx, &endpoint.id)?;

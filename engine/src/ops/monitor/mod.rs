@@ -11,7 +11,7 @@ pub use tunnel::PeerQuery;
 use crate::Error;
 use crate::context::Context;
 use crate::managers::alarms::{Check, Verdict};
-use crate::managers::dhcp::server_check::{check_server, leased_networks};
+use crate::managers::dhcp::server_check::leased_networks;
 use crate::managers::set::Managers;
 use model::FindingCode;
 use model::view::Finding;
@@ -94,7 +94,7 @@ impl Monitor {
         let verdict = match self.check {
             Check::Tunnel => self.query.as_ref().and_then(|query| tunnel::check_tunnel(cx, managers, query, subject)),
             Check::MacFilter => lan::check_parent(cx, subject),
-            Check::DhcpServer => check_server(&managers.dhcp, cx, subject),
+            Check::DhcpServer => managers.dhcp.check_server(cx, subject),
             Check::DnsUpstream => subject.parse().ok().and_then(|server| check_upstream(managers, server)),
         };
         let is_applicable = verdict.is_some();

@@ -3,7 +3,6 @@
 use crate::context::Context;
 use crate::managers::alarms::Verdict;
 use crate::managers::set::Managers;
-use crate::managers::wireguard::check::probe_peer_with_size;
 use crate::ops::view::hosts::is_alive_in_gossip;
 use model::{Driver, FindingCode, Host, HostId, Problem};
 use std::collections::BTreeMap;
@@ -124,7 +123,7 @@ fn check_wireguard(
     let echo = |size: u32| {
         let inner = size.saturating_sub(plan::wireguard::overhead(local.vtep.is_ipv6()));
         let is_running = !cx.threads.is_stopping();
-        let result = is_running.then(|| probe_peer_with_size(&managers.wireguard, cx, &remote.id, inner, ECHO_TIMEOUT));
+        let result = is_running.then(|| managers.wireguard.probe_peer_with_size(cx, &remote.id, inner, ECHO_TIMEOUT));
         result.flatten().filter(|result| !result.as_ref().is_err_and(|p| p.code == FindingCode::PeerTestError))
     };
     if echo(demand.size)?.is_ok() {

@@ -6,14 +6,8 @@ use crate::intent::{Intent, Subject};
 use crate::locks::Lock;
 use crate::managers::dhcp::acquire::discover_offer;
 use crate::managers::dhcp::subnet::subnet_from_offer;
-use crate::managers::host_access::link::{create_host_access_link, host_access_plan};
 use crate::managers::overlay::limits::current_mtu_warnings;
-use crate::managers::overlay::links::dry_run_commands;
-use crate::managers::overlay_access::link::join_new_network;
-use crate::managers::policy::requires::mark_new_network;
-use crate::managers::probe::addresses::{reprobe_next, schedule_probes};
 use crate::managers::set::Managers;
-use crate::managers::wireguard::default::resolve_encryption;
 use crate::ops::network::default_subnet::resolve_on_host;
 use crate::ops::network::draft::{Draft, build_draft};
 use crate::ops::network::inspect::inspect_host;
@@ -85,7 +79,7 @@ fn lost_network_race(cx: &Context, error: &Error) -> bool {
 
 fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<NetworkCreated, Error> {
     let (mut spec, mut resolved) = resolve_on_host(cx, spec)?;
-    resolve_encryption(&managers.wireguard, cx, &mut spec, &mut resolved)?;
+    managers.wireguard.resolve_encryption(cx, &mut spec, &mut resolved)?;
     let spec = &spec;
     if let Some(reason) = cx.records.outage() {
         return Err(Error::StoreUnreachable { network: spec.name.clone(), reason });
@@ -109,9 +103,9 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
     let attributes =
         [("driver", network.settings.driver.kind().to_string()), ("parent", display_or_empty(network.parent.as_ref()))];
     cx.events.emit(EventKind::NetworkCreate, network.id.as_str(), network.name.as_str(), &attributes);
-    schedule_probes(&managers.probe, cx, network);
+    managers.probe.schedule_probes(cx, network);
     let mut warnings = [draft.warnings.clone(), current_mtu_warnings(cx, network)].concat();
-    warnings.extend(join_new_network(&managers.overlay_access, cx, network));
+    warnings.extend(managers.overlay_access.join_new_network(cx, network));
     Ok(NetworkCreated { id: network.id.clone(), warnings })
 }
 
@@ -128,7 +122,7 @@ fn map_name_conflict(network: &Network, error: Error) -> Error {
 /// Returns the commands, subnets and warnings that [`create_network`] would produce, without creating anything.
 pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<DryRun, Error> {
     let (mut spec, mut resolved) = resolve_on_host(cx, spec)?;
-    resolve_encryption(&managers.wireguard, cx, &mut spec, &mut resolved)?;
+    managers.wireguard.resolve_encryption(cx, &mut spec, &mut resolved)?;
     let spec = &spec;
     let offer = discover_offer(cx, &resolved)?;
     if let Some(offer) = offer.as_ref().filter(|_| resolved.learns_ipv4()) {
@@ -142,7 +136,7 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
     }
     let show = |plan: LinkPlan| plan::commands(&plan::delta(&plan, None), &plan.link, None);
     let mut commands: Vec<String> = draft.new_parents.iter().map(plan::provisioned).flat_map(show).collect();
-    commands.extend(host_access_plan(&managers.host_access, cx, &draft.network).into_iter().flat_map(show));
+    commands.extend(managers.host_access.link_plan(cx, &draft.network).into_iter().flat_map(show));
     commands.extend(sample_endpoint(
         cx,
         managers,
@@ -168,20 +162,20 @@ pub(crate) fn draft_network(
 }
 
 fn apply_draft(cx: &Context, managers: &Managers, draft: &mut Draft) -> Result<(), Error> {
-    mark_new_network(&managers.policy, cx, &mut draft.network);
+    managers.policy.mark_new_network(cx, &mut draft.network);
     cx.intents.write(&Intent::network(&draft.network, &draft.new_parents))?;
     let has_host_access = managers.host_access.allocates_at_creation(&draft.network);
     if has_host_access {
         // Create the parents before writing the record, because the host-access addresses are probed on them.
         provision_parents(cx, draft)?;
-        reprobe_next(&managers.probe, cx, &draft.network)?;
+        managers.probe.reprobe_next(cx, &draft.network)?;
         cx.registry.lock().claim_host_access_addresses(&mut draft.network)?;
         cx.intents.write(&Intent::network(&draft.network, &draft.new_parents))?;
     }
     let failed = || Error::store("record network", &draft.network.name);
     let pending = cx.records.submit_network(&draft.network, &draft.new_parents, draft.space_revision)?;
     let created = if has_host_access {
-        create_host_access_link(&managers.host_access, cx, &draft.network)
+        managers.host_access.create_link(cx, &draft.network)
     } else {
         provision_parents(cx, draft)
     };
@@ -216,7 +210,7 @@ fn sample_endpoint(
     let endpoint = EndpointRequest::default().into_endpoint(id, name, network, &cx.this_host, ep_iface, attachment);
     let mut commands = vec![format!("# for each endpoint (the first one is shown, in namespace {SANDBOX}):")];
     if network.settings.driver.is_overlay() {
-        commands = dry_run_commands(&managers.overlay, cx, network, &endpoint, SANDBOX)?;
+        commands = managers.overlay.dry_run_commands(cx, network, &endpoint, SANDBOX)?;
     } else {
         let plan = plan::endpoint(network, &endpoint);
         commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(SANDBOX)));

@@ -8,8 +8,7 @@ use crate::context::Context;
 use crate::events::EventKind;
 use crate::host::links::apply_skipping_existing_routes;
 use crate::locks::Lock;
-use crate::managers::overlay::links::{endpoint_plan, segment_of};
-use crate::managers::probe::addresses::schedule_probes;
+use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::network::parent::raise_parent_mtus;
@@ -129,7 +128,7 @@ fn update_interfaces(
     let mut result = Ok(true);
     if !endpoints.is_empty() || !cx.records.provisions_on_first_use() {
         result = raise_parent_mtus(cx, network).and(result);
-        schedule_probes(&managers.probe, cx, network);
+        managers.probe.schedule_probes(cx, network);
     }
     for previous in &pending.previous {
         result = managers.run_all(|manager| manager.update_network(cx, previous, network)).and(result);
@@ -183,7 +182,7 @@ fn update_link(
     endpoint: &Endpoint,
     is_retry: bool,
 ) -> Result<(), kernel::Error> {
-    let (netns, segment) = (netns_of(&endpoint.attachment), segment_of(&managers.overlay, network));
+    let (netns, segment) = (netns_of(&endpoint.attachment), managers.overlay.segment_of(network));
     let [from, to] = [previous, network].map(|network| endpoint_plan(network, endpoint, segment.as_ref()));
     let changes_mtu = previous.settings.mtu != network.settings.mtu;
     if from.routes == to.routes && !changes_mtu {

@@ -3,8 +3,6 @@
 use crate::context::Context;
 use crate::host::links::remove_host_link;
 use crate::intent::Subject;
-use crate::managers::host_access::addresses::release_host_access_for_network;
-use crate::managers::probe::listen::close_unused_listener;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::sticky::delete_sticky_records;
 use crate::records::removed_at;
@@ -31,7 +29,7 @@ pub(crate) fn teardown_network(
     parents: &[ProvisionedLink],
 ) -> Result<(), Error> {
     let failed = || Error::store("remove network", &network.name);
-    release_host_access_for_network(&managers.host_access, cx, network)?;
+    managers.host_access.release_all_hosts(cx, network)?;
     let pending = cx.records.submit_network_removal(network, parents);
     let links_removed = remove_links(cx, managers, network, parents);
     let deleted = pending.wait();
@@ -63,7 +61,7 @@ pub(crate) fn teardown_local_network(
 /// so that they cannot conflict with its next user.
 fn release_parent(cx: &Context, managers: &Managers, network: &Network) {
     if let Some(parent) = excluded_addresses::lan(network)
-        && close_unused_listener(&managers.probe, cx, parent)
+        && managers.probe.close_unused_listener(cx, parent)
     {
         cx.kernel.await_temp_links(parent);
     }
@@ -92,7 +90,6 @@ fn remove_links(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::managers::host_access::link::ensure_host_access_link;
     use crate::registry::phase::Phase;
     use crate::test_host::TestHost;
 
@@ -106,7 +103,7 @@ mod tests {
         assert_eq!(links.len(), 1, "{links:?}");
         host.engine.cx.registry.lock().networks.enter(&network.id, Phase::Removing);
         remove_links(&host.engine.cx, &host.engine.managers, &network, &[]).unwrap();
-        ensure_host_access_link(&host.engine.managers.host_access, &host.engine.cx, &network).unwrap();
+        host.engine.managers.host_access.ensure_link(&host.engine.cx, &network).unwrap();
         assert!(host.created_links().is_empty(), "{:?}", host.created_links());
     }
 }

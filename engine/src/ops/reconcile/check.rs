@@ -5,9 +5,7 @@ use crate::context::Context;
 use crate::failed_starts::FailedStarts;
 use crate::findings::{container_drift_problem, host_drift_problem, with_gc_hint};
 use crate::host::drift::host_drift;
-use crate::managers::dns::check::check_names;
 use crate::managers::set::Managers;
-use crate::managers::wireguard::check::hosts_behind_nat;
 use crate::ops::docker::binding::check_plugin;
 use crate::ops::docker::link::check_handoff;
 use crate::ops::docker::naming::check_conflicts;
@@ -42,7 +40,7 @@ fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     found.extend(check_host(cx, managers)?);
     found.extend(invalid_record_findings(cx)?);
     found.extend(check_orphans(cx)?);
-    found.extend(check_names(&managers.dns, cx)?);
+    found.extend(managers.dns.check_names(cx)?);
     Ok(found)
 }
 
@@ -98,7 +96,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     }
     found.extend(check_plugin(cx));
     found.extend(check_conflicts(cx));
-    let behind_nat = hosts_behind_nat(&managers.wireguard, cx);
+    let behind_nat = managers.wireguard.hosts_behind_nat(cx);
     let is_expected = |f: &Finding| f.code == FindingCode::HostHeartbeatMissing && behind_nat.contains(&f.name);
     found.extend(check_hosts(cx).into_iter().filter(|finding| !is_expected(finding)));
     found.extend(cx.this_host.store_monitor.iter().flat_map(|monitor| match claims {

@@ -3,8 +3,7 @@
 
 use crate::context::Context;
 use crate::findings::{container_drift_problem, parent_down};
-use crate::managers::overlay::check::check_overlay;
-use crate::managers::overlay::links::{endpoint_plan, segment_of};
+use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::target::find_endpoint;
@@ -123,7 +122,7 @@ fn check_endpoint(
     endpoint: &Endpoint,
 ) -> Result<Vec<Finding>, Error> {
     let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
-    let plan = endpoint_plan(network, endpoint, segment_of(&managers.overlay, network).as_ref());
+    let plan = endpoint_plan(network, endpoint, managers.overlay.segment_of(network).as_ref());
     let netns = netns::netns_of(&endpoint.attachment);
     let observed = match cx.kernel.observe(&netns, Some(&[plan.link.tag])) {
         Ok(observed) => observed,
@@ -145,7 +144,7 @@ fn check_endpoint(
         }
         cx.registry.lock().endpoints.set_link(&endpoint.id, link.into());
     }
-    found.extend(check_overlay(&managers.overlay, cx, network, std::slice::from_ref(endpoint))?);
+    found.extend(managers.overlay.check_segment(cx, network, std::slice::from_ref(endpoint))?);
     Ok(found)
 }
 

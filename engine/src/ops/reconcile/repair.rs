@@ -6,8 +6,7 @@ use crate::findings::{parent_down, repair_failed};
 use crate::host::drift::{Drift, host_drift, log_repair};
 use crate::host::links::watch_and_announce;
 use crate::locks::Lock;
-use crate::managers::host_access::link::repair_host_access_links;
-use crate::managers::overlay::links::{endpoint_plan, segment_of};
+use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::routes::restore_namespace_routes;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
@@ -140,7 +139,7 @@ pub(super) fn endpoint_drift(
     endpoint: &Endpoint,
     diff: impl FnOnce(&LinkPlan, Option<&ObservedLink>) -> Vec<plan::Op>,
 ) -> Result<Option<Drift>, kernel::Error> {
-    let plan = endpoint_plan(network, endpoint, segment_of(&managers.overlay, network).as_ref());
+    let plan = endpoint_plan(network, endpoint, managers.overlay.segment_of(network).as_ref());
     let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[plan.link.tag]))?;
     if let Some(link) = observed.first() {
         cx.registry.lock().endpoints.set_link(&endpoint.id, (&link.info).into());
@@ -291,5 +290,5 @@ fn repair_parents(cx: &Context) {
 /// Repairs the parent interfaces and the host-access interfaces on top of them.
 pub(super) fn reconcile_host(cx: &Context, managers: &Managers) {
     repair_parents(cx);
-    repair_host_access_links(&managers.host_access, cx);
+    managers.host_access.repair_links(cx);
 }

@@ -4,8 +4,6 @@ use crate::context::Context;
 use crate::host::addresses::refresh_host_addresses;
 use crate::host::links::staged_link_name;
 use crate::managers::Repair;
-use crate::managers::overlay::namespace::restore_lost_namespace;
-use crate::managers::probe::background::probe_after_outage;
 use crate::managers::set::Managers;
 use crate::ops::docker::link::{follow_docker_port, follow_handoff};
 use crate::ops::docker::restore::unrecorded_interfaces;
@@ -200,7 +198,7 @@ fn repair_networks(cx: &Context, managers: &Managers, networks: &[Network]) {
     reconcile_host(cx, managers);
     for network in networks {
         reconcile_network(cx, managers, network);
-        probe_after_outage(&managers.probe, cx, network);
+        managers.probe.probe_after_outage(cx, network);
     }
 }
 
@@ -213,7 +211,7 @@ fn reconcile_sandbox(cx: &Context, managers: &Managers, namespace: &model::Names
     };
     for (network, endpoint) in found {
         // Repair the overlay first, because the veth pair may have been deleted along with the overlay's namespace.
-        if let Err(error) = restore_lost_namespace(&managers.overlay, cx, &network) {
+        if let Err(error) = managers.overlay.restore_lost_namespace(cx, &network) {
             tracing::warn!(network = %network.name, %error, "failed to repair overlay");
         }
         reconcile_endpoint(cx, managers, &network, &endpoint);

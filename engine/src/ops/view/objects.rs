@@ -2,8 +2,6 @@
 
 use crate::context::Context;
 use crate::host::links::staged_link_name;
-use crate::managers::dhcp::ipv6_autoconf::refresh_slaac_addresses;
-use crate::managers::dns::resolver::resolver;
 use crate::managers::overlay::limits::mtu_warnings;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
@@ -55,7 +53,7 @@ pub(crate) fn list_networks_with_local_endpoints(cx: &Context, managers: &Manage
 
 /// Looks up a network by name or ID.
 pub(crate) fn get_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
-    refresh_slaac_addresses(&managers.dhcp, cx);
+    managers.dhcp.refresh_slaac_addresses(cx);
     let unwatched = cx.records.unwatched_endpoints();
     refresh_link_names(cx);
     managers.floating.refresh(cx);
@@ -97,7 +95,7 @@ fn local_network_view(cx: &Context, managers: &Managers, registry: &Registry, ne
 
 /// Lists the endpoints of all hosts, oldest first.
 pub(crate) fn list_endpoints(cx: &Context, managers: &Managers) -> Vec<EndpointView> {
-    refresh_slaac_addresses(&managers.dhcp, cx);
+    managers.dhcp.refresh_slaac_addresses(cx);
     let unwatched = cx.records.unwatched_endpoints();
     refresh_link_names(cx);
     managers.floating.refresh(cx);
@@ -143,7 +141,7 @@ fn sandbox_view(cx: &Context, managers: &Managers, registry: &Registry, sandbox:
         log: sandbox.log.clone(),
         exit_file: cx.intents.exit_file(&sandbox.id),
         status: sandbox.status.clone(),
-        resolver: resolver(&managers.dns, registry, &endpoints),
+        resolver: managers.dns.resolver(registry, &endpoints),
         endpoints: endpoints.into_iter().filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
         created: sandbox.created,
     }
@@ -235,7 +233,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         gateways: gateways(network, endpoint),
         routes: routes(network, endpoint),
         name_servers: plan::dns::servers(network),
-        resolver: resolver(&managers.dns, registry, &[endpoint]),
+        resolver: managers.dns.resolver(registry, &[endpoint]),
         link: link.map(|l| l.name.clone()),
         link_mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),
