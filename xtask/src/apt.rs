@@ -16,16 +16,19 @@ pub(crate) fn install(packages: &[&str]) -> Result<(), Error> {
     if packages.is_empty() {
         return Ok(());
     }
-    // docker.io conflicts with docker-ce, for example, and must not replace it.
-    let protects_docker = packages.iter().any(|package| ["docker.io", "containerd", "runc"].contains(package));
-    let flags = if protects_docker { ["--no-remove"].as_slice() } else { &[] };
-    progress::phase("Installing Debian packages", || install_with(flags, packages))
+    progress::phase("Installing Debian packages", || install_with(&[], packages))
 }
 
 /// Installs a package file, replacing any installed version but keeping edited configuration files.
 pub(crate) fn install_file(package: &Path) -> Result<(), Error> {
     let flags = ["--reinstall", "--allow-downgrades", "--no-remove", "-o", "Dpkg::Options::=--force-confold"];
     progress::phase("Installing the package", || install_with(&flags, &[&package.to_string_lossy()]))
+}
+
+/// Downloads packages into `dir`, with their dependencies that are not installed.
+pub(crate) fn download_with_dependencies(packages: &[&str], dir: &Path) -> Result<(), Error> {
+    let archives = format!("Dir::Cache::Archives={}", dir.display());
+    install_with(&["--download-only", "-o", &archives], packages)
 }
 
 /// Returns the numbers in a version or package name, for ordering.
@@ -35,7 +38,7 @@ pub(crate) fn version_key(version: &str) -> Vec<u64> {
 
 /// Runs `apt-get install`. Updates the package lists only if an attempt fails.
 fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
-    eprintln!("+ apt-get install {}", packages.join(" "));
+    eprintln!("+ apt-get install {}", [flags, packages].concat().join(" "));
     setup::require_root_on_debian("installs packages")?;
     let arguments = [&["install", "-y", "--no-install-recommends"], flags, packages].concat();
     for attempt in 1.. {

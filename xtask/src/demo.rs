@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::error::Error;
-use crate::setup::{self, packages};
+use crate::setup::{self, packages, services};
 use crate::{cargo, dist, vm};
 
 /// The arguments of `cargo xtask demo`.
@@ -15,7 +15,7 @@ pub(crate) struct Args {
     /// Also save the terminal output as an SVG image
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Keep a cluster running and serve its live map to your browser; installs etcd-server and Node.js
+    /// Keep a cluster running and serve its live map to your browser; installs Node.js
     #[arg(long, conflicts_with_all = ["demo", "svg"])]
     web: bool,
     #[command(flatten)]
@@ -28,7 +28,7 @@ enum Demo {
     Tour,
     /// macvlan, ipvlan and VLAN trunks in depth; uses a virtual machine if this kernel lacks them
     Lan,
-    /// An overlay between two hosts on etcd; installs the etcd-server package
+    /// An overlay between two hosts on etcd
     Overlay,
 }
 
@@ -36,13 +36,14 @@ enum Demo {
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     setup::require_root_on_debian("installs packages and creates network namespaces")?;
     setup::require_namespaces()?;
-    let (name, extra_packages) = match args.demo {
-        _ if args.web => ("web", packages::WEB_DEMO),
-        Demo::Tour => ("tour", [].as_slice()),
-        Demo::Lan => ("lan", packages::LAN_DEMO),
-        Demo::Overlay => ("overlay", packages::OVERLAY_DEMO),
+    let (name, extra_packages, servers): (_, _, &[_]) = match args.demo {
+        _ if args.web => ("web", packages::WEB_DEMO, &[services::ETCD]),
+        Demo::Tour => ("tour", [].as_slice(), &[]),
+        Demo::Lan => ("lan", packages::LAN_DEMO, &[]),
+        Demo::Overlay => ("overlay", packages::OVERLAY_DEMO, &[services::ETCD, services::SERF]),
     };
     packages::install(&[packages::TOUR, extra_packages])?;
+    services::unpack(servers)?;
     let binaries = args.binaries.or_build(|| cargo::build("dev", &["trunkline", "trunkline-demo"]))?;
     let mut command = vec![binaries.join("trunkline-demo").display().to_string(), name.to_owned()];
     if let Some(path) = &args.svg {

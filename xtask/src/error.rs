@@ -36,7 +36,7 @@ pub(crate) enum Error {
     #[error(
         "failed to install the latest Docker and Podman from Debian sid: {0}\n\
          hint: sid changes daily and is sometimes uninstallable, so this is probably not a Trunkline bug. Try again \
-         later, or run all other tests with `cargo xtask test --skip-latest-runtimes`"
+         later, or run all other tests with `cargo xtask test --extended --skip-latest-runtimes`"
     )]
     Sid(Box<Error>),
     #[error("no Debian cloud kernel {series} found: {reason}")]

@@ -38,7 +38,7 @@ enum Command {
     Demo(demo::Args),
     /// Build the Debian package and install it on this machine
     Install(dist::Prebuilt),
-    /// Run the unit, system and documentation tests
+    /// Run the unit tests and the main system tests, or more with --full
     Test(test::Args),
     /// Test a rolling upgrade from an older commit
     Upgrade {

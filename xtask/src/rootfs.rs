@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::error::Error;
+use crate::setup::packages;
 use crate::{apt, process, progress};
 
 /// The definition of a Debian root file system.
@@ -93,6 +94,7 @@ impl Rootfs {
         if fs::read_to_string(rootfs.join(LIST)).is_ok_and(|cached| cached == list) {
             return Ok(rootfs);
         }
+        packages::install(&[&[("debootstrap", "debootstrap")]])?;
         let scratch = cache.join(format!("new-{}", self.name));
         let _ = fs::remove_dir_all(&scratch);
         progress::phase(&format!("Bootstrapping Debian {} (first run only)", self.suite), || self.bootstrap(&scratch))?;

@@ -38,7 +38,6 @@ mod hostile;
 mod hosts;
 mod idle_cost;
 mod kernel_reboot;
-mod lab_fixtures;
 mod lifecycle;
 mod listings;
 mod matrix;

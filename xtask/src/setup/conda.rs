@@ -49,7 +49,7 @@ const PACKAGES: [Package; 4] = [
 ];
 
 /// Returns whether the pinned packages run on this machine.
-pub(super) fn is_supported() -> bool {
+pub(crate) fn is_supported() -> bool {
     cfg!(target_arch = "x86_64")
 }
 

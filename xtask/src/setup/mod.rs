@@ -1,24 +1,28 @@
 //! Checks prerequisites and installs the external programs that the demos, tests and benchmarks use.
 
 pub(crate) mod cargo_tools;
-mod conda;
+pub(crate) mod conda;
 pub(crate) mod packages;
-mod unpacked;
+pub(crate) mod services;
+pub(crate) mod unpacked;
 
 use std::path::Path;
 
 use crate::error::Error;
+use crate::test::Need;
 use crate::{process, rootfs, vm};
 
 /// Installs the dependencies of every xtask command.
 pub(crate) fn everything() -> Result<(), Error> {
     require_root_on_debian("installs packages")?;
     packages::install(&[packages::BUILD, packages::WEB, packages::BENCHMARKS])?;
-    for_tests()?;
-    for_platform_tests()?;
-    rootfs::install_bootable()?;
+    Need::all()
+        .into_iter()
+        .filter(|need| *need != Need::Orchestrators || conda::is_supported())
+        .try_for_each(Need::install)?;
+    vm::KERNELS.into_iter().try_for_each(vm::install)?;
     rootfs::newest()?;
-    [cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
+    [cargo_tools::NEXTEST, cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }
 
 /// Checks that this process is root on a system with apt. `reason` completes the sentence "because it ...".
@@ -47,38 +51,22 @@ pub(crate) fn require_namespaces() -> Result<(), Error> {
     Err(Error::NoNamespaces { reason: String::from_utf8_lossy(&output.stderr).trim().to_owned() })
 }
 
-/// Installs the servers, container runtimes and virtual machines that the tests start.
-pub(crate) fn for_tests() -> Result<(), Error> {
-    install_peers()?;
-    unpacked::firewalld()?;
-    unpacked::podman_with_cni()?;
-    unpacked::prometheus()?;
-    vm::install_programs()?;
-    vm::download_kernels()?;
-    cargo_tools::NEXTEST.install().map(drop)
+/// Installs a virtual machine that boots from a disk.
+pub(crate) fn for_kernel_reboot() -> Result<(), Error> {
+    packages::install(&[&[("mkfs.ext4", "e2fsprogs")]])?;
+    vm::KERNELS.into_iter().try_for_each(vm::install)?;
+    rootfs::install_bootable()
 }
 
-/// Installs Nomad, Kubernetes and the base of the container image. Returns whether they are available on this machine.
-pub(crate) fn for_platform_tests() -> Result<bool, Error> {
-    if !conda::is_supported() {
-        eprintln!("warning: the Nomad and Kubernetes tests run only on x86-64");
-        return Ok(false);
-    }
+/// Installs Nomad, Kubernetes and the base of the container image.
+pub(crate) fn for_platform_tests() -> Result<(), Error> {
     packages::install(&[packages::PLATFORM_TESTS])?;
     conda::install()?;
-    rootfs::install_image_base().map(|()| true)
+    rootfs::install_image_base()
 }
 
 /// Installs the programs that the benchmarks compare Trunkline with.
 pub(crate) fn for_benchmarks() -> Result<(), Error> {
     packages::install(&[packages::BUILD, packages::BENCHMARKS])?;
-    install_peers()
-}
-
-fn install_peers() -> Result<(), Error> {
-    packages::install(&[packages::TOUR, packages::LAN_DEMO, packages::OVERLAY_DEMO, packages::TESTS])?;
-    // Debian 13 moved the client out of docker.io, so it can only be missing there.
-    packages::install(&[&[("/usr/bin/docker", "docker-cli")]])?;
-    unpacked::consul()?;
-    rootfs::install()
+    [Need::Network, Need::Runtimes, Need::Iperf].into_iter().try_for_each(Need::install)
 }

@@ -1,4 +1,4 @@
-//! The Debian packages that each xtask command needs.
+//! The Debian packages that xtask installs. None of them starts a service; see [`super::services`] for those that do.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,7 @@ pub(crate) type List = &'static [(&'static str, &'static str)];
 /// The C toolchain, which builds `ring` and links the binaries.
 pub(crate) const BUILD: List = &[("cc", "gcc"), ("/usr/include/stdio.h", "libc6-dev")];
 
-/// Tools for the default demo. None of these packages starts a service.
+/// Tools for the default demo.
 pub(crate) const TOUR: List = &[
     ("ip", "iproute2"),
     ("ping", "iputils-ping"),
@@ -24,50 +24,39 @@ pub(crate) const TOUR: List = &[
 /// The tools that build the web page. Other distributions of Node.js include npm, and conflict with Debian's package.
 pub(crate) const WEB: List = &[("node", "nodejs"), ("npm", "npm")];
 
-pub(crate) const WEB_DEMO: List = &[("etcd", "etcd-server"), ("nft", "nftables"), ("wireguard-go", "wireguard-go")];
+pub(crate) const WEB_DEMO: List = &[("nft", "nftables"), ("wireguard-go", "wireguard-go")];
 
 pub(crate) const LAN_DEMO: List = &[("nmap", "nmap"), ("fping", "fping"), ("traceroute", "traceroute")];
 
-pub(crate) const OVERLAY_DEMO: List = &[
-    ("etcd", "etcd-server"),
-    ("etcdctl", "etcd-client"),
-    ("jq", "jq"),
-    ("nft", "nftables"),
-    ("serf", "serf"),
-    ("tcpdump", "tcpdump"),
-];
+pub(crate) const OVERLAY_DEMO: List =
+    &[("etcdctl", "etcd-client"), ("jq", "jq"), ("nft", "nftables"), ("tcpdump", "tcpdump")];
 
-pub(crate) const TESTS: List = &[
-    ("chromium", "chromium"),
-    ("debootstrap", "debootstrap"),
+/// The tools that any system test may use, in addition to those of the demos.
+pub(crate) const NETWORK_TESTS: List = &[
+    ("/usr/lib/cni/macvlan", "containernetworking-plugins"),
     ("dig", "bind9-dnsutils"),
-    ("faketime", "faketime"),
-    ("iperf3", "iperf3"),
     ("iptables-nft", "iptables"),
-    ("kea-dhcp4", "kea-dhcp4-server"),
-    ("kea-dhcp6", "kea-dhcp6-server"),
-    // Its service does not start without a configuration file.
-    ("keepalived", "keepalived"),
-    ("mkfs.ext4", "e2fsprogs"),
     ("openssl", "openssl"),
-    ("radvd", "radvd"),
     ("sysctl", "procps"),
-    ("tshark", "tshark"),
     ("wg", "wireguard-tools"),
     ("wireguard-go", "wireguard-go"),
-    ("/usr/lib/python3/dist-packages/zeroconf", "python3-zeroconf"),
-    // Dependencies of firewalld, which is unpacked instead of installed.
+];
+
+/// The helpers and configuration files of the container runtimes, and the tools that build test machines.
+pub(crate) const RUNTIME_TESTS: List = &[
+    ("/etc/containers/policy.json", "golang-github-containers-common"),
+    ("conmon", "conmon"),
+    ("crun", "crun"),
+    ("faketime", "faketime"),
+    ("runc", "runc"),
+];
+
+/// The dependencies of firewalld, which is unpacked instead of installed.
+pub(crate) const FIREWALLD: List = &[
     ("dbus-daemon", "dbus-daemon"),
     ("/usr/lib/python3/dist-packages/dbus", "python3-dbus"),
     ("/usr/lib/python3/dist-packages/gi", "python3-gi"),
     ("/usr/lib/python3/dist-packages/nftables", "python3-nftables"),
-    // Container runtimes and the reference CNI plugins.
-    ("/usr/lib/cni/macvlan", "containernetworking-plugins"),
-    ("/usr/sbin/dockerd", "docker.io"),
-    ("containerd", "containerd"),
-    ("crun", "crun"),
-    ("podman", "podman"),
-    ("runc", "runc"),
 ];
 
 /// The tools that download and unpack conda packages.
@@ -87,6 +76,7 @@ pub(crate) fn install(lists: &[List]) -> Result<(), Error> {
     apt::install(&Vec::from_iter(packages))
 }
 
-fn is_installed(program: &str) -> bool {
+/// Returns whether this machine has a program, given by its name or absolute path.
+pub(super) fn is_installed(program: &str) -> bool {
     if program.starts_with('/') { Path::new(program).exists() } else { process::find(program).is_some() }
 }

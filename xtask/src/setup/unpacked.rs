@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::{apt, process, progress};
 
 /// Unpacks Consul from Debian 11, the last release that packages it.
-pub(super) fn consul() -> Result<(), Error> {
+pub(crate) fn consul() -> Result<(), Error> {
     if process::find("consul").is_some() {
         return Ok(());
     }
@@ -17,17 +17,17 @@ pub(super) fn consul() -> Result<(), Error> {
 }
 
 /// Unpacks firewalld. Installing it would start the service and firewall this machine.
-pub(super) fn firewalld() -> Result<(), Error> {
+pub(crate) fn firewalld() -> Result<(), Error> {
     unpack("firewalld", &["firewalld", "python3-firewall"], None, "")
 }
 
 /// Unpacks Podman 4 from Debian 12, with the libraries that Debian 13 lacks. Podman 5 has no CNI backend.
-pub(super) fn podman_with_cni() -> Result<(), Error> {
+pub(crate) fn podman_with_cni() -> Result<(), Error> {
     unpack("podman-4", &["podman", "libassuan0", "libdevmapper1.02.1", "libsubid4"], Some("bookworm"), "")
 }
 
 /// Unpacks Prometheus from Debian 12, whose package includes promtool. Installing it would start the service.
-pub(super) fn prometheus() -> Result<(), Error> {
+pub(crate) fn prometheus() -> Result<(), Error> {
     unpack("prometheus-2", &["prometheus"], Some("bookworm"), "usr/bin")
 }
 

@@ -1,11 +1,12 @@
 //! Builds the tests and the binaries and package that they exercise.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use super::ENABLE_SYSTEM_TESTS;
+use super::{ENABLE_SYSTEM_TESTS, Need};
 use crate::error::Error;
 use crate::{cargo, deb, dist, process, web};
 
@@ -15,26 +16,40 @@ pub(super) const SELECTION: [&str; 3] = ["--locked", "--workspace", ENABLE_SYSTE
 
 const PACKAGE: &str = "trunkline.deb";
 
-/// A snapshot of the binaries under test, which a concurrent `cargo build` cannot change.
+/// A snapshot of the products under test, which a concurrent `cargo build` cannot change.
 pub(super) struct Build {
     directory: TempDir,
 }
 
 impl Build {
+    /// Creates an empty snapshot.
     pub(super) fn new() -> Result<Self, Error> {
-        process::run(cargo::command().args(["build", "--bins", "--tests"]).args(SELECTION))?;
         let target = cargo::metadata()?.target_directory;
+        fs::create_dir_all(&target).map_err(Error::file("create", &target))?;
         let directory = TempDir::with_prefix_in("test-run-", &target);
-        let build = Self { directory: directory.map_err(Error::file("create a directory in", &target))? };
-        for name in ["trunkline", "trunkline-netavark", "trunkline-demo"] {
-            build.add(&target.join("debug").join(name), name)?;
+        Ok(Self { directory: directory.map_err(Error::file("create a directory in", &target))? })
+    }
+
+    /// Builds the products among `needs` and adds them to the snapshot.
+    pub(super) fn provide(&self, needs: &BTreeSet<Need>) -> Result<(), Error> {
+        if needs.contains(&Need::Binaries) {
+            // Selecting a test enables the same features as in the other builds.
+            process::run(cargo::command().args(["build", "--bins", "--test=system"]).args(SELECTION))?;
+            let built = cargo::metadata()?.target_directory.join("debug");
+            for name in ["trunkline", "trunkline-netavark", "trunkline-demo"] {
+                self.add(&built.join(name), name)?;
+            }
+            // The shipped CNI plugin has no libc, so both variants are tested.
+            self.add(&built.join("trunkline-cni"), "trunkline-cni-std")?;
+            self.add(&dist::cni()?, "trunkline-cni")?;
         }
-        // The shipped CNI plugin has no libc, so both variants are tested.
-        build.add(&target.join("debug/trunkline-cni"), "trunkline-cni-std")?;
-        build.add(&dist::cni()?, "trunkline-cni")?;
-        let page = web::build_into(build.directory.path())?;
-        build.add(&deb::build(build.directory.path(), &page, deb::Packing::Fast)?, PACKAGE)?;
-        Ok(build)
+        if needs.contains(&Need::WebPage) || needs.contains(&Need::Package) {
+            let page = web::build_into(self.directory.path())?;
+            if needs.contains(&Need::Package) {
+                self.add(&deb::build(self.directory.path(), &page, deb::Packing::Fast)?, PACKAGE)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the path of a file in the snapshot.

@@ -1,100 +1,173 @@
-//! `cargo xtask test`: builds all tests once, then runs the host and virtual machine suites concurrently.
+//! `cargo xtask test`: builds the selected tests once, then runs the host and virtual machine suites concurrently.
 //!
 //! cargo-nextest schedules, retries and times out the tests within each suite; see `.config/nextest.toml`.
 
 mod build;
+mod needs;
 mod output;
 mod power_loss;
 mod runner;
 mod suite;
+mod targets;
+mod tier;
 mod upgrade;
 
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::Instant;
 
 use crate::error::Error;
+use crate::probe;
 use crate::progress::{self, phase};
 use crate::setup::{self, packages};
-use crate::{probe, rootfs};
 
-use build::Build;
+pub(crate) use needs::Need;
 use output::Tally;
 use runner::Runner;
-use suite::{Suite, VmTests};
+use suite::{Kind, Suite, VmTests};
+use tier::{DEFAULT_SYSTEM_TESTS, Tier};
 
 /// The cargo argument that enables the targets of the `system-tests` crate.
 pub(crate) const ENABLE_SYSTEM_TESTS: &str = "--features=trunkline-system-tests/system-tests";
 
 /// The arguments of `cargo xtask test`.
 #[derive(clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "command-line flags")]
 pub(crate) struct Args {
-    /// Run only tests whose name contains one of these strings, such as `dhcp::`
+    /// Run only tests whose name contains one of these strings, such as `dhcp::`, from the full tier
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
     /// Run only tests that match a nextest filterset, such as `package(trunkline-engine)`
     #[arg(short = 'E', long, value_name = "EXPR")]
     filterset: Option<String>,
-    /// Run the extended suite instead: long chaos runs, all differential tests, slow VM tests, a second kernel, power
+    /// Also run the slower system tests
+    #[arg(long, group = "tier")]
+    full: bool,
+    /// Run only the tests that --full adds
+    #[arg(long, group = "tier")]
+    remaining: bool,
+    /// Run the extended suite instead: long random tests, the latest runtimes, slow VM tests, a second kernel, power
     /// loss, a real reboot, a rolling upgrade, Nomad and Kubernetes
-    #[arg(long)]
+    #[arg(long, group = "tier")]
     extended: bool,
     /// Run all `vm::` tests in a virtual machine with this kernel, even if the host kernel could run them
     #[arg(long, value_name = "SERIES", conflicts_with = "extended")]
     vm_kernel: Vec<String>,
     /// Do not repeat the Docker and Podman tests with the latest versions from Debian sid
-    #[arg(long)]
+    #[arg(long, requires = "extended")]
     skip_latest_runtimes: bool,
 }
 
 impl Args {
-    /// Combines the user's filters into one nextest filterset. Returns `None` if there are none.
-    fn selection(&self) -> Option<String> {
+    fn is_filtered(&self) -> bool {
+        !self.filters.is_empty() || self.filterset.is_some()
+    }
+
+    fn tier(&self) -> Tier {
+        match self {
+            Self { remaining: true, .. } => Tier::Remaining,
+            _ if self.full || self.extended || self.is_filtered() => Tier::Full,
+            _ => Tier::Default,
+        }
+    }
+
+    /// Combines the tier and the user's filters into one nextest filterset.
+    fn selection(&self) -> String {
         let names: Vec<String> = self.filters.iter().map(|name| format!("test(~{name})")).collect();
         let names = (!names.is_empty()).then(|| names.join(" | "));
         let parts = names.into_iter().chain(self.filterset.clone());
-        parts.reduce(|left, right| format!("({left}) & ({right})"))
+        parts.fold(self.tier().filter(), |left, right| format!("({left}) & ({right})"))
+    }
+
+    /// Returns the suites as queues that run concurrently.
+    fn queues(&self) -> Result<Vec<Vec<Suite>>, Error> {
+        if self.extended {
+            return Ok(suite::extended(!self.skip_latest_runtimes));
+        }
+        let vm_tests = match self.vm_kernel.as_slice() {
+            [] if probe::full_kernel()? => VmTests::OnHost,
+            [] => VmTests::Quick,
+            kernels => VmTests::All(kernels),
+        };
+        Ok(suite::standard(&vm_tests, !self.is_filtered() && !self.remaining))
     }
 }
 
 /// Runs the selected tests and returns the exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let started = Instant::now();
-    let build = prepare(!args.skip_latest_runtimes)?;
-    let latest_runtimes = (!args.skip_latest_runtimes).then(rootfs::newest).transpose()?;
-    let queues = if args.extended {
-        let has_platforms = setup::for_platform_tests()?;
-        rootfs::install_bootable()?;
-        suite::extended(&upgrade::build_old_version(upgrade::BASELINE)?, latest_runtimes.as_deref(), has_platforms)
-    } else {
-        let vm_tests = match args.vm_kernel.as_slice() {
-            [] if probe::full_kernel()? => VmTests::OnHost,
-            [] => VmTests::Quick,
-            kernels => VmTests::All(kernels),
-        };
-        suite::standard(&vm_tests, latest_runtimes.as_deref())
-    };
-    run_queues(&Runner::new(build, args.selection())?, &queues, &[suite::lifecycle(args.extended)], started)
+    let targets = targets::matching(&args.filters)?;
+    if targets.is_empty() && !args.filters.is_empty() {
+        return Err(no_tests());
+    }
+    // Without filters, these needs are known before the tests are built.
+    let early = Need::of(DEFAULT_SYSTEM_TESTS.iter().copied().filter(|_| !args.is_filtered()));
+    let runner = build(&targets, args.selection(), &early)?;
+    if !args.is_filtered() {
+        check_default_tier(&runner)?;
+    }
+    let mut queues = args.queues()?;
+    queues.push(vec![suite::lifecycle(args.extended)]);
+    let mut queues = prepare(&runner, queues)?;
+    let last = queues.pop().unwrap_or_default();
+    Ok(run_queues(&runner, &queues, &last, started))
 }
 
 /// Runs the rolling upgrade test from `commit` to the working tree and returns the exit code.
 pub(crate) fn upgrade(commit: &str) -> Result<u8, Error> {
     let started = Instant::now();
-    let runner = Runner::new(prepare(false)?, None)?;
-    run_queues(&runner, &[vec![suite::upgrade(&upgrade::build_old_version(commit)?)]], &[], started)
+    let runner = build(&["--test=system".to_owned()], Tier::Full.filter(), &BTreeSet::new())?;
+    Ok(run_queues(&runner, &prepare(&runner, vec![vec![suite::upgrade(commit)]])?, &[], started))
 }
 
-/// Builds the tests while their dependencies are being downloaded.
-fn prepare(latest_runtimes: bool) -> Result<Build, Error> {
+/// Builds the tests of `targets` while `needs` are being installed.
+fn build(targets: &[String], selection: String, needs: &BTreeSet<Need>) -> Result<Runner, Error> {
     setup::require_root_on_debian("installs packages and creates network namespaces and virtual machines")?;
     setup::require_namespaces()?;
-    packages::install(&[packages::BUILD, packages::WEB])?;
-    let install = || setup::for_tests().and_then(|()| latest_runtimes.then(rootfs::newest).transpose());
-    let (installed, build) = progress::join(install, || phase("Building the tests", Build::new));
-    installed.and(build)
+    packages::install(&[packages::BUILD, &[("ip", "iproute2")]])?;
+    let install = || needs.iter().try_for_each(|need| need.install());
+    let (installed, runner) =
+        progress::join(install, || phase("Building the tests", || Runner::new(targets, selection)));
+    installed.and(runner)
+}
+
+/// Fails if a test of the default tier was renamed, which would silently move it to the other tier.
+fn check_default_tier(runner: &Runner) -> Result<(), Error> {
+    let tests = runner.list_all(suite::SYSTEM_TESTS)?;
+    let stale = DEFAULT_SYSTEM_TESTS.iter().filter(|prefix| !tests.iter().any(|test| test.name.starts_with(*prefix)));
+    let violations: Vec<_> =
+        stale.map(|prefix| format!("{prefix} in xtask/src/test/tier.rs matches no test")).collect();
+    if violations.is_empty() { Ok(()) } else { Err(Error::Rules { violations }) }
+}
+
+/// Drops the suites that have no selected test, and installs and builds what the others need.
+fn prepare(runner: &Runner, queues: Vec<Vec<Suite>>) -> Result<Vec<Vec<Suite>>, Error> {
+    let (mut prepared, mut needs) = (Vec::new(), BTreeSet::new());
+    for queue in queues {
+        let mut suites = Vec::new();
+        for suite in queue {
+            let tests = if matches!(suite.kind, Kind::Doctests) { None } else { Some(runner.list(&suite)?) };
+            needs.extend(tests.iter().flatten().flat_map(runner::Test::needs));
+            if tests.is_none_or(|tests| !tests.is_empty()) {
+                suites.push(suite.prepare()?);
+            }
+        }
+        prepared.push(suites);
+    }
+    if prepared.iter().all(Vec::is_empty) {
+        return Err(no_tests());
+    }
+    needs.iter().try_for_each(|need| need.install())?;
+    phase("Building the products under test", || runner.build.provide(&needs))?;
+    Ok(prepared)
+}
+
+fn no_tests() -> Error {
+    Error::Usage("no test matches the filters; slow tests need --extended".to_owned())
 }
 
 /// Runs the queues concurrently, and the suites of each queue in order. Then runs the `last` suites.
-fn run_queues(runner: &Runner, queues: &[Vec<Suite>], last: &[Suite], started: Instant) -> Result<u8, Error> {
+fn run_queues(runner: &Runner, queues: &[Vec<Suite>], last: &[Suite], started: Instant) -> u8 {
     let run_queue = |queue: &[Suite]| queue.iter().map(|suite| runner.run(suite)).collect::<Vec<_>>();
     let mut total = Tally::default();
     thread::scope(|scope| {
@@ -105,12 +178,9 @@ fn run_queues(runner: &Runner, queues: &[Vec<Suite>], last: &[Suite], started: I
         }
     });
     run_queue(last).into_iter().for_each(|tally| total.add(tally));
-    if total.passed + total.failed == 0 {
-        return Err(Error::Usage("no test matches the filters; slow tests need --extended".to_owned()));
-    }
     progress::print_durations(started.elapsed());
     println!();
     total.problems.iter().for_each(|line| println!("{line}"));
     println!("{} passed, {} failed", total.passed, total.failed);
-    Ok(u8::from(total.failed > 0))
+    u8::from(total.failed > 0)
 }

@@ -1,6 +1,6 @@
 //! Runs one suite with cargo-nextest, on this machine or in a virtual machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::{fs, io};
@@ -8,11 +8,13 @@ use std::{fs, io};
 use serde::Deserialize;
 
 use super::build::{Build, SELECTION};
+use super::needs::Need;
 use super::output::{SuiteLog, Tally};
 use super::power_loss;
 use super::suite::{Kind, Suite};
 use crate::error::Error;
 use crate::setup::cargo_tools::NEXTEST;
+use crate::setup::services;
 use crate::vm::{Job, boot_and_run};
 use crate::{cargo, process, progress};
 
@@ -21,10 +23,27 @@ const VM_TIMEOUT_SECONDS: u64 = 5400;
 
 /// Runs suites against one build.
 pub(super) struct Runner {
-    build: Build,
+    pub(super) build: Build,
     nextest: PathBuf,
-    /// The user's filterset, which narrows every suite.
-    selection: Option<String>,
+    /// The filterset of the tier and the user's filters, which narrows every suite.
+    selection: String,
+}
+
+/// A selected test.
+pub(super) struct Test {
+    binary: PathBuf,
+    /// The name of the test binary, if it belongs to the `system-tests` crate.
+    system_binary: Option<String>,
+    pub(super) name: String,
+}
+
+impl Test {
+    /// Returns what this test needs besides its own binary.
+    pub(super) fn needs(&self) -> BTreeSet<Need> {
+        let mut needs = Need::of(self.system_binary.as_ref().map(|_| self.name.as_str()));
+        needs.extend(self.system_binary.as_deref().filter(|name| *name == "system").map(|_| Need::Binaries));
+        needs
+    }
 }
 
 /// The output of `cargo nextest list --message-format=json`.
@@ -37,6 +56,8 @@ struct Listing {
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Binary {
+    package_name: String,
+    binary_name: String,
     binary_path: PathBuf,
     testcases: BTreeMap<String, TestCase>,
 }
@@ -49,11 +70,18 @@ struct TestCase {
 }
 
 impl Runner {
+    /// Builds the tests of the cargo `targets`, or of all targets if it is empty.
+    ///
     /// Saves the build's metadata so that nextest never calls cargo, which would be slow in a virtual machine.
-    pub(super) fn new(build: Build, selection: Option<String>) -> Result<Self, Error> {
-        let nextest = NEXTEST.install()?;
+    pub(super) fn new(targets: &[String], selection: String) -> Result<Self, Error> {
+        if targets.is_empty() {
+            // One invocation links the binaries while it compiles the tests.
+            process::run(cargo::command().args(["build", "--bins", "--tests"]).args(SELECTION))?;
+        }
+        let (build, nextest) = (Build::new()?, NEXTEST.install()?);
         let mut list = process::command(&nextest);
-        list.args(["nextest", "list", "--list-type=binaries-only", "--message-format=json"]).args(SELECTION);
+        list.args(["nextest", "list", "--list-type=binaries-only", "--message-format=json"]);
+        list.args(SELECTION).args(targets);
         let mut metadata = cargo::command();
         metadata.args(["metadata", "--locked", "--format-version=1", "--no-deps"]);
         for (name, mut command) in [("binaries.json", list), ("cargo.json", metadata)] {
@@ -73,50 +101,63 @@ impl Runner {
     }
 
     fn try_run(&self, suite: &Suite) -> Result<Tally, Error> {
-        let tests = self.list(suite)?;
-        if self.selection.is_some() && (tests.is_empty() || matches!(suite.kind, Kind::Doctests)) {
-            return Ok(Tally::default());
-        }
         let env = [self.build.env(), suite.env.clone()].concat();
         let log = SuiteLog::new(&suite.name);
         let succeeded = progress::phase(&format!("Testing: {}", suite.name), || match &suite.kind {
             Kind::Host(profile) => {
-                run_logged(process::command(&self.nextest).args(self.arguments("run", profile, suite)).envs(env), &log)
+                let command = self.run_command(profile, suite)?;
+                run_logged(process::command(&command[0]).args(&command[1..]).envs(env), &log)
             }
             Kind::Vm(kernel) => {
-                let command = [vec![self.nextest.display().to_string()], self.arguments("run", "vm", suite)].concat();
-                let job = Job { env, timeout: Some(VM_TIMEOUT_SECONDS), ..Job::new(kernel, cargo::root(), command) };
-                boot_and_run(&job, log.vm_output()).map(|code| code == 0)
+                let job = Job::new(kernel, cargo::root(), self.run_command("vm", suite)?);
+                boot_and_run(&Job { env, timeout: Some(VM_TIMEOUT_SECONDS), ..job }, log.vm_output())
+                    .map(|code| code == 0)
             }
             Kind::PowerLoss => {
-                tests.iter().try_fold(true, |all, (binary, name)| Ok(power_loss::run(binary, name, &env, &log)? && all))
+                let run = |test: &Test| power_loss::run(&test.binary, &test.name, &env, &log);
+                self.list(suite)?.iter().try_fold(true, |all, test| Ok(run(test)? && all))
             }
             Kind::Doctests => run_logged(cargo::command().args(["test", "--doc", "--quiet"]).args(SELECTION), &log),
         })?;
         Ok(log.finish(succeeded))
     }
 
-    /// Returns the binary and name of each selected test in a suite, and rejects `#[ignore]`.
-    fn list(&self, suite: &Suite) -> Result<Vec<(PathBuf, String)>, Error> {
+    /// Returns the selected tests of a suite, and rejects `#[ignore]`.
+    pub(super) fn list(&self, suite: &Suite) -> Result<Vec<Test>, Error> {
+        self.list_all(&self.filter(suite))
+    }
+
+    /// Returns the tests that match a filterset, whether or not they are selected.
+    pub(super) fn list_all(&self, filter: &str) -> Result<Vec<Test>, Error> {
         let mut command = process::command(&self.nextest);
-        command.args(self.arguments("list", "default", suite)).arg("--message-format=json");
+        command.args(self.arguments("list", "default", filter)).arg("--message-format=json");
         let listing: Listing = serde_json::from_str(&process::output(&mut command)?)
             .map_err(|error| Error::UnexpectedOutput { program: "cargo nextest list", reason: error.to_string() })?;
         let mut tests = Vec::new();
         for binary in listing.rust_suites.into_values() {
+            let system_binary = (binary.package_name == "trunkline-system-tests").then_some(binary.binary_name);
             for (name, case) in binary.testcases {
                 if case.ignored {
                     return Err(Error::Rules { violations: vec![format!("test {name} is ignored; fix or delete it")] });
                 }
                 if case.filter_match["status"] == "matches" {
-                    tests.push((binary.binary_path.clone(), name));
+                    tests.push(Test { binary: binary.binary_path.clone(), system_binary: system_binary.clone(), name });
                 }
             }
         }
         Ok(tests)
     }
 
-    fn arguments(&self, subcommand: &str, profile: &str, suite: &Suite) -> Vec<String> {
+    fn run_command(&self, profile: &str, suite: &Suite) -> Result<Vec<String>, Error> {
+        let arguments = self.arguments("run", profile, &self.filter(suite));
+        services::wrap([vec![self.nextest.display().to_string()], arguments].concat())
+    }
+
+    fn filter(&self, suite: &Suite) -> String {
+        format!("({}) & ({})", suite.filter, self.selection)
+    }
+
+    fn arguments(&self, subcommand: &str, profile: &str, filter: &str) -> Vec<String> {
         vec![
             "nextest".to_owned(),
             subcommand.to_owned(),
@@ -124,7 +165,7 @@ impl Runner {
             format!("--profile={profile}"),
             format!("--binaries-metadata={}", self.build.path("binaries.json").display()),
             format!("--cargo-metadata={}", self.build.path("cargo.json").display()),
-            format!("--filterset=({}) & ({})", suite.filter, self.selection.as_deref().unwrap_or("all()")),
+            format!("--filterset={filter}"),
         ]
     }
 }

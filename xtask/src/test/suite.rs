@@ -1,9 +1,12 @@
 //! Decides which tests run where. The top-level module of a system test states what the test needs.
 
-use std::path::Path;
-
+use super::upgrade::{BASELINE, build_old_version};
+use crate::error::Error;
+use crate::rootfs;
+use crate::setup::conda;
 use crate::vm::{self, KERNELS};
 
+pub(super) const SYSTEM_TESTS: &str = "package(trunkline-system-tests)";
 const FULL_KERNEL: &str = "(package(trunkline-system-tests) & test(/^vm::/))";
 const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::/))";
 const KERNEL_REBOOT: &str = "(package(trunkline-system-tests) & test(/^kernel_reboot::/))";
@@ -34,6 +37,14 @@ pub(super) enum Kind {
     Doctests,
 }
 
+/// Other software that a suite uses instead of the usual one.
+enum Variant {
+    /// The container runtimes and CNI plugins of Debian sid.
+    LatestRuntimes,
+    /// Trunkline as of this commit, to upgrade from.
+    OlderVersion(String),
+}
+
 /// A set of tests and the environment in which they run.
 pub(super) struct Suite {
     pub(super) name: String,
@@ -43,11 +54,12 @@ pub(super) struct Suite {
     pub(super) env: Vec<(String, String)>,
     /// Advice to print if the suite fails.
     pub(super) hint: Option<&'static str>,
+    variant: Option<Variant>,
 }
 
 impl Suite {
     fn new(name: &str, kind: Kind, filter: &str) -> Self {
-        Self { name: name.to_owned(), kind, filter: filter.to_owned(), env: Vec::new(), hint: None }
+        Self { name: name.to_owned(), kind, filter: filter.to_owned(), env: Vec::new(), hint: None, variant: None }
     }
 
     fn in_vm(kernel: &str, filter: &str) -> Self {
@@ -59,11 +71,25 @@ impl Suite {
         self
     }
 
-    /// Makes the suite take its container runtimes and CNI plugins from the root file system `rootfs`.
-    fn with_latest_runtimes(self, rootfs: &Path) -> Self {
-        let hint = "this suite uses Docker and Podman from Debian sid, which changes daily. If the same tests passed \
+    fn with_latest_runtimes(self) -> Self {
+        let hint = "this suite uses Docker and Podman from Debian sid, which changes daily. If the same tests pass \
                     with the stable runtimes, suspect a change in sid; `--skip-latest-runtimes` leaves this suite out";
-        Self { hint: Some(hint), ..self.with_env("TRUNKLINE_LAB_ENGINES", rootfs.display()) }
+        Self { hint: Some(hint), variant: Some(Variant::LatestRuntimes), ..self }
+    }
+
+    /// Installs or builds what the suite as a whole needs.
+    pub(super) fn prepare(self) -> Result<Self, Error> {
+        match &self.kind {
+            Kind::Vm(kernel) => vm::install(kernel)?,
+            Kind::PowerLoss => vm::install(KERNELS[0])?,
+            Kind::Host(_) | Kind::Doctests => {}
+        }
+        let (name, path) = match &self.variant {
+            Some(Variant::LatestRuntimes) => ("TRUNKLINE_LAB_ENGINES", rootfs::newest()?),
+            Some(Variant::OlderVersion(commit)) => ("TRUNKLINE_OLDER_BIN", build_old_version(commit)?),
+            None => return Ok(self),
+        };
+        Ok(self.with_env(name, path.display()))
     }
 }
 
@@ -78,7 +104,7 @@ pub(super) enum VmTests<'a> {
 }
 
 /// Returns the standard suites as queues that run concurrently.
-pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -> Vec<Vec<Suite>> {
+pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Suite>> {
     let mut queues: Vec<Vec<Suite>> = match vm_tests {
         VmTests::OnHost => Vec::new(),
         VmTests::Quick => vec![vec![Suite::in_vm(KERNELS[0], &format!("not {SLOW_IN_VM}"))]],
@@ -88,16 +114,13 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, latest_runtimes: Option<&Path>) -
     let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL}");
     let on_host = format!("not ({in_vm} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
-    let runtime_tests = format!("{RUNTIMES} | {DIFFERENTIAL} | {MATRIX}");
-    let latest = Suite::new("latest runtimes", Kind::Host("default"), &runtime_tests);
-    host.extend(latest_runtimes.map(|rootfs| latest.with_latest_runtimes(rootfs)));
-    host.push(Suite::new("doctests", Kind::Doctests, "all()"));
+    host.extend(has_doctests.then(|| Suite::new("doctests", Kind::Doctests, "all()")));
     queues.push(host);
     queues
 }
 
 /// Returns the extended suites as queues that run concurrently.
-pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_platforms: bool) -> Vec<Vec<Suite>> {
+pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
     let random = |seeds: &str| {
         let suite = Suite::new(&format!("seeds {seeds}"), Kind::Host("extended"), RANDOM_CLUSTER);
         vec![suite.with_env("TRUNKLINE_SEEDS", seeds)]
@@ -114,7 +137,7 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_pl
     let reboot = Suite::new("kernel reboot", Kind::Host("extended"), KERNEL_REBOOT);
     // Each emulated machine saturates a core, so they share one queue.
     queues.push(vec![
-        upgrade(old_binary),
+        upgrade(BASELINE),
         Suite::new("power loss", Kind::PowerLoss, POWER_LOSS),
         Suite::in_vm(KERNELS[0], SLOW_IN_VM),
         Suite::in_vm(KERNELS[1], "all()"),
@@ -122,10 +145,17 @@ pub(super) fn extended(old_binary: &Path, latest_runtimes: Option<&Path>, has_pl
     ]);
     let differential =
         |name| Suite::new(name, Kind::Host("extended"), DIFFERENTIAL).with_env("TRUNKLINE_COMBINATIONS", "all");
-    let latest = latest_runtimes.map(|rootfs| differential("differential, latest").with_latest_runtimes(rootfs));
+    let mut runtimes = vec![differential("differential")];
+    if has_latest_runtimes {
+        let latest = Suite::new("latest runtimes", Kind::Host("default"), &format!("{RUNTIMES} | {MATRIX}"));
+        runtimes.extend([latest, differential("differential, latest")].map(Suite::with_latest_runtimes));
+    }
     // Nomad and Kubernetes give up on slow nodes, so they run last, when the random tests have finished.
-    let platforms = has_platforms.then(|| Suite::new("platforms", Kind::Host("default"), PLATFORMS));
-    queues.push([differential("differential")].into_iter().chain(latest).chain(platforms).collect());
+    match conda::is_supported() {
+        true => runtimes.push(Suite::new("platforms", Kind::Host("default"), PLATFORMS)),
+        false => eprintln!("warning: the Nomad and Kubernetes tests run only on x86-64"),
+    }
+    queues.push(runtimes);
     queues
 }
 
@@ -139,7 +169,8 @@ pub(super) fn lifecycle(is_extended: bool) -> Suite {
     suite.with_env("TRUNKLINE_LIFECYCLE_SEEDS", "1-20").with_env("TRUNKLINE_LIFECYCLE_STEPS", 8)
 }
 
-/// Returns the suite that upgrades a cluster from `old_binary`.
-pub(super) fn upgrade(old_binary: &Path) -> Suite {
-    Suite::new("upgrade", Kind::Host("default"), UPGRADE).with_env("TRUNKLINE_OLDER_BIN", old_binary.display())
+/// Returns the suite that upgrades a cluster from `commit`.
+pub(super) fn upgrade(commit: &str) -> Suite {
+    let variant = Some(Variant::OlderVersion(commit.to_owned()));
+    Suite { variant, ..Suite::new("upgrade", Kind::Host("default"), UPGRADE) }
 }

@@ -114,7 +114,7 @@ impl Job {
 /// Runs the requested command in a virtual machine and returns its exit code.
 pub(crate) fn run(args: &Args) -> Result<u8, Error> {
     let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
-    let mut job = Job::new(&args.kernel, &directory, args.command.clone());
+    let mut job = Job::new(&args.kernel, &directory, setup::services::wrap(args.command.clone())?);
     for dir in &args.rw {
         if !dir.is_dir() {
             return Err(Error::Usage(format!("--rw {}: no such directory", dir.display())));
@@ -138,6 +138,7 @@ pub(crate) fn run_on_suitable_kernel(
     variables: &[(&str, PathBuf)],
     needs_full_kernel: bool,
 ) -> Result<u8, Error> {
+    let command = setup::services::wrap(command)?;
     let env = variables.iter().map(|(name, path)| ((*name).to_owned(), path.display().to_string()));
     if !needs_full_kernel || probe::full_kernel()? {
         return process::status(process::command(&command[0]).args(&command[1..]).envs(env)).map(process::exit_code);
@@ -147,9 +148,10 @@ pub(crate) fn run_on_suitable_kernel(
     run_here(&Job { env: env.collect(), ..Job::new(KERNELS[0], &directory, command) })
 }
 
-/// Downloads the test kernels unless they are cached.
-pub(crate) fn download_kernels() -> Result<(), Error> {
-    KERNELS.iter().try_for_each(|series| kernel::Kernel::prepare(series).map(drop))
+/// Installs the programs and downloads the kernel that a virtual machine with this kernel series needs.
+pub(crate) fn install(series: &str) -> Result<(), Error> {
+    install_programs()?;
+    kernel::Kernel::prepare(series).map(drop)
 }
 
 /// Runs the job with this process's stdout and stderr.
@@ -161,7 +163,7 @@ pub(crate) fn run_here(job: &Job) -> Result<u8, Error> {
 }
 
 /// Installs any missing packages needed to run a virtual machine.
-pub(crate) fn install_programs() -> Result<(), Error> {
+fn install_programs() -> Result<(), Error> {
     if !cfg!(target_arch = "x86_64") {
         return Err(Error::Usage("the virtual machine requires an x86_64 host".to_owned()));
     }

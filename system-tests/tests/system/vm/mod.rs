@@ -9,7 +9,6 @@ mod engine_faults;
 mod examples;
 mod host_access;
 mod ipvlan;
-mod lab_fixtures;
 mod macvlan;
 mod multicast;
 mod policy;
