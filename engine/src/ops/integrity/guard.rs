@@ -6,25 +6,18 @@ use crate::schema;
 use crate::schema::SNAPSHOT;
 use crate::schema::export::is_shared_record;
 use std::sync::Arc;
-use std::time::Duration;
-use store::{Capabilities, Change, Entry, Error, Health, LeaseId, Pending, Store, Txn, Watch};
+use store::{Change, Commit, Entry, Error, Layer, Pending, Store, Txn};
 
-/// A store that rejects invalid writes and omits invalid host-local records from reads.
+/// Rejects invalid writes and omits invalid host-local records from reads.
 ///
 /// Invalid records of the kinds that hosts share stay visible, and their readers skip them. Hiding one would look like
 /// a deletion and release its IP addresses.
 #[derive(Debug)]
-struct Guarded(Arc<dyn Store>);
+struct Guard;
 
 /// Adds validation to a store.
 pub(crate) fn wrap(store: Arc<dyn Store>) -> Arc<dyn Store> {
-    Arc::new(Guarded(store))
-}
-
-fn is_visible(entry: &Entry) -> bool {
-    is_shared_record(&entry.key)
-        || matches!(kind(&entry.key), SNAPSHOT | schema::HOSTS | schema::GOSSIP_KEY)
-        || validate_record(&entry.key, &entry.value).is_ok()
+    Guard.wrap(store)
 }
 
 /// Validates a record before it is written to a store.
@@ -47,55 +40,20 @@ fn validate(txn: &Txn) -> Result<(), Error> {
     })
 }
 
-impl Store for Guarded {
-    fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
-        Ok(self.0.get(key)?.filter(is_visible))
+impl Layer for Guard {
+    fn submit(&self, store: &Arc<dyn Store>, txn: Txn) -> Pending {
+        validate(&txn).map_or_else(|error| Pending::ready(Err(error)), |()| store.submit(txn))
     }
 
-    fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error> {
-        let (mut entries, revision) = self.0.list(prefix)?;
-        entries.retain(is_visible);
-        Ok((entries, revision))
-    }
-
-    fn submit(&self, txn: Txn) -> Pending {
-        match validate(&txn) {
-            Ok(()) => self.0.submit(txn),
-            Err(error) => Pending::ready(Err(error)),
-        }
-    }
-
-    fn commit(&self, txn: Txn) -> Result<store::Commit, Error> {
+    fn commit(&self, store: &Arc<dyn Store>, txn: Txn) -> Result<Commit, Error> {
         validate(&txn)?;
-        self.0.commit(txn)
+        store.commit(txn)
     }
 
-    fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
-        self.0.watch(prefix, after)
-    }
-
-    fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
-        self.0.grant(ttl)
-    }
-
-    fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
-        self.0.keep_alive(lease)
-    }
-
-    fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
-        self.0.revoke(lease)
-    }
-
-    fn health(&self) -> Health {
-        self.0.health()
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.0.capabilities()
-    }
-
-    fn maintenance(&self) -> Option<&dyn store::Maintenance> {
-        self.0.maintenance()
+    fn is_visible(&self, entry: &Entry) -> bool {
+        is_shared_record(&entry.key)
+            || matches!(kind(&entry.key), SNAPSHOT | schema::HOSTS | schema::GOSSIP_KEY)
+            || validate_record(&entry.key, &entry.value).is_ok()
     }
 }
 

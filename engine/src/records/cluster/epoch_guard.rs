@@ -7,12 +7,10 @@ use crate::schema;
 use crate::schema::epoch::{self, CURRENT, LAST_WRITE, MAX_SHARED_OPERATIONS};
 use model::HostId;
 use std::sync::Arc;
-use std::time::Duration;
-use store::{Capabilities, Change, Entry, Error, Health, LeaseId, Maintenance, Pending, Store, Txn, Watch};
+use store::{Change, Error, Layer, Pending, Store, Txn};
 
 #[derive(Debug)]
-struct Guarded {
-    store: Arc<dyn Store>,
+struct Guard {
     epoch: Arc<EpochState>,
     /// This host's key under `host-epoch/`.
     host_key: String,
@@ -20,21 +18,21 @@ struct Guarded {
 
 /// Makes the transactions on `store` conditional on the epoch that this host knows.
 pub(crate) fn wrap(store: Arc<dyn Store>, epoch: &Arc<EpochState>, host: &HostId) -> Arc<dyn Store> {
-    Arc::new(Guarded { store, epoch: Arc::clone(epoch), host_key: epoch::host_key(host) })
+    Guard { epoch: Arc::clone(epoch), host_key: epoch::host_key(host) }.wrap(store)
 }
 
 fn is_allocation(change: &Change) -> bool {
     [schema::CLAIMS, schema::ENDPOINTS, schema::NETWORKS].iter().any(|prefix| change.key().starts_with(prefix))
 }
 
-impl Store for Guarded {
-    fn submit(&self, txn: Txn) -> Pending {
+impl Layer for Guard {
+    fn submit(&self, store: &Arc<dyn Store>, txn: Txn) -> Pending {
         let allocates = txn.changes.iter().any(is_allocation);
         let starts_epoch = txn.changes.iter().any(|change| change.key() == CURRENT);
         let state = self.epoch.lock();
         let Some(known) = state.known.as_ref().filter(|_| !starts_epoch) else {
             drop(state);
-            return self.store.submit(txn);
+            return store.submit(txn);
         };
         let is_held = !known.synced && state.resyncing != Some(std::thread::current().id());
         if known.announced.is_some() || allocates && is_held {
@@ -55,7 +53,7 @@ impl Store for Guarded {
             guarded = guarded.put(&self.host_key, epoch::host_value(progress.id, confirmed));
         }
         let epoch = Arc::clone(&self.epoch);
-        self.store.submit(guarded).then(move |outcome| match outcome {
+        store.submit(guarded).then(move |outcome| match outcome {
             Err(Error::Conflict { condition, .. }) if [CURRENT, LAST_WRITE].contains(&condition.key()) => {
                 Err(epoch_changed("write"))
             }
@@ -68,41 +66,5 @@ impl Store for Guarded {
             }
             outcome => outcome,
         })
-    }
-
-    fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
-        self.store.get(key)
-    }
-
-    fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error> {
-        self.store.list(prefix)
-    }
-
-    fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
-        self.store.watch(prefix, after)
-    }
-
-    fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
-        self.store.grant(ttl)
-    }
-
-    fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
-        self.store.keep_alive(lease)
-    }
-
-    fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
-        self.store.revoke(lease)
-    }
-
-    fn health(&self) -> Health {
-        self.store.health()
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.store.capabilities()
-    }
-
-    fn maintenance(&self) -> Option<&dyn Maintenance> {
-        self.store.maintenance()
     }
 }

@@ -9,24 +9,20 @@ use crate::schema::retained::RetainedClaim;
 use model::HostId;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Duration;
-use store::{
-    Capabilities, Change, Commit, Condition, Entry, Error, Health, LeaseId, Maintenance, Pending, Store, Txn, Watch,
-};
+use store::{Change, Commit, Condition, Error, Layer, Pending, Store, Txn};
 
 /// Maximum number of attempts to take over claims that are being recalled or released at the same time.
 const MAX_ATTEMPTS: usize = 4;
 
 #[derive(Debug)]
-struct Guarded {
-    store: Arc<dyn Store>,
+struct Guard {
     registry: Arc<Mutex<Registry>>,
     host: HostId,
 }
 
 /// Makes the transactions on `store` keep and reuse the claims that `host` retains.
 pub(crate) fn wrap(store: Arc<dyn Store>, registry: &Arc<Mutex<Registry>>, host: &HostId) -> Arc<dyn Store> {
-    Arc::new(Guarded { store, registry: Arc::clone(registry), host: host.clone() })
+    Guard { registry: Arc::clone(registry), host: host.clone() }.wrap(store)
 }
 
 /// Returns the key of the claim that `condition` requires to be free.
@@ -55,8 +51,8 @@ fn take_over(store: &dyn Store, host: &HostId, txn: &Txn, mut outcome: Result<Co
     outcome
 }
 
-impl Store for Guarded {
-    fn submit(&self, mut txn: Txn) -> Pending {
+impl Layer for Guard {
+    fn submit(&self, store: &Arc<dyn Store>, mut txn: Txn) -> Pending {
         for change in &mut txn.changes {
             if let Change::Delete(key) = change
                 && key.starts_with(CLAIMS)
@@ -67,45 +63,9 @@ impl Store for Guarded {
             }
         }
         if !txn.conditions.iter().any(|condition| new_claim(condition).is_some()) {
-            return self.store.submit(txn);
+            return store.submit(txn);
         }
-        let (store, host) = (Arc::clone(&self.store), self.host.clone());
-        self.store.submit(txn.clone()).then(move |outcome| take_over(&*store, &host, &txn, outcome))
-    }
-
-    fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
-        self.store.get(key)
-    }
-
-    fn list(&self, prefix: &str) -> Result<(Vec<Entry>, u64), Error> {
-        self.store.list(prefix)
-    }
-
-    fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
-        self.store.watch(prefix, after)
-    }
-
-    fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
-        self.store.grant(ttl)
-    }
-
-    fn keep_alive(&self, lease: LeaseId) -> Result<(), Error> {
-        self.store.keep_alive(lease)
-    }
-
-    fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
-        self.store.revoke(lease)
-    }
-
-    fn health(&self) -> Health {
-        self.store.health()
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.store.capabilities()
-    }
-
-    fn maintenance(&self) -> Option<&dyn Maintenance> {
-        self.store.maintenance()
+        let (pending, store, host) = (store.submit(txn.clone()), Arc::clone(store), self.host.clone());
+        pending.then(move |outcome| take_over(&*store, &host, &txn, outcome))
     }
 }
