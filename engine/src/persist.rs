@@ -20,8 +20,11 @@ pub(crate) fn write_bound_endpoint(
     bound: &BTreeMap<String, u64>,
 ) -> Result<(), Error> {
     let failed = || Error::store("record endpoint", endpoint.display_name());
-    cx.records.save_local_copy(endpoint).map_err(failed())?;
-
+    // After a power cut, a local copy counts as proof that this host has claimed the addresses.
+    let is_claimed = endpoint.ep_iface.addresses().count() == bound.len();
+    if is_claimed {
+        cx.records.save_local_copy(endpoint).map_err(failed())?;
+    }
     let txn = schema::bind_endpoint(network, &cx.records.stored_form(endpoint), seen, bound);
     let committed = cx.store.commit(txn);
     let revision = match committed.inspect_err(|error| cx.records.report_failure(error)) {
@@ -36,7 +39,7 @@ pub(crate) fn write_bound_endpoint(
         Err(error) => return Err(failed()(error)),
     };
     cx.registry.lock().endpoints.set_written(&endpoint.id, revision);
-    Ok(())
+    if is_claimed { Ok(()) } else { cx.records.save_local_copy(endpoint).map_err(failed()) }
 }
 
 /// Updates an endpoint's record. `extend_txn` can add changes to the same transaction. The caller must hold the

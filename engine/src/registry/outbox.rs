@@ -1,6 +1,6 @@
 //! The in-memory copy of the outbox, which [`crate::records::cluster::outbox`] persists and flushes.
 
-use model::{Endpoint, EndpointId, MacAddr, Network, NetworkId, Timestamp};
+use model::{Endpoint, EndpointId, EndpointInterface, MacAddr, Network, NetworkId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -56,6 +56,24 @@ impl OutboxEntry {
     pub(crate) fn rank(&self, may_be_owner: bool) -> (bool, u64) {
         let stopped = self.stopped.map_or(u64::MAX, |stopped| stopped.0);
         (!may_be_owner, if may_be_owner { u64::MAX - stopped } else { stopped })
+    }
+
+    /// Returns the MAC address that the user chose for the departed endpoint, if any.
+    pub(crate) fn static_mac(&self) -> Option<MacAddr> {
+        self.departed.ep_iface.mac.filter(|_| self.departed.static_mac)
+    }
+
+    /// Returns the MAC address that a successor may inherit. One that the user chose must stay free for its container,
+    /// which may start later.
+    pub(crate) fn reusable_mac(&self) -> Option<MacAddr> {
+        self.departed.ep_iface.mac.filter(|_| !self.departed.static_mac)
+    }
+
+    /// Returns the interface of a successor, which has the `requested` MAC address, the previous one or a `random` one.
+    pub(crate) fn successor_interface(&self, requested: Option<MacAddr>, random: [u8; 6]) -> EndpointInterface {
+        let previous = self.departed.ep_iface.clone();
+        let mac = requested.or(self.reusable_mac()).or(previous.mac.map(|_| MacAddr::from_entropy(random)));
+        EndpointInterface { mac, ..previous }
     }
 
     pub(crate) fn is_successor(&self, id: &EndpointId) -> bool {

@@ -27,7 +27,9 @@ fn reusable(registry: &Registry, network: &Network, request: &EndpointRequest) -
     };
     let mut fitting: Vec<&OutboxEntry> = registry.outbox.values().filter(fits).collect();
     let is_unidentified = holder.runtime == Some(Runtime::Docker) && request.candidates.is_empty();
-    fitting.sort_by_key(|entry| entry.rank(is_unidentified || is_same(entry)));
+    let has_other_mac = |entry: &OutboxEntry| entry.static_mac() != request.mac;
+    fitting
+        .sort_by_key(|entry| (has_other_mac(entry) && !is_same(entry), entry.rank(is_unidentified || is_same(entry))));
     fitting.into_iter().map(|entry| entry.departed.id.clone()).collect()
 }
 
@@ -47,22 +49,17 @@ fn satisfies(interface: &EndpointInterface, network: &Network, request: &Endpoin
         && (network.settings.dhcp || (0..request.range_sets.len()).all(is_served))
 }
 
-/// Reused addresses, the outbox entry that holds them, and the lock on that entry.
-pub(crate) type Reused<'a> = (EndpointInterface, OutboxEntry, LockGuard<'a>);
-
 /// Selects and locks reusable addresses for an attach during a store outage. Returns `None` if there are none.
 pub(crate) fn reuse_addresses<'a>(
     registry: &Registry,
     locks: &'a Locks,
     network: &Network,
     request: &EndpointRequest,
-) -> Option<Reused<'a>> {
+) -> Option<(OutboxEntry, LockGuard<'a>)> {
     // Skip locked entries, because a flush may be releasing their addresses.
     let (id, lock) = reusable(registry, network, request).into_iter().find_map(|id| {
         let lock = locks.try_endpoint(&id)?;
         Some((id, lock))
     })?;
-    let entry = registry.outbox.get(&id)?.clone();
-    let previous = &entry.departed.ep_iface;
-    Some((EndpointInterface { mac: request.mac.or(previous.mac), ..previous.clone() }, entry, lock))
+    Some((registry.outbox.get(&id)?.clone(), lock))
 }

@@ -80,6 +80,28 @@ fn containers_get_their_addresses_without_the_store_after_any_kind_of_shutdown()
 }
 
 #[test]
+fn static_mac_address_stays_with_its_container_without_the_store() {
+    const MAC: &str = "02:00:00:00:00:07";
+    let cluster = Cluster::new(1);
+    let host = &cluster.hosts[0];
+    host.engine().create_network(&spec("macvlan", "n", DUAL_STACK, &[("parent", "eth0")])).unwrap();
+    let start = |name: &str, mac: Option<&str>| {
+        let owner = Some(Owner { engine: Podman, container: name.into(), ifname: "eth0".into() });
+        let view =
+            host.attach_as("n", name, EndpointSpec { owner, mac_address: mac.map(Into::into), ..Default::default() });
+        view.unwrap().mac.unwrap().to_string()
+    };
+    for (name, mac) in [("owner", Some(MAC)), ("second", Some("02:00:00:00:00:08")), ("third", None)] {
+        start(name, mac);
+    }
+    boot_alone(host);
+    for stranger in ["a", "b"] {
+        assert!(!start(stranger, None).starts_with("02:00:00:00:00:"));
+    }
+    assert_eq!(start("owner", Some(MAC)), MAC);
+}
+
+#[test]
 fn docker_container_gets_its_address_without_the_store() {
     const NETWORK: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
     let (pool, subnets): (PoolId, _) = ("10.9.0.0/24".parse().unwrap(), &DUAL_STACK[..1]);

@@ -139,8 +139,9 @@ fn allocate<'a>(
         ..Allocation::default()
     };
     if let Some(reason) = cx.records.outage() {
-        let (interface, entry, guard) = reuse_addresses(registry, &cx.locks, network, request)
+        let (entry, guard) = reuse_addresses(registry, &cx.locks, network, request)
             .ok_or_else(|| Error::NoOfflineAddress { network: network.name.to_string(), reason })?;
+        let interface = entry.successor_interface(request.mac, random);
         allocation.reused = Some((entry, guard));
         return Ok((interface, allocation));
     }
@@ -172,8 +173,7 @@ fn allocate_for_handoff<'a>(
     );
     // Without an IPAM driver, the runtime has not asked for the addresses in advance.
     let is_unassigned = addresses.is_empty() && leased.is_none() && cx.records.outage().is_some();
-    let reuse = || reuse_addresses(registry, &cx.locks, network, request).map(|(_, entry, lock)| (entry, lock));
-    let reused = if is_unassigned { reuse() } else { reused };
+    let reused = if is_unassigned { reuse_addresses(registry, &cx.locks, network, request) } else { reused };
     let bound = match (&reused, cx.records.outage()) {
         (Some(_), _) => BTreeMap::new(),
         (None, Some(reason)) => return Err(Error::NoOfflineAddress { network: network.name.to_string(), reason }),
@@ -191,10 +191,7 @@ fn allocate_for_handoff<'a>(
             let mac = request.mac.or(derived).or_else(previous).unwrap_or_else(|| MacAddr::from_entropy(random));
             EndpointInterface { mac: network.settings.driver.traits().has_own_mac.then_some(mac), ..assigned.clone() }
         }
-        Some((entry, _)) => {
-            let previous = entry.departed.ep_iface.clone();
-            EndpointInterface { mac: request.mac.or(previous.mac), ..previous }
-        }
+        Some((entry, _)) => entry.successor_interface(request.mac, random),
         None => {
             request_previous_addresses(registry, network, request);
             claim(registry, network, request, random)?

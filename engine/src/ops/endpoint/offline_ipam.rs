@@ -56,8 +56,7 @@ pub(crate) fn reusable_mac(
     new: &EndpointId,
     candidates: &[Container],
 ) -> Option<MacAddr> {
-    // A MAC address that the user chose must stay free for its container, which may start later.
-    let is_reusable = |entry: &&OutboxEntry| entry.is_vacant() && !entry.departed.static_mac;
+    let is_reusable = |entry: &&OutboxEntry| entry.is_vacant() && entry.reusable_mac().is_some();
     let vacant = || registry.outbox.values().filter(|entry| entry.network.id == *network).filter(is_reusable);
     if let Some(own) = vacant().find(|entry| is_candidate(candidates, &entry.departed.container)) {
         return own.departed.ep_iface.mac;
