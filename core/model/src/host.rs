@@ -29,9 +29,6 @@ pub struct Host {
     /// Identifies the certificate that the host uses for queries between hosts. `None` in older records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credential: Option<String>,
-    /// The features that the host supports, as named in [`crate::Network::requires`]. Empty in older records.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub features: Vec<String>,
 }
 
 impl Host {

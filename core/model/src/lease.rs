@@ -26,11 +26,6 @@ impl Default for DhcpSettings {
 }
 
 impl DhcpSettings {
-    /// Returns whether the settings limit what a server is trusted with.
-    pub fn is_restricted(&self) -> bool {
-        !self.servers.is_empty() || !self.routes
-    }
-
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }

@@ -109,25 +109,6 @@ pub struct Settings {
     pub encrypted: bool,
 }
 
-impl Settings {
-    /// Returns the features that a host needs for these settings, to be stored in [`Network::requires`].
-    pub fn required_features(&self) -> Vec<String> {
-        let features = [
-            (Network::DHCP, self.dhcp),
-            (Network::FAILOVER, self.failover),
-            (Network::OVERLAY_HOST_ACCESS, self.host_access && self.driver.is_overlay()),
-            (Network::FLOATING_IPS, !self.floating_ips.is_empty()),
-            (Network::MULTICAST, self.multicast),
-            (Network::DHCP_RESTRICTIONS, self.dhcp_client.is_restricted()),
-            (Network::DEFAULT_PARENT, self.default_parent),
-            (Network::BROADCAST_QUEUE, self.broadcast_queue.is_some()),
-            (Network::BANDWIDTH, !self.bandwidth.is_empty()),
-            (Network::ENCRYPTED, self.encrypted),
-        ];
-        features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.to_owned()).collect()
-    }
-}
-
 fn default_true() -> bool {
     true
 }
@@ -160,7 +141,7 @@ pub struct Network {
     pub subnets: Vec<Subnet>,
     /// User-defined labels.
     pub labels: BTreeMap<String, String>,
-    /// The driver options, as returned by [`crate::option::to_stored`].
+    /// The driver options, as the user gave them.
     pub options: BTreeMap<String, String>,
     /// Whether the network is being removed. If set, new endpoints are rejected.
     #[serde(default, rename = "inDelete")]
@@ -185,57 +166,8 @@ impl Network {
     /// The current record schema version.
     pub const SCHEMA: u32 = 1;
 
-    /// The features in [`Network::requires`] that this version supports.
-    pub const SUPPORTED: &[&str] = &[
-        Self::DHCP,
-        Self::DHCP_RESTRICTIONS,
-        Self::FLOATING_IPS,
-        Self::DEFAULT_PARENT,
-        Self::OVERLAY_HOST_ACCESS,
-        Self::BROADCAST_QUEUE,
-        Self::BANDWIDTH,
-        Self::MULTICAST,
-        Self::UPDATE,
-        Self::POLICY,
-        Self::ENCRYPTED,
-        Self::FAILOVER,
-    ];
-
-    /// The feature name for DHCP. A host without DHCP support would allocate addresses that belong to the server.
-    pub const DHCP: &str = "dhcp";
-
-    /// The feature name for `dhcp_servers` and `dhcp_routes`. A host without it would trust every lease.
-    pub const DHCP_RESTRICTIONS: &str = "dhcp_restrictions";
-
-    /// The feature name for [`Settings::failover`]. A host without it would reuse an address that has moved.
-    pub const FAILOVER: &str = "failover";
-
-    /// The feature name for [`Settings::host_access`] on an overlay. A host without it would not reply to other hosts.
-    pub const OVERLAY_HOST_ACCESS: &str = "overlay_host_access";
-
-    /// The feature name for [`Settings::floating_ips`]. A host without it would allocate these addresses.
-    pub const FLOATING_IPS: &str = "floating_ips";
-
-    /// The feature name for [`Settings::default_parent`]. A host without it would use another host's interface name.
-    pub const DEFAULT_PARENT: &str = "default_parent";
-
-    /// The feature name for [`Settings::encrypted`]. A host without it would send the network's traffic in cleartext.
-    pub const ENCRYPTED: &str = "encrypted";
-
-    /// The feature name for [`Settings::multicast`]. A host without it would not send its containers' multicast.
-    pub const MULTICAST: &str = "multicast";
-
-    /// The feature name for [`Settings::broadcast_queue`].
-    pub const BROADCAST_QUEUE: &str = "broadcast_queue";
-
-    /// The feature name for [`Settings::bandwidth`]. A host without it would attach endpoints without limits.
-    pub const BANDWIDTH: &str = "bandwidth";
-
-    /// The feature name for updates. A host without support for them would keep using the old settings.
-    pub const UPDATE: &str = "update";
-
-    /// The feature name for networks to which a policy applies. A host without it would not isolate its containers.
-    pub const POLICY: &str = "policy";
+    /// The features in [`Network::requires`] that this version supports. Those of the first release need no name.
+    pub const SUPPORTED: &[&str] = &[];
 
     /// Returns the required features that this version does not support.
     pub fn unsupported(&self) -> Vec<&str> {

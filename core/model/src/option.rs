@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub struct DriverOption {
     /// The canonical key.
     pub key: &'static str,
-    /// Another accepted key: Docker's long name or a former name.
+    /// Another accepted key: Docker's spelling.
     pub alias: Option<&'static str>,
     /// The drivers that support the option.
     pub drivers: &'static [&'static str],
@@ -77,9 +77,6 @@ pub fn reject_runtime_options(given: &BTreeMap<String, String>) -> Result<(), Er
     RUNTIME_OPTIONS.iter().find(|option| given.contains_key(option.key)).map_or(Ok(()), |o| Err(o.misuse_error()))
 }
 
-const DNS: &str = "dns";
-const LEGACY_DNS: &str = "names";
-
 /// The key of the option that encrypts an overlay.
 pub const ENCRYPTED: &str = "encrypted";
 
@@ -97,23 +94,6 @@ fn reject_ignored_encryption(key: &str, value: &str) -> Result<(), Error> {
         "option {} would not encrypt this network; hint: use the overlay driver with -o encrypted",
         key.escape_debug()
     )))
-}
-
-/// Converts validated options to the spelling used in network records.
-///
-/// Older hosts parse a record's options to create its VLAN interface and reject unknown keys, so `dns` is stored under
-/// its former name.
-pub fn to_stored(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    rename(options, DNS, LEGACY_DNS)
-}
-
-/// Converts a network record's options to the spelling shown to users.
-pub fn from_stored(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    rename(options, LEGACY_DNS, DNS)
-}
-
-fn rename(options: &BTreeMap<String, String>, from: &str, to: &str) -> BTreeMap<String, String> {
-    options.iter().map(|(key, value)| (if key == from { to } else { key }.to_owned(), value.clone())).collect()
 }
 
 /// Returns the canonical key for a key or alias. Unknown keys are returned unchanged.
@@ -229,24 +209,12 @@ mod tests {
     }
 
     #[test]
-    fn dns_and_names_resolve_to_the_same_definition() {
-        for driver in ["macvlan", "ipvlan", "overlay"] {
-            let dns = resolve(driver, &[("dns", "true")]).unwrap();
-            assert!(dns.settings.names);
-            assert_eq!(resolve(driver, &[("names", "true")]).unwrap(), dns);
-            assert_eq!(resolve(driver, &[("names", "true"), ("dns", "")]).unwrap(), dns);
-            assert!(matches!(resolve(driver, &[("names", "true"), ("dns", "false")]), Err(Error::Options(_))));
-        }
-    }
-
-    #[test]
     fn encrypted_accepts_dockers_spellings() {
         let enabling = ["", "true", "True", "yes", "1", "on", "aes"].map(|value| (value, true));
         for (value, expected) in enabling.into_iter().chain(["false", "FALSE", "no", "0", "off"].map(|v| (v, false))) {
             for key in ["encrypted", "secure"] {
                 let resolved = resolve("overlay", &[(key, value)]).unwrap();
                 assert_eq!((resolved.settings.encrypted, resolved.encrypted), (expected, Some(expected)), "{value}");
-                assert_eq!(resolved.settings.required_features().contains(&"encrypted".into()), expected);
                 assert_eq!(effective(&given(&[(key, value)])).contains_key(ENCRYPTED), expected);
             }
         }

@@ -102,12 +102,6 @@ impl NetworkUpdate {
         self.change_subnets(&mut updated, &mut warnings)?;
         let resolved = spec_of(&updated).resolve()?;
         updated.settings = resolved.settings;
-        if !self.options.keys().chain(&self.remove_options).any(|key| option::canonical_key(key) == "dns") {
-            // Overlays that were created before DNS became their default must not gain it as a side effect.
-            updated.settings.names = network.settings.names;
-        }
-        let required = updated.settings.required_features().into_iter();
-        updated.requires.extend(required.filter(|feature| !network.requires.contains(feature)));
         if let Some(setting) = fixed_difference(network, &updated) {
             return Err(Error::Options(format!(
                 "cannot change the {setting} of an existing network; hint: create a new network"
@@ -125,7 +119,7 @@ impl NetworkUpdate {
         let changed: BTreeSet<&str> =
             self.options.keys().chain(&self.remove_options).map(|key| option::canonical_key(key)).collect();
         network.options.retain(|key, _| !changed.contains(option::canonical_key(key)));
-        network.options.extend(option::to_stored(&self.options));
+        network.options.extend(self.options.clone());
         Ok(())
     }
 

@@ -29,7 +29,6 @@ pub(crate) fn local_host_record(cx: &Context) -> Host {
         registered: now(),
         runs_in: Some(cx.this_host.namespace.clone()),
         credential: cx.this_host.credential.clone(),
-        features: model::Network::SUPPORTED.iter().map(ToString::to_string).collect(),
     }
 }
 

@@ -23,8 +23,8 @@ pub(crate) fn departure(
     let holder = Holder::of(endpoint);
     // A record that was written while the endpoint existed belongs to another replica.
     let is_superseded = |(other_key, other): &(&str, &PreviousAssignment)| {
-        let is_same_netns = |old: &Holder| (&old.host, &old.ifname) == (&holder.host, &holder.ifname);
-        let is_older = |old: &Holder| is_same_netns(old) && other.left <= endpoint.created;
+        let is_same_interface = |old: &Holder| (&old.host, &old.ifname) == (&holder.host, &holder.ifname);
+        let is_older = |old: &Holder| is_same_interface(old) && other.left <= endpoint.created;
         *other_key != key
             && other.belongs_to(other_key, &holder)
             && other.holder.as_ref().map_or(other.addresses == assignment.addresses, is_older)

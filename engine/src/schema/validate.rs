@@ -119,7 +119,6 @@ mod tests {
             registered: Timestamp(0),
             runs_in: None,
             credential: None,
-            features: Vec::new(),
         };
         for key in [host_key(&id), known_key(&id)] {
             assert_eq!(host(&key, &json(&good)).unwrap(), good);

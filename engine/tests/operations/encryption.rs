@@ -47,9 +47,9 @@ fn only_hosts_that_share_an_encrypted_overlay_are_peers() {
     cluster.overlay("a", &["10.1.0.0/24"], ENCRYPTED);
     cluster.overlay("b", &["10.2.0.0/24"], &[("secure", "yes")]);
     cluster.overlay("plain", &["10.3.0.0/24"], &[]);
-    let namespaces = [(h1, "plain"), (h2, "plain"), (h0, "a"), (h0, "b"), (h1, "a"), (h2, "b")];
+    let attachments = [(h1, "plain"), (h2, "plain"), (h0, "a"), (h0, "b"), (h1, "a"), (h2, "b")];
     let name = |host: &TestHost, network| format!("{}-{network}", host.name);
-    for (host, network) in namespaces {
+    for (host, network) in attachments {
         host.attach(network, &name(host, network)).unwrap();
     }
     until!(peers(h0) == ["12", "13"] && peers(h1) == ["11"] && peers(h2) == ["11"]);
@@ -61,7 +61,7 @@ fn only_hosts_that_share_an_encrypted_overlay_are_peers() {
 
     h0.detach("b", &name(h0, "b")).unwrap();
     until!(peers(h0) == ["12"] && peers(h2).is_empty());
-    for (host, network) in namespaces.into_iter().filter(|(host, network)| (&host.name, *network) != (&h0.name, "b")) {
+    for (host, network) in attachments.into_iter().filter(|(host, network)| (&host.name, *network) != (&h0.name, "b")) {
         host.detach(network, &name(host, network)).unwrap();
     }
     for network in ["a", "b", "plain"] {

@@ -1,11 +1,11 @@
-//! Tests how policies are stored: atomic changes, older hosts, and recovery from lost or invalid records.
+//! Tests how policies are stored: atomic changes, and recovery from lost or invalid records.
 
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
 use model::ErrorCode;
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
-use serde_json::{Value, json};
+use serde_json::Value;
 use store::{Store, Txn};
 use testkit::until;
 use trunkline_engine::{Error, transfer};
@@ -35,21 +35,12 @@ fn records(store: &dyn Store, prefix: &str) -> Vec<(String, Value)> {
     entries.map(|entry| (entry.key, serde_json::from_slice(&entry.value).unwrap())).collect()
 }
 
-/// Returns the names of the networks that older versions cannot use.
-fn marked(cluster: &Cluster) -> Vec<String> {
-    let networks = records(&*cluster.server.store(), "network/").into_iter().map(|(_, record)| record);
-    let marked = networks.filter(|record| record["requires"] == json!(["policy"]));
-    let mut names: Vec<String> = marked.map(|record| record["name"].as_str().unwrap().to_owned()).collect();
-    names.sort();
-    names
-}
-
 #[test]
 fn rejected_and_dry_requests_change_nothing() {
     let (cluster, d0) = Cluster::with_two_endpoints();
     let host = &cluster.hosts[0];
     apply(host, &document("a", "networks: [other]")).unwrap();
-    let state = || (cluster.server.store().get(KEY).unwrap(), marked(&cluster));
+    let state = || cluster.server.store().get(KEY).unwrap();
     let before = state();
 
     let invalid = document("b", "") + &document("c", "ingress: [{ports: [{port: 0}]}]");
@@ -79,41 +70,6 @@ fn concurrent_changes_on_several_hosts_are_all_kept() {
         }
     });
     until!(cluster.hosts.iter().all(|host| names(host).len() == 15));
-}
-
-#[test]
-fn only_networks_with_policies_require_the_feature() {
-    let cluster = Cluster::new(2);
-    let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    cluster.overlay("early", &["10.7.0.0/24"], &[]);
-    cluster.overlay("open", &["10.8.0.0/24"], &[]);
-    let applied = apply(a, &document("p", "networks: [early, late]")).unwrap();
-    assert!(applied.warnings.iter().any(|warning| warning.contains("network late")), "{applied:?}");
-    cluster.overlay("late", &["10.9.0.0/24"], &[]);
-    assert_eq!(marked(&cluster), ["early", "late"]);
-    cluster.await_sync();
-    remove(b, &["p"]).unwrap();
-    until!(marked(&cluster).is_empty());
-}
-
-#[test]
-fn policy_is_rejected_if_an_older_host_runs_a_container_that_it_could_select() {
-    let (cluster, d0) = Cluster::with_two_endpoints();
-    let [new, old] = &cluster.hosts[..] else { unreachable!() };
-    old.stop();
-    for (key, mut record) in ["host/", "known-host/"].iter().flat_map(|it| records(&*cluster.server.store(), it)) {
-        if record["name"] == old.name {
-            record.as_object_mut().unwrap().remove("features").unwrap();
-            cluster.server.store().commit(Txn::new().put(key, record.to_string())).unwrap();
-        }
-    }
-    until!(!new.engine().policies().is_enforced_by(&d0.host));
-    // The older host does not record labels, so any selector could match.
-    let error = apply(new, &document("p", "containerSelector: {matchLabels: {app: db}}")).unwrap_err();
-    assert_error(&error, ErrorCode::PolicyUnenforceable, &[&d0.name, &old.name]);
-    assert_eq!((names(new), marked(&cluster)), (vec![], vec![]));
-    let applied = apply(new, &document("p", "networks: [other]")).unwrap();
-    assert!(applied.warnings.iter().any(|warning| warning.contains(&old.name)), "{applied:?}");
 }
 
 #[test]
@@ -162,6 +118,13 @@ fn invalid_record_never_opens_a_network() {
     let compiled = host.engine().policies().compiled();
     assert_eq!(["guarded", "open"].map(|network| compiled.covers(network)), [true, false]);
     assert!(host.findings().iter().any(|finding| finding.contains(KEY)), "{:?}", host.findings());
+
+    // A host that has never seen a valid record cannot tell which networks have policies.
+    host.stop();
+    host.local.commit(Txn::new().delete("policy-fallback/")).unwrap();
+    host.start();
+    let compiled = host.engine().policies().compiled();
+    assert_eq!(["guarded", "open"].map(|network| compiled.covers(network)), [true, true]);
     apply(host, &file).unwrap();
     assert_eq!((names(host), host.findings()), (vec!["p".to_owned()], vec![]));
 }

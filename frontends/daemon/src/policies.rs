@@ -57,11 +57,7 @@ fn enforce(app: &App, changed: PoliciesChanged) -> PoliciesChanged {
     let mut hosts = vec![HostEnforcement { host: policies.host_name().to_owned(), problem: local }];
     let others = app.engine.cached_hosts().into_iter().filter(|host| !host.this).collect();
     for (host, result) in remote::call_each(app, others, &query, TIMEOUT) {
-        match result {
-            // An older version has no container that a policy could select, and the engine has warned about it.
-            _ if !policies.is_enforced_by(&host.id) => {}
-            result => hosts.push(HostEnforcement { host: host.name, problem: result.err().map(|error| error.message) }),
-        }
+        hosts.push(HostEnforcement { host: host.name, problem: result.err().map(|error| error.message) });
     }
     hosts.sort_by(|a, b| a.host.cmp(&b.host));
     PoliciesChanged { hosts, ..changed }

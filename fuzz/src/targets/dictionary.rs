@@ -382,7 +382,6 @@ pub(super) const CALLERS: &[&[u8]] = &[
     b"/disconnect",
     b"/peers",
     b"endpoints",
-    b"names",
     b"sandboxes",
     b"/job",
     b"/exited",

@@ -58,7 +58,6 @@ impl TestHost {
             registered: model::Timestamp(0),
             runs_in: None,
             credential: Some(identity.credential()),
-            features: Vec::new(),
         };
         let records = Records::default();
         let (queries, port) = Self::listen(&identity, &records, vtep);

@@ -106,8 +106,8 @@ codes! {
             "A change to the policies is stored, but a host did not confirm that it is in force.",
             "Run `trunkline check` on that host. To ask the hosts again, repeat `trunkline policy apply`.";
         PolicyUnenforceable = "policy_unenforceable",
-            "A policy could select a container whose host cannot enforce it.",
-            "Upgrade the host that the message names, or limit the policy to other networks.";
+            "A policy could select a container on which it cannot be enforced.",
+            "Use ipvlan L3 mode instead of L3S, or limit the policy to other networks.";
         SandboxNotFound = "sandbox_not_found",
             "The sandbox does not exist.",
             "List sandboxes with `trunkline ps -a`.";

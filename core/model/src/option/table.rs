@@ -1,6 +1,6 @@
 //! The option tables, from which the help, man pages, completions and reference are generated.
 
-use super::{DNS, DriverOption, ENCRYPTED, LEGACY_DNS, RuntimeOption};
+use super::{DriverOption, ENCRYPTED, RuntimeOption};
 
 const LAN: &[&str] = &["macvlan", "ipvlan"];
 const MACVLAN: &[&str] = &["macvlan"];
@@ -208,8 +208,8 @@ pub const TABLE: &[DriverOption] = &[
                only a default route",
     },
     DriverOption {
-        key: DNS,
-        alias: Some(LEGACY_DNS),
+        key: "dns",
+        alias: None,
         drivers: ALL,
         values: "true|false",
         default: Some("true for overlays without `remote` or `group`, and false for other networks"),

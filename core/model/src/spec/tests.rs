@@ -163,7 +163,7 @@ fn host_access_needs_bridge_mode_and_a_parent() {
     }
     assert!(spec("macvlan", &[("host_access", "true"), ("parent", "eth0")]).resolve().unwrap().settings.host_access);
     let overlay = spec("overlay", &[("host_access", "true")]).resolve().unwrap();
-    assert_eq!(overlay.settings.required_features(), [crate::Network::OVERLAY_HOST_ACCESS]);
+    assert!(overlay.settings.host_access);
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn dns_requires_known_subnet_and_bridge_mode() {
 #[test]
 fn multicast_needs_eager_stored_peers() {
     let resolve = |options: &[(&str, &str)]| spec("overlay", options).resolve();
-    assert_eq!(resolve(&[("multicast", "")]).unwrap().settings.required_features(), ["multicast"]);
+    assert!(resolve(&[("multicast", "")]).unwrap().settings.multicast);
     for (options, conflict) in [
         (&[("multicast", "true"), ("peers", "lazy")][..], "peers=lazy"),
         (&[("multicast", "true"), ("remote", "192.0.2.1"), ("vxlanid_list", "7")], "remote or group"),

@@ -110,8 +110,8 @@ impl BandwidthManager {
             Netns::Overlay(_) => "at the overlay's bridge port",
             Netns::Host => "at the egress bridge port",
         };
-        let namespaces = namespaces.iter().map(describe).collect::<Vec<_>>().join(" and ");
-        let problem = format!("the bandwidth limit {namespaces} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
+        let locations = namespaces.iter().map(describe).collect::<Vec<_>>().join(" and ");
+        let problem = format!("the bandwidth limit {locations} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
         Some(finding(FindingCode::BandwidthLimitDrift, problem))
     }
 }

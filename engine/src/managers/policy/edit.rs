@@ -9,14 +9,11 @@ use crate::error::code::ObjectKind;
 use crate::events::EventKind;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::docker_names::DockerNames;
-use crate::managers::policy::impact::{Member, affected, can_enforce, check_enforceable, members, warnings};
-use crate::managers::policy::record::PolicyRecord;
-use crate::managers::policy::requires::{mark_networks, unmark_networks};
+use crate::managers::policy::impact::{affected, check_enforceable, members, warnings};
 use crate::schema::access::stored_endpoints;
 use policy::Policy;
 use policy::view::{PoliciesChanged, PolicyAction, PolicyChange};
 use std::collections::{BTreeMap, BTreeSet};
-use store::Entry;
 
 /// The maximum number of attempts when other clients change the policies concurrently.
 const MAX_ATTEMPTS: u32 = 64;
@@ -38,12 +35,8 @@ impl PolicyManager {
             result = self.try_edit(cx, edits, dry_run);
         }
         // After an error, the commit may have succeeded although its response was lost.
-        if !dry_run
-            && (result.is_ok() || self.source.refresh(cx).is_ok())
-            && !self.source.is_invalid()
-            && let Err(error) = unmark_networks(cx, self.source.compiled(cx).policies())
-        {
-            tracing::warn!(%error, "failed to reopen networks without policies to older versions");
+        if !dry_run && result.is_err() {
+            let _ = self.source.refresh(cx);
         }
         result
     }
@@ -58,7 +51,8 @@ impl PolicyManager {
         let new = old.next(kept.chain(edits.values().flatten()).cloned().collect())?;
         let (before, after) = (effective(cx, &old.policies), effective(cx, &new.policies));
         let applied: Vec<&Policy> = after.iter().filter(|policy| edits.contains_key(&policy.name)).collect();
-        let members = stored_members(cx)?;
+        // Read the store, because the registry has only the endpoints of the networks that this host uses.
+        let members = members(cx, stored_endpoints(&*cx.store)?);
         check_enforceable(&applied, &members)?;
         let mut warnings: Vec<String> = applied.iter().flat_map(|policy| warnings(cx, policy, &members)).collect();
         if is_invalid {
@@ -66,10 +60,13 @@ impl PolicyManager {
                 "this replaces an invalid policy record; hint: check the result with `trunkline policy ls`".into(),
             );
         }
-        warnings.extend(older_hosts(cx).filter(|_| !applied.is_empty()));
         let endpoints = affected(&before, &after, &members);
         if !dry_run && (is_invalid || new.policies != old.policies) {
-            self.commit(cx, new, entry.as_ref(), &applied)?;
+            let committed = cx.store.commit(new.replace(entry.as_ref()));
+            committed
+                .inspect_err(|error| cx.records.report_failure(error))
+                .map_err(Error::store("write", "the policies"))?;
+            self.source.adopt(new);
             for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
                 let kind =
                     if *action == PolicyAction::Removed { EventKind::PolicyRemove } else { EventKind::PolicyApply };
@@ -78,44 +75,11 @@ impl PolicyManager {
         }
         Ok(PoliciesChanged { policies: changes, endpoints, warnings, hosts: Vec::new() })
     }
-
-    fn commit(
-        &self,
-        cx: &Context,
-        new: PolicyRecord,
-        current: Option<&Entry>,
-        applied: &[&Policy],
-    ) -> Result<(), Error> {
-        mark_networks(cx, &effective(cx, &new.policies))?;
-        // The marks stop older hosts from attaching, but one of them may have done so since the first check.
-        if older_hosts(cx).is_some() {
-            check_enforceable(applied, &stored_members(cx)?)?;
-        }
-        let committed = cx.store.commit(new.replace(current)).inspect_err(|error| cx.records.report_failure(error));
-        committed.map_err(Error::store("write", "the policies"))?;
-        self.source.adopt(new);
-        Ok(())
-    }
 }
 
 fn effective(cx: &Context, policies: &[Policy]) -> Vec<Policy> {
     let names = DockerNames::find(&cx.registry.lock(), policies);
     names.apply(policies)
-}
-
-/// Lists the endpoints of all hosts. The store is read, because the registry has only the networks that this host uses.
-fn stored_members(cx: &Context) -> Result<Vec<Member>, Error> {
-    Ok(members(cx, stored_endpoints(&*cx.store)?))
-}
-
-/// Returns a warning about the hosts that cannot enforce policies, if there are any.
-fn older_hosts(cx: &Context) -> Option<String> {
-    let registry = cx.registry.lock();
-    let hosts = registry.hosts().values().map(|state| &state.host);
-    let older = hosts.filter(|host| host.id != cx.this_host.id && !can_enforce(host));
-    let names: Vec<&str> = older.map(|host| host.name.as_str()).collect();
-    let problem = "these hosts cannot enforce policies, and reject new containers on the networks that have any";
-    (!names.is_empty()).then(|| format!("{problem}: {}; hint: upgrade Trunkline there", names.join(", ")))
 }
 
 fn compare(name: &str, old: Option<&Policy>, new: Option<&Policy>) -> Result<PolicyChange, Error> {

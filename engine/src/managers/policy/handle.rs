@@ -3,10 +3,10 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::PolicyManager;
-use crate::managers::policy::impact::{can_enforce, describe, members};
+use crate::managers::policy::impact::{describe, members};
 use crate::schema::access::commit_to;
 use crate::schema::{POLICY, SNAPSHOT};
-use model::{ErrorCode, HostId};
+use model::ErrorCode;
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyView, RemovePolicies};
 use policy::{Compiled, Policy};
 use std::sync::Arc;
@@ -66,11 +66,6 @@ impl<'a> Policies<'a> {
     /// Returns the name of this host.
     pub fn host_name(&self) -> &str {
         &self.cx.this_host.name
-    }
-
-    /// Returns whether `host` runs a version that can enforce policies. An unknown host is assumed to.
-    pub fn is_enforced_by(&self, host: &HostId) -> bool {
-        self.cx.registry.lock().hosts().get(host).is_none_or(|state| can_enforce(&state.host))
     }
 
     /// Returns the version of the policies that this host knows. It increases with every change.

@@ -126,12 +126,14 @@ impl Manager for PolicyManager {
 }
 
 impl PolicyManager {
-    /// Restores lost policies, and the marks of their networks.
+    /// Takes a network that was just added to the registry into account, because policies may name it.
+    pub(crate) fn on_network_created(&self) {
+        self.source.review_networks();
+    }
+
+    /// Restores lost policies, and saves the last valid ones while the store's record is invalid.
     fn repair_records(&self, cx: &Context) {
-        if self.source.record().generation > 0
-            && cx.records.outage().is_none()
-            && let Err(error) = self.source.restore(cx).and_then(|()| self.repair_marks(cx))
-        {
+        if let Err(error) = self.source.restore(cx).and(self.source.save_fallback(cx)) {
             tracing::warn!(%error, "failed to repair the policy records; will retry");
         }
     }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::managers::policy::docker_names::docker_name;
 use crate::managers::policy::identity::identity;
 use crate::registry::in_use::host_name;
-use model::{Driver, Endpoint, ErrorCode, Host, IpvlanMode, Network};
+use model::{Driver, Endpoint, ErrorCode, IpvlanMode};
 use policy::view::{AffectedEndpoint, PolicySubject, PolicyView};
 use policy::{Compiled, Direction, Identity, Peer, Policy, Rule};
 use std::collections::BTreeSet;
@@ -17,18 +17,8 @@ const MAX_LISTED: usize = 5;
 pub(super) struct Member {
     subject: PolicySubject,
     identity: Identity,
-    /// The reason why no policy can be enforced on the endpoint, if there is one.
-    obstacle: Option<Obstacle>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Obstacle {
-    OlderHost,
-    IpvlanL3s,
-}
-
-pub(super) fn can_enforce(host: &Host) -> bool {
-    host.features.iter().any(|feature| feature == Network::POLICY)
+    /// Whether the network is in ipvlan L3S mode, in which no policy can be enforced.
+    is_l3s: bool,
 }
 
 /// Describes the local endpoints and those of `others` that are on other hosts.
@@ -38,16 +28,11 @@ pub(super) fn members(cx: &Context, others: Vec<Endpoint>) -> Vec<Member> {
     let member = |endpoint: &Endpoint| {
         let network = registry.networks.get(&endpoint.network)?;
         let is_local = endpoint.host == cx.this_host.id;
-        let can_enforce = is_local || registry.hosts().get(&endpoint.host).is_none_or(|it| can_enforce(&it.host));
-        let mut identity = identity(network, endpoint);
-        // An older version does not record labels.
-        identity.container = identity.container.filter(|_| can_enforce);
         let host = if is_local { Some(cx.this_host.name.clone()) } else { host_name(&registry, &endpoint.host) };
         let host = host.unwrap_or_else(|| endpoint.host.short().to_owned());
         let subject = PolicySubject { container: endpoint.display_name(), network: network.name.to_string(), host };
         let is_l3s = matches!(network.settings.driver, Driver::Ipvlan { mode: IpvlanMode::L3s, .. });
-        let obstacle = (!can_enforce).then_some(Obstacle::OlderHost).or(is_l3s.then_some(Obstacle::IpvlanL3s));
-        Some(Member { subject, identity, obstacle })
+        Some(Member { subject, identity: identity(network, endpoint), is_l3s })
     };
     let mut members: Vec<Member> = registry.endpoints.values().chain(remote).filter_map(member).collect();
     members.sort_by(|a, b| a.subject.cmp(&b.subject));
@@ -82,17 +67,14 @@ pub(super) fn affected(old: &[Policy], new: &[Policy], members: &[Member]) -> Ve
 
 /// Fails if one of `policies` could select an endpoint on which it cannot be enforced.
 pub(super) fn check_enforceable(policies: &[&Policy], members: &[Member]) -> Result<(), Error> {
-    for (obstacle, netns, fix) in [
-        (Obstacle::OlderHost, "on hosts whose version of Trunkline cannot enforce it", "upgrade those hosts"),
-        (Obstacle::IpvlanL3s, "in ipvlan L3S mode, which bypasses their firewall", "use L3 mode"),
-    ] {
-        for policy in policies {
-            let exposed = members.iter().filter(|it| it.obstacle == Some(obstacle) && policy.may_select(&it.identity));
-            if let Some(list) = list(exposed) {
-                let hint = format!("{fix}, stop the containers, or limit the policy with spec.networks");
-                let message = format!("policy {} could select containers {netns}: {list}; hint: {hint}", policy.name);
-                return Err(Error::Conflict(ErrorCode::PolicyUnenforceable, message));
-            }
+    for policy in policies {
+        if let Some(list) = list(members.iter().filter(|it| it.is_l3s && policy.may_select(&it.identity))) {
+            let message = format!(
+                "policy {} could select containers in ipvlan L3S mode, which bypasses their firewall: {list}; hint: \
+                 use L3 mode, stop the containers, or limit the policy with spec.networks",
+                policy.name
+            );
+            return Err(Error::Conflict(ErrorCode::PolicyUnenforceable, message));
         }
     }
     Ok(())

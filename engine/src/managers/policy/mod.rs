@@ -14,7 +14,6 @@ mod identity;
 mod impact;
 mod members;
 pub(crate) mod record;
-mod requires;
 mod ruleset;
 mod sandbox_hooks;
 mod sandboxes;

@@ -10,9 +10,10 @@ use crate::managers::policy::enforce::log_failure;
 use crate::managers::policy::identity::{identity, is_isolated};
 use crate::managers::policy::sandboxes::{check_driver, unsealed_firewall};
 use crate::managers::policy::status::problem;
+use crate::registry::runtime_networks::{is_provisional, name_label};
 use kernel::KernelEvent;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, ErrorCode, FindingCode, Network, Runtime};
 use plan::firewall::DOCKER_BRIDGE;
 use plan::{LinkInfo, LinkTag};
 use std::collections::BTreeSet;
@@ -26,6 +27,17 @@ impl PolicyManager {
             true if network.settings.driver.is_overlay() => SandboxNeed::Configure,
             true => SandboxNeed::Hold,
         }
+    }
+
+    /// Fails if Docker has not reported the network's name yet, and that name could decide which policies apply.
+    pub(super) fn require_final_name(&self, network: &Network) -> Result<(), Error> {
+        let is_unnamed = is_provisional(network) && !network.labels.contains_key(&name_label(Runtime::Docker));
+        if !is_unnamed || self.source.record().policies.iter().all(|policy| policy.covers(network.name.as_str())) {
+            return Ok(());
+        }
+        let message = "cannot select the network's policies, because Docker has not reported its name; hint: try \
+                       again, check the docker_socket setting, or recreate the network with -o name=NAME";
+        Err(Error::Conflict(ErrorCode::Busy, message.into()))
     }
 
     /// Rejects a new endpoint whose policies could not be enforced. Docker's containers are identified only at `Join`.

@@ -1,24 +1,26 @@
 //! Tracks the current policies.
 //!
 //! A host never falls back to fewer rules by accident. It keeps the latest version that it has seen when the record is
-//! lost, older or invalid, and it isolates the networks that have policies if it has seen no valid version at all.
+//! lost, older or invalid, and it isolates all networks if it has seen no valid version at all.
 
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::docker_names::DockerNames;
 use crate::managers::policy::record::PolicyRecord;
-use crate::managers::policy::requires::is_marked;
 use crate::registry::change::Change;
 use crate::schema::POLICY;
+use crate::schema::access::commit_to;
 use crate::schema::keys::log_invalid_record;
 use parking_lot::Mutex;
 use policy::{Compiled, Policy, Subnets};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use store::{Entry, EventKind};
+use store::{Entry, EventKind, Txn};
 
 /// The name under which `explain` and `status` show the substitute for an invalid record.
 const UNREADABLE: &str = "(invalid policy record)";
+/// The local store key that holds the last valid record while the shared store's record is invalid.
+const FALLBACK: &str = "policy-fallback/";
 
 /// The latest policies that this host knows. Its lock is taken after the registry's.
 #[derive(Default)]
@@ -39,11 +41,15 @@ struct State {
     is_invalid: bool,
     /// Whether the store may have lost `record`.
     is_lost: bool,
+    /// Whether `record` was read from a store, or is known to be absent there.
+    is_known: bool,
+    /// The generation of the record under [`FALLBACK`].
+    fallback: Option<u64>,
 }
 
 impl State {
     fn has_only_invalid_record(&self) -> bool {
-        self.is_invalid && self.record.generation == 0
+        self.is_invalid && !self.is_known
     }
 
     fn compile(&mut self, subnets: Subnets) -> Arc<Compiled> {
@@ -67,8 +73,8 @@ impl PolicySource {
         let registry = cx.registry.lock();
         let mut state = self.0.lock();
         if state.has_only_invalid_record() {
-            let marked = registry.networks.values().filter(|network| is_marked(network));
-            let substitute = vec![Policy::deny_all(UNREADABLE, marked.map(|it| it.name.to_string()).collect())];
+            let networks = registry.networks.values().map(|network| network.name.to_string()).collect();
+            let substitute = vec![Policy::deny_all(UNREADABLE, networks)];
             if state.compiled.policies() != substitute {
                 (state.compiled, state.is_outdated) = (Arc::new(Compiled::new(substitute, Subnets::new())), true);
             }
@@ -108,7 +114,25 @@ impl PolicySource {
 
     /// Reads the record of a single host at startup. In a cluster, the cached snapshot and the watch deliver it.
     pub(super) fn load(&self, cx: &Context) -> Result<(), Error> {
+        let fallback = cx.local.get(FALLBACK).map_err(Error::store("read", FALLBACK))?;
+        if let Some(record) = fallback.and_then(|entry| PolicyRecord::parse(&entry.value).ok()) {
+            self.0.lock().fallback = Some(record.generation);
+            self.adopt(record);
+        }
         if cx.records.origin().is_none() { self.refresh(cx).map(drop) } else { Ok(()) }
+    }
+
+    /// Keeps the last valid record across restarts for as long as the store's record is invalid.
+    pub(super) fn save_fallback(&self, cx: &Context) -> Result<(), Error> {
+        let state = self.0.lock();
+        let generation = (state.is_invalid && state.is_known).then_some(state.record.generation);
+        let txn = match generation {
+            _ if generation == state.fallback => return Ok(()),
+            Some(_) => Txn::new().put(FALLBACK, state.record.to_json()),
+            None => Txn::new().delete(FALLBACK),
+        };
+        drop(state);
+        commit_to(&*cx.local, "cache", "the policies", txn).map(|()| self.0.lock().fallback = generation)
     }
 
     /// Reads the record from the store without waiting for the watch, and returns its entry.
@@ -134,6 +158,7 @@ impl PolicySource {
     /// Switches to `record`, unless a later one is known.
     pub(super) fn adopt(&self, record: PolicyRecord) {
         let mut state = self.0.lock();
+        state.is_known = true;
         (state.is_invalid, state.is_lost) = (false, record.generation < state.record.generation);
         if !state.is_lost && *state.record != record {
             state.peer_networks = record.policies.iter().flat_map(Policy::peer_networks).cloned().collect();

@@ -175,7 +175,7 @@ pub(super) fn remove_subnet(spec: &mut NetworkSpec, subnet: IpNet) {
 fn check_options(network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
     let kind = network.settings.driver.kind();
     let (requested, _) = option::normalize(kind, &spec.options)?;
-    let (mut configured, _) = option::normalize(kind, &option::from_stored(&network.options))?;
+    let (mut configured, _) = option::normalize(kind, &network.options)?;
     configured.insert("dns", network.settings.names.to_string());
     let differs = |known: &&option::DriverOption| {
         let current = configured.get(known.key).map(String::as_str).or(known.default);

@@ -162,7 +162,7 @@ pub(crate) fn draft_network(
 }
 
 fn apply_draft(cx: &Context, managers: &Managers, draft: &mut Draft) -> Result<(), Error> {
-    managers.policy.mark_new_network(cx, &mut draft.network);
+    managers.policy.on_network_created();
     cx.intents.write(&Intent::network(&draft.network, &draft.new_parents))?;
     let has_host_access = managers.host_access.allocates_at_creation(&draft.network);
     if has_host_access {

@@ -119,7 +119,6 @@ pub(super) fn build_draft(
         isolated: host.choice.to_create.first().is_some_and(|first| first.lower().is_none()),
     };
     address_space::choose(registry, records.origin(), &candidate, &mut subnets)?;
-    let requires = settings.required_features();
     let network = Network {
         schema: Network::SCHEMA,
         id: host.id,
@@ -130,10 +129,10 @@ pub(super) fn build_draft(
         history: initial_history(records, spec, definition, &subnets),
         subnets,
         labels: spec.labels.clone(),
-        options: model::option::to_stored(&spec.options),
+        options: spec.options.clone(),
         in_delete: false,
         host_access_addresses: Vec::new(),
-        requires,
+        requires: Vec::new(),
         created: now(),
     };
     registry.add_network(&network, Phase::Creating)?;

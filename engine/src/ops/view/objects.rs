@@ -180,7 +180,7 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         ipv6: network.ipv6(),
         internal: network.settings.internal || network.has_own_dummy(),
         labels: network.labels.clone(),
-        options: model::option::from_stored(&network.options),
+        options: network.options.clone(),
         host_addresses: Vec::new(),
         remote_host_addresses: registry.overlay_hosts.on(&network.id).map(|(id, a)| (id.clone(), a.to_vec())).collect(),
         name_servers: plan::dns::servers(network),

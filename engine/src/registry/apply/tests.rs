@@ -277,7 +277,6 @@ fn live_host_survives_deletion_of_its_persistent_record() {
         registered: model::Timestamp(1),
         runs_in: None,
         credential: None,
-        features: Vec::new(),
     };
     let (lease, known) = (schema::host_key(&host.id), schema::known_key(&host.id));
     apply_events(

@@ -170,6 +170,5 @@ fn dns_option_is_independent_of_the_standard_dns_key() {
         with(&format!(r#"{keys}, "options": {options}"#)).unwrap().resolve().unwrap().settings.names
     };
     assert!(is_enabled(r#"{"dns": "true"}"#));
-    assert!(is_enabled(r#"{"names": "true"}"#));
     assert!(!is_enabled("{}"));
 }

@@ -61,7 +61,7 @@ pub(crate) fn ensure_network(
             ErrorCode::InvalidArgument,
             format!(
                 "the request is for network {reference}, but its definition is named {}; hint: use the same name \
-                 in both namespaces",
+                 in both places",
                 spec.name
             ),
         ));

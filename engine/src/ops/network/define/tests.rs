@@ -13,27 +13,6 @@ fn definition() -> NetworkSpec {
 }
 
 #[test]
-fn dns_and_names_options_are_interchangeable() {
-    for (created_with, defined_with) in [("names", "dns"), ("dns", "names")] {
-        let host = TestHost::new();
-        let record = host.network("macvlan", "n", &[("parent", "eth0"), (created_with, "true")]);
-        assert_eq!(Vec::from_iter(record.options.keys()), ["names", "parent"], "older hosts reject `dns`");
-        assert_eq!(Vec::from_iter(host.engine.network("n").unwrap().options.keys()), ["dns", "parent"]);
-        let spec = |value: &str| NetworkSpec {
-            name: "n".into(),
-            subnets: vec!["10.9.0.0/24".into()],
-            options: [("parent".into(), "eth0".into()), (defined_with.into(), value.into())].into(),
-            ..NetworkSpec::default()
-        };
-        ensure_network(&host.engine.cx, &host.engine.managers, "n", &spec("true")).unwrap();
-        assert!(matches!(
-            ensure_network(&host.engine.cx, &host.engine.managers, "n", &spec("false")),
-            Err(Error::NetworkMismatch { .. })
-        ));
-    }
-}
-
-#[test]
 fn difference_describes_each_mismatch() {
     let host = TestHost::new();
     host.engine.create_network(&definition()).unwrap();

@@ -180,10 +180,6 @@ fn advance_history(old: &Network, new: &mut Network) {
     for (before, _) in old.subnets.iter().zip(&new.subnets).filter(|(before, after)| before.ranges != after.ranges) {
         new.history.original_ranges.entry(before.prefix).or_insert_with(|| before.ranges.clone());
     }
-    let affects_endpoints = new.settings != old.settings || new.subnets != old.subnets;
-    if affects_endpoints && !new.requires.iter().any(|feature| feature == Network::UPDATE) {
-        new.requires.push(Network::UPDATE.into());
-    }
 }
 
 /// Writes `new` to the store and the registry. Local attaches cannot take its reserved addresses in the meantime.
