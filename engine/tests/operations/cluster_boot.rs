@@ -256,3 +256,16 @@ fn leased_address_returns_without_store_and_router_and_can_move_to_another_host(
     boot_alone(a);
     start(a, "web", None).unwrap_err();
 }
+
+#[test]
+fn container_that_starts_before_the_dns_server_is_directed_to_it() {
+    let cluster = Cluster::new(1);
+    let host = &cluster.hosts[0];
+    cluster.overlay("n", DUAL_STACK, &[]);
+    let servers = |name| host.attach("n", name).unwrap().resolver.servers;
+    assert!(servers("without").is_empty());
+    drop(host.engine().subscribe_names());
+    host.power_off();
+    host.start();
+    assert!(!servers("early").is_empty());
+}

@@ -3,13 +3,13 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::Manager;
+use crate::managers::dns::DnsManager;
 use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link, update_dns_entries, update_dns_link};
-use crate::managers::dns::{CONNECTED_MARKER, DnsManager};
 use model::{Endpoint, Network};
 
 impl Manager for DnsManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
-        self.subscribers.lock().has_connected = cx.intents.path().join(CONNECTED_MARKER).exists();
+        self.load_presence(cx);
         self.load_down_hosts(cx);
         Ok(())
     }
@@ -37,6 +37,10 @@ impl Manager for DnsManager {
 
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         reconcile_dns_link(cx, network)
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        self.expire_presence(cx);
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {

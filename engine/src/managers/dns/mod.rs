@@ -5,6 +5,7 @@ mod down_hosts;
 mod hooks;
 pub(crate) mod link;
 pub(crate) mod names;
+mod presence;
 mod records;
 mod resolver;
 pub(crate) mod subscriber;
@@ -24,9 +25,6 @@ const RECONNECT_TIME: Duration = Duration::from_millis(500);
 
 /// How long the DNS server may take to start or reconnect before it counts as not running.
 const STARTUP_GRACE: Duration = Duration::from_secs(10);
-
-/// The file in the runtime directory that shows that a DNS server has connected since boot.
-const CONNECTED_MARKER: &str = "dns-connected";
 
 /// Provides the DHCP leases of local endpoints. The methods are called under the registry lock.
 pub(crate) trait Leases: Send + Sync {
@@ -48,9 +46,9 @@ pub(crate) struct DnsManager {
 
 struct Subscribers {
     count: usize,
-    /// Whether a DNS server has connected since boot, to this daemon or an earlier one.
-    has_connected: bool,
-    /// When the latest subscriber disconnected, or when the daemon started.
+    /// Whether a DNS server has connected since boot, or is about to ([`presence`]).
+    is_expected: bool,
+    /// When the latest subscriber disconnected, or when one should have connected to a daemon that just started.
     last_seen: Instant,
     /// The position in the change feed up to which a DNS server has applied all updates.
     confirmed: u64,
@@ -62,7 +60,7 @@ impl DnsManager {
     pub(crate) fn new(leases: Arc<dyn Leases>) -> Self {
         let subscribers = Mutex::new(Subscribers {
             count: 0,
-            has_connected: false,
+            is_expected: false,
             last_seen: Instant::now(),
             confirmed: 0,
             unresponsive: Vec::new(),
@@ -89,7 +87,7 @@ impl DnsManager {
 
     /// Returns whether `network` should have a DNS server. A default does not count on a host that runs none.
     fn is_expected_on(&self, network: &Network) -> bool {
-        network.settings.names && (self.subscribers.lock().has_connected || is_requested(network))
+        network.settings.names && (self.subscribers.lock().is_expected || is_requested(network))
     }
 
     /// Returns whether to direct new containers on `network` to the DNS server. Unless the user asked for DNS, they

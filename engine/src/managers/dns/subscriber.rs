@@ -1,9 +1,9 @@
 //! Streams endpoint records to the DNS server.
 
 use crate::context::Context;
+use crate::managers::dns::DnsManager;
 use crate::managers::dns::names::{listeners_of, ready_endpoints};
 use crate::managers::dns::records::ObservedAddresses;
-use crate::managers::dns::{CONNECTED_MARKER, DnsManager};
 use crate::netns::netns_of;
 use crate::registry::Registry;
 use crate::registry::change::Change;
@@ -48,11 +48,8 @@ pub struct DnsSubscriber {
 
 impl DnsSubscriber {
     pub(crate) fn new(manager: &Arc<DnsManager>, cx: &Arc<Context>) -> Self {
-        if let Err(error) = std::fs::write(cx.intents.path().join(CONNECTED_MARKER), "") {
-            tracing::warn!(%error, "failed to record that the DNS server has connected");
-        }
-        let mut subscribers = manager.subscribers.lock();
-        (subscribers.count, subscribers.has_connected) = (subscribers.count + 1, true);
+        manager.subscribers.lock().count += 1;
+        manager.save_presence(cx);
         Self {
             manager: Arc::clone(manager),
             cx: Arc::clone(cx),
