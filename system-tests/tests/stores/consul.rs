@@ -12,7 +12,7 @@ fn backend_passes_conformance_suite() {
     let count = AtomicUsize::new(0);
     conformance::run(|| {
         let prefix = format!("c/{}", count.fetch_add(1, Ordering::Relaxed));
-        open(&address, &Options { prefix, ..Options::default() }).unwrap()
+        open(&address, &Options { prefix, timeout: conformance::TIMEOUT, ..Options::default() }).unwrap()
     });
 }
 

@@ -10,8 +10,12 @@ mod txns;
 mod watches;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::{Batch, Entry, Event, EventKind, Store, Watch};
+
+/// The timeout for a remote store under test. With the default one, the load cases would measure the machine's speed.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The name and function of a test case.
 type Case = (&'static str, fn(&dyn Store));
