@@ -130,7 +130,6 @@ const TEST_EXTERNAL: [&str; 4] = ["proptest", "pulldown-cmark", "shlex", "tempfi
 const UNSAFE: &[(&str, &[&str])] = &[
     ("platform/path-probe", &["lib"]),
     ("platform/kernel", &["lib"]),
-    ("platform/packet-socket", &["lib"]),
     ("testkit", &["lib", "bin"]),
     ("frontends/cli", &["lib", "bin"]),
     ("frontends/cni-shim", &["bin"]),

@@ -11,6 +11,7 @@ use crate::run::lookup;
 use crate::run::{launch, setup};
 use crate::session::Session;
 use api::call;
+use kernel::Namespace;
 use model::view::SandboxView;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::ffi::OsString;
@@ -19,6 +20,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Command;
 
 #[derive(Debug, clap::Args)]
@@ -71,7 +73,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
 
 /// The namespaces of a sandbox.
 pub(crate) struct Namespaces {
-    network: File,
+    network: Namespace,
     /// The mount namespace, or `None` if it is untrusted.
     pub(crate) mounts: Option<File>,
 }
@@ -81,21 +83,20 @@ const NS_GET_USERNS: libc::Ioctl = 0xb701;
 
 impl Namespaces {
     pub(crate) fn of(sandbox: &SandboxView) -> io::Result<Self> {
-        let open = |name: &str| File::open(format!("/proc/{}/ns/{name}", sandbox.pid));
-        let network = open("net")?;
-        let found = network.metadata()?;
-        if (found.dev(), found.ino()) != (sandbox.namespace.device, sandbox.namespace.inode) {
+        let directory = PathBuf::from(format!("/proc/{}/ns", sandbox.pid));
+        let network = Namespace::open(&directory.join("net"), None)?;
+        if network.inode() != sandbox.namespace.inode {
             return Err(io::Error::other("the process has moved to another network namespace"));
         }
         let registered = sandbox.uid == 0 || sandbox.uid == rustix::process::geteuid().as_raw();
-        let mounts = open("mnt")?;
+        let mounts = File::open(directory.join("mnt"))?;
         let trusted = registered && is_owned_by_current_userns(&mounts)?;
         Ok(Self { network, mounts: trusted.then_some(mounts) })
     }
 
     /// Enters the namespaces with setns(2). The process must be single-threaded to change its mount namespace.
     fn enter(&self) -> io::Result<()> {
-        move_into_link_name_space(self.network.as_fd(), Some(LinkNameSpaceType::Network))?;
+        self.network.enter_permanently().map_err(io::Error::other)?;
         if let Some(mounts) = &self.mounts {
             move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount))?;
         }

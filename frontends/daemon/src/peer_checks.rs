@@ -4,8 +4,10 @@ use crate::gossip::Membership;
 use crate::response::ApiError;
 use axum::http::StatusCode;
 use engine::{Engine, PeerQuery};
+use kernel::Namespace;
 use model::view::{HostView, PeerCheck};
 use model::{ErrorCode, FindingCode, Problem};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::thread;
@@ -27,7 +29,9 @@ const DEFAULT_MTU: u32 = 1500;
 pub(crate) fn tunnel_opener(engine: &Engine) -> impl Fn(&TestEnd) -> Result<Tunnel, String> {
     |end| {
         let link = engine.open_test_link(end).map_err(|error| error.to_string())?;
-        Ok(Tunnel { namespace: link.namespace().to_owned(), guard: Box::new(link) })
+        let open = || Ok(socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?);
+        let socket = Namespace::open(link.namespace(), None).and_then(|namespace| namespace.run(open));
+        Ok(Tunnel { socket: socket.map_err(|error| error.to_string())?, guard: Box::new(link) })
     }
 }
 

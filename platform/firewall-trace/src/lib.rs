@@ -25,13 +25,11 @@ use counters::Counters;
 use events::Events;
 use marker::Marker;
 use ruleset::Ruleset;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use std::{fs::File, io, os::fd::AsFd, thread};
+use std::io;
 
 /// A trace in progress. It keeps its namespace alive, and removes its table when it is dropped or the process exits.
 pub struct Trace {
     flows: Vec<Flow>,
-    namespace: io::Result<File>,
     /// `None` if the namespace has no nftables base chains, or if tracing failed to start.
     nftables: Option<Nftables>,
     counters: Counters,
@@ -55,24 +53,17 @@ impl Trace {
             None
         });
         let counters = Counters::read(&mut gaps);
-        Self { flows: flows.to_vec(), namespace: File::open("/proc/thread-self/ns/net"), nftables, counters, gaps }
+        Self { flows: flows.to_vec(), nftables, counters, gaps }
     }
 
-    /// Stops tracing and returns the rules that blocked packets. The calling thread may be in any namespace.
+    /// Stops tracing and returns the rules that blocked packets. Call it in the same namespace as `start`.
     pub fn finish(self) -> Report {
-        // Use a new thread, so that the caller stays in its own namespace.
-        let result = thread::Builder::new().name("firewall-trace".into()).spawn(|| self.collect());
-        result
-            .and_then(|thread| thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread panicked"))))
-            .unwrap_or_else(|error| Report {
-                gaps: vec![format!("failed to read the firewall trace: {error}")],
-                ..Report::default()
-            })
+        let failed = |error| vec![format!("failed to read the firewall trace: {error}")];
+        self.collect().unwrap_or_else(|error| Report { gaps: failed(error), ..Report::default() })
     }
 
     fn collect(self) -> io::Result<Report> {
-        let Self { flows, namespace, nftables, counters, mut gaps } = self;
-        move_into_link_name_space(namespace?.as_fd(), Some(LinkNameSpaceType::Network))?;
+        let Self { flows, nftables, counters, mut gaps } = self;
         let mut blocks = Vec::<Block>::new();
         if let Some(Nftables { ruleset, events, marker }) = nftables {
             let (hits, complete) = events.hits(marker.table())?;

@@ -31,7 +31,7 @@ pub fn explain_limit(op: &str, errno: i32) -> Option<&'static str> {
         libc::ENOBUFS if op == "link set vxlan0 up" => {
             "the VXLAN socket cannot join more multicast groups; hint: raise the sysctl net.ipv4.igmp_max_memberships"
         }
-        libc::ENOSPC if op.starts_with("create network namespace") || op.starts_with("create temporary interface") => {
+        libc::ENOSPC if op.starts_with("create network namespace") => {
             "the limit on network namespaces was reached; hint: raise the sysctl user.max_net_namespaces"
         }
         libc::ENOSPC if op.starts_with("mount ") => {

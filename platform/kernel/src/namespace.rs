@@ -5,11 +5,12 @@ use model::NamespaceId;
 use rustix::{
     fs::{self, Mode, OFlags},
     io::Errno,
-    thread::{LinkNameSpaceType, move_into_link_name_space},
+    thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe},
 };
 use std::{
     collections::BTreeMap,
     ffi::OsString,
+    io,
     marker::PhantomData,
     os::{
         fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
@@ -26,49 +27,43 @@ const NS_GET_NSTYPE: libc::Ioctl = 0xb703;
 
 /// An open network namespace. The descriptor keeps the namespace alive, so drop a sandbox's handle after each
 /// operation.
-pub(crate) struct Namespace {
+#[derive(Debug)]
+pub struct Namespace {
     file: OwnedFd,
+    path: Option<PathBuf>,
 }
 
 const FLAGS: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK).union(OFlags::NOCTTY);
 
-fn errno_message(errno: Errno) -> String {
+const CURRENT: &str = "/proc/thread-self/ns/net";
+
+fn open_error(path: impl Into<PathBuf>, errno: Errno) -> Error {
     let limit = crate::explain_limit("open", errno.raw_os_error());
-    limit.map_or_else(|| std::io::Error::from(errno).to_string(), str::to_owned)
+    let reason = limit.map_or_else(|| io::Error::from(errno).to_string(), str::to_owned);
+    Error::NotANamespace { path: path.into(), reason }
 }
 
-/// Opens a namespace file of any type. The error is a human-readable reason.
-fn open(path: &Path) -> Result<OwnedFd, String> {
+/// Opens a namespace file of any type. Returns `None` for other files.
+fn open(path: &Path) -> Result<Option<Namespace>, Errno> {
     // Check the file type through O_PATH first, because opening a device or FIFO can have side effects. Reopen through
     // the descriptor, because the path could be replaced in between.
-    let held = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map_err(errno_message)?;
-    let kind = fs::fstatfs(&held).map_err(errno_message)?.f_type;
-    if kind as u64 != NSFS_MAGIC {
-        return Err("wrong file type".into());
+    let held = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    if fs::fstatfs(&held)?.f_type as u64 != NSFS_MAGIC {
+        return Ok(None);
     }
-    fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), FLAGS, Mode::empty()).map_err(errno_message)
-}
-
-/// Opens a file if it is a network namespace.
-fn open_network(path: &Path) -> Result<OwnedFd, String> {
-    let file = open(path)?;
-    // SAFETY: the descriptor is open, and this ioctl takes no argument. It fails on files that are not namespaces.
-    let kind = unsafe { libc::ioctl(file.as_raw_fd(), NS_GET_NSTYPE) };
-    match kind {
-        libc::CLONE_NEWNET => Ok(file),
-        _ => Err("wrong namespace type".into()),
-    }
-}
-
-fn identity(file: &OwnedFd, boot: &str) -> Result<NamespaceId, String> {
-    let stat = fs::fstat(file).map_err(errno_message)?;
-    Ok(NamespaceId { device: stat.st_dev, inode: stat.st_ino, boot: boot.to_owned() })
+    let file = fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), FLAGS, Mode::empty())?;
+    Ok(Some(Namespace { file, path: Some(path.to_owned()) }))
 }
 
 /// Returns the ID of the network namespace at `path`.
 pub(crate) fn identify(path: &Path, boot: &str) -> Result<NamespaceId, Error> {
-    let id = open_network(path).and_then(|file| identity(&file, boot));
-    id.map_err(|reason| Error::NotANamespace { path: path.to_owned(), reason })
+    let invalid = |reason: &str| Error::NotANamespace { path: path.to_owned(), reason: reason.into() };
+    let namespace = open(path).map_err(|errno| open_error(path, errno))?.ok_or_else(|| invalid("wrong file type"))?;
+    // SAFETY: the descriptor is open, and this ioctl takes no argument.
+    match unsafe { libc::ioctl(namespace.file.as_raw_fd(), NS_GET_NSTYPE) } {
+        libc::CLONE_NEWNET => namespace.identity(boot),
+        _ => Err(invalid("wrong namespace type")),
+    }
 }
 
 /// Lists every network namespace that is bind-mounted or has a process, with one path for each.
@@ -115,39 +110,63 @@ fn parse_mount_point(line: &str) -> Option<PathBuf> {
 
 impl Namespace {
     /// Opens the calling thread's namespace.
-    pub(crate) fn current() -> Result<Self, Error> {
-        let path = Path::new("/proc/thread-self/ns/net");
-        let file = fs::open(path, FLAGS, Mode::empty()).map_err(errno_message);
-        Ok(Self { file: file.map_err(|reason| Error::NotANamespace { path: path.to_owned(), reason })? })
+    pub fn current() -> Result<Self, Error> {
+        let file = fs::open(CURRENT, FLAGS, Mode::empty()).map_err(|errno| open_error(CURRENT, errno))?;
+        Ok(Self { file, path: None })
+    }
+
+    /// Opens the namespace at `path`.
+    ///
+    /// # Errors
+    /// Fails with `NotFound` if the file is not a namespace, or if its inode is not `inode` because the path was reused.
+    pub fn open(path: &Path, inode: Option<u64>) -> io::Result<Self> {
+        let found = open(path)?.filter(|found| inode.is_none_or(|inode| inode == found.inode()));
+        found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the network namespace no longer exists"))
     }
 
     /// Opens a sandbox's namespace. Fails with [`Error::NamespaceGone`] if the path no longer refers to it.
-    pub(crate) fn sandbox(sandbox: &SandboxPath, boot: &str) -> Result<Self, Error> {
-        let gone = || Error::NamespaceGone { path: sandbox.path.clone(), id: sandbox.id.clone() };
+    pub(crate) fn sandbox(SandboxPath { path, id }: &SandboxPath, boot: &str) -> Result<Self, Error> {
         // A missing path or an unmounted file means that the namespace is gone. A permission error does not.
-        let file = match open(&sandbox.path) {
-            Ok(file) => file,
-            Err(reason) => {
-                return Err(match fs::statfs(&sandbox.path) {
-                    Ok(stat) if stat.f_type as u64 == NSFS_MAGIC => {
-                        Error::NotANamespace { path: sandbox.path.clone(), reason }
-                    }
-                    Err(errno) if !matches!(errno, Errno::NOENT | Errno::SRCH | Errno::NOTDIR) => {
-                        Error::NotANamespace { path: sandbox.path.clone(), reason }
-                    }
-                    _ => gone(),
-                });
-            }
+        let may_exist = || match fs::statfs(path) {
+            Ok(stat) => stat.f_type as u64 == NSFS_MAGIC,
+            Err(errno) => !matches!(errno, Errno::NOENT | Errno::SRCH | Errno::NOTDIR),
         };
-        match identity(&file, boot) {
-            Ok(id) if id == sandbox.id => Ok(Self { file }),
-            _ => Err(gone()),
+        match open(path) {
+            Ok(Some(namespace)) if namespace.identity(boot).as_ref() == Ok(id) => Ok(namespace),
+            Err(errno) if may_exist() => Err(open_error(path, errno)),
+            _ => Err(Error::NamespaceGone { path: path.clone(), id: id.clone() }),
         }
     }
 
+    /// Returns the path that the namespace was opened at, or `None` for [`Self::current`].
+    pub fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
+    }
+
+    /// Returns the inode number, which no other live namespace has.
+    pub fn inode(&self) -> u64 {
+        // The call cannot fail for an open nsfs file.
+        fs::fstat(&self.file).map_or(0, |stat| stat.st_ino)
+    }
+
     pub(crate) fn identity(&self, boot: &str) -> Result<NamespaceId, Error> {
-        identity(&self.file, boot)
-            .map_err(|reason| Error::NotANamespace { path: "/proc/thread-self/ns/net".into(), reason })
+        let stat = fs::fstat(&self.file).map_err(|errno| Error::io("identify network namespace", &errno.into()))?;
+        Ok(NamespaceId { device: stat.st_dev, inode: stat.st_ino, boot: boot.to_owned() })
+    }
+
+    /// Moves the calling thread into a new, empty namespace until the guard is dropped.
+    pub(crate) fn enter_new() -> Result<NamespaceGuard, Error> {
+        let home = Self::current()?;
+        // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
+        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
+            .map_err(|errno| Error::io("create network namespace", &errno.into()))?;
+        Ok(NamespaceGuard { home, thread: PhantomData })
+    }
+
+    /// Calls `work` with the calling thread in this namespace. Sockets that it opens stay in the namespace.
+    pub fn run<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let _guard = self.enter().map_err(io::Error::other)?;
+        work()
     }
 
     /// Moves the calling thread into this namespace until the guard is dropped.
@@ -158,7 +177,7 @@ impl Namespace {
     }
 
     /// Moves the calling thread into this namespace permanently.
-    pub(crate) fn enter_permanently(&self) -> Result<(), Error> {
+    pub fn enter_permanently(&self) -> Result<(), Error> {
         move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network))
             .map_err(|errno| Error::io("enter network namespace", &errno.into()))
     }

@@ -3,6 +3,7 @@
 use crate::filter::Select;
 use explain::Protocol;
 use explain::observation::{Class, IcmpError, Mac, Sighting, Tunnel};
+use kernel::sys::Frame;
 use packet::ethertype;
 use std::net::{IpAddr, SocketAddr};
 
@@ -22,14 +23,6 @@ pub(crate) fn protocol_number(protocol: Protocol, ipv6: bool) -> u8 {
         Protocol::Icmp if ipv6 => ICMPV6,
         Protocol::Icmp => ICMP,
     }
-}
-
-pub(crate) struct Frame<'a> {
-    pub(crate) link: u32,
-    pub(crate) outgoing: bool,
-    /// The EtherType, if the interface has no link-layer header.
-    pub(crate) ethertype: Option<u16>,
-    pub(crate) bytes: &'a [u8],
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -208,7 +201,7 @@ mod tests {
 
     fn decode(bytes: &[u8]) -> Option<Sighting> {
         let decoder = Decoder { select: Select::Probe(MARK), protocol: Protocol::Tcp };
-        decoder.decode(&Frame { link: 1, outgoing: false, ethertype: None, bytes })
+        decoder.decode(&Frame { link: 1, outgoing: false, ethertype: None, bytes, ..Frame::default() })
     }
 
     #[test]

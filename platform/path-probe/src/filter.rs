@@ -2,7 +2,7 @@
 //!
 //! See Documentation/networking/filter.rst. The programs may accept too much, because `decode` checks again.
 
-use libc::sock_filter;
+use kernel::sys::Instruction;
 
 // Opcodes from linux/bpf_common.h. `X` is the offset of the current header.
 const LOAD_WORD: u16 = 0x20;
@@ -41,25 +41,25 @@ pub(crate) enum Select {
 }
 
 #[derive(Default)]
-struct Program(Vec<sock_filter>);
+struct Program(Vec<Instruction>);
 
 impl Program {
     fn op(&mut self, code: u16, k: u32) -> &mut Self {
-        self.0.push(sock_filter { code, jt: 0, jf: 0, k });
+        self.0.push((code, 0, 0, k));
         self
     }
 
     /// Emits a test whether the accumulator is one of `values`, followed by the code for either result.
     fn branch(&mut self, values: &[u32], then: impl FnOnce(&mut Self), otherwise: impl FnOnce(&mut Self)) -> &mut Self {
         for (index, value) in values.iter().enumerate() {
-            self.0.push(sock_filter { code: JUMP_IF_EQUAL, jt: (values.len() - index) as u8, jf: 0, k: *value });
+            self.0.push((JUMP_IF_EQUAL, (values.len() - index) as u8, 0, *value));
         }
         let to_otherwise = self.0.len();
         then(self.op(JUMP, 0));
         let to_end = self.0.len();
         otherwise(self.op(JUMP, 0));
-        self.0[to_otherwise].k = (to_end - to_otherwise) as u32;
-        self.0[to_end].k = (self.0.len() - to_end - 1) as u32;
+        self.0[to_otherwise] = (JUMP, 0, 0, (to_end - to_otherwise) as u32);
+        self.0[to_end] = (JUMP, 0, 0, (self.0.len() - to_end - 1) as u32);
         self
     }
 
@@ -112,7 +112,7 @@ impl Program {
     }
 }
 
-pub(crate) fn program(select: Select) -> Vec<sock_filter> {
+pub(crate) fn program(select: Select) -> Vec<Instruction> {
     let ethernet = |p: &mut Program| {
         p.load_and_skip(LOAD_HALF_AT_X, 12, 14);
         for _ in 0..2 {

@@ -1,12 +1,11 @@
 //! Observes network namespaces and sends probes from them, for `trunkline explain`.
 //!
-//! A [`Watch`] records where a probe's packets appear, and [`act`] runs one lookup or probe. Both use short-lived
-//! threads that enter the namespace. All that they create belongs to a socket, so nothing remains if the process dies.
+//! A [`Watch`] records where a probe's packets appear, and [`act`] runs one lookup or probe. All that they create
+//! belongs to a socket, so nothing remains if the process dies.
 
 mod decode;
 mod filter;
 mod links;
-mod namespace;
 mod netlink;
 mod probe;
 mod procfs;
@@ -17,10 +16,10 @@ mod tables;
 mod tap;
 mod watch;
 
-pub use namespace::Namespace;
 pub use watch::Watch;
 
 use explain::query::{Action, Answer};
+use kernel::Namespace;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,9 +1,10 @@
 //! Reads the interfaces of the calling thread's namespace.
 
-use crate::Namespace;
-use crate::netlink::{Attributes, Message, Request, number_at};
+use crate::netlink::{self, Attributes, Message};
 use explain::observation::{Link, Port, Space};
 use ipnet::IpNet;
+use kernel::Namespace;
+use kernel::sys::netlink::{Request, number_at};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 
@@ -35,8 +36,8 @@ pub(crate) fn list_connected(own: &Space, watched: &[(Space, Namespace)]) -> io:
     let mut ids = Vec::new();
     for (space, namespace) in watched {
         let request =
-            Request::new(libc::RTM_GETNSID, &[0; 4]).with(NETNSA_FD, &namespace.as_fd().as_raw_fd().to_ne_bytes());
-        ids.extend(request.get(|(_, attributes)| attributes.number(NETNSA_NSID))?.map(|id| (id, space)));
+            Request::new(libc::RTM_GETNSID, [0; 4]).with(NETNSA_FD, &namespace.as_fd().as_raw_fd().to_ne_bytes());
+        ids.extend(netlink::get(request, 4, |(_, attributes)| attributes.number(NETNSA_NSID))?.map(|id| (id, space)));
     }
     let space =
         |id: Option<u32>| id.map_or(Some(own), |id| ids.iter().find(|known| known.0 == id).map(|known| known.1));
@@ -48,7 +49,7 @@ pub(crate) fn list_connected(own: &Space, watched: &[(Space, Namespace)]) -> io:
 }
 
 fn dump() -> io::Result<Vec<(Link, Lower)>> {
-    let mut links = Request::new(libc::RTM_GETLINK, &[0; 16]).dump(parse)?;
+    let mut links = netlink::dump(libc::RTM_GETLINK, &[0; 16], parse)?;
     for (index, address) in addresses()? {
         links.iter_mut().filter(|(link, _)| link.index == index).for_each(|(link, _)| link.addresses.push(address));
     }
@@ -57,7 +58,7 @@ fn dump() -> io::Result<Vec<(Link, Lower)>> {
 
 /// Lists the usable addresses, each with the index of its interface.
 pub(crate) fn addresses() -> io::Result<Vec<(u32, IpNet)>> {
-    Request::new(libc::RTM_GETADDR, &[0; 8]).dump(|(header, attributes)| {
+    netlink::dump(libc::RTM_GETADDR, &[0; 8], |(header, attributes)| {
         let address = attributes.address(libc::IFA_LOCAL).or(attributes.address(libc::IFA_ADDRESS))?;
         let is_usable = u32::from(header[2]) & libc::IFA_F_DADFAILED == 0;
         Some((number_at(header, 4)?, IpNet::new(address, header[1]).ok()?)).filter(|_| is_usable)

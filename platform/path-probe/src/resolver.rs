@@ -1,10 +1,11 @@
 //! Reads how a namespace's processes resolve names, and sends DNS queries from it.
 
-use crate::{Namespace, procfs};
+use crate::procfs;
 use explain::Family;
 use explain::query::{DnsResponse, ResolverConfig};
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use kernel::Namespace;
 use model::ResolvConf;
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags};
 use std::io::{self, Read};
@@ -22,10 +23,10 @@ const MAX_ENTRIES: usize = 16;
 
 /// Reads resolv.conf, and looks for `name` in the hosts file.
 pub(crate) fn config(namespace: &Namespace, name: &str) -> ResolverConfig {
-    let is_host = namespace.path.as_os_str().is_empty();
+    let (is_host, inode) = (namespace.path().is_none(), namespace.inode());
     // A container's files are visible through any of its processes.
-    let process = procfs::processes().filter(|_| !is_host).find(|pid| procfs::is_in(*pid, namespace.inode));
-    let read = |file: &str| match (process, namespace.path.file_name()) {
+    let process = procfs::processes().filter(|_| !is_host).find(|pid| procfs::is_in(*pid, inode));
+    let read = |file: &str| match (process, namespace.path().and_then(Path::file_name)) {
         (Some(pid), _) => read_in(&format!("/proc/{pid}/root"), &Path::new("/etc").join(file)),
         // The convention of ip-netns(8).
         (None, name) => name

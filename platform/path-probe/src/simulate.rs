@@ -28,7 +28,7 @@ pub(crate) fn receive(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
     let source = flow.source.filter(|source| source.is_ipv4() == flow.destination.is_ipv4() && !source.is_multicast());
     let (source, mac) = source.zip(link.mac).ok_or_else(unsupported)?;
     let tap = Tap::open(link.index, Decoder { select: Select::Probe(flow.mark), protocol: flow.protocol })?;
-    if let Err(error) = tap.send(link.index, &frame(flow, source, mac, SYN)) {
+    if let Err(error) = tap.socket.send(link.index, &frame(flow, source, mac, SYN)) {
         return Ok(Outcome::Error(error.to_string()));
     }
     let (deadline, mut response) = (Instant::now() + limit, None);
@@ -37,7 +37,7 @@ pub(crate) fn receive(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
     }
     if flow.protocol == Protocol::Tcp {
         // Remove the half-open connection.
-        let _ = tap.send(link.index, &frame(flow, source, mac, RST));
+        let _ = tap.socket.send(link.index, &frame(flow, source, mac, RST));
     }
     Ok(match response.map(|seen| seen.class) {
         Some(Class::Reply) => Outcome::Completed,

@@ -26,7 +26,7 @@ pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, 
     let mut found = Vec::new();
     for _ in 0..if is_own { 1 } else { ATTEMPTS } {
         for frame in targets.iter().flat_map(|target| requests(&link, mac, *target)) {
-            tap.send(index, &frame)?;
+            tap.socket.send(index, &frame)?;
         }
         let deadline = Instant::now() + INTERVAL;
         while Instant::now() < deadline && found.len() < 4 * targets.len() {

@@ -1,8 +1,9 @@
 //! Looks up routes, neighbors and forwarding entries in the calling thread's namespace.
 
-use crate::netlink::{Message, Request, family, number_at, octets};
+use crate::netlink::{self, Message, octets};
 use explain::Protocol;
 use explain::observation::{Entry, Flow, Mac, Route};
+use kernel::sys::netlink::{Request, family, number_at};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,6 +13,7 @@ const RTA_IP_PROTO: u16 = 27;
 const RTA_SPORT: u16 = 28;
 const RTA_DPORT: u16 = 29;
 const RTM_F_LOOKUP_TABLE: u32 = 0x1000;
+const RTMSG_BYTES: usize = 12;
 const NDA_MASTER: u16 = 9;
 
 /// Asks the kernel how it would route a packet, so that policy rules and all tables count.
@@ -19,7 +21,7 @@ pub(crate) fn route(flow: &Flow, input: Option<u32>) -> io::Result<Route> {
     let destination = flow.destination.ip();
     let (bits, flags) = if destination.is_ipv4() { (32, RTM_F_LOOKUP_TABLE) } else { (128, 0) };
     let header = [family(destination), bits, flow.source.map_or(0, |_| bits), 0, 0, 0, 0, 0];
-    let mut request = Request::new(libc::RTM_GETROUTE, &[&header[..], &flags.to_ne_bytes()].concat())
+    let mut request = Request::new(libc::RTM_GETROUTE, [&header[..], &flags.to_ne_bytes()].concat())
         .with(libc::RTA_DST, &octets(destination))
         .with(RTA_IP_PROTO, &[crate::decode::protocol_number(flow.protocol, destination.is_ipv6())]);
     if flow.protocol != Protocol::Icmp {
@@ -33,7 +35,7 @@ pub(crate) fn route(flow: &Flow, input: Option<u32>) -> io::Result<Route> {
         request = request.with(libc::RTA_IIF, &index.to_ne_bytes());
     }
     // Each type of route has its own error (`fib_props` in net/ipv4/fib_semantics.c).
-    match request.get(|message| parse_route(message, destination)) {
+    match netlink::get(request, RTMSG_BYTES, |message| parse_route(message, destination)) {
         Ok(route) => Ok(route.unwrap_or(Route::Missing)),
         Err(error) => match error.raw_os_error() {
             Some(libc::ENETUNREACH) => Ok(Route::Missing),
@@ -72,7 +74,7 @@ pub(crate) fn fdb(mac: Mac) -> io::Result<Vec<Entry>> {
 fn entries(family: u8, select: impl Fn(&Entry) -> bool) -> io::Result<Vec<Entry>> {
     let mut header = [0; 12];
     header[0] = family;
-    Request::new(libc::RTM_GETNEIGH, &header).dump(|(header, attributes)| {
+    netlink::dump(libc::RTM_GETNEIGH, &header, |(header, attributes)| {
         let entry = Entry {
             link: number_at(header, 4)?,
             address: attributes.address(libc::NDA_DST),

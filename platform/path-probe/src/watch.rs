@@ -3,10 +3,11 @@
 use crate::decode::Decoder;
 use crate::filter::Select;
 use crate::tap::Tap;
-use crate::{Namespace, links, procfs};
+use crate::{links, procfs};
 use explain::observation::{Block, Class, GroupState, Link, Sighting, Space, State, Traced};
 use explain::{Direction, Protocol};
 use firewall_trace::{Flow, Trace};
+use kernel::Namespace;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
@@ -86,8 +87,8 @@ struct Recording {
 impl Subject {
     fn watch(&self, index: usize, ready: Sender<io::Result<()>>, finished: &Receiver<()>) -> Option<State> {
         let (space, namespace) = &self.spaces[index];
-        let recording =
-            namespace.enter().and_then(|()| self.record(space)).map_err(|error| ready.send(Err(error))).ok()?;
+        let entered = namespace.enter_permanently().map_err(io::Error::other);
+        let recording = entered.and_then(|()| self.record(space)).map_err(|error| ready.send(Err(error))).ok()?;
         drop(ready);
         finished.recv_timeout(LIFETIME).ok()?;
         self.collect(space, namespace, recording).ok()
@@ -156,14 +157,14 @@ impl Subject {
         let report = recording.trace.map(Trace::finish).unwrap_or_default();
         let is_published = *space == Space::Host && self.protocol != Protocol::Icmp;
         Ok(State {
-            path: namespace.path.display().to_string(),
+            path: namespace.path().map(|path| path.display().to_string()).unwrap_or_default(),
             links,
             sightings,
             blocks: report.blocks.into_iter().map(|block| self.block(block)).collect(),
             untracked: report.untracked.into_iter().map(|block| self.block(block)).collect(),
             gaps: report.gaps,
             listeners: procfs::listeners(self.protocol),
-            proxies: if is_published { procfs::docker_proxies(self.protocol, namespace.inode) } else { Vec::new() },
+            proxies: if is_published { procfs::docker_proxies(self.protocol, namespace.inode()) } else { Vec::new() },
             drops,
             conntrack_full: procfs::is_conntrack_full(),
             ignores_echo: ["ipv4/icmp_echo_ignore_all", "ipv6/icmp/echo_ignore_all"]

@@ -5,6 +5,7 @@ use crate::probes::{self, Fragmentation, PROBE_WAIT, SMALL_PROBE_BYTES};
 use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, parse_hex, parse_results, random};
 use crate::tunnel::{self, OpenTunnel};
 use model::{FindingCode, Problem};
+use socket2::Socket;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::thread;
@@ -262,9 +263,9 @@ fn check_transfer(
     let tunnel = open(&end.ok_or_else(|| test_error("failed to choose a VNI for the test"))?).map_err(test_error)?;
     let sent = packet::pattern(nonce, TRANSFER_BYTES);
     let started = Instant::now();
-    let echoed = tunnel::in_namespace(&tunnel.namespace, || {
-        exchange(&mut TcpStream::connect_timeout(&tunnel::responder_address(), TUNNEL_CONNECT_TIMEOUT)?, nonce, &sent)
-    });
+    let socket = Socket::from(tunnel.socket);
+    let connected = socket.connect_timeout(&tunnel::responder_address().into(), TUNNEL_CONNECT_TIMEOUT);
+    let echoed = connected.and_then(|()| exchange(&mut socket.into(), nonce, &sent));
     let failure = match echoed {
         Ok(echoed) if echoed == sent => {
             let elapsed = started.elapsed().as_millis();

@@ -5,6 +5,7 @@ use crate::probes::{self, Fragmentation, Receiver, SMALL_PROBE_BYTES};
 use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, encode_results, parse_request, random};
 use crate::tunnel::{self, OpenTunnel, Tunnel};
 use parking_lot::Mutex;
+use socket2::Socket;
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -143,14 +144,15 @@ impl Responder {
         // MTU.
         let end = tunnel::end(nonce, false, local_vtep, request.from, request.port, ETHERNET_MTU)
             .ok_or_else(|| io::Error::other("failed to choose a VNI for the test"))?;
-        let tunnel = open(&end).map_err(io::Error::other)?;
-        let listener = tunnel::in_namespace(&tunnel.namespace, || {
-            let listener = TcpListener::bind(tunnel::responder_address())?;
-            listener.set_nonblocking(true).map(|()| listener)
-        })?;
+        let Tunnel { socket, guard } = open(&end).map_err(io::Error::other)?;
+        let listener = Socket::from(socket);
+        listener.bind(&tunnel::responder_address().into())?;
+        listener.listen(1)?;
+        listener.set_nonblocking(true)?;
         let sessions = Arc::clone(&self.sessions);
         let started = thread::Builder::new().name("underlay-echo".into()).spawn(move || {
-            serve_transfer(&tunnel, &listener, nonce);
+            let _tunnel = guard;
+            serve_transfer(&listener.into(), nonce);
             // The transfer is the last step, so the session's slot is free for another test.
             end_session(&sessions, nonce);
         });
@@ -164,7 +166,7 @@ fn ready(result: io::Result<()>) -> Option<Vec<u8>> {
 }
 
 /// Echoes data on the first connection that arrives within [`IO_TIMEOUT`].
-fn serve_transfer(tunnel: &Tunnel, listener: &TcpListener, nonce: Nonce) {
+fn serve_transfer(listener: &TcpListener, nonce: Nonce) {
     let deadline = Instant::now() + IO_TIMEOUT;
     while Instant::now() < deadline {
         if let Ok((stream, _)) = listener.accept() {
@@ -173,7 +175,7 @@ fn serve_transfer(tunnel: &Tunnel, listener: &TcpListener, nonce: Nonce) {
         }
         thread::sleep(POLL_INTERVAL);
     }
-    tracing::debug!(namespace = %tunnel.namespace.display(), "connectivity test finished");
+    tracing::debug!("connectivity test finished");
 }
 
 /// Ends a session whose client has not ended it in time.

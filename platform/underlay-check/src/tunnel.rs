@@ -6,14 +6,9 @@
 use crate::protocol::Nonce;
 use model::Vni;
 use plan::TestEnd;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::any::Any;
-use std::fs::File;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
-use std::thread;
+use std::os::fd::OwnedFd;
 
 /// Link-local addresses (RFC 3927) of the client and the responder inside the tunnel.
 const ADDRESSES: [[u8; 4]; 2] = [[169, 254, 0, 1], [169, 254, 0, 2]];
@@ -26,8 +21,8 @@ const VNI_BASE: u32 = 0xe0_0000;
 
 /// The local end of a temporary VXLAN tunnel.
 pub struct Tunnel {
-    /// Path of the network namespace that contains the VXLAN device.
-    pub namespace: PathBuf,
+    /// An unbound IPv4 TCP socket in the network namespace that contains the VXLAN device.
+    pub socket: OwnedFd,
     /// Guard that tears down the tunnel when dropped.
     pub guard: Box<dyn Any + Send>,
 }
@@ -52,17 +47,4 @@ pub(crate) fn end(
 /// Returns the responder's listen address inside the tunnel.
 pub(crate) fn responder_address() -> SocketAddr {
     (ADDRESSES[1], PORT).into()
-}
-
-/// Runs `work` in a network namespace. Uses a temporary thread so that the caller's namespace is unchanged.
-pub(crate) fn in_namespace<T: Send>(namespace: &Path, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-    let file = File::open(namespace)?;
-    thread::scope(|scope| {
-        let enter_and_work = || {
-            move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
-            work()
-        };
-        let thread = thread::Builder::new().name("underlay-tunnel".into()).spawn_scoped(scope, enter_and_work)?;
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("test thread panicked")))
-    })
 }

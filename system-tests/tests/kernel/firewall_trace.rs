@@ -79,7 +79,7 @@ impl Network {
         sh(&self.client, "ip neighbor flush all");
         let trace = self.router.enter(|| Trace::start(&flows)).unwrap();
         let connected = net::connect(&socket, &destination).is_ok();
-        let report = trace.finish();
+        let report = self.router.enter(|| trace.finish()).unwrap();
         assert_eq!(report.gaps, [""; 0]);
         (connected, report)
     }
@@ -191,5 +191,5 @@ fn concurrent_traces_report_only_their_own_flows() {
     let other = Flow { destination_port: Some(81), ..Flow::new(Protocol::Tcp, "10.0.2.2".parse().unwrap()) };
     let trace = network.router.enter(|| Trace::start(&[other])).unwrap();
     until!(!network.probe(V4).1.blocks.is_empty());
-    assert_eq!(trace.finish(), Report::default());
+    assert_eq!(network.router.enter(|| trace.finish()).unwrap(), Report::default());
 }

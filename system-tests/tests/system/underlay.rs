@@ -1,6 +1,7 @@
 //! Tests of the underlay checks on healthy and faulty networks.
 
 use model::FindingCode;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use testkit::Host;
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -38,7 +39,8 @@ fn open(host: &Host, end: &TestEnd) -> Result<Tunnel, String> {
         host.run("ip", add.split(' ')).and_then(|_| host.run("ip", ["link", "set", "test0", "netns", &netns]));
     created.map_err(|error| error.to_string())?;
     inner.add_address("test0", &address.to_string()).and_then(|()| inner.set_up("test0")).map_err(|e| e.to_string())?;
-    Ok(Tunnel { namespace: inner.path().to_owned(), guard: Box::new(inner) })
+    let socket = inner.enter(|| socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)).unwrap().unwrap();
+    Ok(Tunnel { socket, guard: Box::new(inner) })
 }
 
 /// Runs the underlay checks from `a` to `b`, replacing gossip with a direct function call.

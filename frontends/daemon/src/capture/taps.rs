@@ -5,34 +5,72 @@ use crate::capture::query::CaptureQuery;
 use crate::capture::queue::Queue;
 use crate::capture::target::{Target, addresses};
 use crate::response::ApiError;
-use capture::{CapturedInterface, CapturedPacket};
+use capture::{CapturedInterface, CapturedPacket, Instruction};
 use cluster::CLUSTER_PORT;
-use kernel::{Kernel, Netns, SandboxPath};
+use kernel::sys::PacketSocket;
+use kernel::{Kernel, Namespace, Netns, SandboxPath};
 use model::EndpointId;
 use model::view::EndpointView;
-use packet_socket::{Interface, PacketSocket};
 use plan::{LinkInfo, LinkTag};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// The kernel's buffer for each interface of a container, and for each of a network's many interfaces.
-const CONTAINER_BUFFER_BYTES: u32 = 4 << 20;
-const NETWORK_BUFFER_BYTES: u32 = 1 << 20;
+const CONTAINER_BUFFER_BYTES: usize = 4 << 20;
+const NETWORK_BUFFER_BYTES: usize = 1 << 20;
 /// The number of packets to read from one socket before the next one has its turn.
 const BATCH_PACKETS: usize = 64;
 /// Enough for the headers that identify the capture's own connection, whatever the snap length.
 const MIN_READ_BYTES: usize = 128;
 const MAX_CLOSING_THREADS: usize = 64;
+/// The offset of a VLAN tag in an Ethernet frame, after both addresses.
+const VLAN_OFFSET: usize = 12;
 
+/// A socket keeps its namespace alive, so drop it as soon as [`Self::is_attached`] is false.
 struct Tap {
     socket: PacketSocket,
     /// The interface's number in the queue.
     number: u32,
+    /// The interface's index, and the path and inode of its namespace.
+    link: u32,
+    path: PathBuf,
+    inode: u64,
+}
+
+impl Tap {
+    /// Returns whether the interface is still in the namespace, and the namespace's path still exists.
+    fn is_attached(&self) -> bool {
+        self.socket.is_listening_on(self.link) && rustix::fs::stat(&self.path).is_ok_and(|at| at.st_ino == self.inode)
+    }
+
+    /// Returns the next frame, truncated to the size of `buffer`, or `None` if there is none.
+    fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<CapturedPacket>> {
+        let frame = match self.socket.receive(buffer) {
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::NetworkDown) => return Ok(None),
+            frame => frame?,
+        };
+        let (mut data, mut length) = (frame.bytes.to_vec(), frame.length);
+        if let Some(tag) = frame.vlan_tag.filter(|_| data.len() >= VLAN_OFFSET) {
+            length += tag.len() as u32;
+            data.splice(VLAN_OFFSET..VLAN_OFFSET, tag);
+        }
+        Ok(Some(CapturedPacket { interface: self.number, time: frame.time, outbound: frame.outgoing, length, data }))
+    }
+}
+
+/// Opens a socket on an interface of an endpoint's namespace. An empty filter accepts all frames.
+fn listen(endpoint: &EndpointView, link: u32, filter: &[Instruction], buffer_bytes: usize) -> io::Result<PacketSocket> {
+    let socket = Namespace::open(&endpoint.path, Some(endpoint.namespace.inode))?.run(PacketSocket::open)?;
+    socket.enable_details()?;
+    socket.set_receive_buffer(buffer_bytes)?;
+    socket.listen(link, filter.iter().map(|&Instruction(code, jt, jf, k)| (code, jt, jf, k)))?;
+    Ok(socket)
 }
 
 pub(super) struct Taps<'a> {
@@ -86,15 +124,14 @@ impl<'a> Taps<'a> {
     }
 
     fn open(&mut self, endpoint: &EndpointView, is_egress: bool, link: LinkInfo) -> Result<(), ApiError> {
-        let interface =
-            Interface { path: endpoint.path.clone(), namespace: endpoint.namespace.clone(), index: link.index };
         let buffer_bytes = match self.query.target {
             Target::Container(_) => CONTAINER_BUFFER_BYTES,
             Target::Network(_) => NETWORK_BUFFER_BYTES,
         };
-        let socket = match PacketSocket::open(interface, &self.query.filter, buffer_bytes) {
+        let socket = match listen(endpoint, link.index, &self.query.filter, buffer_bytes) {
             Ok(socket) => socket,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::NODEV) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::InvalidInput => {
                 return Err(ApiError::invalid("the kernel rejected the capture filter"));
             }
@@ -112,7 +149,8 @@ impl<'a> Taps<'a> {
                 None => addresses(endpoint).collect(),
             },
         })?;
-        self.open.insert((endpoint.id.clone(), is_egress), Tap { socket, number });
+        let (path, inode) = (endpoint.path.clone(), endpoint.namespace.inode);
+        self.open.insert((endpoint.id.clone(), is_egress), Tap { socket, number, link: link.index, path, inode });
         Ok(())
     }
 
@@ -137,12 +175,10 @@ impl<'a> Taps<'a> {
         let mut packets = Vec::new();
         for tap in taps {
             for _ in 0..BATCH_PACKETS {
-                let Some(packet) = tap.socket.receive(&mut self.buffer).map_err(failed("read a packet"))? else {
-                    break;
-                };
-                packets.push(CapturedPacket { interface: tap.number, ..packet });
+                let Some(packet) = tap.receive(&mut self.buffer).map_err(failed("read a packet"))? else { break };
+                packets.push(packet);
             }
-            self.queue.add_dropped(tap.number, tap.socket.take_dropped().into());
+            self.queue.add_dropped(tap.number, tap.socket.take_dropped().unwrap_or_default().into());
         }
         packets.sort_by_key(|packet| packet.time);
         let is_sender = |end: &SocketAddr| end.port() == CLUSTER_PORT && self.query.senders.contains(&end.ip());
@@ -159,7 +195,7 @@ impl<'a> Taps<'a> {
 
     /// Closes the sockets whose interface or container is gone, after reading their last packets.
     pub(super) fn remove_detached(&mut self) -> Result<(), ApiError> {
-        let detached = self.open.iter().filter(|(_, tap)| !tap.socket.is_attached());
+        let detached = self.open.iter().filter(|(_, tap)| !tap.is_attached());
         let keys: Vec<_> = detached.map(|(key, _)| key.clone()).collect();
         let detached = keys.iter().filter_map(|key| self.open.remove(key)).collect();
         self.drain(detached)

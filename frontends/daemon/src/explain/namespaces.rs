@@ -2,10 +2,10 @@
 
 use engine::Engine;
 use explain::observation::Space;
+use kernel::Namespace;
 use model::view::NetworkView;
 use model::{HostId, Lease};
 use parking_lot::Mutex;
-use path_probe::Namespace;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ impl Namespaces {
 
     pub(super) fn open(&self, space: &Space) -> io::Result<Namespace> {
         match (space, self.0.get(space)) {
-            (Space::Host, _) => Namespace::host(),
+            (Space::Host, _) => Namespace::current().map_err(io::Error::other),
             (_, Some(file)) => Namespace::open(&file.path, file.inode),
             (_, None) => Err(io::Error::new(io::ErrorKind::NotFound, "the namespace is not on this host")),
         }

@@ -1,12 +1,11 @@
 //! Sends gratuitous ARP and unsolicited neighbor advertisements in the background.
 
-use crate::{Announcement, Error, namespace::Namespace, workers::Workers};
+use crate::{Announcement, Error, Namespace, sys::PacketSocket, workers::Workers};
 use parking_lot::{Condvar, Mutex};
 use rustix::net::netdevice::index_to_name;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use socket2::{Domain, Socket, Type};
 use std::{
     mem,
-    os::fd::{AsRawFd, OwnedFd},
     sync::Arc,
     thread,
     time::{Duration, Instant},
@@ -163,54 +162,28 @@ impl Shared {
 
 /// Sends one frame per address, from `parent` if it is set, and returns the open packet socket. Returns `None` if the
 /// link does not exist.
-fn send_all(announcement: &Announcement, parent: Option<u32>, boot: &str) -> Result<Option<OwnedFd>, Error> {
-    // With protocol 0, a packet socket receives nothing.
-    let open = |family, kind| {
-        socket_with(family, kind, SocketFlags::CLOEXEC, None).map_err(|errno| Error::io("open socket", &errno.into()))
-    };
-    let namespace = Namespace::sandbox(&announcement.sandbox, boot)?;
-    let socket = {
-        let _guard = namespace.enter()?;
-        match parent {
-            Some(_) => open(AddressFamily::INET, SocketType::DGRAM)?,
-            None => open(AddressFamily::PACKET, SocketType::RAW)?,
-        }
-    };
+fn send_all(announcement: &Announcement, parent: Option<u32>, boot: &str) -> Result<Option<PacketSocket>, Error> {
+    let failed = |error| Error::io("open socket", &error);
+    let inside = Namespace::sandbox(&announcement.sandbox, boot)?.enter()?;
     // Skip a link that was deleted or renamed. Look it up by index, because an unknown name makes the kernel try to
     // load a module of that name (dev_ioctl.c, `dev_load`).
-    let index = announcement.index;
-    if index_to_name(&socket, index).ok().as_deref() != Some(announcement.link.as_str()) {
+    let lookup = Socket::new(Domain::IPV4, Type::DGRAM, None).map_err(failed)?;
+    if index_to_name(lookup, announcement.index).ok().as_deref() != Some(announcement.link.as_str()) {
         return Ok(None);
     }
-    let (socket, index) = match parent {
-        Some(parent) => (open(AddressFamily::PACKET, SocketType::RAW)?, parent),
-        None => (socket, index),
-    };
+    if parent.is_some() {
+        drop(inside);
+    }
+    let socket = PacketSocket::open().map_err(failed)?;
     for address in &announcement.addresses {
-        send(&socket, index, &packet::announcement(announcement.mac, *address));
+        send(&socket, parent.unwrap_or(announcement.index), &packet::announcement(announcement.mac, *address));
     }
     Ok(Some(socket))
 }
 
-/// Sends a frame without blocking. The frame is dropped if the link is down or its queue is full.
-pub(super) fn send(socket: &OwnedFd, link: u32, frame: &[u8]) {
-    // SAFETY: the struct contains only integers, so all zeros is a valid value.
-    let mut to: libc::sockaddr_ll = unsafe { mem::zeroed() };
-    to.sll_family = libc::AF_PACKET as u16;
-    to.sll_ifindex = link as i32;
-    let length = mem::size_of::<libc::sockaddr_ll>() as libc::socklen_t;
-    // SAFETY: the frame and the address outlive the call and have the lengths given.
-    let sent = unsafe {
-        libc::sendto(
-            socket.as_raw_fd(),
-            frame.as_ptr().cast(),
-            frame.len(),
-            libc::MSG_DONTWAIT,
-            (&raw const to).cast(),
-            length,
-        )
-    };
-    if sent < 0 {
-        tracing::debug!(error = %std::io::Error::last_os_error(), link, "failed to send an announcement frame");
+/// Sends a frame, or drops it if the link is down or its queue is full.
+pub(super) fn send(socket: &PacketSocket, link: u32, frame: &[u8]) {
+    if let Err(error) = socket.send(link, frame) {
+        tracing::debug!(%error, link, "failed to send a frame");
     }
 }

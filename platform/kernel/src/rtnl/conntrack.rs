@@ -2,10 +2,10 @@
 
 use super::{
     nfnetlink::{self, Attributes, Message},
-    ports::find,
     socket::NetlinkError,
 };
 use crate::nat::flows::{Flow, Tuple};
+use crate::sys::netlink::{find, fixed};
 use model::PortProtocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use std::net::{IpAddr, SocketAddr};
@@ -84,9 +84,4 @@ fn read_tuple(tuple: &[u8]) -> Option<Tuple> {
         source: end(CTA_IP_V4_SRC, CTA_IP_V6_SRC, CTA_PROTO_SRC_PORT)?,
         destination: end(CTA_IP_V4_DST, CTA_IP_V6_DST, CTA_PROTO_DST_PORT)?,
     })
-}
-
-/// Finds an attribute whose value is `N` bytes long.
-fn fixed<const N: usize>(attributes: &[u8], kind: u16) -> Option<[u8; N]> {
-    find(attributes, kind)?.try_into().ok()
 }

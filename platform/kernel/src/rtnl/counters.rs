@@ -9,15 +9,14 @@ use super::{
     socket::{NetlinkError, Socket},
     watch::ensure_nsid,
 };
-use crate::{CountedLink, Error, Netns, SandboxPath};
-use netlink_packet_core::{NetlinkSerializable, NlasIterator};
+use crate::sys::netlink::{Request, find, number_at};
+use crate::{CountedLink, Error, Namespace, Netns, SandboxPath};
 use netlink_packet_route::{
     RouteNetlinkMessage,
     link::{LinkAttribute, LinkMessage},
 };
 use parking_lot::Mutex;
-use rustix::thread::{UnshareFlags, unshare_unsafe};
-use std::{collections::BTreeMap, thread};
+use std::collections::BTreeMap;
 use traffic::{Counters, Flow};
 
 // From linux/rtnetlink.h and linux/if_link.h.
@@ -42,19 +41,10 @@ pub(super) struct Observer(Mutex<Option<Socket>>);
 
 impl Observer {
     fn with<T>(&self, work: impl FnOnce(&mut Socket) -> Result<T, Error>) -> Result<T, Error> {
-        let open = || {
-            // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
-            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
-                .map_err(|errno| with_op(std::io::Error::from(errno).into()))?;
-            host::open_socket()
-        };
         let mut slot = self.0.lock();
         let socket = match slot.take().filter(|socket| !socket.is_broken()) {
             Some(socket) => socket,
-            None => thread::scope(|scope| {
-                let thread = thread::Builder::new().spawn_scoped(scope, open).map_err(|error| with_op(error.into()))?;
-                thread.join().unwrap_or_else(|_| Err(with_op(NetlinkError::of(libc::EIO))))
-            })?,
+            None => Namespace::enter_new().and_then(|_guard| host::open_socket())?,
         };
         work(slot.insert(socket))
     }
@@ -81,11 +71,11 @@ pub(super) fn read(rtnl: &Rtnl, netns: &Netns, links: &[CountedLink]) -> Result<
 
 fn by_index(socket: &mut Socket, indexes: &[Option<u32>]) -> Result<BTreeMap<u32, Counters>, NetlinkError> {
     if indexes.len() > MAX_SINGLE_REQUESTS {
-        return Ok(socket.dump(GetStats { index: 0 }, parse_stats)?.into_iter().collect());
+        return Ok(socket.dump(get_stats(0), parse_stats)?.into_iter().collect());
     }
     let mut found = BTreeMap::new();
     for &index in indexes.iter().flatten() {
-        match socket.get(GetStats { index }, parse_stats) {
+        match socket.get(get_stats(index), parse_stats) {
             Err(error) if error.errno == libc::ENODEV => {}
             result => found.extend(result?),
         }
@@ -129,48 +119,23 @@ fn get_link(index: u32, attributes: Vec<LinkAttribute>) -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetLink(message)
 }
 
-/// An RTM_GETSTATS request for the standard counters (`struct if_stats_msg`). A dump uses index 0.
-struct GetStats {
-    index: u32,
+/// Builds a request for the standard counters (`struct if_stats_msg`). A dump uses index 0.
+fn get_stats(index: u32) -> Request {
+    let filter_mask = 1_u32 << (IFLA_STATS_LINK_64 - 1);
+    Request::new(RTM_GETSTATS, [0, index, filter_mask].map(u32::to_ne_bytes).as_flattened())
 }
 
-impl NetlinkSerializable for GetStats {
-    fn message_type(&self) -> u16 {
-        RTM_GETSTATS
-    }
-
-    fn buffer_len(&self) -> usize {
-        IF_STATS_MSG_BYTES
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        let filter_mask = 1_u32 << (IFLA_STATS_LINK_64 - 1);
-        buffer.copy_from_slice([0, self.index, filter_mask].map(u32::to_ne_bytes).as_flattened());
-    }
-}
-
-/// Returns the link index, which is at the same offset in `struct ifinfomsg` and `struct if_stats_msg`.
-fn parse_index(payload: &[u8]) -> Option<u32> {
-    Some(u32::from_ne_bytes(payload.get(4..8)?.try_into().ok()?))
-}
-
+/// Returns a link's index and counters.
 fn parse_stats(kind: u16, payload: &[u8]) -> Option<(u32, Counters)> {
-    let mut attributes = NlasIterator::new(payload.get(IF_STATS_MSG_BYTES..)?).map_while(Result::ok);
-    let stats = attributes.find(|attribute| kind == RTM_NEWSTATS && attribute.kind() == IFLA_STATS_LINK_64)?;
-    Some((parse_index(payload)?, parse_counters(stats.value())?))
+    let attributes = payload.get(IF_STATS_MSG_BYTES..).filter(|_| kind == RTM_NEWSTATS)?;
+    Some((number_at(payload, 4)?, parse_counters(find(attributes, IFLA_STATS_LINK_64)?)?))
 }
 
 /// Returns a link's index, group and counters.
 fn parse_link(kind: u16, payload: &[u8]) -> Option<(u32, u32, Counters)> {
-    let (mut group, mut counters) = (None, None);
-    for attribute in NlasIterator::new(payload.get(IFINFOMSG_BYTES..)?).map_while(Result::ok) {
-        match attribute.kind() {
-            IFLA_GROUP => group = attribute.value().try_into().ok().map(u32::from_ne_bytes),
-            IFLA_STATS64 => counters = parse_counters(attribute.value()),
-            _ => {}
-        }
-    }
-    Some((parse_index(payload).filter(|_| kind == RTM_NEWLINK)?, group?, counters?))
+    let attributes = payload.get(IFINFOMSG_BYTES..).filter(|_| kind == RTM_NEWLINK)?;
+    let group = number_at(find(attributes, IFLA_GROUP)?, 0)?;
+    Some((number_at(payload, 4)?, group, parse_counters(find(attributes, IFLA_STATS64)?)?))
 }
 
 /// Parses `struct rtnl_link_stats64`. As in /proc/net/dev, received drops include the packets that a NIC missed.

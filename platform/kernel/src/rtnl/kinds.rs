@@ -1,7 +1,7 @@
 //! Kind-specific link attributes for bridges, VXLAN devices and veth pairs.
 
+use crate::sys::netlink::{self, address, number_at};
 use model::Vni;
-use netlink_packet_core::NlasIterator;
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkInfo as Info, LinkMessage,
 };
@@ -79,11 +79,10 @@ pub(super) fn info(kind: InfoKind, data: Option<InfoData>) -> LinkAttribute {
 pub(super) fn read_vxlan(data: &[u8]) -> Option<ObservedKind> {
     let (mut vni, mut port, mut local, mut remote) = (None, 0, None, None);
     let (mut learning, mut proxy, mut l2miss, mut l3miss) = (false, false, false, false);
-    for attribute in NlasIterator::new(data).map_while(Result::ok) {
-        let value = attribute.value();
+    for (kind, value) in netlink::each(data) {
         let flag = value.first().is_some_and(|flag| *flag != 0);
-        match attribute.kind() {
-            IFLA_VXLAN_ID => vni = value.try_into().ok().and_then(|id| Vni::try_from(u32::from_ne_bytes(id)).ok()),
+        match kind {
+            IFLA_VXLAN_ID => vni = number_at(value, 0).and_then(|id| Vni::try_from(id).ok()),
             // Unlike the other integers, the port is in network byte order.
             IFLA_VXLAN_PORT => port = value.try_into().map_or(0, u16::from_be_bytes),
             IFLA_VXLAN_LOCAL | IFLA_VXLAN_LOCAL6 => local = address(value),
@@ -96,13 +95,4 @@ pub(super) fn read_vxlan(data: &[u8]) -> Option<ObservedKind> {
         }
     }
     Some(ObservedKind::Vxlan(Vxlan { vni: vni?, port, local, remote, learning, proxy, misses: l2miss && l3miss }))
-}
-
-/// Parses 4 bytes as an IPv4 address or 16 bytes as an IPv6 address.
-pub(super) fn address(value: &[u8]) -> Option<IpAddr> {
-    match value.len() {
-        4 => <[u8; 4]>::try_from(value).ok().map(IpAddr::from),
-        16 => <[u8; 16]>::try_from(value).ok().map(IpAddr::from),
-        _ => None,
-    }
 }

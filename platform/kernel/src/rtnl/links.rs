@@ -1,6 +1,7 @@
 //! Builds and parses rtnetlink link messages.
 
-use super::{kinds, socket::text};
+use super::kinds;
+use crate::sys::netlink::{self, find, number_at, text};
 use model::{BroadcastQueue, IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
 use netlink_packet_core::{DefaultNla, Emitable, NlaBuffer, NlasIterator, Parseable};
 use netlink_packet_route::{
@@ -248,19 +249,18 @@ pub(crate) fn read(payload: &[u8]) -> Option<LinkInfo> {
         alias: None,
     };
     let mut complete = false;
-    for attribute in NlasIterator::new(payload.get(header.buffer_len()..)?).map_while(Result::ok) {
-        let value = attribute.value();
-        match attribute.kind() {
+    for (kind, value) in netlink::each(payload.get(header.buffer_len()..)?) {
+        match kind {
             IFLA_ADDRESS => link.mac = value.try_into().ok().map(MacAddr),
             IFLA_IFNAME => link.name = text(value),
             IFLA_MTU => {
-                link.mtu = read_u32(value)?;
+                link.mtu = number_at(value, 0)?;
                 complete = true;
             }
-            IFLA_LINK => link.lower = read_u32(value).filter(|index| *index != 0),
-            IFLA_MASTER => link.master = read_u32(value),
+            IFLA_LINK => link.lower = number_at(value, 0).filter(|index| *index != 0),
+            IFLA_MASTER => link.master = number_at(value, 0),
             IFLA_IFALIAS => link.alias = Some(text(value)),
-            IFLA_GROUP => link.group = read_u32(value)?,
+            IFLA_GROUP => link.group = number_at(value, 0)?,
             IFLA_LINK_NETNSID => link.lower_elsewhere = true,
             IFLA_LINKINFO => link.kind = read_kind(value, loopback),
             _ => {}
@@ -270,20 +270,14 @@ pub(crate) fn read(payload: &[u8]) -> Option<LinkInfo> {
     complete.then_some(link)
 }
 
-fn read_u32(value: &[u8]) -> Option<u32> {
-    value.try_into().ok().map(u32::from_ne_bytes)
-}
-
 fn read_kind(info: &[u8], loopback: bool) -> ObservedKind {
-    let attributes: Vec<_> = NlasIterator::new(info).map_while(Result::ok).collect();
-    let find = |kind| attributes.iter().find(|attribute| attribute.kind() == kind);
     // A port's IFLA_LINKINFO may contain only port data and no kind.
-    let kind_name = match find(IFLA_INFO_KIND) {
-        Some(kind_name) => text(kind_name.value()),
+    let kind_name = match find(info, IFLA_INFO_KIND) {
+        Some(kind_name) => text(kind_name),
         None if loopback => return ObservedKind::Loopback,
         None => return ObservedKind::Physical,
     };
-    let data = find(IFLA_INFO_DATA).map_or(&[][..], |data| data.value());
+    let data = find(info, IFLA_INFO_DATA).unwrap_or_default();
     let known = match kind_name.as_str() {
         "macvlan" | "macvtap" => read_macvlan(data),
         "ipvlan" | "ipvtap" => read_ipvlan(data),

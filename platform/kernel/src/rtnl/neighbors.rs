@@ -2,9 +2,9 @@
 //!
 //! They are encoded by hand for speed: a large overlay needs 100,000 of these 48-byte messages.
 
-use super::kinds::address;
+use crate::sys::netlink::{self, address, family, number_at, put, put_address};
 use model::MacAddr;
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NlasIterator};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
     neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage},
@@ -51,13 +51,6 @@ pub(crate) enum Change {
     DeleteStation { link: u32, mac: MacAddr },
 }
 
-fn family(address: IpAddr) -> u8 {
-    match address {
-        IpAddr::V4(_) => libc::AF_INET as u8,
-        IpAddr::V6(_) => libc::AF_INET6 as u8,
-    }
-}
-
 fn header(bytes: &mut Vec<u8>, family: u8, link: u32, state: u16, flags: u8) {
     bytes.extend([family, 0, 0, 0]);
     bytes.extend(link.to_ne_bytes());
@@ -65,63 +58,49 @@ fn header(bytes: &mut Vec<u8>, family: u8, link: u32, state: u16, flags: u8) {
     bytes.extend([flags, 0]);
 }
 
-pub(super) fn attribute(bytes: &mut Vec<u8>, kind: u16, value: &[u8]) {
-    bytes.extend((4 + value.len() as u16).to_ne_bytes());
-    bytes.extend(kind.to_ne_bytes());
-    bytes.extend(value);
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-}
-
-pub(super) fn ip_attribute(bytes: &mut Vec<u8>, kind: u16, address: IpAddr) {
-    match address {
-        IpAddr::V4(address) => attribute(bytes, kind, &address.octets()),
-        IpAddr::V6(address) => attribute(bytes, kind, &address.octets()),
-    }
-}
-
 /// Appends the message body for `change` to `bytes`, and returns the message type and flags.
 pub(crate) fn write(change: &Change, bytes: &mut Vec<u8>) -> (u16, u16) {
     // NLM_F_EXCL would fail if a learned or incomplete entry exists.
-    let put = (RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE);
+    let replace = (RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE);
     let delete = (RTM_DELNEIGH, 0);
     match *change {
         Change::PutNeighbor { link, address, mac } => {
             header(bytes, family(address), link, NUD_PERMANENT, 0);
-            ip_attribute(bytes, NDA_DST, address);
-            attribute(bytes, NDA_LLADDR, &mac.0);
-            put
+            put_address(bytes, NDA_DST, address);
+            put(bytes, NDA_LLADDR, &mac.0);
+            replace
         }
         Change::DeleteNeighbor { link, address } => {
             header(bytes, family(address), link, 0, 0);
-            ip_attribute(bytes, NDA_DST, address);
+            put_address(bytes, NDA_DST, address);
             delete
         }
         Change::PutFdb { link, mac, vtep } => {
             header(bytes, AF_BRIDGE, link, NUD_PERMANENT, NTF_SELF);
-            attribute(bytes, NDA_LLADDR, &mac.0);
-            ip_attribute(bytes, NDA_DST, vtep);
-            put
+            put(bytes, NDA_LLADDR, &mac.0);
+            put_address(bytes, NDA_DST, vtep);
+            replace
         }
         Change::DeleteFdb { link, mac, vtep } => {
             header(bytes, AF_BRIDGE, link, NUD_PERMANENT, NTF_SELF);
-            attribute(bytes, NDA_LLADDR, &mac.0);
-            ip_attribute(bytes, NDA_DST, vtep);
+            put(bytes, NDA_LLADDR, &mac.0);
+            put_address(bytes, NDA_DST, vtep);
             delete
         }
         Change::PutStation { link, mac } => {
             // NUD_PERMANENT would mark the address as local to the bridge (br_fdb.c, BR_FDB_LOCAL).
             header(bytes, AF_BRIDGE, link, NUD_NOARP, NTF_MASTER | NTF_STICKY);
-            attribute(bytes, NDA_LLADDR, &mac.0);
-            put
+            put(bytes, NDA_LLADDR, &mac.0);
+            replace
         }
         Change::AddStation { link, mac } => {
             header(bytes, AF_BRIDGE, link, NUD_NOARP, NTF_MASTER);
-            attribute(bytes, NDA_LLADDR, &mac.0);
+            put(bytes, NDA_LLADDR, &mac.0);
             (RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_EXCL)
         }
         Change::DeleteStation { link, mac } => {
             header(bytes, AF_BRIDGE, link, NUD_NOARP, NTF_MASTER);
-            attribute(bytes, NDA_LLADDR, &mac.0);
+            put(bytes, NDA_LLADDR, &mac.0);
             delete
         }
     }
@@ -194,19 +173,14 @@ pub(crate) fn read(payload: &[u8]) -> Option<ObservedEntry> {
         mac: None,
         idle: None,
     };
-    for attribute in NlasIterator::new(attributes).map_while(Result::ok) {
-        match attribute.kind() {
-            NDA_DST => observed.address = address(attribute.value()),
-            NDA_CACHEINFO => observed.idle = idle(attribute.value()),
-            NDA_LLADDR => observed.mac = attribute.value().try_into().ok().map(MacAddr),
+    for (kind, value) in netlink::each(attributes) {
+        match kind {
+            NDA_DST => observed.address = address(value),
+            // `ndm_used` is the second field of `nda_cacheinfo`.
+            NDA_CACHEINFO => observed.idle = number_at(value, 4).map(|ticks| TICK * ticks),
+            NDA_LLADDR => observed.mac = value.try_into().ok().map(MacAddr),
             _ => {}
         }
     }
     Some(observed)
-}
-
-/// Reads `ndm_used`, the second field of `nda_cacheinfo`.
-fn idle(info: &[u8]) -> Option<Duration> {
-    let ticks = info.get(4..8)?.try_into().ok().map(u32::from_ne_bytes)?;
-    Some(TICK * ticks)
 }

@@ -1,7 +1,7 @@
 //! Creates and removes overlay namespaces, each bind-mounted on a file as with `ip netns`.
 
 use super::{Rtnl, delete, host, links, observe};
-use crate::{Error, SandboxPath, namespace};
+use crate::{Error, Namespace, SandboxPath, namespace};
 use model::NamespaceId;
 use plan::ObservedKind;
 use rustix::{
@@ -9,12 +9,10 @@ use rustix::{
     io::Errno,
     mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_bind_recursive, mount_change, unmount},
     net::netdevice::name_to_index,
-    thread::{UnshareFlags, unshare_unsafe},
 };
 use std::{
     io,
     path::{Path, PathBuf},
-    thread,
 };
 
 /// The sysctls of every overlay namespace, as (path under /proc/sys/net, value, whether it must exist).
@@ -162,24 +160,11 @@ fn share(directory: &Path) -> Result<(), Error> {
     result.map_err(|errno| refused("enable shared mount propagation on", directory, errno))
 }
 
-/// Creates and mounts a namespace on a temporary thread, so that the calling thread's namespace is unchanged.
+/// Creates a namespace and mounts it on `path`.
 fn in_new_namespace(path: &Path, forwards: bool) -> Result<(), Error> {
-    let created = thread::scope(|scope| {
-        let body = || {
-            // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
-            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }
-                .map_err(|errno| refused("create network namespace", path, errno))?;
-            configure(forwards)?;
-            mount_bind("/proc/thread-self/ns/net", path)
-                .map_err(|errno| refused("mount network namespace on", path, errno))
-        };
-        thread::Builder::new().name("kernel-netns".into()).spawn_scoped(scope, body).map(thread::ScopedJoinHandle::join)
-    });
-    match created {
-        Ok(Ok(result)) => result,
-        Ok(Err(_)) => Err(refused("create network namespace", path, Errno::IO)),
-        Err(error) => Err(Error::io("start a thread", &error)),
-    }
+    let _guard = Namespace::enter_new()?;
+    configure(forwards)?;
+    mount_bind("/proc/thread-self/ns/net", path).map_err(|errno| refused("mount network namespace on", path, errno))
 }
 
 /// Brings up `lo` and writes the sysctls in the calling thread's new namespace.

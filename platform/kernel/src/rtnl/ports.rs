@@ -3,10 +3,11 @@
 use super::{
     neighbors::{self, Change, RTM_NEWNEIGH, Table},
     observe::read_link,
-    socket::{NetlinkError, Socket, text},
+    socket::{NetlinkError, Socket},
 };
+pub(super) use crate::sys::netlink::find;
+use crate::sys::netlink::{self, fixed, text};
 use model::MacAddr;
-use netlink_packet_core::NlasIterator;
 use netlink_packet_route::{
     RouteNetlinkMessage,
     link::{
@@ -94,30 +95,15 @@ pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ParsedLink> {
     let is_bridge = link.kind == ObservedKind::Bridge;
     let mut read = ParsedLink { link, port: None, settings: Vec::new(), managed: false };
     // Skip the 16-byte `ifinfomsg` header.
-    for attribute in NlasIterator::new(payload.get(16..)?).map_while(Result::ok) {
-        match attribute.kind() {
-            IFLA_LINKINFO => read.port = read_port(attribute.value()),
-            IFLA_AF_SPEC if is_bridge => read.settings = read_settings(attribute.value()),
-            IFLA_AF_SPEC => read.managed = is_managed(attribute.value()),
+    for (kind, value) in netlink::each(payload.get(16..)?) {
+        match kind {
+            IFLA_LINKINFO => read.port = read_port(value),
+            IFLA_AF_SPEC if is_bridge => read.settings = read_settings(value),
+            IFLA_AF_SPEC => read.managed = is_managed(value),
             _ => {}
         }
     }
     Some(read)
-}
-
-/// Returns the value of the first netlink attribute of type `kind`.
-pub(super) fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    let length = |at: usize| Some(usize::from(u16::from_ne_bytes(attributes.get(at..at + 2)?.try_into().ok()?)));
-    let mut at = 0;
-    while let Some(length) = length(at).filter(|length| *length >= 4) {
-        // Mask out NLA_F_NESTED and NLA_F_NET_BYTEORDER.
-        let there = u16::from_ne_bytes(attributes.get(at + 2..at + 4)?.try_into().ok()?) & 0x3fff;
-        if there == kind {
-            return attributes.get(at + 4..at + length);
-        }
-        at += length.next_multiple_of(4);
-    }
-    None
 }
 
 fn read_port(info: &[u8]) -> Option<ObservedPort> {
@@ -138,8 +124,8 @@ fn read_port(info: &[u8]) -> Option<ObservedPort> {
 }
 
 fn is_managed(families: &[u8]) -> bool {
-    let flags = find(families, libc::AF_INET6 as u16).and_then(|family| find(family, IFLA_INET6_FLAGS));
-    let flags = flags.and_then(|flags| flags.try_into().ok()).map_or(0, u32::from_ne_bytes);
+    let flags = find(families, libc::AF_INET6 as u16).and_then(|family| fixed(family, IFLA_INET6_FLAGS));
+    let flags = flags.map_or(0, u32::from_ne_bytes);
     flags & IF_RA_MANAGED != 0
 }
 

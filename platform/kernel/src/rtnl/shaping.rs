@@ -7,7 +7,7 @@ use super::{
     socket::{NetlinkError, Socket},
     tc,
 };
-use crate::{Error, Netns, sysctl};
+use crate::{Error, Netns, sys::netlink::Request, sysctl};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use plan::shaping::{Change, DEVICE_KIND, Device, Hook, MIN_PRIORITY, Observed, Queues, Shaper, TokenBucket};
 use plan::{LinkInfo, Sysctl, SysctlFamily};
@@ -107,7 +107,7 @@ fn add_redirect(socket: &mut Socket, link: u32, hook: Hook, priority: u16, devic
 }
 
 /// Sends a deletion request. Succeeds if the object or its link no longer exists.
-fn remove(socket: &mut Socket, message: tc::Message, op: &str) -> Result<(), Error> {
+fn remove(socket: &mut Socket, message: Request, op: &str) -> Result<(), Error> {
     match socket.request(message, 0) {
         Err(error) if ![libc::ENOENT, libc::ENODEV].contains(&error.errno) => Err(error.with_op(op)),
         _ => Ok(()),

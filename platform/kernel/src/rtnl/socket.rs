@@ -3,9 +3,10 @@
 mod batch;
 
 use crate::Error;
+use crate::sys::netlink::{find, number_at, text};
 use netlink_packet_core::{
     Emitable, NLM_F_ACK, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE,
-    NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkSerializable, NlasIterator,
+    NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkSerializable,
 };
 use netlink_sys::{
     SocketAddr,
@@ -254,25 +255,12 @@ pub(super) fn acknowledgment(message: &NetlinkBuffer<&[u8]>) -> Result<(), Netli
     let request = match message.message_type() {
         NLMSG_DONE => 0,
         _ if message.flags() & NLM_F_CAPPED != 0 => 16,
-        _ => payload
-            .get(4..8)
-            .and_then(|length| length.try_into().ok())
-            .map_or(16, |length| (u32::from_ne_bytes(length) as usize).next_multiple_of(4)),
+        _ => number_at(payload, 4).map_or(16, |length| (length as usize).next_multiple_of(4)),
     };
     let attributes = match message.flags() & NLM_F_ACK_TLVS {
         0 => &[],
         _ => payload.get(4 + request..).unwrap_or_default(),
     };
-    let extack = NlasIterator::new(attributes)
-        .flatten()
-        .find(|attribute| attribute.kind() == EXTACK_MESSAGE)
-        .map(|attribute| text(attribute.value()))
-        .filter(|text| !text.is_empty());
+    let extack = find(attributes, EXTACK_MESSAGE).map(text).filter(|text| !text.is_empty());
     Err(NetlinkError { errno: code.saturating_neg(), extack })
-}
-
-/// Reads a C string attribute. Invalid UTF-8 is replaced, because other processes can set these strings.
-pub(crate) fn text(value: &[u8]) -> String {
-    let end = value.iter().position(|byte| *byte == 0).unwrap_or(value.len());
-    String::from_utf8_lossy(&value[..end]).into_owned()
 }

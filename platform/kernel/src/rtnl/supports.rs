@@ -6,25 +6,15 @@ use super::{
     observe::index,
     socket::{NetlinkError, Socket},
 };
-use crate::Error;
+use crate::{Error, Namespace};
 use model::{IpvlanFlag, IpvlanMode, LinkName, MacvlanMode, VlanId, VlanProtocol, VlanTag};
 use plan::{Link, LinkKind, LinkNameSpec, LinkTag};
-use rustix::thread::{UnshareFlags, unshare_unsafe};
-use std::thread;
 
 /// Creates a link of this kind in a temporary namespace. The kernel loads the module if it can
 /// (`request_module("rtnl-link-KIND")`).
 pub(super) fn probe(kind: &str) -> Result<(), Error> {
-    let op = format!("probe {kind} support");
-    let in_own_namespace = || {
-        // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
-        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.map_err(|errno| Error::io(&op, &errno.into()))?;
-        probe_in_current_namespace(kind, &op)
-    };
-    thread::scope(|scope| scope.spawn(in_own_namespace).join()).unwrap_or_else(|_| Err(Error::refused(&op, libc::EIO)))
-}
-
-fn probe_in_current_namespace(kind: &str, op: &str) -> Result<(), Error> {
+    let op = &format!("probe {kind} support");
+    let _guard = Namespace::enter_new()?;
     let mut socket = host::open_socket()?;
     if kind == plan::shaping::DEVICE_KIND {
         return super::shaping::probe(&mut socket);

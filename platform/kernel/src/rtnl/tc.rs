@@ -1,7 +1,6 @@
 //! Builds and parses traffic control messages (linux/pkt_sched.h, linux/pkt_cls.h and linux/tc_act/tc_mirred.h).
 
-use super::socket::text;
-use netlink_packet_core::{NetlinkSerializable, NlasIterator};
+use crate::sys::netlink::{self, Request, find, text};
 use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Queues, Redirect, TokenBucket};
 
 /// The length of `struct tcmsg` in bytes.
@@ -29,35 +28,9 @@ const TCA_EGRESS_REDIR: u32 = 1;
 /// The length of the scheduler's clock tick (`PSCHED_SHIFT` in include/net/pkt_sched.h).
 const TICK_NANOSECONDS: u128 = 64;
 
-/// A request about a qdisc or a filter.
-pub(super) struct Message {
-    kind: u16,
-    payload: Vec<u8>,
-}
-
-impl Message {
-    fn new(kind: u16, link: u32, handle: u32, parent: u32, info: u32) -> Self {
-        Self { kind, payload: words(&[0, link, handle, parent, info]) }
-    }
-
-    fn with(mut self, attributes: &[u8]) -> Self {
-        self.payload.extend(attributes);
-        self
-    }
-}
-
-impl NetlinkSerializable for Message {
-    fn message_type(&self) -> u16 {
-        self.kind
-    }
-
-    fn buffer_len(&self) -> usize {
-        self.payload.len()
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        buffer.copy_from_slice(&self.payload);
-    }
+/// Builds a request about a qdisc or a filter. `object` holds its attributes.
+fn request(kind: u16, [link, handle, parent, info]: [u32; 4], object: &[u8]) -> Request {
+    Request::new(kind, [&words(&[0, link, handle, parent, info]), object].concat())
 }
 
 fn words(values: &[u32]) -> Vec<u8> {
@@ -65,12 +38,12 @@ fn words(values: &[u32]) -> Vec<u8> {
 }
 
 fn word(bytes: &[u8], position: usize) -> Option<u32> {
-    Some(u32::from_ne_bytes(*bytes.get(position * 4..)?.first_chunk()?))
+    netlink::number_at(bytes, position * 4)
 }
 
 fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let mut bytes = [&(4 + value.len() as u16).to_ne_bytes()[..], &kind.to_ne_bytes(), value].concat();
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    let mut bytes = Vec::new();
+    netlink::put(&mut bytes, kind, value);
     bytes
 }
 
@@ -80,22 +53,16 @@ fn object(kind: &str, options: &[u8]) -> Vec<u8> {
     [attribute(TCA_KIND, format!("{kind}\0").as_bytes()), options].concat()
 }
 
-fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    let found = NlasIterator::new(attributes).map_while(Result::ok).find(|found| found.kind() == kind)?;
-    let length = usize::from(found.length());
-    found.into_inner().get(4..length)
-}
-
 /// Returns the options of an object of this kind, which are empty if it has none.
 fn options<'a>(attributes: &'a [u8], kind: &str) -> Option<&'a [u8]> {
     (text(find(attributes, TCA_KIND)?) == kind).then(|| find(attributes, TCA_OPTIONS).unwrap_or_default())
 }
 
-pub(super) fn get_root(link: u32) -> Message {
-    Message::new(libc::RTM_GETQDISC, link, 0, TC_H_ROOT, 0)
+pub(super) fn get_root(link: u32) -> Request {
+    request(libc::RTM_GETQDISC, [link, 0, TC_H_ROOT, 0], &[])
 }
 
-pub(super) fn put_root(link: u32, bucket: TokenBucket) -> Message {
+pub(super) fn put_root(link: u32, bucket: TokenBucket) -> Request {
     // `struct tc_tbf_qopt`: the rate and the peak rate, the queue's size, and two durations that the kernel derives.
     let link_layer = u32::from_ne_bytes([0, TC_LINKLAYER_ETHERNET, 0, 0]);
     let rate = u32::try_from(bucket.rate).unwrap_or(u32::MAX);
@@ -104,11 +71,11 @@ pub(super) fn put_root(link: u32, bucket: TokenBucket) -> Message {
         attribute(TCA_TBF_RATE64, &bucket.rate.to_ne_bytes()),
         attribute(TCA_TBF_BURST, &bucket.burst.to_ne_bytes()),
     ];
-    Message::new(libc::RTM_NEWQDISC, link, QDISC_HANDLE, TC_H_ROOT, 0).with(&object("tbf", &options.concat()))
+    request(libc::RTM_NEWQDISC, [link, QDISC_HANDLE, TC_H_ROOT, 0], &object("tbf", &options.concat()))
 }
 
-pub(super) fn delete_root(link: u32) -> Message {
-    Message::new(libc::RTM_DELQDISC, link, QDISC_HANDLE, TC_H_ROOT, 0)
+pub(super) fn delete_root(link: u32) -> Request {
+    request(libc::RTM_DELQDISC, [link, QDISC_HANDLE, TC_H_ROOT, 0], &[])
 }
 
 /// Parses a qdisc. Returns `None` unless [`put_root`] could have created it.
@@ -130,12 +97,12 @@ pub(super) fn read_root(kind: u16, payload: &[u8]) -> Option<Queues> {
     Some(Queues { root: Some(bucket), drops: drops.unwrap_or_default(), ..Queues::default() })
 }
 
-pub(super) fn put_hooks(link: u32) -> Message {
-    Message::new(libc::RTM_NEWQDISC, link, CLSACT_HANDLE, TC_H_CLSACT, 0).with(&object("clsact", &[]))
+pub(super) fn put_hooks(link: u32) -> Request {
+    request(libc::RTM_NEWQDISC, [link, CLSACT_HANDLE, TC_H_CLSACT, 0], &object("clsact", &[]))
 }
 
-pub(super) fn delete_hooks(link: u32) -> Message {
-    Message::new(libc::RTM_DELQDISC, link, CLSACT_HANDLE, TC_H_CLSACT, 0)
+pub(super) fn delete_hooks(link: u32) -> Request {
+    request(libc::RTM_DELQDISC, [link, CLSACT_HANDLE, TC_H_CLSACT, 0], &[])
 }
 
 fn parent(hook: Hook) -> u32 {
@@ -150,23 +117,22 @@ fn filter_info(priority: u16) -> u32 {
     (u32::from(priority) << 16) | u32::from((libc::ETH_P_ALL as u16).to_be())
 }
 
-pub(super) fn get_filters(link: u32, hook: Hook) -> Message {
-    Message::new(libc::RTM_GETTFILTER, link, 0, parent(hook), 0)
+pub(super) fn get_filters(link: u32, hook: Hook) -> Request {
+    request(libc::RTM_GETTFILTER, [link, 0, parent(hook), 0], &[])
 }
 
 /// Builds a u32 filter without keys, which matches every packet. Fewer kernels have the `matchall` classifier.
-pub(super) fn add_redirect(link: u32, hook: Hook, priority: u16, device: u32) -> Message {
+pub(super) fn add_redirect(link: u32, hook: Hook, priority: u16, device: u32) -> Request {
     let mirred = attribute(TCA_MIRRED_PARMS, &words(&[0, 0, TC_ACT_STOLEN, 0, 0, TCA_EGRESS_REDIR, device]));
     let options = [
         attribute(TCA_U32_SEL, &words(&[u32::from_ne_bytes([TC_U32_TERMINAL, 0, 0, 0]), 0, 0, 0])),
         attribute(TCA_U32_ACT, &attribute(FIRST_ACTION, &object("mirred", &mirred))),
     ];
-    let message = Message::new(libc::RTM_NEWTFILTER, link, 0, parent(hook), filter_info(priority));
-    message.with(&object("u32", &options.concat()))
+    request(libc::RTM_NEWTFILTER, [link, 0, parent(hook), filter_info(priority)], &object("u32", &options.concat()))
 }
 
-pub(super) fn delete_redirect(link: u32, filter: &Redirect) -> Message {
-    Message::new(libc::RTM_DELTFILTER, link, filter.handle, parent(filter.hook), filter_info(filter.priority))
+pub(super) fn delete_redirect(link: u32, filter: &Redirect) -> Request {
+    request(libc::RTM_DELTFILTER, [link, filter.handle, parent(filter.hook), filter_info(filter.priority)], &[])
 }
 
 /// Parses a filter. Returns `Some(None)` if [`add_redirect`] did not create it, and `None` for the entries that only

@@ -9,7 +9,6 @@ use crate::{Error, LanInterface, namespace::Namespace};
 use model::{LinkName, MacAddr, MacvlanMode};
 use parking_lot::{Condvar, Mutex};
 use plan::{Link, LinkKind, LinkNameSpec, LinkTag};
-use rustix::thread::{UnshareFlags, unshare_unsafe};
 use std::{
     collections::BTreeMap,
     os::fd::AsFd,
@@ -89,10 +88,7 @@ impl TempLink {
         let (parent, parent_index, mac) = entry.key.clone();
         let op = || format!("create temporary interface on {parent}");
         let (namespace, mut rtnl) = {
-            // Dropping this guard also moves the thread out of the new namespace.
-            let _guard = context.host.enter()?;
-            // SAFETY: CLONE_NEWNET affects only this thread and does not unshare memory or the descriptor table.
-            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.map_err(|errno| Error::io(op(), &errno.into()))?;
+            let _guard = Namespace::enter_new()?;
             // Disable IPv6 so that the link sends nothing by itself. The file is missing on kernels without IPv6.
             let _ = std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1");
             (Namespace::current()?, host::open_socket()?)

@@ -5,15 +5,14 @@
 
 use crate::Error;
 use crate::rtnl::{
-    kinds::address,
-    neighbors::{self, Change, RTM_NEWNEIGH, Table, attribute, ip_attribute},
+    neighbors::{self, Change, RTM_NEWNEIGH, Table},
     observe,
     peers::BATCH_SIZE,
-    ports::find,
     socket::{NetlinkError, Socket},
 };
+use crate::sys::netlink::{self, Request, address, find, put, put_address};
 use model::MacAddr;
-use netlink_packet_core::{NLA_F_NESTED, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REPLACE, NetlinkSerializable, NlasIterator};
+use netlink_packet_core::{NLA_F_NESTED, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REPLACE};
 use packet::ethertype;
 use plan::multicast::{Entry, EntryOp};
 use plan::overlay::VXLAN;
@@ -45,23 +44,6 @@ const ENTRY_LEN: usize = 28;
 /// The MAC address of the FDB entries for frames that match no other entry.
 const ALL_ZEROS: MacAddr = MacAddr([0; 6]);
 
-/// A request to dump the MDBs of all devices. The kernel cannot filter it.
-struct GetAll;
-
-impl NetlinkSerializable for GetAll {
-    fn message_type(&self) -> u16 {
-        RTM_GETMDB
-    }
-
-    fn buffer_len(&self) -> usize {
-        HEADER_LEN
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        buffer.copy_from_slice(&header(0));
-    }
-}
-
 fn header(link: u32) -> [u8; HEADER_LEN] {
     let [a, b, c, d] = link.to_ne_bytes();
     [libc::AF_BRIDGE as u8, 0, 0, 0, a, b, c, d]
@@ -83,7 +65,8 @@ pub(super) fn list(socket: &mut Socket) -> Result<BTreeSet<Entry>, NetlinkError>
         Some(Entry { group: None, vtep: entry.address.filter(|_| entry.mac == Some(ALL_ZEROS))? })
     };
     let flood = socket.dump(neighbors::get_all(Table::Fdb, link), read_flood)?;
-    let groups = match socket.dump(GetAll, |_, payload| read_mdb(payload, link)) {
+    // The kernel cannot filter this dump by device.
+    let groups = match socket.dump(Request::new(RTM_GETMDB, header(0)), |_, payload| read_mdb(payload, link)) {
         // An older kernel without IGMP snooping has no MDB at all.
         Err(error) if error.errno == libc::EOPNOTSUPP => Vec::new(),
         groups => groups?,
@@ -94,11 +77,8 @@ pub(super) fn list(socket: &mut Socket) -> Result<BTreeSet<Entry>, NetlinkError>
 /// Parses one message of a dump, which has an attribute per group, and in it one per destination.
 fn read_mdb(payload: &[u8], link: u32) -> Option<Vec<Entry>> {
     let attributes = payload.strip_prefix(&header(link))?;
-    let mut entries = Vec::new();
-    for group in NlasIterator::new(find(attributes, MDBA_MDB)?).map_while(Result::ok) {
-        entries.extend(NlasIterator::new(group.value()).map_while(Result::ok).filter_map(|i| read_entry(i.value())));
-    }
-    Some(entries)
+    let destinations = netlink::each(find(attributes, MDBA_MDB)?).flat_map(|(_, group)| netlink::each(group));
+    Some(destinations.filter_map(|(_, info)| read_entry(info)).collect())
 }
 
 /// Parses a `br_mdb_entry` and the attributes that follow it. Skips source-specific entries, which only an
@@ -155,8 +135,8 @@ fn write_mdb(link: u32, group: IpAddr, vtep: IpAddr, bytes: &mut Vec<u8>) {
     };
     let entry = [&link.to_ne_bytes()[..], &[MDB_PERMANENT, 0, 0, 0], &address, &protocol.to_be_bytes(), &[0; 2]];
     let mut destination = Vec::new();
-    ip_attribute(&mut destination, MDBE_ATTR_DST, vtep);
+    put_address(&mut destination, MDBE_ATTR_DST, vtep);
     bytes.extend(header(link));
-    attribute(bytes, MDBA_SET_ENTRY, &entry.concat());
-    attribute(bytes, MDBA_SET_ENTRY_ATTRS | NLA_F_NESTED, &destination);
+    put(bytes, MDBA_SET_ENTRY, &entry.concat());
+    put(bytes, MDBA_SET_ENTRY_ATTRS | NLA_F_NESTED, &destination);
 }

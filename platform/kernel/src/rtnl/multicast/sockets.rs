@@ -2,27 +2,27 @@
 
 use crate::Snooped;
 use crate::rtnl::announce;
-use crate::rtnl::lan_socket::{
-    JUMP_EQUAL, LOAD_BYTE, LOAD_HALF, RETURN, attach_filter, bind, drop_in_background, ignore_outgoing, set_option,
-};
+use crate::rtnl::lan_socket::{DROP_OTHER_VLANS, drop_in_background};
+use crate::sys::socket::{JUMP_EQUAL, LOAD_BYTE, LOAD_HALF, RETURN};
+use crate::sys::{Instruction, PacketSocket};
 use model::NamespaceId;
 use parking_lot::Mutex;
 use plan::overlay::{BRIDGE, VXLAN};
 use rustix::{
     event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll},
     io::Errno,
-    net::{AddressFamily, RecvFlags, SocketFlags, SocketType, netdevice::name_to_index, recv, socket_with},
+    net::netdevice::name_to_index,
 };
 use std::{
     collections::BTreeMap,
-    io, mem,
-    os::fd::{AsRawFd, OwnedFd},
+    io,
+    os::fd::{AsFd, OwnedFd},
     sync::Arc,
     time::Duration,
 };
 
 /// The size of the receive buffer in bytes. The kernel doubles it, which makes room for about 5,000 reports.
-const RECEIVE_BUFFER_BYTES: libc::c_int = 2 << 20;
+const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
 
 /// The maximum number of frames that one call reads. A sender can refill the buffer as fast as it is read.
 const MAX_FRAMES: usize = 8192;
@@ -30,7 +30,7 @@ const MAX_FRAMES: usize = 8192;
 const MAX_FRAME_BYTES: usize = 65_535;
 
 /// Accepts IGMP, and ICMPv6 after a hop-by-hop options header, which in practice is MLD.
-const FILTER: [(u16, u8, u8, u32); 11] = [
+const FILTER: [Instruction; 11] = [
     (LOAD_HALF, 0, 0, 12),
     (JUMP_EQUAL, 0, 2, 0x0800),
     (LOAD_BYTE, 0, 0, 23),
@@ -45,7 +45,7 @@ const FILTER: [(u16, u8, u8, u32); 11] = [
 ];
 
 struct SnoopSocket {
-    socket: OwnedFd,
+    socket: PacketSocket,
     /// The index of the VXLAN device that the socket is bound to.
     link: u32,
 }
@@ -69,14 +69,11 @@ impl SnoopSockets {
             return Ok(false);
         }
         self.close(id);
-        let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
+        let socket = PacketSocket::open()?;
         let link = name_to_index(&socket, VXLAN)?;
-        // Exceeding rmem_max requires CAP_NET_ADMIN in the initial user namespace.
-        set_option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, &RECEIVE_BUFFER_BYTES)
-            .or_else(|_| set_option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUF, &RECEIVE_BUFFER_BYTES))?;
-        ignore_outgoing(&socket)?;
-        attach_filter(&socket, FILTER)?;
-        bind(&socket, link)?;
+        socket.set_receive_buffer(RECEIVE_BUFFER_BYTES)?;
+        socket.ignore_outgoing()?;
+        socket.listen(link, DROP_OTHER_VLANS.into_iter().chain(FILTER))?;
         self.sockets.lock().insert(id.clone(), Arc::new(SnoopSocket { socket, link }));
         self.wake();
         Ok(true)
@@ -93,10 +90,11 @@ impl SnoopSockets {
         let Some(open) = self.get(id) else { return Ok(Snooped::default()) };
         let (mut frames, mut buffer) = (Vec::new(), vec![0; MAX_FRAME_BYTES]);
         while frames.len() < MAX_FRAMES {
-            match recv(&open.socket, &mut buffer[..], RecvFlags::DONTWAIT) {
-                Ok((length, _)) => frames.extend(buffer.get(..length).map(<[u8]>::to_vec)),
-                Err(Errno::AGAIN) => return Ok(Snooped { frames, overflowed: take_drops(&open.socket)? > 0 }),
-                Err(errno) => return Err(errno.into()),
+            match open.socket.receive(&mut buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return Ok(Snooped { frames, overflowed: open.socket.take_dropped()? > 0 });
+                }
+                frame => frames.push(frame?.bytes.to_vec()),
             }
         }
         Ok(Snooped { frames, overflowed: true })
@@ -110,8 +108,8 @@ impl SnoopSockets {
 
     pub(super) fn wait(&self, timeout: Option<Duration>) -> io::Result<Vec<NamespaceId>> {
         let (waker, sockets) = (self.waker()?, self.sockets.lock().clone());
-        let descriptors = sockets.values().map(|open| &open.socket).chain([&*waker]);
-        let mut ready: Vec<PollFd<'_>> = descriptors.map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
+        let descriptors = sockets.values().map(|open| open.socket.as_fd()).chain([waker.as_fd()]);
+        let mut ready: Vec<PollFd<'_>> = descriptors.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         match poll(&mut ready, timeout.as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
@@ -135,15 +133,4 @@ impl SnoopSockets {
             None => Ok(Arc::clone(waker.insert(Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))),
         }
     }
-}
-
-/// Returns the number of frames that did not fit into the socket's buffer since the previous call. See packet(7).
-fn take_drops(socket: &OwnedFd) -> io::Result<u32> {
-    let mut statistics = libc::tpacket_stats { tp_packets: 0, tp_drops: 0 };
-    let mut length = mem::size_of_val(&statistics) as libc::socklen_t;
-    let (level, option) = (libc::SOL_PACKET, libc::PACKET_STATISTICS);
-    // SAFETY: both pointers outlive the call, and `length` is the size of `statistics`.
-    let result =
-        unsafe { libc::getsockopt(socket.as_raw_fd(), level, option, (&raw mut statistics).cast(), &raw mut length) };
-    if result == 0 { Ok(statistics.tp_drops) } else { Err(io::Error::last_os_error()) }
 }

@@ -1,0 +1,166 @@
+//! Packet sockets (packet(7)).
+
+use super::socket::{self, Instruction, check, length_of};
+use libc::{c_int, sockaddr_ll};
+use model::MacAddr;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::{io, ptr};
+
+/// A non-blocking packet socket. It never makes an interface promiscuous.
+///
+/// The socket keeps its namespace alive, and closing it waits 10-20 ms for an RCU grace period (af_packet.c,
+/// `packet_release`).
+#[derive(Debug)]
+pub struct PacketSocket(OwnedFd);
+
+/// A received frame.
+#[derive(Debug, Default)]
+pub struct Frame<'a> {
+    /// The frame, truncated to the buffer and to the length that the filter returned.
+    pub bytes: &'a [u8],
+    /// The index of the interface.
+    pub link: u32,
+    /// Whether the interface sent the frame.
+    pub outgoing: bool,
+    /// The EtherType, if the interface has no Ethernet header.
+    pub ethertype: Option<u16>,
+    /// When the frame arrived, in microseconds since the Unix epoch. Needs [`PacketSocket::enable_details`].
+    pub time: u64,
+    /// The length before truncation, without `vlan_tag`. Needs [`PacketSocket::enable_details`].
+    pub length: u32,
+    /// The VLAN tag that the kernel keeps outside of `bytes`. Needs [`PacketSocket::enable_details`].
+    pub vlan_tag: Option<[u8; 4]>,
+}
+
+impl PacketSocket {
+    /// Opens a socket in the calling thread's namespace. It can send, but receives nothing until [`Self::listen`].
+    pub fn open() -> io::Result<Self> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        Ok(Self(socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?))
+    }
+
+    /// Starts receiving the frames that `filter` accepts on the interface with index `link`, or on all if it is 0.
+    ///
+    /// # Errors
+    /// Fails with `InvalidInput` if the kernel rejects the filter, and with ENODEV if the interface does not exist.
+    pub fn listen(&self, link: u32, filter: impl IntoIterator<Item = Instruction>) -> io::Result<()> {
+        socket::set_filter(self, filter)?;
+        // Only ETH_P_ALL sockets receive frames before a bridge, macvlan or ipvlan consumes them (net/core/dev.c).
+        let at = address(link, libc::ETH_P_ALL as u16);
+        // SAFETY: the pointer and the length describe `at`.
+        check(unsafe { libc::bind(self.0.as_raw_fd(), ptr::from_ref(&at).cast(), length_of(&at)) }).map(drop)
+    }
+
+    /// Stops accepting frames. Those in the kernel's buffer can still be received.
+    pub fn stop(&self) -> io::Result<()> {
+        socket::set_filter(self, [(socket::RETURN, 0, 0, 0)])
+    }
+
+    /// Returns whether the socket still listens on `link`. The kernel unbinds it when the interface is deleted or
+    /// leaves the namespace (`packet_notifier` in af_packet.c).
+    pub fn is_listening_on(&self, link: u32) -> bool {
+        let mut at = address(0, 0);
+        let mut length = length_of(&at);
+        // SAFETY: the kernel writes at most `length` bytes to `at`.
+        let result = unsafe { libc::getsockname(self.0.as_raw_fd(), ptr::from_mut(&mut at).cast(), &raw mut length) };
+        result == 0 && at.sll_ifindex as u32 == link
+    }
+
+    /// Sets the size of the kernel's buffer. In a user namespace, the kernel caps it at net.core.rmem_max.
+    pub fn set_receive_buffer(&self, bytes: usize) -> io::Result<()> {
+        socket::set_receive_buffer(self, bytes)
+    }
+
+    /// Makes the kernel report the time, the original length and the VLAN tag of each frame.
+    pub fn enable_details(&self) -> io::Result<()> {
+        self.set_option(libc::SOL_SOCKET, libc::SO_TIMESTAMP, &1)?;
+        self.set_option(libc::SOL_PACKET, libc::PACKET_AUXDATA, &1)
+    }
+
+    /// Stops receiving outgoing frames. On a parent, those include frames from its macvlan links.
+    pub(crate) fn ignore_outgoing(&self) -> io::Result<()> {
+        self.set_option(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1)
+    }
+
+    /// Makes `link` accept a multicast address while the socket is open.
+    pub(crate) fn join(&self, link: u32, MacAddr([a, b, c, d, e, f]): MacAddr) -> io::Result<()> {
+        let (mr_type, mr_address) = (libc::PACKET_MR_MULTICAST as u16, [a, b, c, d, e, f, 0, 0]);
+        let request = libc::packet_mreq { mr_ifindex: link as c_int, mr_type, mr_alen: 6, mr_address };
+        self.set_option(libc::SOL_PACKET, libc::PACKET_ADD_MEMBERSHIP, &request)
+    }
+
+    fn set_option<T>(&self, level: c_int, name: c_int, value: &T) -> io::Result<()> {
+        let pointer = ptr::from_ref(value).cast();
+        // SAFETY: the pointer and the length describe `value`, which the kernel only reads.
+        check(unsafe { libc::setsockopt(self.0.as_raw_fd(), level, name, pointer, length_of(value)) }).map(drop)
+    }
+
+    /// Sends an Ethernet frame through the interface with index `link`.
+    ///
+    /// # Errors
+    /// Fails if the interface is down or its queue is full.
+    pub fn send(&self, link: u32, frame: &[u8]) -> io::Result<()> {
+        let ethertype = frame.get(12..).and_then(<[u8]>::first_chunk).map_or(0, |bytes| u16::from_be_bytes(*bytes));
+        let (to, fd) = (address(link, ethertype), self.0.as_raw_fd());
+        let (data, pointer) = (frame.as_ptr().cast(), ptr::from_ref(&to).cast());
+        // SAFETY: the pointers and the lengths describe `frame` and `to`.
+        check(unsafe { libc::sendto(fd, data, frame.len(), 0, pointer, length_of(&to)) }).map(drop)
+    }
+
+    /// Receives the next frame into `buffer`.
+    ///
+    /// # Errors
+    /// Fails with `WouldBlock` if there is none, and once with `NetworkDown` after the interface has gone down.
+    pub fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<Frame<'a>> {
+        let (mut from, mut time, mut length, mut vlan_tag) = (address(0, 0), 0, 0, None);
+        let read_control = |level, kind, data: &[u8]| match (level, kind) {
+            (libc::SOL_SOCKET, libc::SCM_TIMESTAMP) if data.len() >= size_of::<libc::timeval>() => {
+                // SAFETY: `data` is long enough, and the struct contains only integers.
+                let stamp = unsafe { data.as_ptr().cast::<libc::timeval>().read_unaligned() };
+                time = stamp.tv_sec as u64 * 1_000_000 + stamp.tv_usec as u64;
+            }
+            (libc::SOL_PACKET, libc::PACKET_AUXDATA) if data.len() >= size_of::<libc::tpacket_auxdata>() => {
+                // SAFETY: `data` is long enough, and the struct contains only integers.
+                let details = unsafe { data.as_ptr().cast::<libc::tpacket_auxdata>().read_unaligned() };
+                let tag = u32::from(details.tp_vlan_tpid) << 16 | u32::from(details.tp_vlan_tci);
+                vlan_tag = (details.tp_status & libc::TP_STATUS_VLAN_VALID != 0).then_some(tag.to_be_bytes());
+                length = details.tp_len;
+            }
+            _ => {}
+        };
+        // SAFETY: `sockaddr_ll` contains only integers.
+        let (received, _) = unsafe { socket::receive(self, buffer, &mut from, read_control) }?;
+        let has_header = matches!(from.sll_hatype, libc::ARPHRD_ETHER | libc::ARPHRD_LOOPBACK);
+        let ethertype = (!has_header).then_some(u16::from_be(from.sll_protocol));
+        let (link, outgoing) = (from.sll_ifindex as u32, from.sll_pkttype == libc::PACKET_OUTGOING);
+        Ok(Frame { bytes: &buffer[..received], link, outgoing, ethertype, time, length, vlan_tag })
+    }
+
+    /// Returns the number of frames that did not fit in the kernel's buffer since the last call.
+    pub fn take_dropped(&self) -> io::Result<u32> {
+        let mut counters = libc::tpacket_stats { tp_packets: 0, tp_drops: 0 };
+        let (mut length, pointer, fd) = (length_of(&counters), ptr::from_mut(&mut counters).cast(), self.0.as_raw_fd());
+        // SAFETY: the kernel writes at most `length` bytes to `counters`.
+        check(unsafe { libc::getsockopt(fd, libc::SOL_PACKET, libc::PACKET_STATISTICS, pointer, &raw mut length) })?;
+        Ok(counters.tp_drops)
+    }
+}
+
+impl AsFd for PacketSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+fn address(link: u32, ethertype: u16) -> sockaddr_ll {
+    sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: ethertype.to_be(),
+        sll_ifindex: link as c_int,
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 0,
+        sll_addr: [0; 8],
+    }
+}
