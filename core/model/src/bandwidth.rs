@@ -1,9 +1,8 @@
 //! Bandwidth limits. Directions are from the container's point of view.
 
-use crate::{Driver, Error, IpvlanMode};
+use crate::{Driver, Error, IpvlanMode, option};
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::str::FromStr;
 
 /// The units of a rate as in tc(8), largest first.
 const UNITS: [(&str, u64); 5] =
@@ -32,6 +31,11 @@ impl Limit {
         if is_valid { Ok(self) } else { Err("expected a rate from 8kbit to 1000tbit, or 0 for no limit") }
     }
 
+    /// Parses the value of the option `key`. An empty value counts as unset.
+    pub(crate) fn from_option(key: &str, text: &str) -> Result<Option<Self>, Error> {
+        (!text.is_empty()).then(|| Self::parse(text).map_err(|expected| invalid(key, text, expected))).transpose()
+    }
+
     fn parse(text: &str) -> Result<Self, &'static str> {
         const SYNTAX: &str = "expected a rate such as 500kbit, 20mbit or 1.5gbit, or 0 for no limit";
         let text = text.to_ascii_lowercase();
@@ -46,14 +50,6 @@ impl Limit {
         // A tiny rate must not be rounded to 0, which means no limit.
         let rate = ((number * *factor as f64).round() as u64).max(u64::from(number > 0.0));
         Self { rate, burst: None }.validate()
-    }
-}
-
-impl FromStr for Limit {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        Self::parse(text).map_err(|expected| Error::Syntax { what: "rate", text: text.into(), expected })
     }
 }
 
@@ -79,29 +75,6 @@ pub struct Bandwidth {
 }
 
 impl Bandwidth {
-    /// The key of the network and endpoint option for [`Self::ingress`].
-    pub const INGRESS_RATE: &str = "ingress_rate";
-
-    /// The key of the network and endpoint option for [`Self::egress`].
-    pub const EGRESS_RATE: &str = "egress_rate";
-
-    /// Returns whether `key` is one of the options that [`Self::from_options`] reads.
-    pub fn is_option(key: &str) -> bool {
-        [Self::INGRESS_RATE, Self::EGRESS_RATE].contains(&key)
-    }
-
-    /// Reads the options [`Self::INGRESS_RATE`] and [`Self::EGRESS_RATE`]. An empty value counts as unset.
-    ///
-    /// # Errors
-    /// Returns [`Error::OptionValue`] for an invalid rate.
-    pub fn from_options<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Self, Error> {
-        let read = |key: &str| {
-            let parse = |text: &str| Limit::parse(text).map_err(|expected| invalid(key, text, expected));
-            get(key).filter(|text| !text.is_empty()).map(parse).transpose()
-        };
-        Ok(Self { ingress: read(Self::INGRESS_RATE)?, egress: read(Self::EGRESS_RATE)? })
-    }
-
     /// Returns whether neither direction is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -119,7 +92,7 @@ impl Bandwidth {
     /// # Errors
     /// Fails with a message that names the option.
     pub fn check(&self, driver: Driver) -> Result<(), Error> {
-        for (key, limit) in [(Self::INGRESS_RATE, self.ingress), (Self::EGRESS_RATE, self.egress)] {
+        for (key, limit) in [(option::INGRESS_RATE.key, self.ingress), (option::EGRESS_RATE.key, self.egress)] {
             let Some(limit) = limit else { continue };
             limit.validate().map_err(|expected| invalid(key, &limit.to_string(), expected))?;
         }
@@ -164,18 +137,18 @@ mod tests {
             ("64000", 64_000, "64kbit"),
             ("0", 0, "0bit"),
         ] {
-            let limit: Limit = text.parse().unwrap();
+            let limit = Limit::parse(text).unwrap();
             assert_eq!((limit.rate, limit.to_string().as_str()), (rate, shown));
         }
         for text in ["", "fast", "mbit", "20mbps", "20MB", "-1mbit", "1e6", "1..2m", "20", "0.1", "1001tbit", "20 m"] {
-            assert!(text.parse::<Limit>().is_err(), "{text}");
+            assert!(Limit::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn endpoint_overrides_each_direction_separately() {
         let limits = |ingress, egress| {
-            Bandwidth::from_options(|key| Some(if key == Bandwidth::INGRESS_RATE { ingress } else { egress })).unwrap()
+            crate::EndpointOptions::parse([("ingress_rate", ingress), ("egress_rate", egress)], &[]).unwrap().bandwidth
         };
         let default = limits("10m", "20m");
         assert_eq!(limits("", "").effective(default), default);

@@ -1,7 +1,7 @@
 //! Endpoint records. An endpoint attaches a network namespace to a network.
 
 use crate::{
-    Container, EndpointId, HostId, Labels, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts,
+    Container, EndpointId, EndpointOptions, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts,
     Runtime, SandboxId, SandboxProcess, Timestamp,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -191,15 +191,12 @@ pub struct Endpoint {
     /// Priority of the default route among the endpoints in the namespace. 0 is the highest.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub route_priority: u32,
-    /// Explicit metric for the default route, which overrides `route_priority`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub route_metric: Option<u32>,
     /// MTU from the DHCP lease, in bytes. Used only if the network does not set an MTU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
-    /// Bandwidth limits that override the network's defaults.
-    #[serde(default, skip_serializing_if = "crate::Bandwidth::is_empty")]
-    pub bandwidth: crate::Bandwidth,
+    /// Bandwidth limits, labels, and an explicit metric that overrides `route_priority`.
+    #[serde(flatten)]
+    pub options: EndpointOptions,
     /// Ports published on the host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
@@ -209,9 +206,6 @@ pub struct Endpoint {
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,
-    /// Labels by which network policies select the endpoint.
-    #[serde(default, skip_serializing_if = "Labels::is_empty")]
-    pub labels: Labels,
     /// Whether Docker has confirmed the container's name and labels. See [`Self::is_identified`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub identified: bool,

@@ -125,18 +125,15 @@ pub enum Error {
         /// A description of the accepted values.
         expected: String,
     },
-    /// No driver supports the option.
-    #[error(
-        "unknown option {option:?} for driver {driver}{}",
-        nearest.as_ref().map(|n| format!("; hint: did you mean {n}?")).unwrap_or_default()
-    )]
+    /// An option's key is unknown.
+    #[error("unknown option {option:?} for {scope}{}", hint.as_ref().map(|h| format!("; hint: {h}")).unwrap_or_default())]
     UnknownOption {
         /// The rejected input.
         option: String,
-        /// The network's driver.
-        driver: String,
-        /// A similarly spelled option to suggest, if any.
-        nearest: Option<String>,
+        /// What the option was given for, such as `driver macvlan`.
+        scope: String,
+        /// A similarly spelled option or the valid options, as a phrase.
+        hint: Option<String>,
     },
     /// Options conflict, or an option requires another that is missing.
     #[error("{0}")]

@@ -25,9 +25,6 @@ impl Labels {
     /// Stands for a value that is not recorded. It equals no valid value, so selectors can test only for its key.
     pub const OMITTED: &str = "<omitted>";
 
-    /// The prefix of the attach options that set labels, as in `label.app=db`.
-    pub const OPTION_PREFIX: &str = "label.";
-
     /// Validates the labels that a user specified for an endpoint.
     ///
     /// # Errors

@@ -13,6 +13,7 @@ pub mod dns;
 mod driver;
 pub mod encryption;
 mod endpoint;
+mod endpoint_options;
 mod error;
 mod handoff;
 mod hex;
@@ -50,6 +51,7 @@ pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, Macvl
 pub use endpoint::{
     Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteSettings, RouteTarget,
 };
+pub use endpoint_options::EndpointOptions;
 pub use error::Error;
 pub use handoff::{Handoff, HandoffInterface, Stage};
 pub use host::Host;

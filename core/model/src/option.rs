@@ -141,8 +141,8 @@ pub fn normalize(
             }
             return Err(Error::UnknownOption {
                 option: key.clone(),
-                nearest: nearest(key, TABLE.iter().map(|o| o.key)).map(str::to_owned),
-                driver: driver_name,
+                scope: format!("driver {driver}"),
+                hint: nearest(key, TABLE.iter().map(|o| o.key)).map(|key| format!("did you mean {key}?")),
             });
         };
         if !known.drivers.contains(&driver_name.as_str()) {

@@ -1,11 +1,10 @@
 //! Requests from frontends to the engine. See also [`crate::NetworkSpec`].
 
 use crate::{
-    AddressRange, Container, EndpointRoute, NamespaceRoute, NetworkSpec, Owner, PublishedPorts, RouteSettings, Runtime,
+    AddressRange, Container, EndpointOptions, EndpointRoute, NamespaceRoute, NetworkSpec, Owner, PublishedPorts, RouteSettings, Runtime,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -41,13 +40,8 @@ pub struct EndpointSpec {
     /// Routes in the namespace that are not bound to the interface.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespace_routes: Vec<NamespaceRoute>,
-    /// Metric of the default route, which is lowered if another interface has that metric. By default, endpoints
-    /// attached earlier take priority.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub metric: Option<u32>,
-    /// Bandwidth limits that override the network's defaults.
-    #[serde(default, skip_serializing_if = "crate::Bandwidth::is_empty")]
-    pub bandwidth: crate::Bandwidth,
+    /// Bandwidth limits, labels and the metric of the default route.
+    pub options: EndpointOptions,
     /// Ports to publish on the host. Overlay networks only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub publish: Vec<PublishedPorts>,
@@ -57,9 +51,6 @@ pub struct EndpointSpec {
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,
-    /// Labels by which network policies select the endpoint.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
 }
 
 impl EndpointSpec {

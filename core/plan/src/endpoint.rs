@@ -178,7 +178,7 @@ pub fn needs_route_priority(network: &Network, endpoint: &Endpoint) -> bool {
 /// in a sandbox is preferred, and the next takes over when it is removed.
 pub(crate) fn metric(route: &Route, endpoint: &Endpoint) -> Option<u32> {
     let (base, priority) = (if route.destination.addr().is_ipv6() { 1024 } else { 0 }, endpoint.route_priority);
-    endpoint.route_metric.or_else(|| (priority > 0).then(|| priority.saturating_mul(100).saturating_add(base)))
+    endpoint.options.metric.or_else(|| (priority > 0).then(|| priority.saturating_mul(100).saturating_add(base)))
 }
 
 pub(crate) fn default_route(ipv6: bool) -> IpNet {

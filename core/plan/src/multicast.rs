@@ -102,7 +102,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     if endpoint.ep_iface.addrv6.is_some() {
         routes.push(Route {
             // The kernel's own routes have the metric 256 (IP6_RT_PRIO_ADDRCONF).
-            metric: Some(1 + endpoint.route_metric.unwrap_or(endpoint.route_priority) % 255),
+            metric: Some(1 + endpoint.options.metric.unwrap_or(endpoint.route_priority) % 255),
             settings: RouteSettings { table: Some(LOCAL_TABLE), ..Default::default() },
             ..on_link(Ipv6Net::new_assert(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0), 8).into())
         });

@@ -138,8 +138,8 @@ pub(crate) fn name_endpoint(
     // The endpoint may have been removed while this thread waited for the lock.
     let Some(current) = cx.registry.lock().endpoints.get(&id).cloned() else { return Ok(()) };
     let mut named = Endpoint { aliases, container: container.clone(), ..current.clone() };
-    match labels.map(|labels| current.labels.with_container_labels(labels)) {
-        Some(Ok(labels)) => (named.labels, named.identified) = (labels, true),
+    match labels.map(|labels| current.options.labels.with_container_labels(labels)) {
+        Some(Ok(labels)) => (named.options.labels, named.identified) = (labels, true),
         Some(Err(error)) => tracing::warn!(
             endpoint = %named.display_name(), %error,
             "failed to record the container's labels; network policies treat its identity as unknown"

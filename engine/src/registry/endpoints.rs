@@ -127,7 +127,7 @@ impl LocalEndpoints {
         local.endpoint.routes.clone_from(&endpoint.routes);
         local.endpoint.aliases.clone_from(&endpoint.aliases);
         local.endpoint.container.clone_from(&endpoint.container);
-        local.endpoint.labels.clone_from(&endpoint.labels);
+        local.endpoint.options.labels.clone_from(&endpoint.options.labels);
         local.endpoint.identified = endpoint.identified;
         local.endpoint.not_ready = endpoint.not_ready;
         self.reindex();
@@ -137,8 +137,8 @@ impl LocalEndpoints {
     /// Records whether the endpoint differs from `stored`, which is the latest version that the store has.
     pub(crate) fn compare_with_stored(&mut self, stored: &Endpoint) {
         let differs = |own: &Endpoint| {
-            (&own.aliases, &own.container, &own.labels, own.identified, own.not_ready)
-                != (&stored.aliases, &stored.container, &stored.labels, stored.identified, stored.not_ready)
+            (&own.aliases, &own.container, &own.options.labels, own.identified, own.not_ready)
+                != (&stored.aliases, &stored.container, &stored.options.labels, stored.identified, stored.not_ready)
         };
         match self.get(&stored.id).is_some_and(differs) {
             true => self.unpublished.insert(stored.id.clone()),

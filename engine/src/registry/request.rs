@@ -9,7 +9,7 @@ use crate::system::now;
 use crate::this_host::ThisHost;
 use model::request::EndpointSpec;
 use model::{
-    AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointRoute, ErrorCode, Labels,
+    AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, EndpointRoute, ErrorCode, Labels,
     LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -29,12 +29,10 @@ pub(crate) struct EndpointRequest {
     pub(crate) owner: Option<Owner>,
     pub(crate) routes: Option<Vec<EndpointRoute>>,
     pub(crate) namespace_routes: Vec<NamespaceRoute>,
-    pub(crate) metric: Option<u32>,
-    pub(crate) bandwidth: model::Bandwidth,
+    pub(crate) options: EndpointOptions,
     pub(crate) publish: Vec<PublishedPorts>,
     pub(crate) aliases: Vec<Name>,
     pub(crate) container: Container,
-    pub(crate) labels: Labels,
     /// See [`Endpoint::identified`].
     pub(crate) identified: bool,
     /// The containers that Docker may be connecting. See [`crate::registry::docker_assignments`].
@@ -106,12 +104,11 @@ impl EndpointRequest {
             owner: spec.owner.clone(),
             routes: spec.routes.clone(),
             namespace_routes: spec.namespace_routes.clone(),
-            metric: spec.metric,
-            bandwidth: spec.bandwidth,
+            // Deserialization accepts the labels of any record, including those that suggest a secret.
+            options: EndpointOptions { labels: Labels::new((*spec.options.labels).clone())?, ..spec.options },
             publish: spec.publish.clone(),
             aliases: parse_aliases(&spec.aliases)?,
             container: spec.container.clone(),
-            labels: Labels::new(spec.labels.clone())?,
             ..Self::default()
         };
         for text in &spec.secondary_ips {
@@ -157,13 +154,11 @@ impl EndpointRequest {
             routes: self.routes,
             namespace_routes: self.namespace_routes,
             route_priority: 0,
-            route_metric: self.metric,
             mtu: self.mtu,
-            bandwidth: self.bandwidth,
+            options: self.options,
             published: self.publish,
             aliases: self.aliases,
             container: self.container,
-            labels: self.labels,
             identified: self.identified,
             not_ready: false,
             fixed: false,

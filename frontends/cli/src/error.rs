@@ -34,6 +34,9 @@ pub(crate) enum Error {
         /// Description of the valid values.
         expected: String,
     },
+    /// A container's option is invalid.
+    #[error(transparent)]
+    Option(#[from] model::Error),
     /// A file system operation failed.
     #[error("failed to {operation} {}: {source}", path.display())]
     File { operation: &'static str, path: PathBuf, source: io::Error },
@@ -127,7 +130,7 @@ impl Error {
             Self::Store(error) => engine::store_error_code(error),
             Self::NeedsRoot { .. } => ErrorCode::PermissionDenied,
             Self::Switch(error) => error.code,
-            Self::Value { .. } | Self::NoLog { .. } | Self::NotConfirmed | Self::NoSharedStore => {
+            Self::Value { .. } | Self::Option(_) | Self::NoLog { .. } | Self::NotConfirmed | Self::NoSharedStore => {
                 ErrorCode::InvalidArgument
             }
             Self::Dns(_) | Self::Output(_) | Self::File { .. } | Self::Process { .. } | Self::NoPlugin { .. } => {

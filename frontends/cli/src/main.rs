@@ -14,6 +14,7 @@ mod daemon;
 mod dns;
 mod document;
 mod endpoint;
+mod endpoint_args;
 mod error;
 mod events;
 mod exec;

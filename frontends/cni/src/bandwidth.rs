@@ -8,12 +8,6 @@ use model::{Bandwidth, Limit};
 /// containerd and CRI-O pass at least this value. It would let the first 268 MB pass without any limit.
 const PLACEHOLDER_BURST: u64 = i32::MAX as u64;
 
-/// Parses the value of a rate in `CNI_ARGS`. An empty value counts as unset.
-pub(crate) fn argument(key: &str, value: &str) -> Result<Option<Limit>, Error> {
-    let limit = Some(value.trim()).filter(|value| !value.is_empty()).map(str::parse::<Limit>).transpose();
-    limit.map_err(|error| Error::Environment(format!("invalid CNI_ARGS entry {key}: {error}")))
-}
-
 /// Returns the limits of the capability, with those in `arguments` for the directions that it does not set.
 pub(crate) fn requested(arguments: Bandwidth, config: &Config) -> Result<Bandwidth, Error> {
     let given = config.runtime_config.as_ref().and_then(|runtime| runtime.bandwidth).unwrap_or_default();
@@ -38,7 +32,7 @@ mod tests {
 
     fn read(arguments: &str, capability: &str) -> Result<Bandwidth, Error> {
         let config = format!(r#"{{"name": "n", "runtimeConfig": {{"bandwidth": {{{capability}}}}}}}"#);
-        requested(Arguments::read(arguments)?.bandwidth, &Config::read(config.as_bytes())?)
+        requested(Arguments::read(arguments)?.options.bandwidth, &Config::read(config.as_bytes())?)
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Parses the `CNI_*` environment variables (specification section "Parameters").
 
 use crate::Error;
-use std::collections::BTreeMap;
+use model::EndpointOptions;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -111,7 +111,7 @@ pub(crate) fn is_name(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'))
 }
 
-/// The recognized keys of `CNI_ARGS`, as in `IP=10.1.0.5;MAC=02:00:00:00:00:01`. Other keys are ignored.
+/// The recognized keys of `CNI_ARGS`, as in `IP=10.1.0.5;MAC=02:00:00:00:00:01`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Arguments {
     /// Static addresses from the comma-separated `IP` key.
@@ -120,8 +120,8 @@ pub struct Arguments {
     pub gateways: Vec<String>,
     /// The static MAC address from the `MAC` key.
     pub mac: Option<String>,
-    /// Bandwidth limits from the `INGRESS_RATE` and `EGRESS_RATE` keys, such as `20mbit`.
-    pub bandwidth: model::Bandwidth,
+    /// The options that all runtimes share: `INGRESS_RATE`, `EGRESS_RATE` and `label.KEY`.
+    pub options: EndpointOptions,
     /// The Kubernetes pod name from the `K8S_POD_NAME` key.
     pub pod: Option<String>,
     /// The Kubernetes namespace from the `K8S_POD_NAMESPACE` key.
@@ -134,17 +134,16 @@ pub struct Arguments {
     pub job_group: Option<String>,
     /// The Nomad namespace from the `NOMAD_NAMESPACE` key.
     pub job_namespace: Option<String>,
-    /// Labels from the keys of the form `label.KEY`.
-    pub labels: BTreeMap<String, String>,
 }
 
 impl Arguments {
     /// Parses the value of `CNI_ARGS`.
     ///
     /// # Errors
-    /// Returns [`Error::Environment`] if an entry is not `KEY=VALUE`, or if the Nomad namespace is ambiguous.
+    /// Returns [`Error::Environment`] if an entry is invalid, if a key is unknown and `IgnoreUnknown` is not set, or
+    /// if the Nomad namespace is ambiguous.
     pub fn read(text: &str) -> Result<Self, Error> {
-        let mut read = Self::default();
+        let (mut read, mut options, mut ignores_unknown) = (Self::default(), Vec::new(), false);
         for pair in text.split(';').map(str::trim).filter(|pair| !pair.is_empty()) {
             let invalid = || Error::Environment(format!("invalid CNI_ARGS entry {pair:?}: expected KEY=VALUE"));
             let (key, value) = pair.split_once('=').ok_or_else(invalid)?;
@@ -153,8 +152,6 @@ impl Arguments {
                 "IP" => read.ips = list(),
                 "GATEWAY" => read.gateways = list(),
                 "MAC" => read.mac = Some(value.trim().to_owned()).filter(|mac| !mac.is_empty()),
-                "INGRESS_RATE" => read.bandwidth.ingress = crate::bandwidth::argument(key, value)?,
-                "EGRESS_RATE" => read.bandwidth.egress = crate::bandwidth::argument(key, value)?,
                 "K8S_POD_NAME" => read.pod = Some(value.trim().to_owned()).filter(|pod| !pod.is_empty()),
                 "K8S_POD_NAMESPACE" => read.pod_namespace = Some(value.trim().to_owned()),
                 "K8S_POD_UID" => read.has_pod_uid = true,
@@ -165,13 +162,15 @@ impl Arguments {
                     return Err(Error::Environment("CNI_ARGS contains NOMAD_NAMESPACE twice".into()));
                 }
                 "NOMAD_NAMESPACE" => read.job_namespace = Some(value.trim().to_owned()),
-                _ => {
-                    let label = key.strip_prefix(model::Labels::OPTION_PREFIX);
-                    read.labels.extend(label.map(|key| (key.to_owned(), value.trim().to_owned())));
-                }
+                // As in `LoadArgs` of the CNI library, which the reference plugins use.
+                "IgnoreUnknown" => ignores_unknown = value == "1" || value.eq_ignore_ascii_case("true"),
+                _ if key.starts_with("K8S_") || key.starts_with("NOMAD_") => {}
+                _ => options.push((key, value.trim())),
             }
         }
-        Ok(read)
+        options.retain(|(key, _)| !ignores_unknown || EndpointOptions::is_key(key));
+        let options = EndpointOptions::parse(options, &["IP", "GATEWAY", "MAC", "IgnoreUnknown"]);
+        Ok(Self { options: options.map_err(|error| Error::Environment(format!("invalid CNI_ARGS: {error}")))?, ..read })
     }
 }
 
@@ -223,7 +222,19 @@ mod tests {
     }
 
     #[test]
-    fn cni_args_parser_ignores_unknown_keys() {
+    fn unknown_cni_args_are_rejected_unless_ignore_unknown_is_set() {
+        for text in ["EGRES_RATE=1mbit", "IgnoreUnknown=0;EGRES_RATE=1mbit"] {
+            let error = Arguments::read(text).unwrap_err();
+            assert!(error.code() == 4 && error.to_string().contains("did you mean egress_rate?"), "{error}");
+        }
+        for text in ["OTHER=1;IgnoreUnknown=True", "IgnoreUnknown=1;OTHER=1", "K8S_POD_INFRA_CONTAINER_ID=c;NOMAD_REGION=eu"] {
+            assert_eq!(Arguments::read(text).unwrap(), Arguments::default(), "{text}");
+        }
+        assert!(Arguments::read("IgnoreUnknown=1;EGRESS_RATE=fast").is_err());
+    }
+
+    #[test]
+    fn cni_args_are_parsed() {
         let text = "IgnoreUnknown=1;K8S_POD_NAME=a=b; IP=10.0.0.5,fd00::5;MAC=02:00:00:00:00:01;";
         let read = Arguments::read(text).unwrap();
         assert_eq!(read.ips, ["10.0.0.5", "fd00::5"]);

@@ -8,9 +8,8 @@ use crate::subnets::range_sets;
 use crate::{Environment, Error};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
-use model::{Container, EndpointRoute, Labels, Name, Owner, RouteSettings, Runtime};
+use model::{Container, EndpointOptions, EndpointRoute, Labels, Name, Owner, RouteSettings, Runtime};
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// `RT_SCOPE_LINK` and `RT_TABLE_MAIN` in linux/rtnetlink.h.
@@ -51,13 +50,15 @@ pub fn endpoint_spec(
         network: config.network_name()?.to_owned(),
         name: name(&request.container, &request.ifname),
         mac_address: mac(&arguments, config),
-        bandwidth: crate::bandwidth::requested(arguments.bandwidth, config)?,
         ifname: Some(request.ifname.clone()),
         owner: Some(owner(&request.container, &request.ifname)),
         routes,
-        metric: config.ipam.as_ref().and_then(|ipam| ipam.priority).filter(|metric| *metric > 0),
         aliases: aliases(&container, config),
-        labels: labels(&arguments, config, &container)?,
+        options: EndpointOptions {
+            bandwidth: crate::bandwidth::requested(arguments.options.bandwidth, config)?,
+            labels: labels(&arguments, config, &container)?,
+            metric: config.ipam.as_ref().and_then(|ipam| ipam.priority).filter(|metric| *metric > 0),
+        },
         container,
         ..EndpointSpec::default()
     };
@@ -107,7 +108,7 @@ fn aliases(container: &Container, config: &Config) -> Vec<String> {
 /// Returns the labels from `CNI_ARGS` and `args.cni.labels`, which takes precedence.
 ///
 /// CNI's conventions define the latter as a list of `{"key": K, "value": V}`. A plain object is accepted too.
-fn labels(arguments: &Arguments, config: &Config, container: &Container) -> Result<BTreeMap<String, String>, Error> {
+fn labels(arguments: &Arguments, config: &Config, container: &Container) -> Result<Labels, Error> {
     let pair = |key: &str, value: &Value| Some((key.to_owned(), value.as_str()?.to_owned()));
     let listed = |item: &Value| pair(item.get("key")?.as_str()?, item.get("value")?);
     let configured: Option<Vec<_>> = match config.args.as_ref().and_then(|args| args.cni.as_ref()?.labels.as_ref()) {
@@ -120,7 +121,8 @@ fn labels(arguments: &Arguments, config: &Config, container: &Container) -> Resu
         || Error::Config(r#"args.cni.labels: expected strings, as in [{"key": "app", "value": "db"}]"#.into());
     let group = container.group.iter().map(|group| (GROUP_LABEL.to_owned(), group.to_string()));
     let group = group.filter(|(key, value)| Labels::check(key, value).is_ok());
-    Ok(arguments.labels.clone().into_iter().chain(configured.ok_or_else(invalid)?).chain(group).collect())
+    let all = (*arguments.options.labels).clone().into_iter().chain(configured.ok_or_else(invalid)?).chain(group);
+    Labels::new(all).map_err(|error| Error::Config(format!("args.cni.labels: {error}")))
 }
 
 /// Returns the first MAC address found in `runtimeConfig`, `args.cni`, `CNI_ARGS` or the top-level `mac` field.
@@ -190,7 +192,7 @@ mod tests {
     fn labels_come_from_arguments_and_configuration() {
         let labels = |arguments, labels: &str| {
             let spec = read(arguments, &format!(r#", "args": {{"cni": {{"labels": {labels}}}}}"#));
-            spec.map(|spec| spec.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
+            spec.map(|spec| spec.options.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>())
         };
         assert_eq!(labels("label.a=1;label.b=1", r#"[{"key": "b", "value": "2"}]"#).unwrap(), ["a=1", "b=2"]);
         assert_eq!(labels("", r#"{"b": "2"}"#).unwrap(), ["b=2"]);

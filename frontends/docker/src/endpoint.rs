@@ -8,7 +8,7 @@ use crate::wire::{
 use crate::{Error, Lookup, Response, parsed, read, response};
 use engine::{Engine, JoinedLink, RuntimeEndpoint};
 use ipnet::IpNet;
-use model::{DriverKind, Labels, Runtime};
+use model::{DriverKind, EndpointOptions, Runtime};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -45,9 +45,7 @@ pub(super) fn create_endpoint(
         Some(Value::String(mac)) => Some(parsed(MAC, mac, "MAC address")?),
         _ => None,
     };
-    let labels = labels(&request.options)?;
-    let bandwidth = model::Bandwidth::from_options(|key| request.options.get(key)?.as_str());
-    let bandwidth = bandwidth.map_err(engine::Error::from)?;
+    let options = options(&request.options)?;
     let endpoint_request = endpoint_request(&interface)?;
     // Addresses are returned only if Docker assigned none; the two sources are never mixed.
     let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
@@ -56,13 +54,12 @@ pub(super) fn create_endpoint(
     let endpoint_request = RuntimeEndpoint {
         ifname,
         sysctls: request.options.get(SYSCTLS).and_then(Value::as_str).unwrap_or_default().into(),
-        bandwidth,
         mac: endpoint_request.mac.or(option_mac),
         candidates: lookup.map(identify).unwrap_or_default(),
         fingerprint: fingerprint(&request.options),
         // Without Docker's API, nothing more will become known about the container.
-        identified: !labels.is_empty() && !lookup.is_some_and(Lookup::is_available),
-        labels,
+        identified: !options.labels.is_empty() && !lookup.is_some_and(Lookup::is_available),
+        options,
         ..endpoint_request
     };
     let assigned = engine.create_endpoint(DOCKER, &request.network, &request.endpoint, &endpoint_request)?;
@@ -83,13 +80,11 @@ pub(super) fn create_endpoint(
     }))
 }
 
-/// Reads the driver options of the form `label.KEY=VALUE`.
-fn labels(options: &Map<String, Value>) -> Result<Labels, engine::Error> {
-    let label = |(option, value): (&String, &Value)| {
-        let key = option.strip_prefix(Labels::OPTION_PREFIX)?;
-        Some((key.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
-    };
-    Ok(Labels::new(options.iter().filter_map(label))?)
+/// Parses the user's driver options. Docker mixes them with its own keys, to which new versions add.
+fn options(options: &Map<String, Value>) -> Result<EndpointOptions, engine::Error> {
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let given = options.iter().filter(|(key, _)| !key.starts_with("com.docker.") && *key != MAC);
+    Ok(EndpointOptions::parse(given.map(|(key, value)| (key, text(value))), &[MAC])?)
 }
 
 /// Hashes the container's exposed ports with 32-bit FNV-1a, ignoring their order.
@@ -177,4 +172,22 @@ pub(super) fn leave(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: Reference = read(body)?;
     engine.leave_endpoint(DOCKER, &request.endpoint)?;
     Ok(response(&EmptyResponse {}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn dockers_own_options_are_accepted_and_unknown_ones_rejected() {
+        let parse = |given: Value| options(given.as_object().unwrap());
+        let given = json!({
+            EXPOSED_PORTS: [], PORT_MAP: [], "com.docker.network.endpoint.dnsservers": ["192.0.2.53"],
+            "com.docker.network.endpoint.macaddress": "AkIAAAAB", MAC: "02:00:00:00:00:01", "egress_rate": "1mbit",
+        });
+        assert_eq!(parse(given).unwrap().bandwidth.to_string(), "out 1mbit");
+        let error = parse(json!({ "egres_rate": "1mbit" })).unwrap_err();
+        assert_eq!(error.code(), model::ErrorCode::UnknownOption);
+    }
 }

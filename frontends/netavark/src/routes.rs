@@ -19,7 +19,7 @@ const STATIC_ROUTE_METRIC: u32 = 100;
 /// Sets the routes and the default route's metric in `spec`.
 pub(crate) fn add(spec: &mut EndpointSpec, attachment: &Attachment) -> Result<(), String> {
     let network = &attachment.network;
-    spec.metric = Some(metric(attachment)?);
+    spec.options.metric = Some(metric(attachment)?);
     let mut bound = Vec::new();
     for route in network.routes.iter().flatten() {
         let (destination, metric) = (route.destination.trunc(), route.metric.unwrap_or(STATIC_ROUTE_METRIC));

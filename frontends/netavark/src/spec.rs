@@ -6,7 +6,7 @@ use crate::routes::{self, METRIC, NO_DEFAULT_ROUTE};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
 use model::view::{EndpointView, NetworkView};
-use model::{AddressRange, Container, DriverKind, NetworkSpec, Owner, PublishedPorts, ResolvConf, Resolver, Runtime};
+use model::{AddressRange, Container, DriverKind, EndpointOptions, NetworkSpec, Owner, PublishedPorts, ResolvConf, Resolver, Runtime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -231,13 +231,7 @@ pub fn owner(attachment: &Attachment) -> Owner {
 pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
     let unsupported = |reason: String| Error::Unsupported { name: attachment.network.name.clone(), reason };
     let options = &attachment.network_options;
-    let mut labels = BTreeMap::new();
-    for (option, value) in options.options.iter().flatten().filter(|(key, _)| !model::Bandwidth::is_option(key)) {
-        let Some(key) = option.strip_prefix(model::Labels::OPTION_PREFIX) else {
-            return Err(unsupported(format!("unsupported per-container network option {option:?}")));
-        };
-        labels.insert(key.to_owned(), value.clone());
-    }
+    let parsed = EndpointOptions::parse(options.options.iter().flatten(), &[]);
     let own = Some(&attachment.container_name).filter(|name| !name.is_empty());
     // Skip the short container ID, which Podman adds as an alias.
     let is_name = |alias: &&String| !attachment.container_id.starts_with(alias.as_str());
@@ -250,15 +244,13 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
             group: None,
             hostname: attachment.container_hostname.as_deref().and_then(Container::field),
         },
-        labels,
+        options: parsed.map_err(|error| unsupported(error.to_string()))?,
         mac_address: options.static_mac.clone().filter(|mac| !mac.is_empty()),
         ifname: Some(options.interface_name.clone()),
         owner: Some(owner(attachment)),
         publish: if publishes(&attachment.network) { published(attachment).map_err(unsupported)? } else { Vec::new() },
         ..EndpointSpec::default()
     };
-    let bandwidth = model::Bandwidth::from_options(|key| Some(options.options.as_ref()?.get(key)?.as_str()));
-    spec.bandwidth = bandwidth.map_err(|error| unsupported(error.to_string()))?;
     routes::add(&mut spec, attachment).map_err(unsupported)?;
     spec.add_static_addresses(options.static_ips.iter().flatten().copied());
     spec.set_range_sets(&range_sets(&attachment.network));

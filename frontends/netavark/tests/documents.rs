@@ -57,12 +57,26 @@ fn podman_network_converts_to_spec() {
 }
 
 #[test]
+fn unknown_container_option_is_rejected() {
+    let requested = |options: Value| {
+        let network = json!({ "name": "n", "driver": "trunkline-macvlan" });
+        let own = json!({ "interface_name": "eth0", "options": options });
+        let document = json!({ "container_id": "c", "network": network, "network_options": own });
+        spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).map(|e| e.options)
+    };
+    let options = requested(json!({ "egress_rate": "1mbit", "label.app": "db" })).unwrap();
+    assert_eq!((options.bandwidth.to_string().as_str(), options.labels.len()), ("out 1mbit", 1));
+    let error = requested(json!({ "egres_rate": "1mbit" })).unwrap_err();
+    assert!(error.to_string().contains("did you mean egress_rate?"), "{error}");
+}
+
+#[test]
 fn route_and_ipam_options_are_translated_or_rejected() {
     let requested = |driver: &str, options: Value, ifname: &str| {
         let network = json!({ "name": "n", "driver": driver, "options": options });
         let document =
             json!({ "container_id": "c", "network": network, "network_options": { "interface_name": ifname } });
-        spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).map(|e| (e.metric, e.routes))
+        spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).map(|e| (e.options.metric, e.routes))
     };
     assert_eq!(requested("trunkline-macvlan", json!({}), "eth0").unwrap(), (Some(99), None));
     assert_eq!(requested("trunkline-macvlan", json!({}), "eth1").unwrap(), (Some(98), None));

@@ -287,6 +287,7 @@ fn driver_accepts_bridge_options_and_custom_ifname() {
     node.assert_fails(&format!("{MACVLAN} --subnet 10.7.0.0/24 -o parnet=eth0 no"), &["did you mean parent?"]);
     node.docker("create --name c0 --net none busybox sleep 100000");
     node.docker("network disconnect none c0");
+    node.assert_fails("run --network name=mcv,driver-opt=egres_rate=1m busybox true", &["did you mean egress_rate?"]);
     node.docker("network connect --driver-opt com.docker.network.endpoint.ifname=lan0 mcv c0");
     node.docker("start c0");
     assert!(node.inside("c0", "ip address show lan0").contains("192.168.1."));

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 impl Manager for BandwidthManager {
     fn reserve(&self, _registry: &Registry, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
-        Ok(endpoint.bandwidth.check(network.settings.driver)?)
+        Ok(endpoint.options.bandwidth.check(network.settings.driver)?)
     }
 
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {

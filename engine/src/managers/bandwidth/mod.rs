@@ -40,7 +40,7 @@ impl BandwidthManager {
 }
 
 fn limits(network: &Network, endpoint: &Endpoint) -> Bandwidth {
-    endpoint.bandwidth.effective(network.settings.bandwidth)
+    endpoint.options.bandwidth.effective(network.settings.bandwidth)
 }
 
 /// Returns the limits of this host's endpoints that have any.

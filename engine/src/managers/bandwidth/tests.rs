@@ -78,11 +78,11 @@ fn limit_that_cannot_be_enforced_rejects_the_attach() {
     host.kernel.set_unsupported("ifb");
     let path = host.kernel.add_namespace(Path::new("/run/netns/a")).path;
     let connect = |option: &str| {
-        let bandwidth = model::Bandwidth::from_options(|key| (key == option).then_some("1mbit")).unwrap();
-        let endpoint = EndpointSpec { bandwidth, ..EndpointSpec::default() };
+        let options = model::EndpointOptions::parse([(option, "1mbit")], &[]).unwrap();
+        let endpoint = EndpointSpec { options, ..EndpointSpec::default() };
         host.engine.connect("n", &ConnectRequest { target: Target::Path(path.clone()), endpoint, define: None })
     };
     assert!(connect("ingress_rate").unwrap_err().to_string().contains("l3s"));
     assert_eq!(connect("egress_rate").unwrap_err().code(), ErrorCode::KernelModuleMissing);
-    connect("none").unwrap();
+    connect("label.limit").unwrap();
 }

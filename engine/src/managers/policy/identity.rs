@@ -9,7 +9,7 @@ pub(crate) fn identity(network: &Network, endpoint: &Endpoint) -> Identity {
     let workload = || Workload {
         name: endpoint.owner.as_ref().and(container.name.as_ref()).unwrap_or(&endpoint.name).to_string(),
         namespace: container.namespace.as_ref().map_or(Workload::DEFAULT_NAMESPACE, Name::as_str).to_owned(),
-        labels: (*endpoint.labels).clone(),
+        labels: (*endpoint.options.labels).clone(),
     };
     Identity { network: network.name.to_string(), container: endpoint.is_identified().then(workload) }
 }

@@ -88,7 +88,7 @@ pub(super) fn reserve<'a>(
         return Err(error);
     }
     if workload.handoff.is_none() && plan::needs_route_priority(&network, &endpoint) {
-        if let Some(metric) = &mut endpoint.route_metric {
+        if let Some(metric) = &mut endpoint.options.metric {
             // Each retry lowers a metric that is in use, because the kernel prefers the later of two equal routes.
             *metric = metric.saturating_sub(priority);
             endpoint.route_priority = priority;

@@ -22,7 +22,7 @@ use crate::registry::request::EndpointRequest;
 use crate::{Error, ObjectKind};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
-    Attachment, Container, Endpoint, EndpointId, EndpointInterface, ErrorCode, Handoff, Labels, LinkName, MacAddr,
+    Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, LinkName, MacAddr,
     Name, NameKind, Owner, Runtime, Stage,
 };
 use plan::Route;
@@ -41,13 +41,11 @@ pub struct RuntimeEndpoint {
     pub ifname: Option<LinkName>,
     /// See [`Handoff::sysctls`].
     pub sysctls: String,
-    /// Bandwidth limits that override the network's defaults.
-    pub bandwidth: model::Bandwidth,
+    /// The endpoint's driver options.
+    pub options: EndpointOptions,
     /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
     pub candidates: Vec<Container>,
-    /// Labels from the endpoint's driver options.
-    pub labels: Labels,
-    /// Whether `labels` are all that will be known about the container.
+    /// Whether the labels in `options` are all that will be known about the container.
     pub identified: bool,
     /// See [`Endpoint::fingerprint`].
     pub fingerprint: u32,
@@ -93,11 +91,10 @@ pub(crate) fn create_endpoint(
             owner: Some(owner),
             mac: request.mac,
             ifname: request.ifname.clone(),
-            bandwidth: request.bandwidth,
+            options: request.options.clone(),
             aliases: container.name.iter().cloned().collect(),
             container,
             candidates: request.candidates.clone(),
-            labels: request.labels.clone(),
             identified: request.identified,
             fingerprint: request.fingerprint,
             ..EndpointRequest::default()

@@ -1,12 +1,12 @@
 //! `trunkline network connect` and `disconnect`.
 
+use crate::endpoint_args::{EndpointArgs, non_empty};
 use crate::error::Error;
 use crate::output;
 use crate::run::resolv_conf;
 use crate::session::Session;
 use api::call::{self, Call};
 use api::{Client, ClientError};
-use model::PublishedPorts;
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use model::view::EndpointView;
 use serde::de::DeserializeOwned;
@@ -14,51 +14,20 @@ use std::path::Path;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConnectArgs {
-    /// Static IPv4 address. Repeat the flag for several addresses
-    #[arg(long, value_name = "IP")]
-    ip: Vec<String>,
-    /// Static IPv6 address. Repeat the flag for several addresses
-    #[arg(long, value_name = "IP")]
-    ip6: Vec<String>,
-    /// Static MAC address
-    #[arg(long, value_name = "MAC")]
-    mac_address: Option<String>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
     /// Additional DNS name (requires a network with `-o dns=true`)
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
-    /// Set a label by which network policies can select the endpoint
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    label: Vec<String>,
     /// Interface name inside the namespace
     #[arg(long, value_name = "NAME")]
     ifname: Option<String>,
-    /// Publish a port on this host (overlay networks only)
-    #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
-    publish: Vec<PublishedPorts>,
-    #[command(flatten)]
-    rates: RateArgs,
     /// Network name or ID
     #[arg(add = crate::complete::networks())]
     network: String,
     /// Sandbox name, `ip netns` name, process ID or path to a network namespace
     #[arg(add = crate::complete::running_sandboxes())]
     target: String,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct RateArgs {
-    /// Limit incoming traffic, as in `20mbit`. `0` removes the network's default limit
-    #[arg(long, value_name = "RATE")]
-    ingress_rate: Option<model::Limit>,
-    /// Limit outgoing traffic, as in `20mbit`. `0` removes the network's default limit
-    #[arg(long, value_name = "RATE")]
-    egress_rate: Option<model::Limit>,
-}
-
-impl RateArgs {
-    pub(crate) fn bandwidth(&self) -> model::Bandwidth {
-        model::Bandwidth { ingress: self.ingress_rate, egress: self.egress_rate }
-    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -101,29 +70,11 @@ fn send<T: DeserializeOwned>(daemon: &mut Client, text: &str, call: impl Fn(Targ
     }
 }
 
-/// Returns a flag's value, treating an empty string as unset like Docker does.
-pub(crate) fn non_empty(text: Option<&String>) -> Option<String> {
-    text.filter(|text| !text.is_empty()).cloned()
-}
-
-/// Returns the values of `--ip` and `--ip6` that follow the first one of each flag.
-pub(crate) fn secondary_ips(ip: &[String], ip6: &[String]) -> Vec<String> {
-    ip.iter().skip(1).chain(ip6.iter().skip(1)).filter(|text| !text.is_empty()).cloned().collect()
-}
-
 pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error> {
     let endpoint = EndpointSpec {
-        network: args.network.clone(),
-        ip: non_empty(args.ip.first()),
-        ip6: non_empty(args.ip6.first()),
-        secondary_ips: secondary_ips(&args.ip, &args.ip6),
-        mac_address: non_empty(args.mac_address.as_ref()),
         ifname: non_empty(args.ifname.as_ref()),
-        bandwidth: args.rates.bandwidth(),
-        publish: args.publish.clone(),
         aliases: args.alias.clone(),
-        labels: crate::options::pairs("label", &args.label)?,
-        ..EndpointSpec::default()
+        ..args.endpoint.spec(&args.network)?
     };
     let endpoint = send(&mut session.daemon()?, &args.target, |target| {
         call::connect(&args.network, &ConnectRequest { target, endpoint: endpoint.clone(), define: None })

@@ -20,11 +20,10 @@ mod supervise;
 mod terminal;
 mod user;
 
+use crate::endpoint_args::{EndpointArgs, non_empty};
 use crate::error::Error;
-use crate::network::connect::{non_empty, secondary_ips};
 use crate::session::Session;
 use job::{Job, Setup, User};
-use model::PublishedPorts;
 use model::request::{EndpointSpec, SandboxRequest};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -48,24 +47,14 @@ pub(crate) struct Args {
     /// to the first network
     #[arg(long, visible_alias = "net", value_name = "NETWORK", add = crate::complete::networks())]
     network: Vec<String>,
-    /// Static IPv4 address. Repeat the flag for several addresses
-    #[arg(long, value_name = "IP")]
-    ip: Vec<String>,
-    /// Static IPv6 address. Repeat the flag for several addresses
-    #[arg(long, value_name = "IP")]
-    ip6: Vec<String>,
-    /// Static MAC address
-    #[arg(long, value_name = "MAC")]
-    mac_address: Option<String>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
     /// Sandbox name (generated if omitted)
     #[arg(long)]
     name: Option<String>,
     /// Additional DNS name (requires a network with `-o dns=true`)
     #[arg(long, value_name = "NAME")]
     network_alias: Vec<String>,
-    /// Set a label by which network policies can select the endpoints
-    #[arg(short, long, value_name = "KEY=VALUE")]
-    label: Vec<String>,
     /// DNS server to list in the sandbox's `/etc/resolv.conf`
     #[arg(long, value_name = "IP")]
     dns: Vec<std::net::IpAddr>,
@@ -79,11 +68,6 @@ pub(crate) struct Args {
     /// Working directory for the command
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<PathBuf>,
-    /// Publish a port on this host (overlay networks only)
-    #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
-    publish: Vec<PublishedPorts>,
-    #[command(flatten)]
-    rates: crate::network::connect::RateArgs,
     /// Not supported; the command uses the host's file system
     #[arg(short, long, hide = true)]
     volume: Vec<String>,
@@ -104,41 +88,15 @@ impl Args {
             let expected = "host networking is not supported; hint: run the command without `trunkline run`".into();
             return Err(Error::Value { what: "--network", text: "host".into(), expected });
         }
-        let networks = self.network.iter().filter(|network| *network != "none");
-        let labels = crate::options::pairs("label", &self.label)?;
-        let bandwidth = self.rates.bandwidth();
-        let bare = |network: &String| EndpointSpec {
-            network: network.clone(),
-            labels: labels.clone(),
-            bandwidth,
-            ..EndpointSpec::default()
+        let mut networks = self.network.iter().filter(|network| *network != "none");
+        let Some(first) = networks.next() else {
+            let expected = "no network specified; hint: add --network NAME".into();
+            return self.endpoint.any_flag().map_or(Ok(Vec::new()), |(what, text)| Err(Error::Value { what, text, expected }));
         };
-        let mut endpoints: Vec<EndpointSpec> = networks.map(bare).collect();
-        let flags =
-            [("--ip", self.ip.first()), ("--ip6", self.ip6.first()), ("--mac-address", self.mac_address.as_ref())];
-        match endpoints.first_mut() {
-            Some(first) => {
-                first.ip = non_empty(self.ip.first());
-                first.ip6 = non_empty(self.ip6.first());
-                first.secondary_ips = secondary_ips(&self.ip, &self.ip6);
-                first.mac_address = non_empty(self.mac_address.as_ref());
-                first.publish.clone_from(&self.publish);
-                first.aliases.clone_from(&self.network_alias);
-            }
-            None => {
-                let label = self.label.first().map(|label| ("--label", label.clone()));
-                let rates = [("--ingress-rate", bandwidth.ingress), ("--egress-rate", bandwidth.egress)];
-                let other = label.or(rates.into_iter().find_map(|(flag, limit)| Some((flag, limit?.to_string()))));
-                let given_flags = flags.into_iter().find_map(|(flag, v)| non_empty(v).map(|v| (flag, v)));
-                if let Some((what, value)) =
-                    given_flags.or_else(|| self.publish.first().map(|ports| ("--publish", ports.to_string()))).or(other)
-                {
-                    let expected = "no network specified; hint: add --network NAME".into();
-                    return Err(Error::Value { what, text: value, expected });
-                }
-            }
-        }
-        Ok(endpoints)
+        let first = EndpointSpec { aliases: self.network_alias.clone(), ..self.endpoint.spec(first)? };
+        let options = first.options.clone();
+        let other = |network: &String| EndpointSpec { network: network.clone(), options: options.clone(), ..Default::default() };
+        Ok([first].into_iter().chain(networks.map(other)).collect())
     }
 
     /// Rejects Docker's `--volume` flag with an explanation.

@@ -1,0 +1,111 @@
+//! The options of one container's connection to a network, which all container runtimes share.
+
+use crate::{Bandwidth, Error, Labels, Limit, option};
+use serde::{Deserialize, Serialize};
+
+const RATE_KEYS: [&str; 2] = [option::INGRESS_RATE.key, option::EGRESS_RATE.key];
+
+/// The options of an endpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct EndpointOptions {
+    /// Bandwidth limits that override the network's defaults.
+    #[serde(skip_serializing_if = "Bandwidth::is_empty")]
+    pub bandwidth: Bandwidth,
+    /// Labels by which network policies select the endpoint.
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+    /// Metric of the default route, which is lowered if another interface has that metric. By default, endpoints
+    /// attached earlier take priority.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metric: Option<u32>,
+}
+
+impl EndpointOptions {
+    /// The prefix of the options that set labels, as in `label.app=db`.
+    pub const LABEL_PREFIX: &str = "label.";
+
+    /// Parses `KEY=VALUE` options. The keys of rates can be in uppercase, as is usual in `CNI_ARGS`.
+    ///
+    /// `given` must not contain the keys that the caller handles itself. List those in `other_keys`, so that an error
+    /// can suggest them.
+    ///
+    /// # Errors
+    /// Fails if a key is unknown or a value is invalid.
+    pub fn parse(
+        given: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+        other_keys: &[&str],
+    ) -> Result<Self, Error> {
+        let (mut options, mut labels) = (Self::default(), Vec::new());
+        for (key, value) in given {
+            let (key, value) = (key.as_ref(), value.as_ref());
+            if let Some(label) = key.strip_prefix(Self::LABEL_PREFIX) {
+                labels.push((label.to_owned(), value.to_owned()));
+            } else {
+                let limit = options.rate_mut(key).ok_or_else(|| unknown(key, other_keys))?;
+                *limit = Limit::from_option(key, value)?;
+            }
+        }
+        Ok(Self { labels: Labels::new(labels)?, ..options })
+    }
+
+    /// Returns whether [`Self::parse`] accepts `key`.
+    pub fn is_key(key: &str) -> bool {
+        key.starts_with(Self::LABEL_PREFIX) || Self::default().rate_mut(key).is_some()
+    }
+
+    fn rate_mut(&mut self, key: &str) -> Option<&mut Option<Limit>> {
+        let Bandwidth { ingress, egress } = &mut self.bandwidth;
+        RATE_KEYS.iter().zip([ingress, egress]).find_map(|(known, limit)| known.eq_ignore_ascii_case(key).then_some(limit))
+    }
+}
+
+fn unknown(key: &str, other_keys: &[&str]) -> Error {
+    let keys = [&RATE_KEYS, other_keys].concat();
+    let nearest = |key: &str| option::nearest(key, keys.iter().copied());
+    let hint = match nearest(key).or_else(|| nearest(&key.to_ascii_lowercase())) {
+        Some(nearest) => format!("did you mean {nearest}?"),
+        None => format!("use {} or {}KEY", keys.join(", "), EndpointOptions::LABEL_PREFIX),
+    };
+    Error::UnknownOption { option: key.into(), scope: "a container".into(), hint: Some(hint) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_and_labels_are_parsed() {
+        let given = [("INGRESS_RATE", "2mbit"), ("egress_rate", ""), ("label.App", "db")];
+        let options = EndpointOptions::parse(given, &[]).unwrap();
+        assert_eq!((options.bandwidth.to_string().as_str(), options.labels["App"].as_str()), ("in 2mbit", "db"));
+        for invalid in [("egress_rate", "fast"), ("label.", "x"), ("label.db.password", "x")] {
+            assert!(EndpointOptions::parse([invalid], &[]).is_err(), "{invalid:?}");
+        }
+    }
+
+    #[test]
+    fn unknown_key_error_suggests_or_lists_the_valid_keys() {
+        for (key, hint) in [
+            ("EGRES_RATE", "did you mean egress_rate?"),
+            ("mac-address", "did you mean mac_address?"),
+            ("mtu", "use ingress_rate, egress_rate, mac_address or label.KEY"),
+        ] {
+            let error = EndpointOptions::parse([(key, "1")], &["mac_address"]).unwrap_err();
+            assert_eq!(error.to_string(), format!("unknown option {key:?} for a container; hint: {hint}"));
+        }
+    }
+
+    #[test]
+    fn requests_reject_unknown_fields_and_records_ignore_them() {
+        #[derive(Deserialize)]
+        struct Record {
+            #[serde(flatten)]
+            options: EndpointOptions,
+        }
+        let fields = || serde::de::value::MapDeserializer::<_, serde::de::value::Error>::new([("future", 1_u32)].into_iter());
+        assert!(EndpointOptions::deserialize(fields()).is_err());
+        assert_eq!(Record::deserialize(fields()).unwrap().options, EndpointOptions::default());
+    }
+}

@@ -1,0 +1,71 @@
+//! The flags that `trunkline run` and `trunkline network connect` share.
+
+use crate::error::Error;
+use model::option::{EGRESS_RATE, INGRESS_RATE};
+use model::request::EndpointSpec;
+use model::{EndpointOptions, PublishedPorts};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct EndpointArgs {
+    /// Static IPv4 address. Repeat the flag for several addresses
+    #[arg(long, value_name = "IP")]
+    ip: Vec<String>,
+    /// Static IPv6 address. Repeat the flag for several addresses
+    #[arg(long, value_name = "IP")]
+    ip6: Vec<String>,
+    /// Static MAC address
+    #[arg(long, value_name = "MAC")]
+    mac_address: Option<String>,
+    /// Set a label by which network policies can select the container
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Publish a port on this host (overlay networks only)
+    #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
+    publish: Vec<PublishedPorts>,
+    /// Limit incoming traffic, as in `20mbit`. `0` removes the network's default limit
+    #[arg(long, value_name = "RATE")]
+    ingress_rate: Option<String>,
+    /// Limit outgoing traffic, as in `20mbit`. `0` removes the network's default limit
+    #[arg(long, value_name = "RATE")]
+    egress_rate: Option<String>,
+}
+
+impl EndpointArgs {
+    /// Builds the request for an endpoint on `network`.
+    pub(crate) fn spec(&self, network: &str) -> Result<EndpointSpec, Error> {
+        let labels = crate::options::pairs("label", &self.label)?.into_iter();
+        let labels = labels.map(|(key, value)| (format!("{}{key}", EndpointOptions::LABEL_PREFIX), value));
+        let rates = [(INGRESS_RATE, &self.ingress_rate), (EGRESS_RATE, &self.egress_rate)].into_iter();
+        let rates = rates.filter_map(|(option, rate)| Some((option.key.to_owned(), rate.clone()?)));
+        let secondary = self.ip.iter().skip(1).chain(self.ip6.iter().skip(1));
+        Ok(EndpointSpec {
+            network: network.into(),
+            ip: non_empty(self.ip.first()),
+            ip6: non_empty(self.ip6.first()),
+            secondary_ips: secondary.filter(|text| !text.is_empty()).cloned().collect(),
+            mac_address: non_empty(self.mac_address.as_ref()),
+            publish: self.publish.clone(),
+            options: EndpointOptions::parse(labels.chain(rates), &[])?,
+            ..EndpointSpec::default()
+        })
+    }
+
+    /// Returns one of the flags that are set, and its value.
+    pub(crate) fn any_flag(&self) -> Option<(&'static str, String)> {
+        let flags = [
+            ("--ip", self.ip.first()),
+            ("--ip6", self.ip6.first()),
+            ("--mac-address", self.mac_address.as_ref()),
+            ("--label", self.label.first()),
+            ("--ingress-rate", self.ingress_rate.as_ref()),
+            ("--egress-rate", self.egress_rate.as_ref()),
+        ];
+        let found = flags.into_iter().find_map(|(flag, value)| Some((flag, non_empty(value)?)));
+        found.or_else(|| Some(("--publish", self.publish.first()?.to_string())))
+    }
+}
+
+/// Returns a flag's value, treating an empty string as unset like Docker does.
+pub(crate) fn non_empty(text: Option<&String>) -> Option<String> {
+    text.filter(|text| !text.is_empty()).cloned()
+}
