@@ -1,11 +1,12 @@
 //! The drivers and their modes.
 
-use crate::{Error, PeersMode, Resolution};
+use crate::{Error, Resolution, option};
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
+/// Defines the enum for an option of type [`crate::option::Values::Choice`]. The first variant is the default.
 macro_rules! mode {
-    ($(#[$doc:meta])* $name:ident, $option:literal, $default:ident,
+    ($(#[$doc:meta])* $name:ident, $option:ident,
         { $($(#[$vdoc:meta])* $variant:ident = $text:literal),+ $(,)? }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -17,6 +18,9 @@ macro_rules! mode {
             /// All values, in documentation order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
+            /// The names of all values.
+            pub(crate) const NAMES: &'static [&'static str] = &[$($text),+];
+
             /// Returns the name used on the command line and by `ip`.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text),+ }
@@ -24,7 +28,7 @@ macro_rules! mode {
         }
 
         impl Default for $name {
-            fn default() -> Self { Self::$default }
+            fn default() -> Self { Self::ALL[0] }
         }
 
         impl FromStr for $name {
@@ -32,13 +36,9 @@ macro_rules! mode {
             /// Parses a mode name. An empty string selects the default, as in Docker.
             fn from_str(text: &str) -> Result<Self, Error> {
                 match text {
-                    "" => Ok(Self::$default),
+                    "" => Ok(Self::default()),
                     $($text => Ok(Self::$variant),)+
-                    _ => Err(Error::OptionValue {
-                        option: $option.into(),
-                        value: text.into(),
-                        expected: format!("expected one of {}", [$($text),+].join(", ")),
-                    }),
+                    _ => Err(option::$option.invalid(text, &format!("one of {}", Self::NAMES.join(", ")))),
                 }
             }
         }
@@ -51,7 +51,7 @@ macro_rules! mode {
 
 mode! {
     /// How macvlan interfaces on the same parent interface communicate.
-    MacvlanMode, "macvlan_mode", Bridge, {
+    MacvlanMode, MACVLAN_MODE, {
         /// Interfaces communicate directly.
         Bridge = "bridge",
         /// Interfaces are isolated from each other.
@@ -68,7 +68,7 @@ mode! {
 mode! {
     /// The ipvlan forwarding mode. All interfaces on a parent interface must use the same mode, because the kernel
     /// applies a change to all of them.
-    IpvlanMode, "ipvlan_mode", L2, {
+    IpvlanMode, IPVLAN_MODE, {
         /// Layer 2 switching with the parent interface's MAC address. Supports ARP and broadcast.
         L2 = "l2",
         /// Layer 3 routing in the host's namespace, without ARP, broadcast or host netfilter processing.
@@ -80,13 +80,33 @@ mode! {
 
 mode! {
     /// How ipvlan interfaces on the same parent interface communicate.
-    IpvlanFlag, "ipvlan_flag", Bridge, {
+    IpvlanFlag, IPVLAN_FLAG, {
         /// Interfaces communicate directly.
         Bridge = "bridge",
         /// Interfaces are isolated from each other.
         Private = "private",
         /// All traffic goes through the external switch, which must support hairpin forwarding.
         Vepa = "vepa",
+    }
+}
+
+mode! {
+    /// When remote endpoints are added to the kernel's tables (`-o peers`).
+    PeersMode, PEERS, {
+        /// In advance, before any traffic is sent.
+        Eager = "eager",
+        /// On demand, when the kernel reports a lookup miss (l2miss or l3miss).
+        Lazy = "lazy",
+    }
+}
+
+mode! {
+    /// How a MAC address is generated when none is specified.
+    MacPolicy, MAC, {
+        /// `02:42` followed by the IPv4 address. Random if the endpoint has no IPv4 address.
+        Ipv4 = "ipv4",
+        /// A random address.
+        Random = "random",
     }
 }
 

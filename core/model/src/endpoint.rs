@@ -1,8 +1,8 @@
 //! Endpoint records. An endpoint attaches a network namespace to a network.
 
 use crate::{
-    Container, EndpointId, EndpointOptions, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner, PublishedPorts,
-    Runtime, SandboxId, SandboxProcess, Timestamp,
+    Container, EndpointId, EndpointOptions, HostId, LinkName, MacAddr, Name, NamespaceId, NetworkId, Owner,
+    PublishedPorts, Runtime, SandboxId, SandboxProcess, Timestamp,
 };
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};

@@ -57,7 +57,10 @@ impl EndpointOptions {
 
     fn rate_mut(&mut self, key: &str) -> Option<&mut Option<Limit>> {
         let Bandwidth { ingress, egress } = &mut self.bandwidth;
-        RATE_KEYS.iter().zip([ingress, egress]).find_map(|(known, limit)| known.eq_ignore_ascii_case(key).then_some(limit))
+        RATE_KEYS
+            .iter()
+            .zip([ingress, egress])
+            .find_map(|(known, limit)| known.eq_ignore_ascii_case(key).then_some(limit))
     }
 }
 
@@ -104,7 +107,8 @@ mod tests {
             #[serde(flatten)]
             options: EndpointOptions,
         }
-        let fields = || serde::de::value::MapDeserializer::<_, serde::de::value::Error>::new([("future", 1_u32)].into_iter());
+        let fields =
+            || serde::de::value::MapDeserializer::<_, serde::de::value::Error>::new([("future", 1_u32)].into_iter());
         assert!(EndpointOptions::deserialize(fields()).is_err());
         assert_eq!(Record::deserialize(fields()).unwrap().options, EndpointOptions::default());
     }

@@ -47,7 +47,7 @@ mod vni;
 pub use bandwidth::{Bandwidth, Limit};
 pub use code::{ErrorCode, FindingCode, join_hint, split_hint};
 pub use container::Container;
-pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacvlanMode};
+pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacPolicy, MacvlanMode, PeersMode};
 pub use endpoint::{
     Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteSettings, RouteTarget,
 };
@@ -62,8 +62,8 @@ pub use lease6::{Duid, Lease6};
 pub use link::LinkName;
 pub use mac::MacAddr;
 pub use name::{Name, NameKind};
-pub use network::{Advertise, BroadcastQueue, MacPolicy, Network, Settings};
-pub use overlay::{PeersMode, Resolution};
+pub use network::{Advertise, BroadcastQueue, Network, Settings};
+pub use overlay::Resolution;
 pub use owner::{Owner, Runtime};
 pub use parent::{Parent, ProvisionedKind, ProvisionedLink, VlanStep};
 pub use port::{PortProtocol, PublishedPorts};

@@ -1,21 +1,9 @@
 //! Network records and settings.
 
 use crate::update::History;
-use crate::{DhcpSettings, Driver, DriverKind, LinkName, Name, NetworkId, Subnet, Timestamp, Vni};
+use crate::{DhcpSettings, Driver, DriverKind, LinkName, MacPolicy, Name, NetworkId, Subnet, Timestamp, Vni};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// How a MAC address is generated when none is specified.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum MacPolicy {
-    /// `02:42` followed by the IPv4 address. Random if the endpoint has no IPv4 address.
-    #[default]
-    Ipv4,
-    /// A random address.
-    Random,
-}
 
 /// Gratuitous ARP and unsolicited neighbor advertisement settings for new endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,13 +13,6 @@ pub struct Advertise {
     pub count: u32,
     /// Interval between announcements, in milliseconds.
     pub interval_ms: u32,
-}
-
-impl Default for Advertise {
-    /// Returns Docker's default of three announcements, one second apart.
-    fn default() -> Self {
-        Self { count: 3, interval_ms: 1000 }
-    }
 }
 
 /// How the kernel queues broadcast and multicast frames for the macvlan interfaces on a parent interface.

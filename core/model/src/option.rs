@@ -1,50 +1,15 @@
 //! Driver options (`-o KEY=VALUE`). One table drives parsing, help, shell completions and the man page.
 
+mod declaration;
+mod given;
 mod table;
 
-pub use table::{RUNTIME_OPTIONS, TABLE};
+pub use declaration::{DriverOption, Update, Values};
+pub(crate) use given::Given;
+pub use table::*;
 
 use crate::{DriverKind, Error};
 use std::collections::BTreeMap;
-
-/// A driver option.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DriverOption {
-    /// The canonical key.
-    pub key: &'static str,
-    /// Another accepted key: Docker's spelling.
-    pub alias: Option<&'static str>,
-    /// The drivers that support the option.
-    pub drivers: &'static [&'static str],
-    /// The accepted values, in human-readable form.
-    pub values: &'static str,
-    /// The default value, or a phrase that describes it.
-    pub default: Option<&'static str>,
-    /// The description, without a final period.
-    pub help: &'static str,
-}
-
-impl DriverOption {
-    /// Returns whether the option is a boolean, for which an empty value means `true`.
-    pub fn is_boolean(&self) -> bool {
-        self.values == "true|false"
-    }
-
-    /// Returns whether two values of this option mean the same.
-    pub fn values_match(&self, a: &str, b: &str) -> bool {
-        self.canonical_value(a) == self.canonical_value(b)
-    }
-
-    /// Returns `true` or `false` for the other spellings of a boolean, and any other value unchanged.
-    fn canonical_value<'a>(&self, value: &'a str) -> &'a str {
-        match value {
-            _ if self.key == ENCRYPTED && enables_encryption(value) => "true",
-            _ if self.key == ENCRYPTED => "false",
-            "" if self.is_boolean() => "true",
-            _ => value,
-        }
-    }
-}
 
 /// An option that is only valid when a container runtime creates the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,17 +42,9 @@ pub fn reject_runtime_options(given: &BTreeMap<String, String>) -> Result<(), Er
     RUNTIME_OPTIONS.iter().find(|option| given.contains_key(option.key)).map_or(Ok(()), |o| Err(o.misuse_error()))
 }
 
-/// The key of the option that encrypts an overlay.
-pub const ENCRYPTED: &str = "encrypted";
-
-/// Interprets a value of [`ENCRYPTED`]. Docker encrypts whatever the value is, so only a clear "no" disables it.
-pub(crate) fn enables_encryption(value: &str) -> bool {
-    !["false", "f", "no", "n", "off", "0"].iter().any(|no| value.eq_ignore_ascii_case(no))
-}
-
 /// Fails if an option that is about to be ignored asks for encryption, because the user would rely on it.
 fn reject_ignored_encryption(key: &str, value: &str) -> Result<(), Error> {
-    if key.rsplit('.').next().map(canonical_key) != Some(ENCRYPTED) || !enables_encryption(value) {
+    if key.rsplit('.').next().map(canonical_key) != Some(ENCRYPTED.key) || ENCRYPTED.values_match(value, "false") {
         return Ok(());
     }
     Err(Error::Options(format!(
@@ -96,9 +53,14 @@ fn reject_ignored_encryption(key: &str, value: &str) -> Result<(), Error> {
     )))
 }
 
+/// Returns the option with this key or alias.
+pub fn find(key: &str) -> Option<&'static DriverOption> {
+    TABLE.iter().find(|option| option.key == key || option.alias == Some(key))
+}
+
 /// Returns the canonical key for a key or alias. Unknown keys are returned unchanged.
 pub fn canonical_key(key: &str) -> &str {
-    TABLE.iter().find(|option| option.alias == Some(key)).map_or(key, |option| option.key)
+    find(key).map_or(key, |option| option.key)
 }
 
 /// Returns the known options that differ from their defaults, by canonical key.
@@ -124,7 +86,7 @@ pub fn normalize(
     let (mut accepted, mut warnings) = (BTreeMap::<_, String>::new(), Vec::new());
     let driver_name = driver.to_string();
     for (key, value) in given {
-        let Some(known) = TABLE.iter().find(|o| o.key == key || o.alias == Some(key)) else {
+        let Some(known) = find(key) else {
             // Docker's built-in drivers ignore each other's options, so only warn about these.
             if key.starts_with("com.docker.network.") {
                 reject_ignored_encryption(key, value)?;
@@ -215,7 +177,7 @@ mod tests {
             for key in ["encrypted", "secure"] {
                 let resolved = resolve("overlay", &[(key, value)]).unwrap();
                 assert_eq!((resolved.settings.encrypted, resolved.encrypted), (expected, Some(expected)), "{value}");
-                assert_eq!(effective(&given(&[(key, value)])).contains_key(ENCRYPTED), expected);
+                assert_eq!(effective(&given(&[(key, value)])).contains_key(ENCRYPTED.key), expected);
             }
         }
         assert_eq!(resolve("overlay", &[]).unwrap().encrypted, None);
@@ -236,9 +198,9 @@ mod tests {
     }
 
     #[test]
-    fn documented_defaults_match_actual_defaults() {
+    fn explicit_default_equals_omitted_option() {
         for option in TABLE {
-            let Some(default) = option.default.filter(|text| !text.contains(' ')) else { continue };
+            let Some(default) = option.default else { continue };
             for driver in option.drivers {
                 let base: &[_] = if *driver == "overlay" { &[] } else { &[("parent", "eth0.10")] };
                 let explicit = resolve(driver, &[base, &[(option.key, default)]].concat()).unwrap();
@@ -246,6 +208,30 @@ mod tests {
                 let explicit = crate::Resolved { encrypted: None, ..explicit };
                 assert_eq!(explicit, resolve(driver, base).unwrap(), "{}", option.key);
             }
+        }
+    }
+
+    /// Fails for an option that is declared but never read, or whose parser disagrees with its declaration.
+    #[test]
+    fn every_option_accepts_its_declared_values_and_rejects_others() {
+        for option in TABLE {
+            let is_rejected = |value: &str| {
+                let driver = option.drivers[0];
+                let base: &[_] = if driver == "overlay" { &[] } else { &[("parent", "eth0.10")] };
+                match resolve(driver, &[base, &[(option.key, value)]].concat()) {
+                    Err(Error::OptionValue { option: key, .. }) => key == option.key,
+                    result => matches!(result, Err(Error::LinkName { .. } | Error::VlanId { .. } | Error::Vni { .. })),
+                }
+            };
+            let valid = match option.values {
+                Values::Choice(words) => words.iter().map(ToString::to_string).collect(),
+                Values::Boolean => vec!["true".into(), "false".into(), String::new()],
+                Values::Number(min, max) => vec![min.to_string(), max.to_string()],
+                Values::Text(_) => Vec::new(),
+            };
+            assert!(!valid.iter().any(|value| is_rejected(value)), "{}", option.key);
+            // `encrypted` accepts any value, and `link` is parsed only together with `vlan`.
+            assert_eq!(is_rejected("in/valid"), ![ENCRYPTED, LINK].contains(option), "{}", option.key);
         }
     }
 

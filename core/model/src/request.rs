@@ -1,7 +1,8 @@
 //! Requests from frontends to the engine. See also [`crate::NetworkSpec`].
 
 use crate::{
-    AddressRange, Container, EndpointOptions, EndpointRoute, NamespaceRoute, NetworkSpec, Owner, PublishedPorts, RouteSettings, Runtime,
+    AddressRange, Container, EndpointOptions, EndpointRoute, NamespaceRoute, NetworkSpec, Owner, PublishedPorts,
+    RouteSettings, Runtime,
 };
 use ipnet::IpNet;
 use serde::{Deserialize, Deserializer, Serialize};

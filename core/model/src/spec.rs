@@ -1,13 +1,11 @@
 //! Parsing and validation of user-supplied network definitions.
 
-use crate::bandwidth::Bandwidth;
+use crate::bandwidth::{Bandwidth, Limit};
 use crate::network::{Advertise, BroadcastQueue, Settings};
-use crate::{
-    Driver, DriverKind, Error, IpvlanFlag, MacPolicy, MacvlanMode, Name, NameKind, Parent, Subnet, Vni, option, subnet,
-};
+use crate::option::{DriverOption, Given};
+use crate::{Driver, DriverKind, Error, IpvlanFlag, MacvlanMode, Name, NameKind, Parent, Subnet, Vni, option, subnet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::str::FromStr;
 
 /// A network definition. The fields correspond to the flags of `trunkline network create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,12 +82,14 @@ impl NetworkSpec {
         let name = Name::new(NameKind::Network, &self.name)?;
         let kind = if self.driver.is_empty() { DriverKind::Macvlan } else { self.driver.parse()? };
         let (options, mut warnings) = option::normalize(kind, &self.options)?;
-        let get = |key: &str| options.get(key).map(String::as_str);
+        let given = &Given(options);
 
-        let parent = Parent::parse(get("parent"), get("vlan"), get("vlan_protocol"), get("link"))?;
+        let keys = [option::PARENT, option::VLAN, option::VLAN_PROTOCOL, option::LINK];
+        let [parent, vlan, protocol, link] = keys.map(|option| given.get(option));
+        let parent = Parent::parse(parent, vlan, protocol, link)?;
         reject_loopback(kind, &parent)?;
-        let settings = self.settings(kind, &get, &parent)?;
-        floating::check(&settings, get("multicast"))?;
+        let settings = self.settings(kind, given, &parent)?;
+        floating::check(&settings, given.get(option::MULTICAST))?;
         if settings.default_parent {
             check_default_parent(&settings, &parent)?;
         }
@@ -100,8 +100,8 @@ impl NetworkSpec {
                     .into(),
             );
         }
-        let vni = overlay::vni(get("vxlanid_list"), &mut warnings)?;
-        let onlink = boolean("onlink", get("onlink"))?;
+        let vni = overlay::vni(given.get(option::VXLANID_LIST), &mut warnings)?;
+        let onlink = given.flag(option::ONLINK)?;
         let mut subnets =
             subnet::consolidate(&self.subnets, &self.gateways, &self.ip_ranges, &self.aux_addresses, onlink)?;
         if settings.dhcp {
@@ -151,30 +151,25 @@ impl NetworkSpec {
         Ok(Resolved {
             default_ipv4: subnets.is_empty() && isolated,
             default_ipv6: self.ipv6 && !settings.accept_ra && !subnets.iter().any(Subnet::is_ipv6),
+            encrypted: given.get(option::ENCRYPTED).map(|_| settings.encrypted),
             name,
             settings,
             parent,
             vni,
-            encrypted: get(option::ENCRYPTED).map(option::enables_encryption),
             subnets,
             warnings,
         })
     }
 
-    fn settings<'a>(
-        &self,
-        kind: DriverKind,
-        get: &impl Fn(&str) -> Option<&'a str>,
-        parent: &Parent,
-    ) -> Result<Settings, Error> {
+    fn settings(&self, kind: DriverKind, given: &Given, parent: &Parent) -> Result<Settings, Error> {
         let driver = match kind {
-            DriverKind::Macvlan => Driver::Macvlan { mode: parsed(get("macvlan_mode"))? },
+            DriverKind::Macvlan => Driver::Macvlan { mode: given.choice(option::MACVLAN_MODE)? },
             DriverKind::Ipvlan => {
-                Driver::Ipvlan { mode: parsed(get("ipvlan_mode"))?, flag: parsed(get("ipvlan_flag"))? }
+                Driver::Ipvlan { mode: given.choice(option::IPVLAN_MODE)?, flag: given.choice(option::IPVLAN_FLAG)? }
             }
-            DriverKind::Overlay => overlay::driver(get)?,
+            DriverKind::Overlay => overlay::driver(given)?,
         };
-        let host_access = boolean("host_access", get("host_access"))?;
+        let host_access = given.flag(option::HOST_ACCESS)?;
         if host_access && !driver.is_overlay() && driver != (Driver::Macvlan { mode: MacvlanMode::Bridge }) {
             return Err(Error::Options(
                 "option host_access requires macvlan_mode=bridge because other modes block direct traffic between \
@@ -187,58 +182,54 @@ impl NetworkSpec {
                 "option host_access requires a parent interface; hint: add -o parent=INTERFACE".into(),
             ));
         }
-        let mac = match get("mac") {
-            None | Some("" | "ipv4") => MacPolicy::Ipv4,
-            Some("random") => MacPolicy::Random,
-            Some(other) => return Err(value_error("mac", other, "ipv4 or random")),
-        };
         // Announcements are unnecessary when neighbor tables are populated from the store.
-        let default_count = if driver.has_stored_peers() { 0 } else { Advertise::default().count };
+        let default_count = if driver.has_stored_peers() { 0 } else { DOCKER_ANNOUNCEMENTS };
         let advertise = Advertise {
-            count: number("advertise_addr_nmsgs", get, 0..=3)?.unwrap_or(default_count),
-            interval_ms: number("advertise_addr_ms", get, 100..=2000)?.unwrap_or(Advertise::default().interval_ms),
+            count: given.optional_number(option::ADVERTISE_ADDR_NMSGS)?.unwrap_or(default_count),
+            interval_ms: given.number(option::ADVERTISE_ADDR_MS)?,
         };
-        let floating_ips = floating::addresses(get("floating_ips"))?;
+        let floating_ips = floating::addresses(given)?;
         // VRRP and the announcements of a floating IP must reach every host.
         let has_floating_ips = !floating_ips.is_empty();
-        let dhcp = boolean("dhcp", get("dhcp"))?;
+        let dhcp = given.flag(option::DHCP)?;
         Ok(Settings {
             driver,
             // Docker, Podman and CNI all use 0 for the default MTU.
-            mtu: if get("mtu") == Some("0") { None } else { number("mtu", get, 68..=65_535)? },
-            mac,
+            mtu: if given.get(option::MTU) == Some("0") { None } else { given.optional_number(option::MTU)? },
+            mac: given.choice(option::MAC)?,
             host_access,
             advertise,
-            accept_ra: boolean("accept_ra", get("accept_ra"))?,
-            dad: boolean("dad", get("dad"))?,
+            accept_ra: given.flag(option::ACCEPT_RA)?,
+            dad: given.flag(option::DAD)?,
             internal: self.internal,
-            probe: get("probe").is_none() || boolean("probe", get("probe"))?,
+            probe: given.flag(option::PROBE)?,
             dhcp,
-            dhcp_client: dhcp::settings(dhcp, get)?,
-            names: get("dns").map_or(Ok(driver.has_stored_peers()), |text| boolean("dns", Some(text)))?,
-            failover: boolean("failover", get("failover"))?,
+            dhcp_client: dhcp::settings(dhcp, given)?,
+            names: given.optional_flag(option::DNS)?.unwrap_or(driver.has_stored_peers()),
+            failover: given.flag(option::FAILOVER)?,
             floating_ips,
-            routers: overlay::routers(get("routers"))?,
-            multicast: boolean("multicast", get("multicast"))? || has_floating_ips && driver.has_stored_peers(),
-            multicast_route: get("multicast_route").is_none() || boolean("multicast_route", get("multicast_route"))?,
+            routers: overlay::routers(given)?,
+            multicast: given.flag(option::MULTICAST)? || has_floating_ips && driver.has_stored_peers(),
+            multicast_route: given.flag(option::MULTICAST_ROUTE)?,
             default_parent: self.default_parent,
-            broadcast_queue: broadcast_queue(get)?,
-            bandwidth: bandwidth(driver, get)?,
-            encrypted: get(option::ENCRYPTED).is_some_and(option::enables_encryption),
+            broadcast_queue: broadcast_queue(given)?,
+            bandwidth: bandwidth(driver, given)?,
+            encrypted: given.flag(option::ENCRYPTED)?,
         })
     }
 }
 
-fn bandwidth<'a>(driver: Driver, get: &impl Fn(&str) -> Option<&'a str>) -> Result<Bandwidth, Error> {
-    let limits = Bandwidth::from_options(get)?.effective(Bandwidth::default());
-    limits.check(driver).map(|()| limits)
+fn bandwidth(driver: Driver, given: &Given) -> Result<Bandwidth, Error> {
+    let limit = |option: DriverOption| Limit::from_option(option.key, given.get(option).unwrap_or_default());
+    let limits = Bandwidth { ingress: limit(option::INGRESS_RATE)?, egress: limit(option::EGRESS_RATE)? };
+    limits.check(driver).map(|()| limits.effective(Bandwidth::default()))
 }
 
-fn broadcast_queue<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Option<BroadcastQueue>, Error> {
-    let cutoff = |text: &str| text.parse().map_err(|_| value_error("bclim", text, "a 32-bit integer"));
+fn broadcast_queue(given: &Given) -> Result<Option<BroadcastQueue>, Error> {
+    let cutoff = |text: &str| text.parse().map_err(|_| option::BCLIM.invalid(text, "a 32-bit integer"));
     let queue = BroadcastQueue {
-        cutoff: get("bclim").map(cutoff).transpose()?,
-        length: number("bcqueuelen", get, 0..=u32::MAX)?,
+        cutoff: given.get(option::BCLIM).map(cutoff).transpose()?,
+        length: given.optional_number(option::BCQUEUELEN)?,
     };
     Ok(Some(queue).filter(|queue| *queue != BroadcastQueue::default()))
 }
@@ -298,6 +289,9 @@ fn check_dns(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result
     }
 }
 
+/// The number of times that Docker announces a new address.
+const DOCKER_ANNOUNCEMENTS: u32 = 3;
+
 /// The smallest MTU that IPv6 works with (RFC 8200 section 5).
 const MIN_IPV6_MTU: u32 = 1280;
 
@@ -309,36 +303,6 @@ fn reject_loopback(kind: DriverKind, parent: &Parent) -> Result<(), Error> {
         Parent::Vlan(step) => &step.lower,
     };
     if lowest.as_str() == "lo" { Err(Error::LoopbackParent { driver: kind.to_string() }) } else { Ok(()) }
-}
-
-fn parsed<T: FromStr<Err = Error> + Default>(text: Option<&str>) -> Result<T, Error> {
-    text.map_or_else(|| Ok(T::default()), str::parse)
-}
-
-fn value_error(option: &str, value: &str, expected: &str) -> Error {
-    Error::OptionValue { option: option.into(), value: value.into(), expected: format!("expected {expected}") }
-}
-
-fn boolean(option: &str, text: Option<&str>) -> Result<bool, Error> {
-    match text {
-        None | Some("false") => Ok(false),
-        Some("true" | "") => Ok(true),
-        Some(other) => Err(value_error(option, other, "true or false")),
-    }
-}
-
-fn number<'a>(
-    option: &str,
-    get: &impl Fn(&str) -> Option<&'a str>,
-    range: std::ops::RangeInclusive<u32>,
-) -> Result<Option<u32>, Error> {
-    let Some(text) = get(option) else { return Ok(None) };
-    // Check the digits first because `parse` accepts a leading `+`.
-    let digits = text.bytes().all(|b| b.is_ascii_digit());
-    let value = text.parse::<u32>().ok().filter(|n| digits && range.contains(n));
-    value
-        .map(Some)
-        .ok_or_else(|| value_error(option, text, &format!("a number from {} to {}", range.start(), range.end())))
 }
 
 mod dhcp;

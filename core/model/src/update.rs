@@ -6,34 +6,11 @@ mod history;
 
 pub use history::{Definition, History};
 
+use crate::option::{DriverOption, Update};
 use crate::{Error, Network, NetworkId, NetworkSpec, Runtime, Settings, Subnet, option, subnet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-
-/// The options that identify a network's LAN or segment, the source of its addresses, or its encryption.
-const FIXED_OPTIONS: &[&str] = &["parent", "link", "vlan", "vlan_protocol", "vxlanid_list", "dhcp", "encrypted"];
-
-/// The options that running endpoints follow, or that matter only while an endpoint is being attached.
-const LIVE_OPTIONS: &[&str] = &[
-    "mtu",
-    "ingress_rate",
-    "egress_rate",
-    "dns",
-    "failover",
-    "floating_ips",
-    "multicast",
-    "multicast_route",
-    "host_access",
-    "onlink",
-    "probe",
-    "mac",
-    "dad",
-    "advertise_addr_nmsgs",
-    "advertise_addr_ms",
-    "dhcp_timeout",
-    "dhcp_servers",
-];
 
 /// Changes to a network. The fields correspond to the flags of `trunkline network update`. Other settings are kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,7 +127,7 @@ impl NetworkUpdate {
             }
         }
         let prefixes: Vec<String> = network.subnets.iter().map(|subnet| subnet.prefix.to_string()).collect();
-        let onlink = option::effective(&network.options).contains_key("onlink");
+        let onlink = option::effective(&network.options).contains_key(option::ONLINK.key);
         let given = subnet::consolidate(&prefixes, &self.gateways, &self.ip_ranges, &self.aux_addresses, onlink)?;
         if network.settings.dhcp && given.iter().any(|subnet| !subnet.is_ipv6() && subnet.gateway.is_some()) {
             return Err(Error::Options("cannot change the IPv4 gateway because the DHCP server assigns it".into()));
@@ -195,10 +172,10 @@ pub fn spec_of(network: &Network) -> NetworkSpec {
     }
 }
 
-/// Returns the keys of the options whose effective values differ.
-fn changed_options(old: &Network, new: &Network) -> impl Iterator<Item = &'static str> {
+/// Returns the options whose effective values differ.
+fn changed_options(old: &Network, new: &Network) -> impl Iterator<Item = &'static DriverOption> {
     let [old, new] = [old, new].map(|network| option::effective(&network.options));
-    option::TABLE.iter().map(|option| option.key).filter(move |key| old.get(key) != new.get(key))
+    option::TABLE.iter().filter(move |option| old.get(option.key) != new.get(option.key))
 }
 
 /// Names a setting that differs between two versions of a network although no update may change it.
@@ -207,13 +184,15 @@ pub fn fixed_difference(old: &Network, new: &Network) -> Option<String> {
         let Settings { driver, dhcp, internal, default_parent, encrypted, .. } = network.settings;
         (driver, dhcp, internal, default_parent, encrypted)
     };
-    let option = changed_options(old, new).find(|key| FIXED_OPTIONS.contains(key));
-    option.map(|key| format!("{key} option")).or_else(|| (fixed(old) != fixed(new)).then(|| "driver mode".into()))
+    let option = changed_options(old, new).find(|option| option.update == Update::Fixed);
+    option
+        .map(|option| format!("{} option", option.key))
+        .or_else(|| (fixed(old) != fixed(new)).then(|| "driver mode".into()))
 }
 
-/// Returns a changed option that running endpoints cannot follow. A new option is one of these by default.
+/// Returns a changed option that running endpoints cannot follow.
 pub fn offline_option(old: &Network, new: &Network) -> Option<&'static str> {
-    changed_options(old, new).find(|key| !LIVE_OPTIONS.contains(key))
+    changed_options(old, new).find(|option| option.update != Update::Live).map(|option| option.key)
 }
 
 /// Lists the settings that differ between two versions of a network, sorted by name.

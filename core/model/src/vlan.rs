@@ -78,11 +78,7 @@ impl FromStr for VlanProtocol {
         match text.to_ascii_lowercase().as_str() {
             "802.1q" => Ok(Self::Dot1Q),
             "802.1ad" => Ok(Self::Dot1Ad),
-            _ => Err(Error::OptionValue {
-                option: "vlan_protocol".into(),
-                value: text.into(),
-                expected: "expected 802.1Q or 802.1ad".into(),
-            }),
+            _ => Err(crate::option::VLAN_PROTOCOL.invalid(text, "802.1Q or 802.1ad")),
         }
     }
 }

@@ -9,8 +9,8 @@ use crate::system::now;
 use crate::this_host::ThisHost;
 use model::request::EndpointSpec;
 use model::{
-    AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, EndpointRoute, ErrorCode, Labels,
-    LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
+    AddressRange, Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, EndpointRoute,
+    ErrorCode, Labels, LinkName, MacAddr, Name, NameKind, NamespaceRoute, Network, Owner, PublishedPorts,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
-use model::option::{DriverOption, TABLE};
+use model::option::{DriverOption, TABLE, Values};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 
@@ -38,7 +38,7 @@ impl TypedValueParser for DriverOptionParser {
     ) -> Result<String, clap::Error> {
         let given = StringValueParser::new().parse_ref(command, argument, value)?;
         // Catch mistakes such as `-o parent eth0`. As in Docker, boolean options may omit the value.
-        match TABLE.iter().find(|option| option.key == given && !option.is_boolean()) {
+        match TABLE.iter().find(|option| option.key == given && option.values != Values::Boolean) {
             Some(option) => {
                 let text = format!("option {0} requires a value, as in -o {0}=VALUE\n", option.key);
                 Err(clap::Error::raw(clap::error::ErrorKind::InvalidValue, text).with_cmd(command))
@@ -54,9 +54,12 @@ impl TypedValueParser for DriverOptionParser {
 
 /// Returns an option's completions: `key=value` for each enumerated value, or just `key=`.
 fn values(option: &DriverOption) -> Vec<PossibleValue> {
-    let enumerated = option.values.contains('|');
-    let ends: Vec<&str> = if enumerated { option.values.split('|').collect() } else { vec![""] };
-    ends.into_iter().map(|end| PossibleValue::new(format!("{}={end}", option.key)).help(option.help)).collect()
+    let ends = match option.values {
+        Values::Choice(words) => words,
+        Values::Boolean => &["true", "false"],
+        Values::Number(..) | Values::Text(_) => &[""],
+    };
+    ends.iter().map(|end| PossibleValue::new(format!("{}={end}", option.key)).help(option.help)).collect()
 }
 
 #[cfg(test)]

@@ -227,7 +227,9 @@ mod tests {
             let error = Arguments::read(text).unwrap_err();
             assert!(error.code() == 4 && error.to_string().contains("did you mean egress_rate?"), "{error}");
         }
-        for text in ["OTHER=1;IgnoreUnknown=True", "IgnoreUnknown=1;OTHER=1", "K8S_POD_INFRA_CONTAINER_ID=c;NOMAD_REGION=eu"] {
+        for text in
+            ["OTHER=1;IgnoreUnknown=True", "IgnoreUnknown=1;OTHER=1", "K8S_POD_INFRA_CONTAINER_ID=c;NOMAD_REGION=eu"]
+        {
             assert_eq!(Arguments::read(text).unwrap(), Arguments::default(), "{text}");
         }
         assert!(Arguments::read("IgnoreUnknown=1;EGRESS_RATE=fast").is_err());

@@ -6,7 +6,10 @@ use crate::routes::{self, METRIC, NO_DEFAULT_ROUTE};
 use ipnet::IpNet;
 use model::request::EndpointSpec;
 use model::view::{EndpointView, NetworkView};
-use model::{AddressRange, Container, DriverKind, EndpointOptions, NetworkSpec, Owner, PublishedPorts, ResolvConf, Resolver, Runtime};
+use model::{
+    AddressRange, Container, DriverKind, EndpointOptions, NetworkSpec, Owner, PublishedPorts, ResolvConf, Resolver,
+    Runtime,
+};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

@@ -39,7 +39,10 @@ fn open(host: &Host, end: &TestEnd) -> Result<Tunnel, String> {
         host.run("ip", add.split(' ')).and_then(|_| host.run("ip", ["link", "set", "test0", "netns", &netns]));
     created.map_err(|error| error.to_string())?;
     inner.add_address("test0", &address.to_string()).and_then(|()| inner.set_up("test0")).map_err(|e| e.to_string())?;
-    let socket = inner.enter(|| socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)).unwrap().unwrap();
+    let socket = inner
+        .enter(|| socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None))
+        .unwrap()
+        .unwrap();
     Ok(Tunnel { socket, guard: Box::new(inner) })
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn network(multicast: bool) -> NetworkView {
         mtu: None,
         mac: Default::default(),
         host_access: false,
-        advertise: Default::default(),
+        advertise: model::Advertise { count: 0, interval_ms: 1000 },
         accept_ra: false,
         dad: false,
         internal: false,

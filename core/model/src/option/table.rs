@@ -1,6 +1,10 @@
-//! The option tables, from which the help, man pages, completions and reference are generated.
+//! The declarations of all network options, from which parsing, update rules, help and the reference follow.
 
-use super::{DriverOption, ENCRYPTED, RuntimeOption};
+use super::Update::{Fixed, Live, Offline};
+use super::Values::{Boolean, Choice, Number, Text};
+use super::declaration::option;
+use super::{DriverOption, RuntimeOption};
+use crate::{IpvlanFlag, IpvlanMode, MacPolicy, MacvlanMode, PeersMode};
 
 const LAN: &[&str] = &["macvlan", "ipvlan"];
 const MACVLAN: &[&str] = &["macvlan"];
@@ -8,319 +12,157 @@ const IPVLAN: &[&str] = &["ipvlan"];
 const OVERLAY: &[&str] = &["overlay"];
 const ALL: &[&str] = &["macvlan", "ipvlan", "overlay"];
 
-/// The options of all drivers.
-pub const TABLE: &[DriverOption] = &[
-    DriverOption {
-        key: "parent",
-        alias: None,
-        drivers: ALL,
-        values: "INTERFACE",
-        default: None,
-        help: "Host interface to attach the network to. A name such as `eth0.215` creates VLAN 215 on `eth0` if \
-               needed. Without a parent, a macvlan or ipvlan network is isolated, except that Podman and CNI use the \
-               interface of the default route. Overlays accept this option only with `group`",
-    },
-    DriverOption {
-        key: "vlan",
-        alias: None,
-        drivers: LAN,
-        values: "1-4094",
-        default: None,
-        help: "VLAN ID. Trunkline creates the VLAN interface on the parent if it does not exist",
-    },
-    DriverOption {
-        key: "vlan_protocol",
-        alias: None,
-        drivers: LAN,
-        values: "802.1Q|802.1ad",
-        default: Some("802.1Q"),
-        help: "VLAN protocol. For a QinQ parent such as `eth0.10.20`, this applies to the outer tag",
-    },
-    DriverOption {
-        key: "link",
-        alias: None,
-        drivers: LAN,
-        values: "INTERFACE",
-        default: None,
-        help: "Underlying interface for a VLAN with a custom name, as in `-o link=eth0 -o vlan=20 -o parent=iot`",
-    },
-    DriverOption {
-        key: "macvlan_mode",
-        alias: None,
-        drivers: MACVLAN,
-        values: "bridge|private|vepa|passthru|source",
-        default: Some("bridge"),
-        help: "Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or \
-               sent through the external switch (`vepa`). `passthru` dedicates the parent to one container. In \
-               `source` mode, a container receives only from the MAC addresses that you add to its interface",
-    },
-    DriverOption {
-        key: "bclim",
-        alias: None,
-        drivers: MACVLAN,
-        values: "NUMBER",
-        default: Some("the kernel's default of 1"),
-        help: "Queue multicast frames that more than this many containers receive, instead of delivering them \
-               immediately. `-1` disables the queue. Applies to all macvlan interfaces on the parent, and requires \
-               Linux 6.4",
-    },
-    DriverOption {
-        key: "bcqueuelen",
-        alias: None,
-        drivers: MACVLAN,
-        values: "NUMBER",
-        default: Some("the kernel's default of 1000"),
-        help: "Length of the queue for broadcast and multicast frames. The largest value on the parent applies",
-    },
-    DriverOption {
-        key: "mac",
-        alias: None,
-        drivers: MACVLAN,
-        values: "ipv4|random",
-        default: Some("ipv4"),
-        help: "Method for generating MAC addresses. `ipv4` uses `02:42` followed by the container's IPv4 address",
-    },
-    DriverOption {
-        key: "host_access",
-        alias: None,
-        drivers: &["macvlan", "overlay"],
-        values: "true|false",
-        default: Some("false"),
-        help: "Allow traffic between hosts and containers. Each host uses an IP address from the network for this. On \
-               macvlan, it requires a parent and `macvlan_mode=bridge`, and cannot be combined with `dhcp`",
-    },
-    DriverOption {
-        key: "ipvlan_mode",
-        alias: None,
-        drivers: IPVLAN,
-        values: "l2|l3|l3s",
-        default: Some("l2"),
-        help: "Packets are switched (`l2`), routed (`l3`) or routed through the host's netfilter hooks (`l3s`)",
-    },
-    DriverOption {
-        key: "ipvlan_flag",
-        alias: None,
-        drivers: IPVLAN,
-        values: "bridge|private|vepa",
-        default: Some("bridge"),
-        help: "Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or \
-               sent through the external switch (`vepa`)",
-    },
-    DriverOption {
-        key: "mtu",
-        alias: Some("com.docker.network.driver.mtu"),
-        drivers: ALL,
-        values: "68-65535",
-        default: Some("the parent's MTU; for overlays, the underlay MTU minus the VXLAN and WireGuard overhead"),
-        help: "MTU of container interfaces, in bytes. IPv6 requires at least 1280. `0` selects the default",
-    },
-    DriverOption {
-        key: "ingress_rate",
-        alias: None,
-        drivers: ALL,
-        values: "RATE",
-        default: Some("no limit"),
-        help: "Limit the traffic that each container receives, as in `500kbit`, `20mbit` or `1gbit`. A container can \
-               override the limit when it connects. Cannot be combined with `ipvlan_mode=l3s`",
-    },
-    DriverOption {
-        key: "egress_rate",
-        alias: None,
-        drivers: ALL,
-        values: "RATE",
-        default: Some("no limit"),
-        help: "Limit the traffic that each container sends, as in `500kbit`, `20mbit` or `1gbit`. A container can \
-               override the limit when it connects",
-    },
-    DriverOption {
-        key: "advertise_addr_nmsgs",
-        alias: Some("com.docker.network.advertise_addr_nmsgs"),
-        drivers: ALL,
-        values: "0-3",
-        default: Some("3, or 0 for overlays without `remote` or `group`"),
-        help: "Number of gratuitous ARP or unsolicited neighbor advertisement messages to send when a container \
-               connects",
-    },
-    DriverOption {
-        key: "advertise_addr_ms",
-        alias: Some("com.docker.network.advertise_addr_ms"),
-        drivers: ALL,
-        values: "100-2000",
-        default: Some("1000"),
-        help: "Interval between gratuitous ARP or unsolicited neighbor advertisement messages, in milliseconds",
-    },
-    DriverOption {
-        key: "accept_ra",
-        alias: None,
-        drivers: LAN,
-        values: "true|false",
-        default: Some("false"),
-        help: "Configure IPv6 addresses and routes from router advertisements (SLAAC)",
-    },
-    DriverOption {
-        key: "onlink",
-        alias: None,
-        drivers: LAN,
-        values: "true|false",
-        default: Some("false"),
-        help: "Allow a gateway outside the network's subnets and treat it as directly reachable",
-    },
-    DriverOption {
-        key: "probe",
-        alias: None,
-        drivers: LAN,
-        values: "true|false",
-        default: Some("true"),
-        help: "Check that no other device on the LAN uses an IP address before assigning it",
-    },
-    DriverOption {
-        key: "dhcp",
-        alias: None,
-        drivers: LAN,
-        values: "true|false",
-        default: Some("false"),
-        help: "Lease IPv4 addresses from the LAN's DHCP server. Add `accept_ra` for IPv6. Requires a parent, and \
-               cannot be combined with an IPv4 `--ip-range`, `host_access` or a routed ipvlan mode",
-    },
-    DriverOption {
-        key: "dhcp_timeout",
-        alias: None,
-        drivers: LAN,
-        values: "1-3600",
-        default: Some("60"),
-        help: "Number of seconds that a starting container waits for a DHCP lease",
-    },
-    DriverOption {
-        key: "dhcp_servers",
-        alias: None,
-        drivers: LAN,
-        values: "IP[,IP...]",
-        default: Some("any server"),
-        help: "Accept IPv4 leases only from the DHCP servers with these addresses",
-    },
-    DriverOption {
-        key: "dhcp_routes",
-        alias: None,
-        drivers: LAN,
-        values: "true|false",
-        default: Some("true"),
-        help: "Install the classless static routes in a DHCP lease (options 121 and 249). If false, containers get \
-               only a default route",
-    },
-    DriverOption {
-        key: "dns",
-        alias: None,
-        drivers: ALL,
-        values: "true|false",
-        default: Some("true for overlays without `remote` or `group`, and false for other networks"),
-        help: "Let containers resolve each other by name through the Trunkline DNS server. Docker containers also need \
-               `--dns 169.254.53.53`",
-    },
-    DriverOption {
-        key: "failover",
-        alias: None,
-        drivers: ALL,
-        values: "true|false",
-        default: Some("false"),
-        help: "Let a container take its static IP or MAC address from a container on a failed host. Containers cannot \
-               start on such a network while the shared store is unreachable",
-    },
-    DriverOption {
-        key: "floating_ips",
-        alias: None,
-        drivers: ALL,
-        values: "IP[,IP...]",
-        default: None,
-        help: "Addresses that are never assigned to a container, and that any container may claim, for example with \
-               keepalived. On an overlay, this also enables `multicast`",
-    },
-    DriverOption {
-        key: "dad",
-        alias: None,
-        drivers: LAN,
-        values: "true|false",
-        default: Some("false"),
-        help: "Run IPv6 duplicate address detection before a container uses an address",
-    },
-    DriverOption {
-        key: ENCRYPTED,
-        alias: Some("secure"),
-        drivers: OVERLAY,
-        values: "true|false",
-        default: Some("false"),
-        help: "Encrypt the traffic between hosts with WireGuard. Any value other than `false`, `no`, `off` or `0` \
-               enables it. If omitted, the cluster's default applies. Cannot be combined with `remote` or `group`",
-    },
-    DriverOption {
-        key: "vxlanid_list",
-        alias: Some("com.docker.network.driver.overlay.vxlanid_list"),
-        drivers: OVERLAY,
-        values: "VNI",
-        default: Some("a free VNI, starting at 256"),
-        help: "VXLAN network identifier. If you give a list, only the first entry is used",
-    },
-    DriverOption {
-        key: "peers",
-        alias: None,
-        drivers: OVERLAY,
-        values: "eager|lazy",
-        default: Some("eager"),
-        help: "Add remote endpoints to the kernel's tables in advance (`eager`) or on first use (`lazy`)",
-    },
-    DriverOption {
-        key: "vxlan_port",
-        alias: None,
-        drivers: OVERLAY,
-        values: "1-65535",
-        default: Some("4789"),
-        help: "UDP port for VXLAN traffic",
-    },
-    DriverOption {
-        key: "multicast",
-        alias: None,
-        drivers: OVERLAY,
-        values: "true|false",
-        default: Some("false"),
-        help: "Carry broadcast and multicast traffic between containers on different hosts. The underlay needs no \
-               multicast support. Cannot be combined with `peers=lazy`, `remote` or `group`",
-    },
-    DriverOption {
-        key: "multicast_route",
-        alias: None,
-        drivers: OVERLAY,
-        values: "true|false",
-        default: Some("true"),
-        help: "With `multicast`, add routes that make this network a container's default for broadcast and \
-               multicast. If false, applications must select the interface",
-    },
-    DriverOption {
-        key: "routers",
-        alias: None,
-        drivers: OVERLAY,
-        values: "IP|CIDR[,...]",
-        default: None,
-        help: "Overlay addresses of the containers that may forward traffic, such as VPN gateways. All other \
-               containers can send only from their own addresses",
-    },
-    DriverOption {
-        key: "remote",
-        alias: None,
-        drivers: OVERLAY,
-        values: "IP",
-        default: None,
-        help: "Address of the other host in a point-to-point overlay, which needs no shared store. Requires \
-               `vxlanid_list`",
-    },
-    DriverOption {
-        key: "group",
-        alias: None,
-        drivers: OVERLAY,
-        values: "IP",
-        default: None,
-        help: "Underlay multicast group through which hosts find each other, instead of a shared store. Requires \
-               `parent` and `vxlanid_list`. For multicast between containers, see `multicast`",
-    },
-];
+/// Defines a constant for each option, and [`TABLE`]. The doc comment becomes the option's help.
+macro_rules! options {
+    ($($(#[doc = $help:literal])+ $name:ident = $option:expr;)+) => {
+        $(
+            $(#[doc = $help])+
+            pub const $name: DriverOption = DriverOption { help: concat!($($help),+).trim_ascii_start(), ..$option };
+        )+
+
+        /// The options of all drivers.
+        pub const TABLE: &[DriverOption] = &[$($name),+];
+    };
+}
+
+options! {
+    /// Host interface to attach the network to. A name such as `eth0.215` creates VLAN 215 on `eth0` if needed. Without
+    /// a parent, a macvlan or ipvlan network is isolated, except that Podman and CNI use the interface of the default
+    /// route. Overlays accept this option only with `group`
+    PARENT = option("parent", ALL, Text("INTERFACE"), Fixed);
+
+    /// VLAN ID. Trunkline creates the VLAN interface on the parent if it does not exist
+    VLAN = option("vlan", LAN, Text("1-4094"), Fixed);
+
+    /// VLAN protocol. For a QinQ parent such as `eth0.10.20`, this applies to the outer tag
+    VLAN_PROTOCOL = option("vlan_protocol", LAN, Choice(&["802.1Q", "802.1ad"]), Fixed);
+
+    /// Underlying interface for a VLAN with a custom name, as in `-o link=eth0 -o vlan=20 -o parent=iot`
+    LINK = option("link", LAN, Text("INTERFACE"), Fixed);
+
+    /// Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or sent
+    /// through the external switch (`vepa`). `passthru` dedicates the parent to one container. In `source` mode, a
+    /// container receives only from the MAC addresses that you add to its interface
+    MACVLAN_MODE = option("macvlan_mode", MACVLAN, Choice(MacvlanMode::NAMES), Offline);
+
+    /// Queue multicast frames that more than this many containers receive, instead of delivering them immediately. `-1`
+    /// disables the queue. Applies to all macvlan interfaces on the parent, and requires Linux 6.4
+    BCLIM = option("bclim", MACVLAN, Text("NUMBER"), Offline).default_note("the kernel's default of 1");
+
+    /// Length of the queue for broadcast and multicast frames. The largest value on the parent applies
+    BCQUEUELEN = option("bcqueuelen", MACVLAN, Number(0, u32::MAX), Offline)
+        .default_note("the kernel's default of 1000");
+
+    /// Method for generating MAC addresses. `ipv4` uses `02:42` followed by the container's IPv4 address
+    MAC = option("mac", MACVLAN, Choice(MacPolicy::NAMES), Live);
+
+    /// Allow traffic between hosts and containers. Each host uses an IP address from the network for this. On macvlan,
+    /// it requires a parent and `macvlan_mode=bridge`, and cannot be combined with `dhcp`
+    HOST_ACCESS = option("host_access", &["macvlan", "overlay"], Boolean, Live);
+
+    /// Packets are switched (`l2`), routed (`l3`) or routed through the host's netfilter hooks (`l3s`)
+    IPVLAN_MODE = option("ipvlan_mode", IPVLAN, Choice(IpvlanMode::NAMES), Offline);
+
+    /// Traffic between containers on the same parent is delivered directly (`bridge`), blocked (`private`) or sent
+    /// through the external switch (`vepa`)
+    IPVLAN_FLAG = option("ipvlan_flag", IPVLAN, Choice(IpvlanFlag::NAMES), Offline);
+
+    /// MTU of container interfaces, in bytes. IPv6 requires at least 1280. `0` selects the default
+    MTU = option("mtu", ALL, Number(68, 65_535), Live)
+        .alias("com.docker.network.driver.mtu")
+        .default_note("the parent's MTU; for overlays, the underlay MTU minus the VXLAN and WireGuard overhead");
+
+    /// Limit the traffic that each container receives, as in `500kbit`, `20mbit` or `1gbit`. A container can override
+    /// the limit when it connects. Cannot be combined with `ipvlan_mode=l3s`
+    INGRESS_RATE = option("ingress_rate", ALL, Text("RATE"), Live).default_note("no limit");
+
+    /// Limit the traffic that each container sends, as in `500kbit`, `20mbit` or `1gbit`. A container can override the
+    /// limit when it connects
+    EGRESS_RATE = option("egress_rate", ALL, Text("RATE"), Live).default_note("no limit");
+
+    /// Number of gratuitous ARP or unsolicited neighbor advertisement messages to send when a container connects
+    ADVERTISE_ADDR_NMSGS = option("advertise_addr_nmsgs", ALL, Number(0, 3), Live)
+        .alias("com.docker.network.advertise_addr_nmsgs")
+        .default_note("3, or 0 for overlays without `remote` or `group`");
+
+    /// Interval between gratuitous ARP or unsolicited neighbor advertisement messages, in milliseconds
+    ADVERTISE_ADDR_MS = option("advertise_addr_ms", ALL, Number(100, 2000), Live)
+        .alias("com.docker.network.advertise_addr_ms")
+        .default("1000");
+
+    /// Configure IPv6 addresses and routes from router advertisements (SLAAC)
+    ACCEPT_RA = option("accept_ra", LAN, Boolean, Offline);
+
+    /// Allow a gateway outside the network's subnets and treat it as directly reachable
+    ONLINK = option("onlink", LAN, Boolean, Live);
+
+    /// Check that no other device on the LAN uses an IP address before assigning it
+    PROBE = option("probe", LAN, Boolean, Live).default("true");
+
+    /// Lease IPv4 addresses from the LAN's DHCP server. Add `accept_ra` for IPv6. Requires a parent, and cannot be
+    /// combined with an IPv4 `--ip-range`, `host_access` or a routed ipvlan mode
+    DHCP = option("dhcp", LAN, Boolean, Fixed);
+
+    /// Number of seconds that a starting container waits for a DHCP lease
+    DHCP_TIMEOUT = option("dhcp_timeout", LAN, Number(1, 3600), Live).default("60");
+
+    /// Accept IPv4 leases only from the DHCP servers with these addresses
+    DHCP_SERVERS = option("dhcp_servers", LAN, Text("IP[,IP...]"), Live).default_note("any server");
+
+    /// Install the classless static routes in a DHCP lease (options 121 and 249). If false, containers get only a
+    /// default route
+    DHCP_ROUTES = option("dhcp_routes", LAN, Boolean, Offline).default("true");
+
+    /// Let containers resolve each other by name through the Trunkline DNS server. Docker containers also need `--dns
+    /// 169.254.53.53`
+    DNS = option("dns", ALL, Boolean, Live)
+        .default_note("true for overlays without `remote` or `group`, and false for other networks");
+
+    /// Let a container take its static IP or MAC address from a container on a failed host. Containers cannot start on
+    /// such a network while the shared store is unreachable
+    FAILOVER = option("failover", ALL, Boolean, Live);
+
+    /// Addresses that are never assigned to a container, and that any container may claim, for example with keepalived.
+    /// On an overlay, this also enables `multicast`
+    FLOATING_IPS = option("floating_ips", ALL, Text("IP[,IP...]"), Live);
+
+    /// Run IPv6 duplicate address detection before a container uses an address
+    DAD = option("dad", LAN, Boolean, Live);
+
+    /// Encrypt the traffic between hosts with WireGuard. Any value other than `false`, `no`, `off` or `0` enables it.
+    /// If omitted, the cluster's default applies. Cannot be combined with `remote` or `group`
+    ENCRYPTED = option("encrypted", OVERLAY, Boolean, Fixed).alias("secure");
+
+    /// VXLAN network identifier. If you give a list, only the first entry is used
+    VXLANID_LIST = option("vxlanid_list", OVERLAY, Text("VNI"), Fixed)
+        .alias("com.docker.network.driver.overlay.vxlanid_list")
+        .default_note("a free VNI, starting at 256");
+
+    /// Add remote endpoints to the kernel's tables in advance (`eager`) or on first use (`lazy`)
+    PEERS = option("peers", OVERLAY, Choice(PeersMode::NAMES), Offline);
+
+    /// UDP port for VXLAN traffic
+    VXLAN_PORT = option("vxlan_port", OVERLAY, Number(1, 65_535), Offline).default("4789");
+
+    /// Carry broadcast and multicast traffic between containers on different hosts. The underlay needs no multicast
+    /// support. Cannot be combined with `peers=lazy`, `remote` or `group`
+    MULTICAST = option("multicast", OVERLAY, Boolean, Live);
+
+    /// With `multicast`, add routes that make this network a container's default for broadcast and multicast. If false,
+    /// applications must select the interface
+    MULTICAST_ROUTE = option("multicast_route", OVERLAY, Boolean, Live).default("true");
+
+    /// Overlay addresses of the containers that may forward traffic, such as VPN gateways. All other containers can
+    /// send only from their own addresses
+    ROUTERS = option("routers", OVERLAY, Text("IP|CIDR[,...]"), Offline);
+
+    /// Address of the other host in a point-to-point overlay, which needs no shared store. Requires `vxlanid_list`
+    REMOTE = option("remote", OVERLAY, Text("IP"), Offline);
+
+    /// Underlay multicast group through which hosts find each other, instead of a shared store. Requires `parent` and
+    /// `vxlanid_list`. For multicast between containers, see `multicast`
+    GROUP = option("group", OVERLAY, Text("IP"), Offline);
+}
 
 /// The options that the Docker and Podman plugins handle themselves.
 pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[

@@ -1,28 +1,23 @@
 //! Parsing and validation of the `floating_ips` option.
 
-use super::value_error;
 use crate::network::Settings;
+use crate::option::{FLOATING_IPS, Given};
 use crate::{Driver, Error, PeersMode, Subnet};
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-const OPTION: &str = "floating_ips";
+const OPTION: &str = FLOATING_IPS.key;
 
 /// The maximum number of floating IPs. Each can add a route to a container and a condition to an update's transaction.
 const MAX_ADDRESSES: usize = 32;
 
-/// Parses a list of IP addresses. Sorts it, so that equivalent definitions compare equal.
-pub(super) fn addresses(list: Option<&str>) -> Result<Vec<IpAddr>, Error> {
-    let Some(list) = list.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
-    let parse = |text: &str| {
-        text.parse()
-            .map_err(|_| value_error(OPTION, text, "IP addresses without a prefix, such as 10.9.0.100,fd00::100"))
-    };
-    let all = list.split(',').map(str::trim).map(parse).collect::<Result<BTreeSet<IpAddr>, _>>()?;
+/// Parses the list of IP addresses.
+pub(super) fn addresses(given: &Given) -> Result<Vec<IpAddr>, Error> {
+    let expected = "IP addresses without a prefix, such as 10.9.0.100,fd00::100";
+    let all = given.list(FLOATING_IPS, expected, |text| text.parse().ok())?;
     if all.len() > MAX_ADDRESSES {
         return Err(Error::Options(format!("option {OPTION} accepts at most {MAX_ADDRESSES} addresses")));
     }
-    Ok(all.into_iter().collect())
+    Ok(all)
 }
 
 /// Rejects settings under which the floating IPs could not move. `multicast` is the value of that option.

@@ -1,40 +1,35 @@
 //! Parsing and validation of overlay options.
 
-use super::{number, parsed, value_error};
 use crate::network::Settings;
+use crate::option::{self, DriverOption, Given};
 use crate::{Driver, Error, Parent, PeersMode, Resolution, Subnet, Vni};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// The UDP port that IANA assigned to VXLAN.
-const DEFAULT_VXLAN_PORT: u16 = 4789;
-
 /// Parses the `remote`, `group`, `peers` and `vxlan_port` options.
-pub(super) fn driver<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<Driver, Error> {
-    let resolution = match (get("remote"), get("group")) {
+pub(super) fn driver(given: &Given) -> Result<Driver, Error> {
+    let resolution = match (given.get(option::REMOTE), given.get(option::GROUP)) {
         (None, None) => Resolution::Store,
-        (Some(text), None) => Resolution::Remote(address("remote", text, false)?),
-        (None, Some(text)) => Resolution::Group(address("group", text, true)?),
+        (Some(text), None) => Resolution::Remote(address(option::REMOTE, text, false)?),
+        (None, Some(text)) => Resolution::Group(address(option::GROUP, text, true)?),
         (Some(_), Some(_)) => {
             return Err(Error::Options("options remote and group cannot be combined".into()));
         }
     };
-    if resolution != Resolution::Store && get("peers").is_some() {
+    if resolution != Resolution::Store && given.get(option::PEERS).is_some() {
         return Err(Error::Options("option peers cannot be combined with remote or group".into()));
     }
-    let port =
-        number("vxlan_port", get, 1..=65_535)?.and_then(|port| u16::try_from(port).ok()).unwrap_or(DEFAULT_VXLAN_PORT);
-    Ok(Driver::Overlay { peers: parsed(get("peers"))?, port, resolution })
+    Ok(Driver::Overlay { peers: given.choice(option::PEERS)?, port: given.number(option::VXLAN_PORT)?, resolution })
 }
 
-fn address(option: &str, text: &str, multicast: bool) -> Result<IpAddr, Error> {
+fn address(option: DriverOption, text: &str, multicast: bool) -> Result<IpAddr, Error> {
     let expected = if multicast {
         "a multicast group such as 239.1.1.1 or ff05::100"
     } else {
         "the IP address of another host, such as 192.168.56.12"
     };
     let is_valid = |a: &IpAddr| a.is_multicast() == multicast && !a.is_unspecified() && !a.is_loopback();
-    text.parse().ok().filter(is_valid).ok_or_else(|| value_error(option, text, expected))
+    text.parse().ok().filter(is_valid).ok_or_else(|| option.invalid(text, expected))
 }
 
 /// Parses `vxlanid_list` and returns the first VNI.
@@ -50,19 +45,13 @@ pub(super) fn vni(list: Option<&str>, warnings: &mut Vec<String>) -> Result<Opti
     Ok(first)
 }
 
-/// Parses `routers`, a list of IP addresses and prefixes. Sorts it, so that equivalent definitions compare equal.
-pub(super) fn routers(list: Option<&str>) -> Result<Vec<IpNet>, Error> {
-    let Some(list) = list.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
-    let parse = |text: &str| {
+/// Parses `routers`, a list of IP addresses and prefixes.
+pub(super) fn routers(given: &Given) -> Result<Vec<IpNet>, Error> {
+    given.list(option::ROUTERS, "IP addresses or prefixes, such as 10.9.0.5,10.9.0.248/29", |text| {
         // Reject `10.9.0.5/24`, which is more likely to mean one address than the whole subnet.
         let prefix = text.parse().ok().filter(|prefix: &IpNet| *prefix == prefix.trunc());
-        let parsed = prefix.or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
-        parsed.ok_or_else(|| value_error("routers", text, "IP addresses or prefixes, such as 10.9.0.5,10.9.0.248/29"))
-    };
-    let mut routers = list.split(',').map(str::trim).map(parse).collect::<Result<Vec<_>, _>>()?;
-    routers.sort();
-    routers.dedup();
-    Ok(routers)
+        prefix.or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
+    })
 }
 
 /// Rejects an entry of `routers` that can match no endpoint. Accepts any entry if the subnets are not chosen yet.

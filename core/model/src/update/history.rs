@@ -1,6 +1,7 @@
 //! The update history in a network's record.
 
-use crate::update::{FIXED_OPTIONS, NetworkUpdate};
+use crate::option::Update;
+use crate::update::NetworkUpdate;
 use crate::{AddressRange, HostId, Runtime, Subnet, Timestamp, option};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -57,9 +58,9 @@ impl Definition {
     pub fn new(subnets: &[Subnet], labels: &BTreeMap<String, String>, options: &BTreeMap<String, String>) -> Self {
         // The gateway of a DHCP network comes from the lease, although Podman copies it into its definition.
         let mut options = option::effective(options);
-        let is_dhcp = options.contains_key("dhcp");
+        let is_dhcp = options.contains_key(option::DHCP.key);
         let subnets = || subnets.iter().filter(|subnet| subnet.is_ipv6() || !is_dhcp);
-        options.retain(|key, _| !FIXED_OPTIONS.contains(key));
+        options.retain(|key, _| option::find(key).is_some_and(|option| option.update != Update::Fixed));
         Self {
             gateways: subnets().filter_map(|subnet| Some((subnet.prefix, subnet.gateway?))).collect(),
             ranges: subnets().filter(|s| !s.ranges.is_empty()).map(|s| (s.prefix, s.ranges.clone())).collect(),

@@ -23,7 +23,7 @@ impl WireguardManager {
     ) -> Result<(), Error> {
         if resolved.encrypted.is_none() && resolved.settings.driver.has_stored_peers() && self.read_default(cx)? {
             // Record the choice as an option, so that the network keeps it when the default changes.
-            spec.options.insert(option::ENCRYPTED.into(), "true".into());
+            spec.options.insert(option::ENCRYPTED.key.into(), "true".into());
             resolved.settings.encrypted = true;
         }
         if resolved.settings.encrypted { needs_userspace(cx).map(drop) } else { Ok(()) }

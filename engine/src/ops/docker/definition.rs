@@ -31,9 +31,9 @@ impl Definition {
     pub(super) fn of_provisional(network: &Network) -> Self {
         let mut network = network.clone();
         network.subnets.retain(|subnet| !subnet.learned);
-        if network.labels.get(DOCKER_PROVISIONAL_LABEL).is_none_or(|given| !given.contains(option::ENCRYPTED)) {
+        if network.labels.get(DOCKER_PROVISIONAL_LABEL).is_none_or(|given| !given.contains(option::ENCRYPTED.key)) {
             // The option came from the cluster's default, which does not apply to a network that already exists.
-            network.options.remove(option::ENCRYPTED);
+            network.options.remove(option::ENCRYPTED.key);
         }
         // Each host reserves its own addresses on the parent interface, under that interface's name.
         let is_given = |name: &String| network.parent.as_ref().is_none_or(|parent| !name.starts_with(parent.as_str()));

@@ -22,8 +22,8 @@ use crate::registry::request::EndpointRequest;
 use crate::{Error, ObjectKind};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
-    Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, LinkName, MacAddr,
-    Name, NameKind, Owner, Runtime, Stage,
+    Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, LinkName,
+    MacAddr, Name, NameKind, Owner, Runtime, Stage,
 };
 use plan::Route;
 use std::path::Path;

@@ -171,8 +171,8 @@ fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
     }
     spec.labels.insert(label(*runtime), (*id).to_owned());
     if let Some(given) = spec.labels.get_mut(DOCKER_PROVISIONAL_LABEL) {
-        let is_given = definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED);
-        let encrypted = is_given.then(|| ENCRYPTED.to_owned());
+        let is_given = definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED.key);
+        let encrypted = is_given.then(|| ENCRYPTED.key.to_owned());
         *given = definition.given_subnets().map(|s| s.to_string()).chain(encrypted).collect::<Vec<_>>().join(" ");
     }
     if !definition.chosen.is_empty() {

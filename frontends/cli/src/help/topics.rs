@@ -2,7 +2,7 @@
 
 use super::{Block, Entry, Section, literal, text};
 use crate::filter::Filtered;
-use model::option::{DriverOption, RUNTIME_OPTIONS, RuntimeOption, TABLE};
+use model::option::{DriverOption, RUNTIME_OPTIONS, RuntimeOption, TABLE, Update};
 use model::view::{EndpointView, Event, Finding, HostView, NetworkView, ParentView, PeerCheck, PeerView, SandboxView};
 
 /// Returns the topics for a command, such as `network ls`.
@@ -72,7 +72,8 @@ pub(crate) fn network_options() -> Section {
     let entry = |option: &DriverOption| {
         Entry::new(format!("{}={}", option.key, option.values), option.help)
             .detail("Drivers", Some(option.drivers.join(", ")))
-            .detail("Default", option.default.map(literal))
+            .detail("Default", option.default.or(option.default_note).map(literal))
+            .detail("Update", Some(update_rule(option.update).to_owned()))
             .detail("Alias", option.alias.map(literal))
     };
     let introduction = text(
@@ -80,6 +81,14 @@ pub(crate) fn network_options() -> Section {
          are ignored with a warning, and unknown options are an error.",
     );
     Section { title: "Driver options", blocks: vec![introduction, Block::List(TABLE.iter().map(entry).collect())] }
+}
+
+fn update_rule(update: Update) -> &'static str {
+    match update {
+        Update::Live => "at any time",
+        Update::Offline => "while no container is connected",
+        Update::Fixed => "never",
+    }
 }
 
 /// Describes the network options that only container runtimes accept.

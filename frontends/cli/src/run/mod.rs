@@ -91,11 +91,18 @@ impl Args {
         let mut networks = self.network.iter().filter(|network| *network != "none");
         let Some(first) = networks.next() else {
             let expected = "no network specified; hint: add --network NAME".into();
-            return self.endpoint.any_flag().map_or(Ok(Vec::new()), |(what, text)| Err(Error::Value { what, text, expected }));
+            return self
+                .endpoint
+                .any_flag()
+                .map_or(Ok(Vec::new()), |(what, text)| Err(Error::Value { what, text, expected }));
         };
         let first = EndpointSpec { aliases: self.network_alias.clone(), ..self.endpoint.spec(first)? };
         let options = first.options.clone();
-        let other = |network: &String| EndpointSpec { network: network.clone(), options: options.clone(), ..Default::default() };
+        let other = |network: &String| EndpointSpec {
+            network: network.clone(),
+            options: options.clone(),
+            ..Default::default()
+        };
         Ok([first].into_iter().chain(networks.map(other)).collect())
     }
 
