@@ -86,7 +86,7 @@ fn overlay_route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
     let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
     let server = well_known(network).filter(|_| is_docker)?;
     let via = Some(gateway(network, &Vec::from_iter(endpoint.ep_iface.addresses()), server.is_ipv6())?);
-    Some(Route { destination: server.into(), via, source: None, metric: None, settings: Default::default() })
+    Some(Route::new(server.into(), via))
 }
 
 fn route(network: &Network, endpoint: &Endpoint, server: IpAddr) -> Option<Route> {
@@ -94,7 +94,7 @@ fn route(network: &Network, endpoint: &Endpoint, server: IpAddr) -> Option<Route
     // Routed links do not use neighbor discovery, so they need no next hop.
     let has_neighbors = server.is_ipv6() && !network.settings.driver.is_routed();
     let via = has_neighbors.then(|| next_hop(network, &endpoint.host).into());
-    let route = Route { destination: server.into(), via, source: None, metric: None, settings: Default::default() };
+    let route = Route::new(server.into(), via);
     Some(Route { metric: metric(&route, endpoint), ..route })
 }
 
@@ -163,9 +163,7 @@ fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr
     };
     let set = |family, key: &str, value: &str| Sysctl { family, key: key.into(), value: value.into() };
     let source = Some(LAN_IPV4.into());
-    let mut routes: Vec<Route> = known()
-        .map(|(to, _)| Route { destination: to.into(), via: None, source, metric: None, settings: Default::default() })
-        .collect();
+    let mut routes: Vec<Route> = known().map(|(to, _)| Route { source, ..Route::new(to.into(), None) }).collect();
     routes.sort();
     LinkPlan {
         neighbors: known().filter_map(|(address, mac)| Some(Neighbor { address, mac: mac? })).collect(),
@@ -183,8 +181,7 @@ fn with_ipv4(base: LinkPlan, endpoints: &[&Endpoint], shared_mac: Option<MacAddr
 ///
 /// Permanent neighbor entries keep other devices from receiving the responses that are meant for an endpoint.
 fn with_ipv6(base: LinkPlan, endpoints: &[&Endpoint], next_hop: Ipv6Addr) -> LinkPlan {
-    let to_all =
-        Route { destination: default_route(true), via: None, source: None, metric: None, settings: Default::default() };
+    let to_all = Route::new(default_route(true), None);
     LinkPlan {
         sysctls: ipv6_sysctls(true, false),
         addresses: [base.addresses, vec![IpAddr::from(next_hop).into()]].concat(),

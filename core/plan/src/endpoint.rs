@@ -75,10 +75,7 @@ fn add_next_hop_routes(mut routes: Vec<Route>, local: &[IpNet]) -> Vec<Route> {
         |r: &Route| r.via.is_none() && outside.iter().any(|o| o.via.is_some_and(|v| r.destination.contains(&v)));
     for (via, metric) in outside.iter().filter_map(|r| Some((r.via?, r.metric))) {
         if !routes.iter().any(|r| r.via.is_none() && r.destination.contains(&via)) {
-            routes.insert(
-                0,
-                Route { destination: via.into(), via: None, source: None, metric, settings: Default::default() },
-            );
+            routes.insert(0, Route { metric, ..Route::new(via.into(), None) });
         }
     }
     // The stable sort preserves the requested order of the remaining routes.
@@ -88,8 +85,7 @@ fn add_next_hop_routes(mut routes: Vec<Route>, local: &[IpNet]) -> Vec<Route> {
 
 fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let addresses: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
-    let on_link =
-        |destination| Route { destination, via: None, source: None, metric: None, settings: Default::default() };
+    let on_link = |destination| Route::new(destination, None);
     let default = |route: Route| Route { metric: metric(&route, endpoint), ..route };
     // Each family gets one set of routes, however many addresses it has.
     let has_family = |ipv6: &bool| addresses.iter().any(|a| a.addr().is_ipv6() == *ipv6);
@@ -112,13 +108,7 @@ fn base_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     if network.settings.internal || network.has_own_dummy() {
         return Vec::new();
     }
-    let via = |gateway: IpAddr| Route {
-        destination: default_route(gateway.is_ipv6()),
-        via: Some(gateway),
-        source: None,
-        metric: None,
-        settings: Default::default(),
-    };
+    let via = |gateway: IpAddr| Route::new(default_route(gateway.is_ipv6()), Some(gateway));
     families.filter_map(|ipv6| gateway(network, &addresses, ipv6)).map(via).map(default).collect()
 }
 
@@ -150,15 +140,7 @@ fn overlay_routes(network: &Network, addresses: &[IpNet], ipv6: bool) -> Vec<Rou
     let Some(via) = gateway(network, addresses, ipv6) else { return Vec::new() };
     let subnets = network.subnets.iter().filter(|s| s.is_ipv6() == ipv6).map(|s| s.prefix);
     let others = subnets.filter(|prefix| !addresses.iter().any(|a| a.trunc() == *prefix));
-    others
-        .map(|destination| Route {
-            destination,
-            via: Some(via),
-            source: None,
-            metric: None,
-            settings: Default::default(),
-        })
-        .collect()
+    others.map(|destination| Route::new(destination, Some(via))).collect()
 }
 
 /// Returns whether the endpoint's primary interface has a default route.

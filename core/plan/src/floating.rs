@@ -39,13 +39,7 @@ pub fn routes(network: &Network, local: &[IpNet]) -> Vec<Route> {
             && same_family.peek().is_some()
             && !same_family.any(|own| own.contains(*address))
     };
-    let on_link = |address: &IpAddr| Route {
-        destination: IpNet::from(*address),
-        via: None,
-        source: None,
-        metric: None,
-        settings: Default::default(),
-    };
+    let on_link = |address: &IpAddr| Route::new(IpNet::from(*address), None);
     network.settings.floating_ips.iter().filter(is_routed).map(on_link).collect()
 }
 

@@ -74,13 +74,7 @@ pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr
     let name: LinkName = host_access_name(network).parse().ok()?;
     let addresses: Vec<IpNet> = local.iter().map(|a| IpNet::from(*a)).collect();
     let source = |to: &IpAddr| local.iter().copied().find(|a| a.is_ipv6() == to.is_ipv6());
-    let route = |to: &IpAddr| Route {
-        destination: IpNet::from(*to),
-        via: None,
-        source: source(to),
-        metric: None,
-        settings: Default::default(),
-    };
+    let route = |to: &IpAddr| Route { source: source(to), ..Route::new(IpNet::from(*to), None) };
     let mut routes: Vec<Route> = endpoints.iter().map(route).collect();
     routes.sort();
     Some(LinkPlan {

@@ -91,7 +91,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
         return Vec::new();
     }
     let on_link = |destination: IpNet| {
-        let route = Route { destination, via: None, source: None, metric: None, settings: Default::default() };
+        let route = Route::new(destination, None);
         Route { metric: metric(&route, endpoint), ..route }
     };
     let mut routes = Vec::new();

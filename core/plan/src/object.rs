@@ -169,6 +169,11 @@ pub struct Route {
 }
 
 impl Route {
+    /// Returns a route in the main table, with the default metric and no preferred source address.
+    pub fn new(destination: IpNet, via: Option<IpAddr>) -> Self {
+        Self { destination, via, source: None, metric: None, settings: model::RouteSettings::default() }
+    }
+
     /// Returns whether a sandbox can add this route in front of another one with the same destination and metric.
     ///
     /// The reference CNI plugins allow this, for example to send traffic for the container's own subnet through the

@@ -296,13 +296,7 @@ pub fn gateway_neighbors(endpoint: &Endpoint) -> impl Iterator<Item = Neighbor> 
 pub fn gateway_routes(endpoint: &Endpoint) -> impl Iterator<Item = Route> {
     endpoint.ep_iface.addresses().filter_map(|address| {
         let via = endpoint.egress.iter().find(|assigned| assigned.addr().is_ipv6() == address.addr().is_ipv6())?;
-        Some(Route {
-            destination: IpNet::from(address.addr()),
-            via: Some(via.addr()),
-            source: None,
-            metric: None,
-            settings: Default::default(),
-        })
+        Some(Route::new(IpNet::from(address.addr()), Some(via.addr())))
     })
 }
 
@@ -328,13 +322,8 @@ pub fn egress_tag(endpoint: &Endpoint) -> LinkTag {
 pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> LinkPlan {
     let tag = egress_tag(endpoint);
     let route = |assigned: &IpNet| {
-        let route = Route {
-            destination: default_route(assigned.addr().is_ipv6()),
-            via: Some(gateway_address(&assigned.trunc())?.addr()),
-            source: None,
-            metric: None,
-            settings: Default::default(),
-        };
+        let route =
+            Route::new(default_route(assigned.addr().is_ipv6()), Some(gateway_address(&assigned.trunc())?.addr()));
         Some(Route { metric: metric(&route, endpoint), ..route })
     };
     // A caller that chooses interface names may request `eth1` later, so avoid the `eth` prefix in that case.

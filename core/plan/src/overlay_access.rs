@@ -76,7 +76,7 @@ pub fn links(network: &Network, addresses: &[IpAddr], netns: NetnsRef, mtu: u32)
 fn routes(network: &Network, addresses: &[IpAddr]) -> Vec<Route> {
     let route = |destination: IpNet| {
         let source = addresses.iter().copied().find(|address| address.is_ipv6() == destination.addr().is_ipv6())?;
-        let route = Route { destination, via: None, source: Some(source), metric: None, settings: Default::default() };
+        let route = Route { source: Some(source), ..Route::new(destination, None) };
         (!destination.contains(&source)).then_some(route)
     };
     network.subnets.iter().filter_map(|subnet| route(subnet.prefix)).collect()

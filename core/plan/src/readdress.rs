@@ -70,13 +70,7 @@ mod tests {
     }
 
     fn route(to: &str, via: &str) -> Route {
-        Route {
-            destination: to.parse().unwrap(),
-            via: Some(via.parse().unwrap()),
-            source: None,
-            metric: None,
-            settings: Default::default(),
-        }
+        Route::new(to.parse().unwrap(), Some(via.parse().unwrap()))
     }
 
     fn observed(addresses: &[&str], routes: Vec<Route>) -> ObservedLink {

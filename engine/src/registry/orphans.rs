@@ -73,13 +73,7 @@ impl OrphanedLinks {
     pub(crate) fn gateway_routes(&self) -> Vec<Route> {
         let route = |out: &OrphanedLink, to: IpAddr| {
             let via = out.egress.iter().map(|own| own.address).find(|own| own.is_ipv6() == to.is_ipv6())?;
-            Some(Route {
-                destination: to.into(),
-                via: Some(via),
-                source: None,
-                metric: None,
-                settings: Default::default(),
-            })
+            Some(Route::new(to.into(), Some(via)))
         };
         let of = |out: &OrphanedLink| {
             let first = self.links.iter().filter(|link| link.egress.is_empty() && link.endpoint == out.endpoint);

@@ -15,13 +15,7 @@ fn definition(options: &[(&str, &str)]) -> NetworkSpec {
 /// Adds a NIC with a default route, and returns its index.
 fn add_uplink(host: &TestHost, name: &str, destination: &str, metric: u32) -> u32 {
     let index = host.kernel.add_physical(name);
-    let route = plan::Route {
-        destination: destination.parse().unwrap(),
-        via: None,
-        source: None,
-        metric: Some(metric),
-        settings: Default::default(),
-    };
+    let route = plan::Route { metric: Some(metric), ..plan::Route::new(destination.parse().unwrap(), None) };
     host.kernel.add_host_route(name, route);
     index
 }

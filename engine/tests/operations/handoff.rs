@@ -178,13 +178,7 @@ fn pending_link_survives_restart() {
 #[test]
 fn pool_reserves_gateway_and_auxiliary_addresses_in_use_on_lan() {
     let mut fixture = TestEngine::new();
-    let via = |to: &str, via: &str| Route {
-        destination: to.parse().unwrap(),
-        via: via.parse().ok(),
-        source: None,
-        metric: None,
-        settings: Default::default(),
-    };
+    let via = |to: &str, via: &str| Route::new(to.parse().unwrap(), via.parse().ok());
     fixture.kernel().add_host_route("eth0", via("10.9.0.0/16", "192.168.1.7"));
     fixture.kernel().add_host_route("eth0", via("0.0.0.0/0", "192.168.1.254"));
     fixture.reopen();

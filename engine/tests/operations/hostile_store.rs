@@ -195,10 +195,7 @@ fn lan_with_a_router() -> Cluster {
     for host in &cluster.hosts {
         let destination = "0.0.0.0/0".parse().unwrap();
         let via = Some("192.168.56.1".parse().unwrap());
-        host.kernel.add_host_route(
-            "eth0",
-            plan::Route { destination, via, source: None, metric: None, settings: Default::default() },
-        );
+        host.kernel.add_host_route("eth0", plan::Route::new(destination, via));
     }
     cluster.hosts[0]
         .engine()

@@ -209,10 +209,7 @@ fn gateway_and_host_address_are_detected_from_parent() {
     fixture.kernel().add_host_address("eth0", "192.168.1.5/24".parse().unwrap());
     let default: IpNet = "0.0.0.0/0".parse().unwrap();
     let via = Some("192.168.1.254".parse().unwrap());
-    fixture.kernel().add_host_route(
-        "eth0",
-        plan::Route { destination: default, via, source: None, metric: None, settings: Default::default() },
-    );
+    fixture.kernel().add_host_route("eth0", plan::Route::new(default, via));
     let warnings = fixture.create(&spec("macvlan", "n", NET, &parent("eth0"))).unwrap();
     assert_eq!(warnings, ["using gateway 192.168.1.254 from the default route on eth0"]);
     assert_eq!(fixture.engine.network("n").unwrap().subnets[0].subnet.gateway, via);
@@ -241,13 +238,7 @@ fn ipv6_gateway_defaults_to_link_local_router() {
     let fixture = TestEngine::new();
     fixture.kernel().add_host_address("eth0", "2001:db8:1::5/64".parse().unwrap());
     let via = Some("fe80::1".parse().unwrap());
-    let default = plan::Route {
-        destination: "::/0".parse().unwrap(),
-        via,
-        source: None,
-        metric: None,
-        settings: Default::default(),
-    };
+    let default = plan::Route::new("::/0".parse().unwrap(), via);
     fixture.kernel().add_host_route("eth0", default);
     let gateway = |name: &str| fixture.engine.network(name).unwrap().subnets[0].subnet.gateway;
     let warnings = fixture.create(&spec("macvlan", "n", &["2001:db8:1::/64"], &parent("eth0"))).unwrap();
@@ -431,13 +422,7 @@ fn create_warns_when_overlay_overlaps_bridge_subnet() {
 fn check_reports_unreachable_gateway() {
     let fixture = TestEngine::new();
     fixture.kernel().add_host_address("eth0", "192.168.1.5/24".parse().unwrap());
-    let default = plan::Route {
-        destination: "0.0.0.0/0".parse().unwrap(),
-        via: Some("192.168.1.1".parse().unwrap()),
-        source: None,
-        metric: None,
-        settings: Default::default(),
-    };
+    let default = plan::Route::new("0.0.0.0/0".parse().unwrap(), Some("192.168.1.1".parse().unwrap()));
     fixture.kernel().add_host_route("eth0", default);
     for (name, subnet, gateway) in [
         ("lan", "192.168.1.0/24", "192.168.1.1"),

@@ -200,7 +200,7 @@ mod tests {
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("host_access", "true")]);
         let next = host.attach(&network, "a").ep_iface.addr.unwrap().addr().to_bits() + 1;
         let destination = std::net::IpAddr::from(std::net::Ipv4Addr::from_bits(next)).into();
-        let route = plan::Route { destination, via: None, source: None, metric: None, settings: Default::default() };
+        let route = plan::Route::new(destination, None);
         host.kernel.add_host_route("eth0", route);
         host.attach_docker(&network);
         assert_eq!(routes(&host, &network).len(), 1);

@@ -168,13 +168,7 @@ pub(super) fn link_drift(
 /// with its address.
 fn lost_subnet_routes(cx: &Context, addresses: &[IpNet], link: &ObservedLink) -> Result<Vec<Route>, kernel::Error> {
     let all = cx.kernel.host_routes(Some(link.info.index))?;
-    let route = |address: &IpNet| Route {
-        destination: address.trunc(),
-        via: None,
-        source: Some(address.addr()),
-        metric: None,
-        settings: Default::default(),
-    };
+    let route = |address: &IpNet| Route { source: Some(address.addr()), ..Route::new(address.trunc(), None) };
     let is_lost = |route: &Route| {
         link.routes.contains(route) || !all.iter().any(|other| other.route.destination == route.destination)
     };

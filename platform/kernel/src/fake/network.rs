@@ -84,11 +84,8 @@ impl FakeLink {
     pub(super) fn connected(&self) -> impl Iterator<Item = Route> {
         let addresses = self.addresses.iter().filter(|_| self.info.up);
         addresses.filter(|address| address.prefix_len() < address.max_prefix_len()).map(|address| Route {
-            destination: address.trunc(),
-            via: None,
             source: address.addr().is_ipv4().then(|| address.addr()),
-            metric: None,
-            settings: Default::default(),
+            ..Route::new(address.trunc(), None)
         })
     }
 

@@ -129,22 +129,8 @@ fn route_requires_up_link_and_reachable_gateway() {
     let netns = Netns::Sandbox(kernel.add_namespace(Path::new("/a")));
     add(&kernel, &netns, link(1, BRIDGE, Some("eth0"))).unwrap();
     let apply = |op: Op| kernel.apply(&netns, LinkTag(1), &[op]).map_err(|error| error.errno());
-    let route = |via: &str| {
-        Op::AddRoute(Route {
-            destination: "0.0.0.0/0".parse().unwrap(),
-            via: via.parse().ok(),
-            source: None,
-            metric: None,
-            settings: Default::default(),
-        })
-    };
-    let direct = Op::AddRoute(Route {
-        destination: "10.7.0.0/16".parse().unwrap(),
-        via: None,
-        source: None,
-        metric: None,
-        settings: Default::default(),
-    });
+    let route = |via: &str| Op::AddRoute(Route::new("0.0.0.0/0".parse().unwrap(), via.parse().ok()));
+    let direct = Op::AddRoute(Route::new("10.7.0.0/16".parse().unwrap(), None));
     assert_eq!(apply(direct), Err(Some(libc::ENETDOWN)));
     apply(Op::SetUp { alias: "x".into() }).unwrap();
     assert_eq!(apply(route("10.0.0.1")), Err(Some(libc::ENETUNREACH)));

@@ -98,13 +98,7 @@ mod tests {
             link(12, "eth2", ObservedKind::Veth, Some(11)),
             link(13, "tlrx-0123456789", ObservedKind::Other("ifb".into()), None),
         ];
-        let route = plan::Route {
-            destination: "0.0.0.0/0".parse().unwrap(),
-            via: None,
-            source: None,
-            metric: None,
-            settings: Default::default(),
-        };
+        let route = plan::Route::new("0.0.0.0/0".parse().unwrap(), None);
         let host = HostLinks { links, addresses: Vec::new(), routes: vec![HostRoute { route, link: 11 }] };
         let [uplinks, open, _] =
             host.sets("gw").map(|(_, links)| Vec::from_iter(links.iter().map(|l| l.name.as_str())));

@@ -1,14 +1,13 @@
 //! Builds and parses rtnetlink address messages.
 
 use ipnet::{IpNet, Ipv4Net};
+pub(crate) use libc::RTM_NEWADDR;
 use netlink_packet_core::Parseable;
 use netlink_packet_route::{
     AddressFamily, RouteNetlinkMessage,
     address::{AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol},
 };
 use std::net::IpAddr;
-
-pub(crate) const RTM_NEWADDR: u16 = 20;
 
 /// The lifetime value of an address that never expires (include/net/addrconf.h, INFINITY_LIFE_TIME).
 const FOREVER: u32 = u32::MAX;

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::sys::netlink::{Request, find, number_at};
 use crate::{CountedLink, Error, Namespace, Netns, SandboxPath};
+use libc::{IFLA_GROUP, IFLA_STATS64};
 use netlink_packet_route::{
     RouteNetlinkMessage,
     link::{LinkAttribute, LinkMessage},
@@ -23,8 +24,6 @@ use traffic::{Counters, Flow};
 const RTM_NEWSTATS: u16 = 92;
 const RTM_GETSTATS: u16 = 94;
 const IFLA_STATS_LINK_64: u16 = 1;
-const IFLA_STATS64: u16 = 23;
-const IFLA_GROUP: u16 = 27;
 const IF_STATS_MSG_BYTES: usize = 12;
 const IFINFOMSG_BYTES: usize = 16;
 

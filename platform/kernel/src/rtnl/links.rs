@@ -2,6 +2,11 @@
 
 use super::kinds;
 use crate::sys::netlink::{self, find, number_at, text};
+use libc::{
+    IFLA_ADDRESS, IFLA_GROUP, IFLA_IFALIAS, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND, IFLA_LINK, IFLA_LINK_NETNSID,
+    IFLA_LINKINFO, IFLA_MASTER, IFLA_MTU,
+};
+pub(crate) use libc::{RTM_DELLINK, RTM_NEWLINK};
 use model::{BroadcastQueue, IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
 use netlink_packet_core::{DefaultNla, Emitable, NlaBuffer, NlasIterator, Parseable};
 use netlink_packet_route::{
@@ -13,22 +18,6 @@ use netlink_packet_route::{
 };
 use plan::{Link, LinkInfo, LinkKind, LinkTag, ObservedKind};
 use std::os::fd::{AsRawFd, BorrowedFd};
-
-pub(crate) const RTM_NEWLINK: u16 = 16;
-pub(crate) const RTM_DELLINK: u16 = 17;
-
-// Attribute types from linux/if_link.h, which netlink-packet-route does not export.
-const IFLA_ADDRESS: u16 = 1;
-const IFLA_IFNAME: u16 = 3;
-const IFLA_MTU: u16 = 4;
-const IFLA_LINK: u16 = 5;
-const IFLA_MASTER: u16 = 10;
-const IFLA_LINKINFO: u16 = 18;
-const IFLA_IFALIAS: u16 = 20;
-const IFLA_GROUP: u16 = 27;
-const IFLA_LINK_NETNSID: u16 = 37;
-const IFLA_INFO_KIND: u16 = 1;
-const IFLA_INFO_DATA: u16 = 2;
 
 fn message(index: u32, attributes: Vec<LinkAttribute>) -> LinkMessage {
     let mut message = LinkMessage::default();

@@ -3,6 +3,8 @@
 //! They are encoded by hand for speed: a large overlay needs 100,000 of these 48-byte messages.
 
 use crate::sys::netlink::{self, address, family, number_at, put, put_address};
+use libc::{NDA_CACHEINFO, NDA_DST, NDA_LLADDR, NTF_MASTER, NTF_SELF, NUD_NOARP, NUD_PERMANENT};
+pub(crate) use libc::{RTM_DELNEIGH, RTM_GETNEIGH, RTM_NEWNEIGH};
 use model::MacAddr;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::{
@@ -11,18 +13,7 @@ use netlink_packet_route::{
 };
 use std::{net::IpAddr, time::Duration};
 
-pub(crate) const RTM_NEWNEIGH: u16 = 28;
-pub(crate) const RTM_DELNEIGH: u16 = 29;
-pub(crate) const RTM_GETNEIGH: u16 = 30;
-
 // Constants from linux/neighbor.h.
-const NDA_DST: u16 = 1;
-const NDA_LLADDR: u16 = 2;
-const NDA_CACHEINFO: u16 = 3;
-const NUD_NOARP: u16 = 0x40;
-const NUD_PERMANENT: u16 = 0x80;
-const NTF_SELF: u8 = 0x02;
-const NTF_MASTER: u8 = 0x04;
 const NTF_STICKY: u8 = 0x40;
 const AF_BRIDGE: u8 = libc::AF_BRIDGE as u8;
 

@@ -7,6 +7,7 @@ use super::{
 };
 pub(super) use crate::sys::netlink::find;
 use crate::sys::netlink::{self, fixed, text};
+use libc::{IFLA_AF_SPEC, IFLA_INFO_SLAVE_DATA, IFLA_INFO_SLAVE_KIND, IFLA_LINKINFO};
 use model::MacAddr;
 use netlink_packet_route::{
     RouteNetlinkMessage,
@@ -18,10 +19,6 @@ use netlink_packet_route::{
 use plan::{LinkInfo, Neighbor, ObservedKind, ObservedPort, Port, Sysctl, SysctlFamily};
 
 // Attribute types from linux/if_link.h.
-const IFLA_LINKINFO: u16 = 18;
-const IFLA_AF_SPEC: u16 = 26;
-const IFLA_INFO_SLAVE_KIND: u16 = 4;
-const IFLA_INFO_SLAVE_DATA: u16 = 5;
 const IFLA_BRPORT_LEARNING: u16 = 8;
 const IFLA_BRPORT_UNICAST_FLOOD: u16 = 9;
 const IFLA_BRPORT_MULTICAST_ROUTER: u16 = 25;

@@ -1,6 +1,7 @@
 //! Builds and parses rtnetlink route messages.
 
 use ipnet::IpNet;
+pub(crate) use libc::RTM_NEWROUTE;
 use model::{NamespaceRoute, RouteSettings, RouteTarget};
 use netlink_packet_core::Parseable;
 use netlink_packet_route::{
@@ -12,8 +13,6 @@ use netlink_packet_route::{
 };
 use plan::Route;
 use std::net::IpAddr;
-
-pub(crate) const RTM_NEWROUTE: u16 = 24;
 
 /// A route reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,16 +150,7 @@ fn unbound_message(route: &NamespaceRoute) -> RouteMessage {
         RouteTarget::Unreachable => (RouteType::Unreachable, None),
         RouteTarget::Prohibit => (RouteType::Prohibit, None),
     };
-    let mut message = message(
-        0,
-        &Route {
-            destination: route.destination,
-            via,
-            source: None,
-            metric: Some(route.metric),
-            settings: Default::default(),
-        },
-    );
+    let mut message = message(0, &Route { metric: Some(route.metric), ..Route::new(route.destination, via) });
     (message.header.kind, message.header.scope) = (kind, RouteScope::Universe);
     message.attributes.retain(|attribute| !matches!(attribute, RouteAttribute::Oif(_)));
     message

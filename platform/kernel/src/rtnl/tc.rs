@@ -1,6 +1,7 @@
 //! Builds and parses traffic control messages (linux/pkt_sched.h, linux/pkt_cls.h and linux/tc_act/tc_mirred.h).
 
 use crate::sys::netlink::{self, Request, find, text};
+use libc::{TCA_KIND, TCA_OPTIONS, TCA_STATS2};
 use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Queues, Redirect, TokenBucket};
 
 /// The length of `struct tcmsg` in bytes.
@@ -9,9 +10,6 @@ const HEADER_LEN: usize = 20;
 const TC_H_ROOT: u32 = 0xffff_ffff;
 const TC_H_CLSACT: u32 = 0xffff_fff1;
 const CLSACT_HANDLE: u32 = 0xffff_0000;
-const TCA_KIND: u16 = 1;
-const TCA_OPTIONS: u16 = 2;
-const TCA_STATS2: u16 = 7;
 const TCA_STATS_QUEUE: u16 = 3;
 const TCA_TBF_PARMS: u16 = 1;
 const TCA_TBF_RATE64: u16 = 4;

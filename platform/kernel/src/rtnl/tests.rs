@@ -26,11 +26,8 @@ fn route_messages_round_trip() {
         ("0.0.0.0/0", Some("fe80::1"), None),
     ] {
         let route = plan::Route {
-            destination: destination.parse().unwrap(),
-            via: via.map(|via| via.parse().unwrap()),
-            source: None,
             metric,
-            settings: Default::default(),
+            ..plan::Route::new(destination.parse().unwrap(), via.map(|via| via.parse().unwrap()))
         };
         let read = routes::read(routes::RTM_NEWROUTE, &body(routes::add(7, &route))).unwrap();
         assert_eq!(read, [routes::ObservedRoute { link: 7, route, automatic: false }]);

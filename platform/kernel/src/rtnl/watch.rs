@@ -15,6 +15,7 @@ use super::{
     watched::Watched,
 };
 use crate::{Error, Events, KernelEvent, namespace::Namespace, stream::Publisher};
+use libc::{RTM_DELADDR, RTM_DELNSID, RTM_NEWADDR, RTM_NEWNSID};
 use model::NamespaceId;
 use netlink_packet_core::Parseable;
 use netlink_packet_route::{
@@ -35,17 +36,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-const RTM_NEWNSID: u16 = 88;
-const RTM_DELNSID: u16 = 89;
-
 /// RTNLGRP_LINK of linux/rtnetlink.h.
 const HOST_GROUPS: [u32; 1] = [1];
 
 /// RTNLGRP_IPV4_IFADDR and RTNLGRP_IPV6_IFADDR. These use a separate socket that is not debounced, so that a new host
 /// address is not allocated to an endpoint in the meantime.
 const ADDRESS_GROUPS: [u32; 2] = [5, 9];
-const RTM_NEWADDR: u16 = 20;
-const RTM_DELADDR: u16 = 21;
 
 /// RTNLGRP_LINK and RTNLGRP_NSID.
 const SANDBOX_GROUPS: [u32; 2] = [1, 28];

@@ -11,6 +11,7 @@ use crate::rtnl::{
     socket::{NetlinkError, Socket},
 };
 use crate::sys::netlink::{self, Request, address, find, put, put_address};
+use libc::{RTM_DELMDB, RTM_GETMDB, RTM_NEWMDB};
 use model::MacAddr;
 use netlink_packet_core::{NLA_F_NESTED, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REPLACE};
 use packet::ethertype;
@@ -20,10 +21,6 @@ use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr},
 };
-
-const RTM_NEWMDB: u16 = 84;
-const RTM_DELMDB: u16 = 85;
-const RTM_GETMDB: u16 = 86;
 
 // Attributes of requests.
 const MDBA_SET_ENTRY: u16 = 1;
