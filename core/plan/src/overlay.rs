@@ -135,7 +135,7 @@ pub fn segment(
 /// Returns the bridge's MAC address, which is the same on every host.
 ///
 /// Without an explicit address, a bridge uses the lowest address among its ports. Each change would flush all neighbor
-/// entries, including permanent ones (`neigh_changeaddr` in net/core/neighbor.c).
+/// entries, including permanent ones (`neigh_changeaddr` in net/core/neighbour.c).
 pub fn bridge_mac(network: &Network) -> MacAddr {
     let gateway = network.subnets.iter().find_map(|s| match s.gateway? {
         IpAddr::V4(gateway) => Some(MacAddr::from_ipv4(gateway)),

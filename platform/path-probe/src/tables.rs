@@ -7,7 +7,7 @@ use kernel::sys::netlink::{Request, family, number_at};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-// From linux/rtnetlink.h and linux/neighbor.h.
+// From linux/rtnetlink.h and linux/neighbour.h.
 const RTA_VIA: u16 = 18;
 const RTA_IP_PROTO: u16 = 27;
 const RTA_SPORT: u16 = 28;

@@ -13,7 +13,7 @@ use netlink_packet_route::{
 };
 use std::{net::IpAddr, time::Duration};
 
-// Constants from linux/neighbor.h.
+// Constants from linux/neighbour.h.
 const NTF_STICKY: u8 = 0x40;
 const AF_BRIDGE: u8 = libc::AF_BRIDGE as u8;
 
@@ -115,7 +115,7 @@ pub(crate) enum Table {
     Fdb,
 }
 
-/// Builds a request to dump one link's entries. With strict checking, the kernel filters by link (neighbor.c,
+/// Builds a request to dump one link's entries. With strict checking, the kernel filters by link (neighbour.c,
 /// `neigh_valid_dump_req`; rtnetlink.c, `valid_fdb_dump_strict`).
 pub(crate) fn get_all(table: Table, link: u32) -> RouteNetlinkMessage {
     let mut message = NeighbourMessage::default();

@@ -22,7 +22,7 @@ use std::{
 /// - Bridge netfilter is off because br_netfilter enables it in every new namespace (br_netfilter_hooks.c,
 ///   `br_netfilter_sysctl_init_net`), and overlays have no iptables rules.
 ///
-/// The neighbor GC thresholds need no change: permanent entries do not count (net/core/neighbor.c, `neigh_alloc`).
+/// The neighbor GC thresholds need no change: permanent entries do not count (net/core/neighbour.c, `neigh_alloc`).
 const SETTINGS: [(&str, &str, bool); 7] = [
     ("ipv4/conf/all/rp_filter", "0", true),
     ("ipv4/conf/default/rp_filter", "0", true),

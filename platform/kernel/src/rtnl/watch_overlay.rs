@@ -168,7 +168,7 @@ impl OverlayWatcher {
         let link = link.clone();
         let key = match *observed {
             // The neighbor was deleted or is no longer permanent. A deletion carries neither the old state nor the MAC
-            // address (neighbor.c, `neigh_delete`).
+            // address (neighbour.c, `neigh_delete`).
             ObservedEntry { bridge: false, permanent: false, address: Some(address), .. } => {
                 PeerKey::Neighbor { link, address }
             }
