@@ -3,7 +3,7 @@
 use crate::update::History;
 use crate::{DhcpSettings, Driver, DriverKind, LinkName, MacPolicy, Name, NetworkId, Subnet, Timestamp, Vni};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Gratuitous ARP and unsolicited neighbor advertisement settings for new endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +130,7 @@ pub struct Network {
     /// Addresses allocated to the host-access interface. With a shared store, each host uses a separate record instead.
     #[serde(rename = "shim", default, skip_serializing_if = "Vec::is_empty")]
     pub host_access_addresses: Vec<std::net::IpAddr>,
-    /// Features that a host must support to attach endpoints (see [`Network::SUPPORTED`]).
+    /// Features that a host must support to attach endpoints, in addition to `options`.
     ///
     /// Without this list, an older host would ignore unknown settings and attach endpoints incorrectly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -147,12 +147,10 @@ impl Network {
     /// The current record schema version.
     pub const SCHEMA: u32 = 1;
 
-    /// The features in [`Network::requires`] that this version supports. Those of the first release need no name.
-    pub const SUPPORTED: &[&str] = &[];
-
-    /// Returns the required features that this version does not support.
-    pub fn unsupported(&self) -> Vec<&str> {
-        self.requires.iter().map(String::as_str).filter(|name| !Self::SUPPORTED.contains(name)).collect()
+    /// Returns the required features that this version does not support. A network requires each option that it sets.
+    pub fn unsupported(&self) -> BTreeSet<&str> {
+        let required = self.requires.iter().chain(self.options.keys());
+        required.map(String::as_str).filter(|name| !crate::option::is_known(name)).collect()
     }
 
     /// Returns whether the parent is a dummy interface created for this network, which isolates the network.

@@ -11,6 +11,9 @@ pub use table::*;
 use crate::{DriverKind, Error};
 use std::collections::BTreeMap;
 
+/// The prefix of the options of Docker's built-in drivers.
+const DOCKER_PREFIX: &str = "com.docker.network.";
+
 /// An option that is only valid when a container runtime creates the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RuntimeOption {
@@ -58,6 +61,11 @@ pub fn find(key: &str) -> Option<&'static DriverOption> {
     TABLE.iter().find(|option| option.key == key || option.alias == Some(key))
 }
 
+/// Returns whether this version implements the option `key`, or knows that it can be ignored.
+pub fn is_known(key: &str) -> bool {
+    find(key).is_some() || key.starts_with(DOCKER_PREFIX) || RUNTIME_OPTIONS.iter().any(|option| option.key == key)
+}
+
 /// Returns the canonical key for a key or alias. Unknown keys are returned unchanged.
 pub fn canonical_key(key: &str) -> &str {
     find(key).map_or(key, |option| option.key)
@@ -88,7 +96,7 @@ pub fn normalize(
     for (key, value) in given {
         let Some(known) = find(key) else {
             // Docker's built-in drivers ignore each other's options, so only warn about these.
-            if key.starts_with("com.docker.network.") {
+            if key.starts_with(DOCKER_PREFIX) {
                 reject_ignored_encryption(key, value)?;
                 warnings.push(format!("ignoring unsupported Docker option {}", key.escape_debug()));
                 continue;

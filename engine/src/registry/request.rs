@@ -366,7 +366,7 @@ pub(crate) fn owned_by<'a>(registry: &'a Registry, owner: &'a Owner) -> impl Ite
 
 /// Returns an error message if `network` requires features that this version lacks.
 pub(crate) fn unsupported(network: &Network) -> Option<String> {
-    let missing = network.unsupported();
+    let missing = Vec::from_iter(network.unsupported());
     (!missing.is_empty()).then(|| {
         format!(
             "network {} requires {}, which Trunkline {} does not support; hint: upgrade Trunkline on this host",

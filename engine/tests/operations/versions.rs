@@ -45,6 +45,20 @@ fn unknown_required_feature_blocks_attach_and_is_preserved() {
 }
 
 #[test]
+fn unknown_option_blocks_attach() {
+    let cluster = Cluster::new(1);
+    cluster.overlay("n", &["10.9.0.0/24"], &[("com.docker.network.ignored", "1")]);
+    let host = &cluster.hosts[0];
+    host.attach("n", "c0").unwrap();
+    let (key, mut later) = record(&cluster);
+    later["options"]["compression"] = json!("true");
+    later["history"]["generation"] = json!(1);
+    cluster.server.store().commit(Txn::new().put(key, serde_json::to_vec(&later).unwrap())).unwrap();
+    cluster.await_sync();
+    assert_error(&host.attach("n", "x").unwrap_err(), ErrorCode::Unsupported, &["network n", "compression", "upgrade"]);
+}
+
+#[test]
 fn unknown_record_types_are_preserved() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };

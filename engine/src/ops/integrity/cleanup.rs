@@ -81,7 +81,7 @@ fn is_newer(entry: &Entry) -> bool {
         schema::ENDPOINTS => Endpoint::SCHEMA,
         _ => return false,
     };
-    let is_unsupported = |feature: &Value| feature.as_str().is_some_and(|name| !Network::SUPPORTED.contains(&name));
+    let is_unsupported = |feature: &Value| feature.as_str().is_some_and(|name| !model::option::is_known(name));
     serde_json::from_slice::<Value>(&entry.value).is_ok_and(|record| {
         record.get("schema").and_then(Value::as_u64).is_some_and(|schema| schema > supported.into())
             || record.get("requires").and_then(Value::as_array).is_some_and(|all| all.iter().any(is_unsupported))
