@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
     /// Number of concurrent calls
-    #[arg(long = "concurrency", alias = "at-once", value_name = "N", default_value_t = 32)]
+    #[arg(long, value_name = "N", default_value_t = 32)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     concurrency: u16,
     /// Number of rounds of concurrent calls
@@ -49,7 +49,6 @@ struct Times {
 #[derive(Debug, Serialize)]
 struct Results {
     name: String,
-    #[serde(rename = "at_once")]
     concurrency: usize,
     attach: Quantiles,
     detach: Quantiles,

@@ -31,8 +31,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(1..))]
     names: u16,
     /// Number of DNS queries
-    #[arg(long = "queries", alias = "questions", value_name = "N", default_value_t = 200_000)]
-    questions: usize,
+    #[arg(long, value_name = "N", default_value_t = 200_000)]
+    queries: usize,
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
@@ -82,7 +82,7 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         let memory = format!("{} MiB", f.resident_kib / 1024);
         vec![f.server.clone(), format!("{:.0}", f.questions_per_second), ms(f.answer.p50), ms(f.answer.p99), memory]
     }));
-    Ok(format!("{} DNS records, {} queries, {CONCURRENCY} concurrent\n\n{}", args.names, args.questions, render(&rows)))
+    Ok(format!("{} DNS records, {} queries, {CONCURRENCY} concurrent\n\n{}", args.names, args.queries, render(&rows)))
 }
 
 fn name(n: u16) -> String {
@@ -96,7 +96,7 @@ fn address(n: u16) -> Ipv4Addr {
 
 /// Starts `trunkline dns` and sends it listening sockets and records, as the daemon would.
 fn trunkline(program: &Path, directory: &Path, names: u16) -> Result<(Server, SocketAddr), Error> {
-    let path = directory.join("names.sock");
+    let path = directory.join("dns-records.sock");
     let failed = || Error::io("send records to the DNS server");
     let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None);
     let socket = socket.map_err(failed())?;
@@ -105,7 +105,7 @@ fn trunkline(program: &Path, directory: &Path, names: u16) -> Result<(Server, So
     let mut command = Command::new(program);
     command
         .arg("dns")
-        .arg("--names-socket")
+        .arg("--records-socket")
         .arg(&path)
         .arg("--state-dir")
         .arg(directory)
@@ -170,10 +170,10 @@ fn measure(server: String, process: &Server, at: SocketAddr, args: &Args) -> Res
     await_answer(&socket, args.names - 1)?;
     socket.set_read_timeout(Some(TIMEOUT)).map_err(failed())?;
     let mut sent_at = vec![Instant::now(); usize::from(u16::MAX) + 1];
-    let (mut times, mut next, started) = (Vec::with_capacity(args.questions), 0, Instant::now());
+    let (mut times, mut next, started) = (Vec::with_capacity(args.queries), 0, Instant::now());
     let mut answer = [0; 512];
-    while times.len() < args.questions {
-        while next < args.questions && next - times.len() < CONCURRENCY {
+    while times.len() < args.queries {
+        while next < args.queries && next - times.len() < CONCURRENCY {
             let id = next as u16;
             sent_at[usize::from(id)] = Instant::now();
             socket.send(&query(id, &name(id % args.names))).map_err(failed())?;
@@ -185,7 +185,7 @@ fn measure(server: String, process: &Server, at: SocketAddr, args: &Args) -> Res
         }
         times.push(sent_at[usize::from(u16::from_be_bytes([answer[0], answer[1]]))].elapsed());
     }
-    let questions_per_second = args.questions as f64 / started.elapsed().as_secs_f64();
+    let questions_per_second = args.queries as f64 / started.elapsed().as_secs_f64();
     let resident_kib = daemon::resident(process.0.id())?;
     Ok(Results { server, resident_kib, questions_per_second, answer: Quantiles::of(times) })
 }

@@ -62,7 +62,6 @@ enum Command {
     /// Measure attach time and CPU time per packet with no network policy, 10 rules and 1,000 rules
     Policy(policy::Args),
     /// Compare DNS throughput, latency and memory usage with dnsmasq
-    #[command(alias = "names")]
     Dns(dns::Args),
     /// Measure overlay propagation delay and the first ping from a newly joined host
     Overlay(overlay::Args),

@@ -15,9 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use store::Entry;
+use store::{Entry, FORMAT};
 
-const FORMAT: u32 = 1;
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// The number of snapshots that each member keeps, which covers three days.
 const SNAPSHOTS_KEPT: usize = 12;
@@ -25,8 +24,8 @@ const SNAPSHOTS_KEPT: usize = 12;
 /// The contents of a backup or snapshot file.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Backup {
-    /// The version of this format.
-    trunkline_cluster_backup: u32,
+    /// The [`FORMAT`] of this file.
+    trunkline_cluster_backup: u64,
     pub(crate) ca: String,
     /// The CA keys. Snapshots omit them, because they stay on a host that is no longer a member.
     pub(crate) authority: Option<Authority>,
@@ -67,8 +66,11 @@ impl Backup {
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let bytes = fs::read(path).map_err(Error::io("read", path))?;
-        let backup = serde_json::from_slice::<Self>(&bytes).ok().filter(|b| b.trunkline_cluster_backup == FORMAT);
-        backup.ok_or_else(|| {
+        let file: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let format = file["trunkline_cluster_backup"].as_u64().unwrap_or(FORMAT);
+        store::check_format(path.display(), format)
+            .map_err(|e| Error::new(ErrorCode::InvalidArgument, e.to_string()))?;
+        serde_json::from_slice(&bytes).map_err(|_| {
             let (path, hint) = (path.display(), "use a file from `trunkline cluster backup`");
             Error::new(
                 ErrorCode::InvalidArgument,
@@ -113,7 +115,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let old = |day: usize| directory.path().join(format!("200001{day:02}T000000Z.json"));
         (1..=SNAPSHOTS_KEPT).for_each(|day| fs::write(old(day), "").unwrap());
-        let backup = r#"{"trunkline_cluster_backup": 1, "ca": "", "roster": [], "records": "",
+        let backup = r#"{"trunkline_cluster_backup": 2, "ca": "", "roster": [], "records": "",
             "directory": {"record": "", "signature": ""}}"#;
         save_snapshot(directory.path(), &serde_json::from_str(backup).unwrap()).unwrap();
         let kept = snapshots(directory.path());

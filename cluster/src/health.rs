@@ -62,10 +62,10 @@ impl Fault {
 
 /// Returns what is wrong with this host's etcd, without using the network. Returns `None` on a client.
 pub(crate) fn diagnose(node: &Node) -> Option<Fault> {
-    let (state, etcd, trouble) = (node.state(), node.etcd_files(), node.trouble());
+    let (state, etcd, failures) = (node.state(), node.etcd_files(), node.failures());
     let member = state.own_member()?;
     let log = format!("see {} on {}", etcd.log_location(), member.name);
-    let crash = trouble.crash.as_ref().filter(|_| trouble.is_looping());
+    let crash = failures.crash.as_ref().filter(|_| failures.is_looping());
     // A full disk comes first, because it can cause any other error.
     if etcd.free_mib().is_some_and(|free| free < FULL_MIB) || crash.is_some_and(|crash| crash.cause == Cause::NoSpace) {
         let hint = format!("free space for {} on {}, and etcd continues", etcd.directory().display(), member.name);
@@ -73,18 +73,18 @@ pub(crate) fn diagnose(node: &Node) -> Option<Fault> {
     }
     let address = state.address_of(member);
     if UdpSocket::bind((address, 0)).is_err() {
-        let remedy = match state.directory.voters().any(|voter| voter != member) {
+        let fix = match state.directory.voters().any(|voter| voter != member) {
             true => "leave and join again",
             false => "run `trunkline cluster recover`",
         };
-        let hint = format!("restore that address on {}. If it has changed permanently, {remedy} there", member.name);
+        let hint = format!("restore that address on {}. If it has changed permanently, {fix} there", member.name);
         return Some(Fault::new(StoreMemberDown, format!("needs the host's former address {address}"), hint));
     }
-    match (crash, &trouble.error) {
+    match (crash, &failures.error) {
         (Some(crash), _) if crash.cause != Cause::Other => Some(unusable_data(node, member, crash, &log)),
         (Some(crash), _) => Some(Fault::new(StoreMemberDown, format!("keeps crashing ({})", crash.message), log)),
         (None, Some(error)) => Some(Fault::new(StoreMemberDown, format!("cannot start ({})", error.cause()), log)),
-        (None, None) => trouble.is_looping().then(|| Fault::new(StoreMemberDown, "is stopped or keeps exiting", log)),
+        (None, None) => failures.is_looping().then(|| Fault::new(StoreMemberDown, "is stopped or keeps exiting", log)),
     }
 }
 
@@ -103,9 +103,9 @@ fn unusable_data(node: &Node, member: &Member, crash: &Crash, log: &str) -> Faul
         None
     };
     let adjective = if crash.cause == Cause::Outdated { "outdated" } else { "damaged" };
-    let remedy = obstacle.as_deref().unwrap_or("it is rebuilt automatically while the other voters have a quorum");
+    let fix = obstacle.as_deref().unwrap_or("it is rebuilt automatically while the other voters have a quorum");
     let state = format!("has {adjective} data ({})", crash.message);
-    Fault { wants_rebuild: obstacle.is_none(), ..Fault::new(StoreMemberDamaged, state, format!("{remedy}; {log}")) }
+    Fault { wants_rebuild: obstacle.is_none(), ..Fault::new(StoreMemberDamaged, state, format!("{fix}; {log}")) }
 }
 
 /// Asks the coordinator to replace this member if etcd has rejected its data.

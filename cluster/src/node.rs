@@ -6,8 +6,8 @@ use crate::control::ClusterUpdate;
 use crate::control::client::Remote;
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
+use crate::etcd::failures::Failures;
 use crate::etcd::settings::Inputs;
-use crate::etcd::trouble::Trouble;
 use crate::records::{self, Directory, Enrollment, Invitation, Member};
 use crate::state::{Paths, Phase, State};
 use crate::trust::authority::{Authority, Identity};
@@ -53,7 +53,7 @@ pub(crate) struct Node {
     servers: ServerList,
     /// Starting or stopping it requires the lock on `process`.
     etcd: Etcd,
-    trouble: Mutex<Trouble>,
+    failures: Mutex<Failures>,
     /// Lock order: `process`, then `state`.
     process: Mutex<Process>,
     state: Mutex<Arc<State>>,
@@ -90,7 +90,7 @@ impl Node {
             paths,
             servers,
             etcd,
-            trouble: Mutex::default(),
+            failures: Mutex::default(),
             process: Mutex::new(Process { pid: None, applied: None, checked: Instant::now(), restart_at: None }),
             state: Mutex::new(Arc::new(state)),
             server_identity: Mutex::default(),
@@ -244,8 +244,8 @@ impl Node {
         &self.etcd
     }
 
-    pub(crate) fn trouble(&self) -> Trouble {
-        self.trouble.lock().clone()
+    pub(crate) fn failures(&self) -> Failures {
+        self.failures.lock().clone()
     }
 
     /// Starts, reconfigures, restarts or retires etcd, as the state requires.
@@ -253,7 +253,7 @@ impl Node {
         let mut process = self.process.lock();
         self.ensure_open()?;
         let outcome = self.apply_to_etcd(&mut process, restart);
-        self.trouble.lock().error = outcome.clone().err();
+        self.failures.lock().error = outcome.clone().err();
         outcome
     }
 
@@ -264,7 +264,7 @@ impl Node {
         if state.data_of != incarnation {
             if state.host.revoked { self.etcd.erase() } else { self.etcd.retire() }?;
             (process.applied, *self.server_identity.lock()) = (None, None);
-            *self.trouble.lock() = Trouble::default();
+            *self.failures.lock() = Failures::default();
             self.update(|state| (state.data_of, state.enforced) = (incarnation, revoked))?;
         }
         let Some((member, authority)) = membership else { return Ok(()) };
@@ -298,8 +298,8 @@ impl Node {
         } else if process.checked.elapsed() >= RESPAWN_INTERVAL {
             process.checked = Instant::now();
             match self.etcd.has_exited(&mut process.pid).then(|| self.etcd.last_crash()) {
-                Some(crash) => self.trouble.lock().record_exit(crash),
-                None => self.trouble.lock().record_running(),
+                Some(crash) => self.failures.lock().record_exit(crash),
+                None => self.failures.lock().record_running(),
             }
             self.etcd.supervise()?;
         }

@@ -62,9 +62,6 @@ pub(crate) struct Directory {
     /// recovered roster can lack hosts, whose certificates could then not be revoked.
     #[serde(default)]
     pub(crate) store_name: Option<String>,
-    /// Whether hosts must sign their WireGuard keys. False in a cluster that an earlier version created.
-    #[serde(default)]
-    pub(crate) signed_keys: bool,
 }
 
 impl Record for Directory {

@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Marks the files that [`set_aside`] has renamed.
+/// Marks the files that [`archive`] has renamed.
 pub(crate) const OLD_SUFFIX: &str = ".old-";
 
 /// Returns the Unix time in seconds.
@@ -27,7 +27,7 @@ pub(crate) fn file_timestamp() -> String {
 }
 
 /// Renames `path` to `PATH.old-TIME` if it exists. Never replaces an earlier copy, even if the clock is wrong.
-pub(crate) fn set_aside(path: &Path) -> Result<()> {
+pub(crate) fn archive(path: &Path) -> Result<()> {
     let mut target = OsString::from(path);
     target.push(format!("{OLD_SUFFIX}{}", file_timestamp()));
     while Path::new(&target).exists() {
@@ -103,14 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn setting_aside_keeps_every_copy() {
+    fn archiving_keeps_every_copy() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("data");
         for contents in ["a", "b", "c"] {
             fs::write(&path, contents).unwrap();
-            set_aside(&path).unwrap();
+            archive(&path).unwrap();
         }
-        set_aside(&path).unwrap();
+        archive(&path).unwrap();
         assert_eq!((path.exists(), fs::read_dir(directory.path()).unwrap().count()), (false, 3));
     }
 }

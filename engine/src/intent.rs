@@ -12,15 +12,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File, Permissions};
+use std::fs;
+use std::fs::{DirBuilder, File};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-/// Subdirectory of the runtime directory where `trunkline run` writes the output of detached commands.
-const LOG_DIR: &str = "log";
-/// Directory mode that keeps command lines and output readable only by root, regardless of the umask.
+/// Directory mode that keeps command lines readable only by root, regardless of the umask.
 const PRIVATE_MODE: u32 = 0o700;
 
 /// An operation in progress, with the full records of everything that it could leave behind.
@@ -70,25 +68,6 @@ impl<'a> Intent<'a> {
     }
 }
 
-/// Restricts a directory and its files to their owner, because earlier versions left them readable by others.
-///
-/// Skips a directory that contains anything but regular files, because Trunkline did not create it. An example is
-/// /run/log when the runtime directory is /run.
-fn restrict_permissions(directory: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries?.collect::<Result<Vec<_>, _>>()?,
-    };
-    if entries.iter().all(|entry| entry.file_type().is_ok_and(|kind| kind.is_file())) {
-        fs::set_permissions(directory, Permissions::from_mode(PRIVATE_MODE))?;
-        for entry in entries {
-            // The file may have been deleted since the directory was read.
-            let _ = fs::set_permissions(entry.path(), Permissions::from_mode(PRIVATE_MODE & 0o666));
-        }
-    }
-    Ok(())
-}
-
 /// The runtime directory, with one JSON file per operation in progress.
 #[derive(Debug)]
 pub(crate) struct Intents {
@@ -111,9 +90,6 @@ impl Intents {
         };
         for path in [&dir.intents, &dir.exits] {
             DirBuilder::new().recursive(true).mode(PRIVATE_MODE).create(path).map_err(failed("create", path))?;
-        }
-        for path in [&dir.intents, &dir.exits, &path.join(LOG_DIR)] {
-            restrict_permissions(path).map_err(failed("set the permissions of", path))?;
         }
         for entry in fs::read_dir(&dir.intents).map_err(failed("read", &dir.intents))? {
             let path = entry.map_err(failed("read", &dir.intents))?.path();
@@ -204,12 +180,8 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -
 /// Reads an intent file. Returns `None` if it is empty or incomplete.
 fn read_intent(path: &Path) -> Result<Option<Intent<'static>>, Error> {
     let content = fs::read(path).map_err(failed("read", path))?;
-    // Earlier versions reused their files, leaving stale data after the first line.
-    let Some(line) = content.split(|byte| *byte == b'\n').next().filter(|line| !line.is_empty()) else {
-        return Ok(None);
-    };
     let path = path.display();
-    let parsed = serde_json::from_slice(line).inspect_err(|error| {
+    let parsed = serde_json::from_slice(&content).inspect_err(|error| {
         tracing::warn!(%path, %error, "ignoring an incomplete intent record; its operation never started");
     });
     Ok(parsed.ok())
@@ -248,13 +220,13 @@ mod tests {
     }
 
     #[test]
-    fn open_reads_legacy_slots_and_discards_incomplete_files() {
+    fn open_discards_incomplete_files() {
         let dir = tempfile::tempdir().unwrap();
         let files = dir.path().join("intents");
         let json = |id| serde_json::to_string(&Intent::sandbox(&sandbox(id, "sh"))).unwrap();
         fs::create_dir(&files).unwrap();
-        fs::write(files.join("1.json"), format!("{}\nrest of a longer intent\n", json(1))).unwrap();
-        fs::write(files.join("2.json"), format!("\n{}\n", &json(2)[1..])).unwrap();
+        fs::write(files.join("1.json"), json(1)).unwrap();
+        fs::write(files.join("2.json"), "").unwrap();
         fs::write(files.join("3.json"), &json(3)[..40]).unwrap();
         assert_eq!(Intents::open(dir.path()).unwrap().intents().unwrap(), [Intent::sandbox(&sandbox(1, "sh"))]);
         assert_eq!(fs::read_dir(files).unwrap().count(), 1);

@@ -68,5 +68,5 @@ pub use outage::Outage;
 pub use records::cluster::gossip_key::rotate_gossip_key;
 pub use registry::pools::PoolId;
 pub use registry::runtime_networks::{DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL};
-pub use schema::epoch::promote_store;
+pub use schema::epoch::{check_store_format, promote_store};
 pub use schema::export::{describe_unique_key, is_in_use, is_shared_record};

@@ -16,7 +16,7 @@ use std::path::Path;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lock {
     /// The mapping of a container runtime's network, by the runtime's network ID.
-    EngineNetwork(Runtime, String),
+    RuntimeNetwork(Runtime, String),
     /// Serializes a container runtime's requests for one endpoint.
     Owner(Owner),
     /// Serializes the creation of the named network from a definition in an attach request.
@@ -48,7 +48,7 @@ impl Lock {
     /// Returns the position in the lock order. Lower ranks must be acquired first.
     fn rank(&self) -> u8 {
         match self {
-            Self::EngineNetwork(..) => 0,
+            Self::RuntimeNetwork(..) => 0,
             Self::Owner(_) => 1,
             Self::Definition(_) => 2,
             Self::Sandbox(_) => 3,

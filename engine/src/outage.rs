@@ -35,7 +35,7 @@ impl Outage {
     /// Returns the outage that `error` indicates, or `None` if the store is usable despite the error.
     pub(crate) fn of(error: &store::Error) -> Option<Self> {
         match error {
-            store::Error::Unavailable { .. } | store::Error::Unknown { .. } => {
+            store::Error::Unavailable { .. } | store::Error::Unknown { .. } | store::Error::Format(_) => {
                 Some(Self::new(Cause::Unreachable, error))
             }
             store::Error::Full { .. } => Some(Self::new(Cause::Full, format!("it must be compacted ({error})"))),

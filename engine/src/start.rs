@@ -176,6 +176,6 @@ fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>, audit_interval: Durat
     spawn("store-watch", watch_store)?;
     spawn("lease", |cx, _, cluster| keep_registered(cx, cluster))?;
     spawn("store-maintain", |cx, _, cluster| maintain_store(cx, cluster))?;
-    spawn("judge", detect_failures)?;
+    spawn("liveness", detect_failures)?;
     (0..LOOKUP_THREADS).try_for_each(|_| spawn("lookup", |cx, managers, _| managers.overlay.run_peer_lookups(cx)))
 }

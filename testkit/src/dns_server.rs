@@ -16,9 +16,9 @@ impl<'h> DnsServer<'h> {
     /// Starts a DNS server that receives its records from `daemon`. `flags` are extra arguments.
     pub fn start(daemon: &TestDaemon<'h>, flags: &[&str]) -> Result<Self, Error> {
         let state = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
-        let (program, socket) = (daemon.program(), daemon.run_dir().join("names.sock"));
+        let (program, socket) = (daemon.program(), daemon.run_dir().join("dns-records.sock"));
         let [program, socket, directory] = [program, &socket, state.path()].map(|path| path.display().to_string());
-        let args = ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", &program, "dns", "--names-socket"];
+        let args = ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", &program, "dns", "--records-socket"];
         let args = args.into_iter().chain([socket.as_str(), "--state-dir", &directory]).chain(flags.iter().copied());
         let args = args.map(str::to_owned).collect();
         let mut server = Self { host: daemon.host(), args, process: None, _state: state };

@@ -50,7 +50,7 @@ use std::env;
 use std::path::PathBuf;
 
 /// The environment variable that selects another Debian root file system to take Docker and Podman from.
-pub const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_ENGINES";
+pub const RUNTIMES_ROOTFS_ENV: &str = "TRUNKLINE_LAB_RUNTIMES";
 
 pub use capture::Capture;
 pub use command::Output;

@@ -37,7 +37,6 @@ enum Benchmark {
     /// Attach time and CPU time per packet with no network policy, 10 rules and 1,000 rules
     Policy,
     /// DNS throughput and memory use, compared with dnsmasq
-    #[value(alias = "names")]
     Dns,
     /// Overlay convergence time
     Overlay,

@@ -45,7 +45,7 @@ const LIST: &str = "packages";
 
 /// The newest Docker, and Podman 6 with netavark 2.
 const NEWEST: Rootfs = Rootfs {
-    name: "engines-sid",
+    name: "runtimes-sid",
     suite: "sid",
     packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps,\
                wireguard-go",

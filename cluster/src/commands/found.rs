@@ -30,7 +30,7 @@ pub(super) fn init(cluster: &Cluster, advertised: Advertised, cert_lifetime: Opt
             "a certificate's lifetime must be from 1 minute to 30 years",
         ));
     }
-    let directory = Directory { cert_lifetime, signed_keys: true, ..Directory::default() };
+    let directory = Directory { cert_lifetime, ..Directory::default() };
     new_state(cluster, Authority::generate()?, directory, advertised)?.save(&cluster.paths)
 }
 

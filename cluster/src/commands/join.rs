@@ -61,13 +61,13 @@ fn reachable(token: &Token) -> Result<Vec<IpAddr>> {
     // A host listens only on its advertised address, so a refusal shows which other address would work.
     let refused = others.iter().find(|(_, outcome)| *outcome == Err(ErrorKind::ConnectionRefused));
     let choice = refused.map_or_else(|| "ADDRESS".to_owned(), |(address, _)| address.to_string());
-    let remedy = format!("run `trunkline cluster leave` and `trunkline cluster init --advertise {choice}` on it");
+    let fix = format!("run `trunkline cluster leave` and `trunkline cluster init --advertise {choice}` on it");
     let message = match failure {
         ErrorKind::AddrInUse => {
-            format!("the inviting host advertises {advertised}, which this host has too; hint: {remedy}")
+            format!("the inviting host advertises {advertised}, which this host has too; hint: {fix}")
         }
         _ => format!(
-            "{}. If the inviting host must be reached at another address, such as a public one, {remedy}",
+            "{}. If the inviting host must be reached at another address, such as a public one, {fix}",
             connect_error(*advertised, CLUSTER_PORT, *failure)
         ),
     };

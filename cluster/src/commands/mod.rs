@@ -124,7 +124,7 @@ impl Cluster {
         Ok(node.map(|node| {
             let state = node.state();
             let address = store_address(state.directory.members.iter().map(|member| member.endpoint()).collect());
-            ManagedStore { store: Arc::clone(&node.store), address, signer: signer::of(&node) }
+            ManagedStore { store: Arc::clone(&node.store), address, signer: Some(Arc::new(signer::Signer(node))) }
         }))
     }
 

@@ -7,12 +7,7 @@ use model::HostId;
 use std::fmt;
 use std::sync::Arc;
 
-struct Signer(Arc<Node>);
-
-/// Returns the signer, or `None` if the cluster does not require signatures.
-pub(super) fn of(node: &Arc<Node>) -> Option<Arc<dyn HostSigner>> {
-    node.state().directory.signed_keys.then(|| Arc::new(Signer(Arc::clone(node))) as _)
-}
+pub(super) struct Signer(pub(super) Arc<Node>);
 
 impl HostSigner for Signer {
     fn sign(&self, message: &[u8]) -> Result<String, String> {

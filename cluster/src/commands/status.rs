@@ -181,11 +181,11 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
             } else {
                 format!("on {copies}")
             };
-            let remedy = match spare {
+            let fix = match spare {
                 Some(_) => "Its voters respond, so check the network between them.".to_owned(),
                 None => format!("Bring back {lost}. If that is impossible, run `trunkline cluster recover` {place}."),
             };
-            format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {remedy}")
+            format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {fix}")
         }
         Some(1..) => "The cluster survives the loss of any one host.".to_owned(),
         None => format!("This host is connected to the store, but {lost} did not accept a new connection."),

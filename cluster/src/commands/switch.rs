@@ -7,7 +7,7 @@ use crate::etcd::Etcd;
 use crate::node::{Node, Restart};
 use crate::records::{self, Member};
 use crate::state::{Phase, State};
-use crate::system::{ignore_missing, retry, set_aside};
+use crate::system::{archive, ignore_missing, retry};
 use crate::trust::signed::Signed;
 use model::ErrorCode;
 use std::fs::{self, File};
@@ -141,7 +141,7 @@ fn carry_over(cluster: &Cluster, node: &Node) -> Result<()> {
 fn roll_back(cluster: &Cluster) -> Result<()> {
     cluster.etcd().retire()?;
     let paths = &cluster.paths;
-    set_aside(&paths.state())?;
+    archive(&paths.state())?;
     let mut copies = [paths.seed(), paths.identity(), paths.ca()].into_iter();
     copies.try_for_each(|path| ignore_missing(fs::remove_file(&path)).map_err(Error::io("remove", &path)))
 }

@@ -4,13 +4,13 @@
 //! directory as its working directory, and finds its files through `/proc/self/cwd`.
 
 pub(crate) mod crash;
+pub(crate) mod failures;
 mod process;
 pub(crate) mod settings;
 mod tree;
-pub(crate) mod trouble;
 
 use crate::error::{Error, Result};
-use crate::system::{OLD_SUFFIX, create_directory, set_aside, write_file};
+use crate::system::{OLD_SUFFIX, archive, create_directory, write_file};
 use crash::Crash;
 use model::ErrorCode;
 use process::{Account, Runner};
@@ -121,7 +121,7 @@ impl Etcd {
         self.stop()?;
         let data = self.directory.join("data");
         if fs::remove_dir(&data).is_err() {
-            set_aside(&data)?;
+            archive(&data)?;
         }
         remove_tree(&self.directory.join("tls"))
     }

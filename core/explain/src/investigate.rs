@@ -226,13 +226,13 @@ fn address_of(case: &Case<'_>, side: &Side<'_>, peer: &Side<'_>, family: Family)
     }
     let site = side.site.as_ref()?;
     let networks = peer.endpoints.iter().filter_map(|endpoint| case.inventory.network(&endpoint.network_id));
-    let shim = networks.flat_map(|network| case.inventory.host_addresses(&site.host, network).iter().copied());
+    let host_access = networks.flat_map(|network| case.inventory.host_addresses(&site.host, network).iter().copied());
     let primary = || match case.default_route(site, family == Family::Ipv6)? {
         Route::Via { source, .. } => source,
         _ => None,
     };
     let loopback: IpAddr = if family == Family::Ipv4 { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-    let mut known = shim.chain(case.inventory.vtep(&site.host));
+    let mut known = host_access.chain(case.inventory.vtep(&site.host));
     known.find(|own| Family::of(*own) == family).or_else(primary).or((peer.site == side.site).then_some(loopback))
 }
 

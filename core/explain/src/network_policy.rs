@@ -82,7 +82,7 @@ pub(crate) fn predict(case: &Case<'_>, side: &Side<'_>, direction: Direction, fl
         Direction::Egress => (flow.source, flow.destination.ip()),
         Direction::Ingress => (None, flow.source?),
     };
-    judge(case, side, direction, flow.protocol, own, (other, flow.destination.port()))?.step(case)
+    evaluate_side(case, side, direction, flow.protocol, own, (other, flow.destination.port()))?.step(case)
 }
 
 fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option<Decision<'a>> {
@@ -99,11 +99,11 @@ fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option
             (leg.to, Some(destination.ip()), source, destination.port())
         }
     };
-    judge(leg.case, side, direction, protocol, own, (other, port))
+    evaluate_side(leg.case, side, direction, protocol, own, (other, port))
 }
 
 /// Evaluates the policies of `side` for a packet between its address `own` and `other`, with the destination `port`.
-fn judge<'a>(
+fn evaluate_side<'a>(
     case: &Case<'a>,
     side: &'a Side<'a>,
     direction: Direction,

@@ -37,8 +37,7 @@ pub enum Query {
         mark: u16,
         /// The packets to trace through the firewall.
         traced: Vec<Traced>,
-        /// The broadcast or multicast address for which to report [`State::group`]. Older hosts ignore it.
-        #[serde(default)]
+        /// The broadcast or multicast address for which to report [`State::group`].
         group: Option<IpAddr>,
     },
     /// Ends the watch with this ID. Answer: `States`.

@@ -38,7 +38,7 @@ impl Claim {
 
 /// Tracks address pools, the networks that use them, and all claimed addresses.
 ///
-/// Each subnet belongs to an independent, numbered address space ([`PoolSpec::plan`]). Overlapping subnets in the same
+/// Each subnet belongs to an independent, numbered address space ([`PoolSpec::space`]). Overlapping subnets in the same
 /// space share a pool, so an address is never allocated twice. Each network allocates from its own range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressSpace<N> {
@@ -59,12 +59,12 @@ pub type ExternalDevices = BTreeMap<(Option<u32>, IpAddr), ExternalDevice>;
 struct NetworkEntry {
     subnets: Vec<IpNet>,
     /// The address space number of each entry in `subnets`.
-    plans: Vec<u32>,
+    spaces: Vec<u32>,
 }
 
 impl NetworkEntry {
     fn pools(&self) -> impl Iterator<Item = PoolKey> {
-        self.plans.iter().copied().zip(self.subnets.iter().copied())
+        self.spaces.iter().copied().zip(self.subnets.iter().copied())
     }
 }
 
@@ -138,13 +138,13 @@ impl<N: NetworkKey> AddressSpace<N> {
     pub fn remove_pool(&mut self, network: &N, subnet: &IpNet) -> Result<()> {
         let unknown = || Error::UnknownSubnet { network: network.to_string(), subnet: *subnet };
         let entry = self.networks.get_mut(network).ok_or_else(unknown)?;
-        let (index, (plan, _)) = entry.pools().enumerate().find(|(_, key)| key.1 == *subnet).ok_or_else(unknown)?;
-        let (&key, pool) = containing_mut(&mut self.pools, plan, subnet.addr()).ok_or_else(unknown)?;
+        let (index, (space, _)) = entry.pools().enumerate().find(|(_, key)| key.1 == *subnet).ok_or_else(unknown)?;
+        let (&key, pool) = containing_mut(&mut self.pools, space, subnet.addr()).ok_or_else(unknown)?;
         if let claims @ 1.. = pool.claims(network, subnet) {
             return Err(Error::HasClaims { network: network.to_string(), claims });
         }
         entry.subnets.remove(index);
-        entry.plans.remove(index);
+        entry.spaces.remove(index);
         if pool.leave(network, subnet) {
             self.pools.remove(&key);
         }
@@ -161,12 +161,12 @@ impl<N: NetworkKey> AddressSpace<N> {
     pub fn update_network(&mut self, network: &N, specs: &[PoolSpec]) -> Result<()> {
         for spec in specs {
             spec.validate()?;
-            if !self.entry(network)?.pools().any(|key| key == (spec.plan, spec.subnet)) {
+            if !self.entry(network)?.pools().any(|key| key == (spec.space, spec.subnet)) {
                 return Err(Error::UnknownSubnet { network: network.to_string(), subnet: spec.subnet });
             }
         }
         for spec in specs {
-            if let Some((_, pool)) = containing_mut(&mut self.pools, spec.plan, spec.subnet.addr()) {
+            if let Some((_, pool)) = containing_mut(&mut self.pools, spec.space, spec.subnet.addr()) {
                 pool.reconfigure(network, spec.clone());
             }
         }
@@ -185,8 +185,8 @@ impl<N: NetworkKey> AddressSpace<N> {
             return Err(Error::HasClaims { network: network.to_string(), claims });
         }
         self.networks.remove(network);
-        for (plan, subnet) in entry.pools() {
-            let Some((key, pool)) = containing_mut(&mut self.pools, plan, subnet.addr()) else { continue };
+        for (space, subnet) in entry.pools() {
+            let Some((key, pool)) = containing_mut(&mut self.pools, space, subnet.addr()) else { continue };
             let key = *key;
             if pool.leave(network, &subnet) {
                 self.pools.remove(&key);
@@ -200,8 +200,9 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// # Errors
     /// Fails if the network or subnet is unknown.
     pub fn counts(&self, network: &N, subnet: &IpNet) -> Result<Counts> {
-        let plan = self.entry(network)?.pools().find(|(_, prefix)| prefix == subnet).map(|(plan, _)| plan);
-        plan.and_then(|plan| containing(&self.pools, plan, subnet.addr())?.1.counts(network, subnet))
+        let space = self.entry(network)?.pools().find(|(_, prefix)| prefix == subnet).map(|(space, _)| space);
+        space
+            .and_then(|space| containing(&self.pools, space, subnet.addr())?.1.counts(network, subnet))
             .ok_or_else(|| Error::UnknownSubnet { network: network.to_string(), subnet: *subnet })
     }
 
@@ -225,14 +226,14 @@ impl<N: NetworkKey> AddressSpace<N> {
 
     /// Returns the holder that prevents `network` from claiming `address`, if any.
     pub fn holder_for(&self, network: &N, address: IpAddr) -> Option<Holder<N>> {
-        let (plan, _) = self.subnet_of(network, address).ok()?;
-        containing(&self.pools, plan, address)?.1.holder(address)
+        let (space, _) = self.subnet_of(network, address).ok()?;
+        containing(&self.pools, space, address)?.1.holder(address)
     }
 
     /// Returns whether `address` is free and within the network's dynamic range.
     pub fn is_allocatable(&self, network: &N, address: IpAddr) -> bool {
-        let Ok((plan, subnet)) = self.subnet_of(network, address) else { return false };
-        containing(&self.pools, plan, address).is_some_and(|(_, pool)| pool.is_allocatable(network, &subnet, address))
+        let Ok((space, subnet)) = self.subnet_of(network, address) else { return false };
+        containing(&self.pools, space, address).is_some_and(|(_, pool)| pool.is_allocatable(network, &subnet, address))
     }
 
     /// Returns the network keys in ascending order.
@@ -257,8 +258,8 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// # Errors
     /// Fails if the network is unknown.
     pub fn specs(&self, network: &N) -> Result<Vec<&PoolSpec>> {
-        let spec = |(plan, subnet): PoolKey| {
-            let (_, pool) = containing(&self.pools, plan, subnet.addr())?;
+        let spec = |(space, subnet): PoolKey| {
+            let (_, pool) = containing(&self.pools, space, subnet.addr())?;
             pool.spec(network, &subnet)
         };
         Ok(self.entry(network)?.pools().filter_map(spec).collect())
@@ -270,8 +271,8 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// Fails if the network is unknown.
     pub fn claims(&self, network: &N) -> Result<Vec<Claim>> {
         let mut claims = Vec::new();
-        for (plan, subnet) in self.entry(network)?.pools() {
-            if let Some((_, pool)) = containing(&self.pools, plan, subnet.addr()) {
+        for (space, subnet) in self.entry(network)?.pools() {
+            if let Some((_, pool)) = containing(&self.pools, space, subnet.addr()) {
                 claims.extend(pool.claimed(network, &subnet).map(|address| Claim { address, subnet }));
             }
         }
@@ -292,8 +293,8 @@ impl<N: NetworkKey> AddressSpace<N> {
         let entry = self.networks.entry(network.clone()).or_default();
         for spec in specs {
             entry.subnets.push(spec.subnet);
-            entry.plans.push(spec.plan);
-            pool_for(&mut self.pools, &self.external, (spec.plan, spec.subnet)).join(network.clone(), spec.clone());
+            entry.spaces.push(spec.space);
+            pool_for(&mut self.pools, &self.external, (spec.space, spec.subnet)).join(network.clone(), spec.clone());
         }
         Ok(())
     }
@@ -302,7 +303,7 @@ impl<N: NetworkKey> AddressSpace<N> {
     fn check_reservations(&self, spec: &PoolSpec) -> Result<()> {
         for address in spec.named() {
             let by_subnet = spec.subnet_holder(address);
-            let pool = containing(&self.pools, spec.plan, address).map(|(_, pool)| pool);
+            let pool = containing(&self.pools, spec.space, address).map(|(_, pool)| pool);
             let by_endpoint = pool.filter(|pool| !pool.reservable(address)).and_then(|pool| pool.holder(address));
             if let Some(by) = by_subnet.or(by_endpoint.map(Holder::named)) {
                 return Err(Error::InUse { address, by });
@@ -325,13 +326,13 @@ fn pool_for<'a, N: NetworkKey>(
     external: &ExternalDevices,
     key: PoolKey,
 ) -> &'a mut Pool<N> {
-    let (plan, subnet) = key;
-    let enclosing = containing(pools, plan, subnet.addr()).map(|(key, _)| *key).filter(|(_, s)| s.contains(&subnet));
+    let (space, subnet) = key;
+    let enclosing = containing(pools, space, subnet.addr()).map(|(key, _)| *key).filter(|(_, s)| s.contains(&subnet));
     let key = enclosing.unwrap_or(key);
     if enclosing.is_none() {
         let mut pool = Pool::new(Family::of_net(&subnet));
         // Subnets sort by network address, then from largest to smallest.
-        let within = (plan, subnet)..=(plan, IpNet::from(subnet.broadcast()));
+        let within = (space, subnet)..=(space, IpNet::from(subnet.broadcast()));
         let smaller: Vec<PoolKey> = pools.range(within).map(|(key, _)| *key).collect();
         for key in smaller {
             pools.remove(&key).into_iter().for_each(|other| pool.absorb(other));
@@ -343,25 +344,25 @@ fn pool_for<'a, N: NetworkKey>(
 }
 
 /// Returns the externally used addresses within a pool. Entries for its address space override global entries.
-fn external_in_pool(external: &ExternalDevices, (plan, subnet): &PoolKey) -> BTreeMap<u128, ExternalDevice> {
+fn external_in_pool(external: &ExternalDevices, (space, subnet): &PoolKey) -> BTreeMap<u128, ExternalDevice> {
     let matching =
-        external.iter().filter(|((of, address), _)| of.is_none_or(|of| of == *plan) && subnet.contains(address));
+        external.iter().filter(|((of, address), _)| of.is_none_or(|of| of == *space) && subnet.contains(address));
     matching.map(|((_, address), device)| (number(*address), device.clone())).collect()
 }
 
 /// Returns the pool that contains `address`.
 ///
 /// Pools in an address space are disjoint, so the only candidate is the last one that starts at or before `address`.
-fn containing<N>(pools: &BTreeMap<PoolKey, Pool<N>>, plan: u32, address: IpAddr) -> Option<(&PoolKey, &Pool<N>)> {
-    let last = pools.range(..=(plan, IpNet::from(address))).next_back();
-    last.filter(|((of, subnet), _)| *of == plan && subnet.contains(&address))
+fn containing<N>(pools: &BTreeMap<PoolKey, Pool<N>>, space: u32, address: IpAddr) -> Option<(&PoolKey, &Pool<N>)> {
+    let last = pools.range(..=(space, IpNet::from(address))).next_back();
+    last.filter(|((of, subnet), _)| *of == space && subnet.contains(&address))
 }
 
 fn containing_mut<N>(
     pools: &mut BTreeMap<PoolKey, Pool<N>>,
-    plan: u32,
+    space: u32,
     address: IpAddr,
 ) -> Option<(&PoolKey, &mut Pool<N>)> {
-    let last = pools.range_mut(..=(plan, IpNet::from(address))).next_back();
-    last.filter(|((of, subnet), _)| *of == plan && subnet.contains(&address))
+    let last = pools.range_mut(..=(space, IpNet::from(address))).next_back();
+    last.filter(|((of, subnet), _)| *of == space && subnet.contains(&address))
 }

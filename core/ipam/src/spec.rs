@@ -1,6 +1,6 @@
 //! Pool configuration: a subnet with its ranges, gateway and auxiliary addresses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -12,7 +12,7 @@ use crate::{Error, Holder, Result};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolSpec {
     /// The address space number. Addresses are unique within a space, and separate LANs use separate spaces.
-    pub plan: u32,
+    pub space: u32,
     /// The subnet, without host bits.
     pub subnet: IpNet,
     /// The ranges for dynamic allocation, or none for the whole subnet. Static addresses can be outside the ranges.
@@ -21,8 +21,6 @@ pub struct PoolSpec {
     pub gateway: Option<IpAddr>,
     /// The address of a router that may be an endpoint. Unless it is also `gateway`, it can be claimed statically.
     pub presumed_router: Option<IpAddr>,
-    /// Addresses that the user excluded from dynamic allocation. They can still be claimed statically.
-    pub excluded: BTreeSet<IpAddr>,
     /// Auxiliary addresses, keyed by name. They are never assigned to endpoints.
     pub aux: BTreeMap<String, IpAddr>,
 }
@@ -30,8 +28,7 @@ pub struct PoolSpec {
 impl PoolSpec {
     /// Creates a configuration with no range, gateway or auxiliary addresses.
     pub fn new(subnet: IpNet) -> Self {
-        let (excluded, aux) = (BTreeSet::new(), BTreeMap::new());
-        PoolSpec { plan: 0, subnet, ranges: Vec::new(), gateway: None, presumed_router: None, excluded, aux }
+        PoolSpec { space: 0, subnet, ranges: Vec::new(), gateway: None, presumed_router: None, aux: BTreeMap::new() }
     }
 
     /// Returns the ranges for dynamic allocation, which default to the whole subnet.
@@ -92,7 +89,6 @@ impl PoolSpec {
             .into_iter()
             .chain(self.named())
             .chain(self.presumed_router)
-            .chain(self.excluded.iter().copied())
             .filter(|a| self.role(*a).is_some())
             .collect()
     }
@@ -109,8 +105,7 @@ impl PoolSpec {
             return Some(Role::Gateway);
         }
         let named = self.aux.iter().find(|(_, a)| **a == address).map(|(name, _)| Role::Auxiliary(name.clone()));
-        let is_static_only = self.presumed_router == Some(address) || self.excluded.contains(&address);
-        named.or_else(|| is_static_only.then_some(Role::StaticOnly))
+        named.or_else(|| (self.presumed_router == Some(address)).then_some(Role::StaticOnly))
     }
 
     /// Returns the role of `address` if the IP protocol reserves it.
@@ -141,7 +136,7 @@ pub(crate) enum Role {
     Gateway,
     /// An auxiliary address, with its name.
     Auxiliary(String),
-    /// The presumed router address or an excluded address, which can only be claimed statically.
+    /// The presumed router address, which can only be claimed statically.
     StaticOnly,
 }
 

@@ -88,10 +88,10 @@ fn nested_subnets_share_claims_and_reservations() {
 #[test]
 fn address_spaces_are_independent() {
     let mut space = Space::new();
-    let second = || PoolSpec { plan: 1, ..spec(SUBNET) };
+    let second = || PoolSpec { space: 1, ..spec(SUBNET) };
     space.add_pool("east", spec(SUBNET)).unwrap();
     space.add_pool("west", second()).unwrap();
-    space.add_pool("west too", PoolSpec { plan: 1, ..spec("10.0.0.0/25") }).unwrap();
+    space.add_pool("west too", PoolSpec { space: 1, ..spec("10.0.0.0/25") }).unwrap();
     assert_eq!(["east", "west", "west too"].map(|n| next4(&mut space, n)), ["10.0.0.1", "10.0.0.1", "10.0.0.2"]);
     space.claim(&"east", ip("10.0.0.9")).unwrap();
     space.claim(&"west", ip("10.0.0.9")).unwrap();
@@ -134,16 +134,6 @@ fn allocation_skips_addresses_of_external_devices() {
     assert_eq!(next4(&mut space, "late"), "10.0.0.5");
     space.set_external_devices(ExternalDevices::new());
     assert_eq!(["late", "late", "late"].map(|n| next4(&mut space, n)), ["10.0.0.6", "10.0.0.7", "10.0.0.2"]);
-}
-
-#[test]
-fn excluded_address_can_only_be_claimed_statically() {
-    let excluded = [ip("10.0.0.1"), ip("10.0.0.3")].into();
-    let mut space = space(&[PoolSpec { excluded, ..spec(SUBNET) }]);
-    assert_eq!((next4(&mut space, "n"), next4(&mut space, "n")), ("10.0.0.2".into(), "10.0.0.4".into()));
-    space.claim(&"n", ip("10.0.0.3")).unwrap();
-    // An address can be excluded even if an endpoint has already claimed it.
-    space.add_pool("later", PoolSpec { excluded: [ip("10.0.0.3")].into(), ..spec(SUBNET) }).unwrap();
 }
 
 #[test]

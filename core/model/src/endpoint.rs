@@ -177,7 +177,7 @@ pub struct Endpoint {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
     /// Addresses on the host's egress bridge. Overlay endpoints only.
-    #[serde(rename = "way_out", default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub egress: Vec<IpNet>,
     /// Requested interface name. If `None`, the next free `ethN` is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -240,7 +240,7 @@ impl Endpoint {
     ///
     /// Docker's requests carry neither, so they arrive later or never. Until then, the name is at best a guess.
     pub fn is_identified(&self) -> bool {
-        self.identified || self.owner.as_ref().is_none_or(|owner| owner.engine != Runtime::Docker)
+        self.identified || self.owner.as_ref().is_none_or(|owner| owner.runtime != Runtime::Docker)
     }
 
     /// Returns the name to show to users: the name of a runtime's container if it is known, or else the endpoint's.

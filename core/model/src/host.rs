@@ -7,8 +7,6 @@ use std::net::{IpAddr, SocketAddr};
 /// The stored record of a host. It is attached to a store lease that the host's daemon renews.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Record schema version.
-    pub schema: u32,
     /// Host ID, generated once and saved in the state directory.
     pub id: HostId,
     /// Unique host name, also used as the gossip node name.
@@ -23,15 +21,10 @@ pub struct Host {
     pub version: String,
     /// Time when the daemon registered.
     pub registered: Timestamp,
-    /// The daemon's network namespace, used to detect cloned hosts that share an ID. `None` in older records.
+    /// The daemon's network namespace, used to detect cloned hosts that share an ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub runs_in: Option<NamespaceId>,
-    /// Identifies the certificate that the host uses for queries between hosts. `None` in older records.
+    pub machine: Option<NamespaceId>,
+    /// Identifies the certificate that the host uses for queries between hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credential: Option<String>,
-}
-
-impl Host {
-    /// The current record schema version.
-    pub const SCHEMA: u32 = 1;
 }

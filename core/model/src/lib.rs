@@ -72,7 +72,7 @@ pub use range::AddressRange;
 pub use resolver::{ResolvConf, Resolver};
 pub use sandbox::{NamespaceId, Sandbox, SandboxProcess, SandboxStatus};
 pub use spec::{NetworkSpec, Resolved};
-pub use subnet::{AddressPlan, ClaimPrefix, Subnet};
+pub use subnet::{ClaimPrefix, Subnet, SubnetSpace};
 pub use time::Timestamp;
 pub use vlan::{VlanId, VlanProtocol, VlanTag};
 pub use vni::Vni;

@@ -60,7 +60,7 @@ pub struct Settings {
     pub dhcp_client: DhcpSettings,
     /// Whether endpoints use the Trunkline DNS server (`-o dns`). False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub names: bool,
+    pub dns: bool,
     /// Whether an endpoint may take a requested IP or MAC address from an endpoint on a failed host. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failover: bool,
@@ -128,7 +128,7 @@ pub struct Network {
     #[serde(default, rename = "inDelete")]
     pub in_delete: bool,
     /// Addresses allocated to the host-access interface. With a shared store, each host uses a separate record instead.
-    #[serde(rename = "shim", default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "host_addresses", default, skip_serializing_if = "Vec::is_empty")]
     pub host_access_addresses: Vec<std::net::IpAddr>,
     /// Features that a host must support to attach endpoints, in addition to `options`.
     ///
@@ -145,7 +145,7 @@ pub struct Network {
 
 impl Network {
     /// The current record schema version.
-    pub const SCHEMA: u32 = 1;
+    pub const SCHEMA: u32 = 2;
 
     /// Returns the required features that this version does not support. A network requires each option that it sets.
     pub fn unsupported(&self) -> BTreeSet<&str> {

@@ -53,7 +53,7 @@ impl fmt::Display for Runtime {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Owner {
     /// Container runtime.
-    pub engine: Runtime,
+    pub runtime: Runtime,
     /// Container ID. For Docker, this is Docker's endpoint ID.
     pub container: String,
     /// Interface name requested by the runtime, if any.
@@ -64,7 +64,7 @@ pub struct Owner {
 impl fmt::Display for Owner {
     /// Formats the runtime, container and interface, as in `cni 3f9a02c1 eth0`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.engine, self.container)?;
+        write!(f, "{} {}", self.runtime, self.container)?;
         if self.ifname.is_empty() { Ok(()) } else { write!(f, " {}", self.ifname) }
     }
 }

@@ -139,7 +139,7 @@ pub struct CheckRequest {
 #[serde(deny_unknown_fields)]
 pub struct CollectRequest {
     /// The container runtime.
-    pub engine: Runtime,
+    pub runtime: Runtime,
     /// The owners that still exist. All other endpoints of the runtime are detached.
     pub keep: Vec<Owner>,
 }

@@ -205,7 +205,7 @@ impl NetworkSpec {
             probe: given.flag(option::PROBE)?,
             dhcp,
             dhcp_client: dhcp::settings(dhcp, given)?,
-            names: given.optional_flag(option::DNS)?.unwrap_or(driver.has_stored_peers()),
+            dns: given.optional_flag(option::DNS)?.unwrap_or(driver.has_stored_peers()),
             failover: given.flag(option::FAILOVER)?,
             floating_ips,
             routers: overlay::routers(given)?,
@@ -277,7 +277,7 @@ fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Resul
 fn check_dns(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
     let reject = |reason: &str| Err(Error::Options(format!("option dns requires {reason}")));
     match settings.driver {
-        _ if !settings.names => Ok(()),
+        _ if !settings.dns => Ok(()),
         Driver::Macvlan { mode: MacvlanMode::Bridge } | Driver::Ipvlan { flag: IpvlanFlag::Bridge, .. } => {
             let automatic = settings.dhcp || (subnets.is_empty() && *parent == Parent::None);
             if automatic || !subnets.is_empty() { Ok(()) } else { reject("a subnet; hint: add --subnet CIDR") }

@@ -2,7 +2,7 @@
 
 use crate::{AddressRange, Error, HostId};
 use ipnet::IpNet;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// A subnet of a network.
@@ -15,42 +15,17 @@ pub struct Subnet {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<IpAddr>,
     /// Disjoint ranges for dynamic allocation, in order of preference. If empty, the whole subnet is used.
-    #[serde(flatten, serialize_with = "StoredRanges::write", deserialize_with = "StoredRanges::read")]
-    #[cfg_attr(feature = "schema", schemars(with = "StoredRanges"))]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<AddressRange>,
     /// IP addresses excluded from allocation, keyed by a descriptive name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub aux: BTreeMap<String, IpAddr>,
     /// Address space that the subnet belongs to.
-    #[serde(default, skip_serializing_if = "AddressPlan::is_default")]
-    pub plan: AddressPlan,
+    #[serde(default, skip_serializing_if = "SubnetSpace::is_default")]
+    pub space: SubnetSpace,
     /// Whether the subnet was learned from DHCP. If so, subnets that the server offers later are added too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub learned: bool,
-}
-
-// The first range has a field of its own, so that an older host reads it and stays within the allowed addresses.
-#[derive(Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-struct StoredRanges {
-    /// First range for dynamic allocation. Defaults to the whole subnet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    range: Option<AddressRange>,
-    /// Further ranges for dynamic allocation, in order of preference.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    more_ranges: Vec<AddressRange>,
-}
-
-impl StoredRanges {
-    fn write<S: Serializer>(ranges: &[AddressRange], serializer: S) -> Result<S::Ok, S::Error> {
-        let mut ranges = ranges.iter().copied();
-        Self { range: ranges.next(), more_ranges: ranges.collect() }.serialize(serializer)
-    }
-
-    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<AddressRange>, D::Error> {
-        let Self { range, more_ranges } = Self::deserialize(deserializer)?;
-        Ok(range.into_iter().chain(more_ranges).collect())
-    }
 }
 
 /// An IPAM address space. Networks on the same LAN share one across all hosts. Separate LANs have separate address
@@ -58,7 +33,7 @@ impl StoredRanges {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
-pub struct AddressPlan {
+pub struct SubnetSpace {
     /// Address space number: 0 by default, higher for additional LANs with an overlapping subnet.
     #[serde(skip_serializing_if = "is_zero")]
     pub number: u32,
@@ -80,7 +55,7 @@ pub struct ClaimPrefix {
     pub under: IpNet,
 }
 
-impl AddressPlan {
+impl SubnetSpace {
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -92,15 +67,10 @@ fn is_zero(number: &u32) -> bool {
 }
 
 impl Subnet {
-    /// Name prefix for auxiliary addresses that are excluded from dynamic allocation but can be assigned statically.
-    ///
-    /// Older versions stored the `exclude` setting of the Whereabouts IPAM plugin in this form.
-    pub const EXCLUDED: &str = "excluded-";
-
     /// Creates a subnet with no gateway, range or auxiliary addresses.
     pub fn bare(prefix: IpNet) -> Self {
         let (ranges, aux) = (Vec::new(), BTreeMap::new());
-        Self { prefix, gateway: None, ranges, aux, plan: AddressPlan::default(), learned: false }
+        Self { prefix, gateway: None, ranges, aux, space: SubnetSpace::default(), learned: false }
     }
 
     /// Returns whether `address` is in one of the ranges for dynamic allocation.
@@ -131,7 +101,7 @@ impl Subnet {
 
     /// Returns the prefix under which the claim for `address` is stored.
     pub fn claim_prefix(&self, address: IpAddr) -> IpNet {
-        let other = self.plan.claims.iter().find(|c| c.part.contains(&address));
+        let other = self.space.claims.iter().find(|c| c.part.contains(&address));
         other.map_or(self.prefix, |c| c.under)
     }
 
@@ -141,17 +111,17 @@ impl Subnet {
     /// overlaps. The order does not matter because existing subnets already agree.
     pub fn share_claims(&mut self, other: &Subnet) {
         let whole = [ClaimPrefix { part: other.prefix, under: other.prefix }];
-        for ClaimPrefix { part, under } in other.plan.claims.iter().chain(&whole) {
+        for ClaimPrefix { part, under } in other.space.claims.iter().chain(&whole) {
             // The intersection of two overlapping prefixes is the longer prefix.
             let common = if part.contains(&self.prefix) { self.prefix } else { *part };
             let overlap = self.prefix.contains(&common);
-            let known = self.plan.claims.iter().any(|c| c.part.contains(&common));
+            let known = self.space.claims.iter().any(|c| c.part.contains(&common));
             if overlap && !known {
-                self.plan.claims.push(ClaimPrefix { part: common, under: *under });
+                self.space.claims.push(ClaimPrefix { part: common, under: *under });
             }
         }
-        if self.plan.claims.iter().all(|c| c.under == self.prefix) {
-            self.plan.claims.clear();
+        if self.space.claims.iter().all(|c| c.under == self.prefix) {
+            self.space.claims.clear();
         }
     }
 

@@ -218,7 +218,7 @@ fn setting_values(network: &Network) -> BTreeMap<String, String> {
     }
     values.extend(option::effective(&network.options).into_iter().map(|(key, v)| (format!("option {key}"), v)));
     // The default depends on the driver and on the version that created the network.
-    values.insert("option dns".into(), network.settings.names.to_string());
+    values.insert("option dns".into(), network.settings.dns.to_string());
     values.extend(network.labels.iter().map(|(key, value)| (format!("label {key}"), value.clone())));
     values
 }

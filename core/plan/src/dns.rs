@@ -25,14 +25,14 @@ pub const LINK: &str = "names0";
 pub fn servers(network: &Network) -> Vec<IpAddr> {
     match on_lan(network) {
         Some(address) => vec![address],
-        None if network.settings.names => network.subnets.iter().filter_map(|subnet| subnet.gateway).collect(),
+        None if network.settings.dns => network.subnets.iter().filter_map(|subnet| subnet.gateway).collect(),
         None => Vec::new(),
     }
 }
 
 /// Returns the DNS server's address that is the same on all networks, or `None` if DNS is disabled.
 pub fn well_known(network: &Network) -> Option<IpAddr> {
-    network.settings.names.then(|| if network.ipv4() { LAN_IPV4.into() } else { LAN_IPV6.into() })
+    network.settings.dns.then(|| if network.ipv4() { LAN_IPV4.into() } else { LAN_IPV6.into() })
 }
 
 /// Returns the address of the DNS interface on a LAN, or `None` if DNS is disabled or the network is an overlay.
@@ -60,7 +60,7 @@ pub fn listen_addresses(network: &Network) -> Vec<IpAddr> {
 
 /// Returns whether the endpoint has a route to its network's [`network_address`].
 pub fn uses_network_address(endpoint: &Endpoint) -> bool {
-    endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Podman)
+    endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Podman)
 }
 
 /// Returns the next hop for reaching [`LAN_IPV6`], which is unique to this host and network.
@@ -83,7 +83,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
 
 /// Returns a Docker endpoint's route to the well-known address. Other runtimes use the gateway instead.
 fn overlay_route(network: &Network, endpoint: &Endpoint) -> Option<Route> {
-    let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
+    let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker);
     let server = well_known(network).filter(|_| is_docker)?;
     let via = Some(gateway(network, &Vec::from_iter(endpoint.ep_iface.addresses()), server.is_ipv6())?);
     Some(Route::new(server.into(), via))
@@ -132,7 +132,7 @@ pub fn link(
             broadcast_queue: None,
             origin: None,
             tag,
-            alias: format!("trunkline name server of {scope}network {}", network.name),
+            alias: format!("trunkline DNS server of {scope}network {}", network.name),
         },
         master: None,
         neighbors: Vec::new(),

@@ -244,7 +244,7 @@ pub fn gateway_bridge(prefixes: &[IpNet], neighbors: Vec<Neighbor>, publishes: b
             broadcast_queue: None,
             origin: None,
             tag: GATEWAY_TAG,
-            alias: "trunkline way out of overlays".into(),
+            alias: "trunkline egress".into(),
         },
         master: None,
         neighbors,
@@ -342,7 +342,7 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
             broadcast_queue: None,
             origin: None,
             tag,
-            alias: format!("trunkline way out of endpoint {} network {}", endpoint.id.short(), network.name),
+            alias: format!("trunkline egress of endpoint {} network {}", endpoint.id.short(), network.name),
         },
         master: None,
         neighbors: Vec::new(),
@@ -356,7 +356,7 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
 
 /// Plans the bridge end of an endpoint's egress veth pair.
 pub fn egress_port(endpoint: &Endpoint) -> Option<LinkPlan> {
-    let alias = format!("trunkline way out of endpoint {}", endpoint.id.short());
+    let alias = format!("trunkline egress of endpoint {}", endpoint.id.short());
     let (station, addresses) = (derived_mac(&endpoint.egress), endpoint.egress.iter().map(IpNet::addr).collect());
     let port = Port { isolated: true, station, addresses, ..Port::open(name(GATEWAY_BRIDGE)?) };
     Some(port_plan(egress_tag(endpoint), port, None, alias))

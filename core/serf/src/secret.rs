@@ -194,9 +194,6 @@ mod tests {
         assert_eq!(keys.each_ref().map(|key| key.open(Purpose::Event, b"jl", &sealed)), [None, text, text, text, text]);
         assert_eq!(latest.open(Purpose::Event, b"jl", &keys[3].seal(Purpose::Event, b"jl", b"join")), None);
         assert_eq!(keys[3].open(Purpose::Event, b"jl", &[b"x", &sealed[..]].concat()), None);
-        // Older versions verify only the last signature.
-        let (signed, signature) = split_signature(&sealed, b" ").unwrap();
-        assert!(keys[4].verify(Purpose::Event, &[b"jl", signed], signature));
     }
 
     proptest! {

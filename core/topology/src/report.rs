@@ -70,7 +70,7 @@ fn endpoint(observer: &HostId, view: &EndpointView) -> Endpoint {
         aliases: view.aliases.clone(),
         network: view.network_id.clone(),
         host: view.host.clone(),
-        runtime: view.owner.as_ref().map(|owner| owner.engine),
+        runtime: view.owner.as_ref().map(|owner| owner.runtime),
         addresses: view.addresses.iter().chain(learned).copied().collect(),
         mac: view.link_mac.or(view.mac),
         interface: view.link.clone(),

@@ -19,7 +19,6 @@ pub(crate) const DEFAULT_MTU: u32 = 1500;
 pub(crate) fn local_host_record(cx: &Context) -> Host {
     let vtep = cx.this_host.vtep();
     Host {
-        schema: Host::SCHEMA,
         id: cx.this_host.id.clone(),
         name: cx.this_host.name.clone(),
         vtep: vtep.unwrap_or(IpAddr::from([0, 0, 0, 0])),
@@ -27,7 +26,7 @@ pub(crate) fn local_host_record(cx: &Context) -> Host {
         underlay_mtu: underlay_mtu(cx),
         version: env!("CARGO_PKG_VERSION").into(),
         registered: now(),
-        runs_in: Some(cx.this_host.namespace.clone()),
+        machine: Some(cx.this_host.namespace.clone()),
         credential: cx.this_host.credential.clone(),
     }
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Alias prefixes of an endpoint's primary interface and its egress interface, in that order.
-const ALIAS_PREFIXES: [&str; 2] = ["trunkline endpoint ", "trunkline way out of endpoint "];
+const ALIAS_PREFIXES: [&str; 2] = ["trunkline endpoint ", "trunkline egress of endpoint "];
 
 /// Scans all namespaces for endpoint interfaces without a record. Runs at every startup, because the store may have
 /// been restored from a backup.
@@ -85,8 +85,8 @@ fn name_servers_in(cx: &Context, path: &Path) -> Vec<(DnsListener, SandboxPath)>
         };
         let internal = match title {
             _ if !unknown.are_on(network) => continue,
-            "trunkline name server of " => false,
-            "trunkline name server of internal " => true,
+            "trunkline DNS server of " => false,
+            "trunkline DNS server of internal " => true,
             "trunkline br0 of " => !unknown.use_egress_on(network),
             _ => continue,
         };

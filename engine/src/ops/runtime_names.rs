@@ -51,7 +51,7 @@ pub(crate) fn networks_of(cx: &Context, runtime: Runtime) -> Vec<BoundNetwork> {
     let (registry, label) = (cx.registry.lock(), label(runtime));
     let describe = |id: &String, network: &Network, binding: Option<&Binding>| {
         let endpoints = registry.endpoints.on(&network.id);
-        let is_own = |e: &&&Endpoint| e.owner.as_ref().is_some_and(|owner| owner.engine == runtime);
+        let is_own = |e: &&&Endpoint| e.owner.as_ref().is_some_and(|owner| owner.runtime == runtime);
         let attached: Vec<Name> = endpoints.iter().filter(is_own).filter_map(|e| e.container.name.clone()).collect();
         let is_detached = |name: &Option<Name>| name.as_ref().is_none_or(|name| !attached.contains(name));
         let name = runtime_name(&registry, runtime, id, network);
@@ -71,7 +71,7 @@ pub(crate) fn networks_of(cx: &Context, runtime: Runtime) -> Vec<BoundNetwork> {
     };
     let bindings = registry.runtimes.bindings();
     let current =
-        bindings.values().filter(|binding| binding.engine == runtime && binding.state != BindingState::Removed);
+        bindings.values().filter(|binding| binding.runtime == runtime && binding.state != BindingState::Removed);
     let bound = current.filter_map(|b| Some(describe(&b.id, registry.networks.get(&b.network)?, Some(b))));
     // A network without subnets does not record its host.
     let is_local = |network: &&Network| network.subnets.is_empty() || originates_from(network, cx.records.origin());
@@ -95,7 +95,7 @@ pub(crate) fn endpoints_of(cx: &Context, managers: &Managers, runtime: Runtime) 
     let (mut all, mut unidentified) = (BTreeMap::new(), Vec::new());
     for (id, handoff) in registry.runtimes.handoffs() {
         let Some(endpoint) = registry.endpoints.get(id) else { continue };
-        let Some(owner) = endpoint.owner.as_ref().filter(|owner| owner.engine == runtime) else { continue };
+        let Some(owner) = endpoint.owner.as_ref().filter(|owner| owner.runtime == runtime) else { continue };
         let (container, is_identified) = (endpoint.container.clone(), endpoint.is_identified());
         let is_pending =
             matches!(handoff.stage, Stage::Reserved | Stage::Staged) && !registry.endpoints.is_changing(id);
@@ -132,7 +132,7 @@ pub(crate) fn name_endpoint(
     others.retain(|alias| Some(alias) != container.name.as_ref());
     // The first alias is the answer to reverse lookups.
     let aliases: Vec<Name> = container.name.iter().cloned().chain(others).take(Endpoint::MAX_ALIASES).collect();
-    let known = |e: &&Endpoint| e.owner.as_ref().is_some_and(|o| o.engine == runtime && o.container == endpoint);
+    let known = |e: &&Endpoint| e.owner.as_ref().is_some_and(|o| o.runtime == runtime && o.container == endpoint);
     let Some(id) = cx.registry.lock().endpoints.values().find(known).map(|e| e.id.clone()) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
     // The endpoint may have been removed while this thread waited for the lock.

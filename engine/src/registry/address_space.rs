@@ -46,7 +46,7 @@ pub(crate) fn choose(
     subnets: &mut [Subnet],
 ) -> Result<(), Error> {
     for subnet in subnets {
-        subnet.plan.host = origin.cloned();
+        subnet.space.host = origin.cloned();
         let all = registry.networks.values().flat_map(|n| n.subnets.iter().map(move |s| (n, s)));
         let overlapping: Vec<(&Network, &Subnet)> = all.filter(|(_, s)| overlap(&s.prefix, &subnet.prefix)).collect();
         if let Some((other, existing)) = overlapping.first().filter(|_| new.settings.driver.is_overlay()) {
@@ -56,13 +56,14 @@ pub(crate) fn choose(
         }
         let known: Vec<(LanRelation, &Subnet)> =
             overlapping.into_iter().map(|(n, s)| (compare(registry, origin, new, n), s)).collect();
-        let taken: BTreeSet<u32> = known.iter().map(|(_, s)| s.plan.number).collect();
-        let elsewhere = |plan: &u32| known.iter().any(|(lan, s)| s.plan.number == *plan && *lan == LanRelation::Other);
-        let same = known.iter().find(|(lan, _)| *lan == LanRelation::Same).map(|(_, s)| s.plan.number);
-        let possible = same.or_else(|| taken.iter().copied().find(|plan| !elsewhere(plan)));
-        let plan = possible.or_else(|| (0..).find(|plan| !taken.contains(plan))).unwrap_or_default();
-        subnet.plan.number = plan;
-        known.iter().filter(|(_, s)| s.plan.number == plan).for_each(|(_, s)| subnet.share_claims(s));
+        let taken: BTreeSet<u32> = known.iter().map(|(_, s)| s.space.number).collect();
+        let elsewhere =
+            |space: &u32| known.iter().any(|(lan, s)| s.space.number == *space && *lan == LanRelation::Other);
+        let same = known.iter().find(|(lan, _)| *lan == LanRelation::Same).map(|(_, s)| s.space.number);
+        let possible = same.or_else(|| taken.iter().copied().find(|space| !elsewhere(space)));
+        let space = possible.or_else(|| (0..).find(|space| !taken.contains(space))).unwrap_or_default();
+        subnet.space.number = space;
+        known.iter().filter(|(_, s)| s.space.number == space).for_each(|(_, s)| subnet.share_claims(s));
     }
     Ok(())
 }
@@ -86,5 +87,5 @@ fn overlap(a: &IpNet, b: &IpNet) -> bool {
 
 /// Returns whether `network` was created on the host `origin`. Without an origin, every network matches.
 pub(crate) fn originates_from(network: &Network, origin: Option<&HostId>) -> bool {
-    origin.is_none() || network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == origin)
+    origin.is_none() || network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == origin)
 }

@@ -24,7 +24,7 @@ pub(crate) fn docker_assignments<'a>(
     network: &Network,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, &'a Holder)> + use<'a> {
     let local_host = registry.this_host.as_ref().map(|(id, _)| id);
-    let all = registry.previous_assignments.on(&network.id).filter_map(|(_, old)| Some((old, old.holder.as_ref()?)));
+    let all = registry.previous_assignments.on(&network.id).map(|(_, old)| (old, &old.holder));
     all.filter(move |(_, holder)| holder.runtime == Some(Runtime::Docker) && holder.host.as_ref() == local_host)
 }
 
@@ -37,14 +37,14 @@ pub(crate) fn docker_assignment<'a>(
     is_usable: impl Fn(&PreviousAssignment) -> bool,
 ) -> Option<&'a PreviousAssignment> {
     let all = || docker_assignments(registry, network);
-    let last_start = all().filter(|(old, _)| !old.fixed).filter_map(|(old, _)| old.created).max();
+    let last_start = all().filter(|(old, _)| !old.fixed).map(|(old, _)| old.created).max();
     let is_reserved =
         |address: &IpAddr| registry.addresses.reserved().contains_key(&schema::claim_key(network, *address));
     let rank = |&(old, holder): &(&'a PreviousAssignment, &Holder)| {
         // Docker requests the IPv4 and IPv6 addresses of an endpoint separately.
         let is_started = old.addresses.iter().any(is_reserved);
         // At boot, Docker starts only the containers that were running last.
-        let is_outdated = candidates.is_empty() && Some(old.left) < last_start;
+        let is_outdated = candidates.is_empty() && Some(old.released) < last_start;
         (!is_started, fingerprint != 0 && holder.fingerprint != fingerprint, is_outdated, &old.addresses)
     };
     let best = |is_match: &dyn Fn(&Container) -> bool| {

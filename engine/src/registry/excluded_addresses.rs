@@ -32,13 +32,18 @@ impl ExcludedAddresses {
 
     /// Returns a description of the device that responded to a probe for `address`, if any.
     pub(crate) fn device_at(&self, network: &Network, address: IpAddr) -> Option<&String> {
-        self.devices.get(&(network.subnet_of(address)?.plan.number, address))
+        self.devices.get(&(network.subnet_of(address)?.space.number, address))
     }
 
     /// Returns the addresses in `network` for which an external device responded to a probe.
     pub(crate) fn on(&self, network: &Network) -> Vec<IpAddr> {
-        let in_network = |plan: u32, a: IpAddr| network.subnet_of(a).is_some_and(|subnet| subnet.plan.number == plan);
-        self.devices.keys().filter(|(plan, address)| in_network(*plan, *address)).map(|(_, address)| *address).collect()
+        let in_network =
+            |space: u32, a: IpAddr| network.subnet_of(a).is_some_and(|subnet| subnet.space.number == space);
+        self.devices
+            .keys()
+            .filter(|(space, address)| in_network(*space, *address))
+            .map(|(_, address)| *address)
+            .collect()
     }
 
     pub(crate) fn is_local(&self, address: IpAddr) -> bool {
@@ -60,11 +65,11 @@ impl ExcludedAddresses {
     }
 
     pub(super) fn add_device(&mut self, subnet: &Subnet, address: IpAddr, description: String) {
-        self.devices.insert((subnet.plan.number, address), description);
+        self.devices.insert((subnet.space.number, address), description);
     }
 
     pub(super) fn remove_device(&mut self, subnet: &Subnet, address: IpAddr) {
-        self.devices.remove(&(subnet.plan.number, address));
+        self.devices.remove(&(subnet.space.number, address));
     }
 
     /// Builds the allocator's exclusion list from these addresses, the cluster's `vteps` and orphaned interfaces.
@@ -87,7 +92,7 @@ impl ExcludedAddresses {
             for (link, address) in self.local_on(networks, network) {
                 if let Some(subnet) = network.subnet_of(*address).filter(|_| !network.settings.driver.is_overlay()) {
                     let description = format!("assigned to this host on {link}");
-                    all.insert((Some(subnet.plan.number), *address), ExternalDevice { description, strict: true });
+                    all.insert((Some(subnet.space.number), *address), ExternalDevice { description, strict: true });
                 }
             }
         }
@@ -95,12 +100,12 @@ impl ExcludedAddresses {
             for address in link.addresses.iter().map(ipnet::IpNet::addr) {
                 for subnet in networks.values().filter_map(|network| network.subnet_of(address)) {
                     let description = format!("assigned to {}, which is missing from the store", link.description);
-                    all.insert((Some(subnet.plan.number), address), ExternalDevice { description, strict: true });
+                    all.insert((Some(subnet.space.number), address), ExternalDevice { description, strict: true });
                 }
             }
         }
-        for ((plan, address), description) in &self.devices {
-            all.insert((Some(*plan), *address), ExternalDevice { description: description.clone(), strict: true });
+        for ((space, address), description) in &self.devices {
+            all.insert((Some(*space), *address), ExternalDevice { description: description.clone(), strict: true });
         }
         all
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 /// Returns whether this host allocates addresses on `network` before it has an endpoint there. That is the case on an
 /// overlay with host access, and on a network that Docker created on this host.
 pub(crate) fn is_always_needed(network: &Network, local_host: &HostId) -> bool {
-    let created_locally = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(local_host));
+    let created_locally = network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(local_host));
     plan::overlay_access::is_enabled(network) || created_locally && network.labels.contains_key(&label(Runtime::Docker))
 }
 

@@ -11,13 +11,10 @@ use store::Entry;
 pub(crate) struct OutboxEntry {
     pub(crate) network: Network,
     /// The endpoint that was detached.
-    #[serde(rename = "gone")]
     pub(crate) departed: Endpoint,
     /// The endpoint that reuses the departed endpoint's addresses.
-    #[serde(rename = "instead")]
     pub(crate) successor: Option<Endpoint>,
     /// Whether this host is certain to own the claims. If not, the addresses must not be reused.
-    #[serde(rename = "claimed")]
     pub(crate) claim_confirmed: bool,
     /// The successors that earlier flushes tried to write. If a response was lost, one of them may have replaced the
     /// departed endpoint in the shared store, even if it has since been detached.

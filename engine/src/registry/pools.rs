@@ -103,17 +103,15 @@ pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
     let driver = network.settings.driver;
     // If no gateway is configured, the LAN router's likely address is excluded from dynamic allocation.
     let has_router = !driver.is_overlay() && !driver.is_routed() && !network.has_own_dummy();
-    let is_excluded = |name: &String| name.starts_with(Subnet::EXCLUDED);
     // CNI's static IPAM lets a container be the LAN's router, so these networks allow a static claim on the gateway.
     let reserves_gateway = !has_router || !is_defined_by_cni(&network.labels);
     let pool = |s: &Subnet| PoolSpec {
-        plan: s.plan.number,
+        space: s.space.number,
         subnet: s.prefix,
         ranges: s.ranges.clone(),
         gateway: s.gateway.filter(|_| reserves_gateway),
         presumed_router: s.gateway.or_else(|| s.presumed_router()).filter(|_| has_router),
-        excluded: s.aux.iter().filter(|(name, _)| is_excluded(name)).map(|(_, address)| *address).collect(),
-        aux: s.aux.iter().filter(|(name, _)| !is_excluded(name)).map(|(name, a)| (name.clone(), *a)).collect(),
+        aux: s.aux.clone(),
     };
     network.subnets.iter().map(pool).map(|pool| with_floating_ips(pool, network)).collect()
 }

@@ -48,7 +48,7 @@ impl PreviousAssignments {
         let mut others: Vec<_> = keys.iter().filter(|(other, _)| *other != key).collect();
         let surplus = (others.len() + 1).saturating_sub(MAX_PER_NETWORK).min(MAX_EVICTIONS);
         if surplus > 0 {
-            others.select_nth_unstable_by_key(surplus - 1, |(_, assignment)| assignment.left);
+            others.select_nth_unstable_by_key(surplus - 1, |(_, assignment)| assignment.released);
         }
         others.into_iter().take(surplus).map(|(key, _)| key.clone()).collect()
     }

@@ -101,30 +101,30 @@ pub(crate) fn runtime_usage(
     network: &Network,
     podman_networks: &BTreeMap<String, String>,
 ) -> Option<String> {
-    let here = |(engine, id): (Runtime, &String)| (engine, id.clone(), String::new());
+    let here = |(runtime, id): (Runtime, &String)| (runtime, id.clone(), String::new());
     let bound =
-        registry.runtimes.bindings().values().find(|bound| bound.network == network.id).map(|b| (b.engine, &b.id));
+        registry.runtimes.bindings().values().find(|bound| bound.network == network.id).map(|b| (b.runtime, &b.id));
     let labeled = || {
         let id = network.labels.get(&label(Runtime::Docker))?;
         Some((Runtime::Docker, id.clone(), origin_suffix(registry, network)))
     };
     let defined = || podman_networks.get(network.name.as_str()).map(|name| here((Runtime::Podman, name)));
-    let (engine, id, at) = bound.map(here).or_else(labeled).or_else(defined)?;
-    let known = runtime_name(registry, engine, &id, network);
-    let fallback = if engine == Runtime::Podman { &id } else { id.get(..12).unwrap_or(&id) };
+    let (runtime, id, at) = bound.map(here).or_else(labeled).or_else(defined)?;
+    let known = runtime_name(registry, runtime, &id, network);
+    let fallback = if runtime == Runtime::Podman { &id } else { id.get(..12).unwrap_or(&id) };
     let name = known.as_ref().map_or(fallback, Name::as_str);
     Some(format!(
-        "is in use by {product} network {name}{at}; hint: remove it with `{engine} network rm {name}`, or run \
+        "is in use by {product} network {name}{at}; hint: remove it with `{runtime} network rm {name}`, or run \
          `trunkline network rm --force {}` if it no longer exists in {product}",
         network.name,
-        product = engine.product_name()
+        product = runtime.product_name()
     ))
 }
 
 /// Returns " on host NAME" if another known host created `network`, and an empty string otherwise.
 fn origin_suffix(registry: &Registry, network: &Network) -> String {
     let local_host = registry.this_host.as_ref().map(|(id, _)| id);
-    let mut origins = network.subnets.iter().filter_map(|subnet| subnet.plan.host.as_ref());
+    let mut origins = network.subnets.iter().filter_map(|subnet| subnet.space.host.as_ref());
     let known = origins.find(|host| Some(*host) != local_host).and_then(|host| registry.hosts.get(host));
     known.map_or_else(String::new, |known| format!(" on host {}", known.host.name))
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// A persisted mapping from a runtime's network ID to a Trunkline network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Binding {
-    pub(crate) engine: Runtime,
+    pub(crate) runtime: Runtime,
     pub(crate) id: String,
     pub(crate) network: NetworkId,
     /// The runtime's name of the network, once it is known.
@@ -24,9 +24,9 @@ pub(crate) struct Binding {
 
 impl Binding {
     /// Creates a confirmed binding without a name.
-    pub(crate) fn new(engine: Runtime, id: &str, network: &NetworkId) -> Self {
+    pub(crate) fn new(runtime: Runtime, id: &str, network: &NetworkId) -> Self {
         let (id, network) = (id.to_owned(), network.clone());
-        Self { engine, id, network, name: None, placeholders: Vec::new(), state: BindingState::Confirmed }
+        Self { runtime, id, network, name: None, placeholders: Vec::new(), state: BindingState::Confirmed }
     }
 }
 
@@ -110,7 +110,7 @@ impl RuntimeObjects {
     }
 
     pub(crate) fn bind(&mut self, binding: Binding) {
-        self.bindings.insert((binding.engine, binding.id.clone()), binding);
+        self.bindings.insert((binding.runtime, binding.id.clone()), binding);
     }
 
     /// Returns whether Docker knows `network` as `name`, or whether `name` was generated for it.

@@ -23,11 +23,9 @@ pub(crate) fn departure(
     let holder = Holder::of(endpoint);
     // A record that was written while the endpoint existed belongs to another replica.
     let is_superseded = |(other_key, other): &(&str, &PreviousAssignment)| {
-        let is_same_interface = |old: &Holder| (&old.host, &old.ifname) == (&holder.host, &holder.ifname);
-        let is_older = |old: &Holder| is_same_interface(old) && other.left <= endpoint.created;
-        *other_key != key
-            && other.belongs_to(other_key, &holder)
-            && other.holder.as_ref().map_or(other.addresses == assignment.addresses, is_older)
+        let old = &other.holder;
+        let is_same_interface = old.is_same(&holder) && (&old.host, &old.ifname) == (&holder.host, &holder.ifname);
+        *other_key != key && is_same_interface && other.released <= endpoint.created
     };
     let superseded = registry.previous_assignments.on(&network.id).filter(is_superseded).take(MAX_SUPERSEDED);
     let mut evicted: Vec<String> = superseded.map(|(key, _)| key.to_owned()).collect();
@@ -59,7 +57,7 @@ pub(crate) fn load_previous_assignments<'a>(
             (None, _) => {}
         }
     }
-    read.sort_by_key(|(_, _, assignment)| assignment.left);
+    read.sort_by_key(|(_, _, assignment)| assignment.released);
     for (network, name, assignment) in read {
         let Some(network) = registry.networks.get(&network) else { continue };
         let (addresses, fixed) = (assignment.addresses.clone(), assignment.fixed);
@@ -98,9 +96,9 @@ pub(crate) fn previous_assignment<'a>(
         let is_same_container = old.container.id.is_some() && old.container.id == holder.container.id;
         (is_same_container, old.host.as_ref() == local_host, old.ifname == holder.ifname)
     };
-    let own = registry.previous_assignments.on(&network.id).filter(|(key, old)| old.belongs_to(key, &holder));
-    let usable = own.map(|(_, assignment)| assignment).filter(|assignment| is_usable(assignment));
-    usable.max_by_key(|assignment| (assignment.holder.as_ref().map(closeness), assignment.left))
+    let all = registry.previous_assignments.on(&network.id).map(|(_, assignment)| assignment);
+    let usable = all.filter(|assignment| assignment.holder.is_same(&holder) && is_usable(assignment));
+    usable.max_by_key(|assignment| (closeness(&assignment.holder), assignment.released))
 }
 
 /// Returns the previous assignment from which [`request_previous_addresses`] would restore addresses.

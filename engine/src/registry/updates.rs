@@ -15,7 +15,7 @@ pub(crate) fn adopt_update(registry: &mut Registry, recorded: &Network) {
     }
     let updated_subnet = |old: &Subnet| {
         let new = recorded.subnets.iter().find(|new| new.prefix == old.prefix).unwrap_or(old);
-        Subnet { plan: old.plan.clone(), learned: old.learned, ..new.clone() }
+        Subnet { space: old.space.clone(), learned: old.learned, ..new.clone() }
     };
     let updated = Network {
         settings: recorded.settings.clone(),

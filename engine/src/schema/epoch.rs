@@ -5,9 +5,11 @@
 //! changes an allocation therefore also rewrites [`LAST_WRITE`] and its host's key under [`HOST_EPOCHS`]. No host
 //! watches these keys.
 
-use model::{HostId, Timestamp};
+use crate::schema::NETWORKS;
+use model::{HostId, Network, Timestamp};
 use serde::{Deserialize, Serialize};
-use store::{Store, Txn};
+use serde_json::Value;
+use store::{Entry, Store, Txn};
 
 /// Prefix of the keys that every host watches.
 pub(crate) const PREFIX: &str = "epoch/";
@@ -30,6 +32,8 @@ pub(crate) const MAX_SHARED_OPERATIONS: usize = store::MAX_OPERATIONS - 4;
 /// A period in which a store has lost no write. Each restore starts a new epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Epoch {
+    /// The [`store::FORMAT`] of the store's records.
+    pub(crate) format: u64,
     /// A random ID that all epochs of a cluster share.
     pub(crate) cluster: u64,
     pub(crate) number: u32,
@@ -98,7 +102,25 @@ pub(crate) fn host_value(epoch: u64, confirmed: bool) -> String {
 /// Asks the hosts to accept `store` as their current store, and to refuse all other copies of it from then on.
 ///
 /// # Errors
-/// Fails if the store cannot be written.
+/// Fails if the store cannot be written, or is in another format.
 pub fn promote_store(store: &dyn Store) -> Result<(), store::Error> {
+    check_store_format(store)?;
     store.commit(Txn::new().put(PROMOTE, "")).map(drop)
+}
+
+/// Checks that `store` is empty or has records in the format of this version.
+///
+/// # Errors
+/// Fails if the store cannot be read, or is in another format.
+pub fn check_store_format(store: &dyn Store) -> Result<(), store::Error> {
+    let number = |entry: &Entry, field: &str| serde_json::from_slice::<Value>(&entry.value).ok()?[field].as_u64();
+    let is_old = |network: &Entry| number(network, "schema").is_some_and(|schema| schema < Network::SCHEMA.into());
+    let found = match store.get(CURRENT)?.filter(|epoch| number(epoch, "id").is_some()) {
+        // Format 1 had no marker.
+        Some(epoch) => number(&epoch, "format").unwrap_or(1),
+        // An import writes no epoch.
+        None if store.list(NETWORKS)?.0.iter().any(is_old) => 1,
+        None => store::FORMAT,
+    };
+    store::check_format("the store", found)
 }

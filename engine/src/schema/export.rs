@@ -61,7 +61,7 @@ pub(crate) fn to_cluster_layout(entries: &mut Vec<Entry>, local_host: &HostId) {
     for entry in entries.iter().filter(|entry| entry.key.starts_with(schema::NETWORKS)) {
         // An invalid record is exported unchanged, so that the operator can repair it.
         let Ok(mut network) = schema::read::<Network>(&entry.key, &entry.value) else { continue };
-        network.subnets.iter_mut().for_each(|subnet| subnet.plan.host = Some(local_host.clone()));
+        network.subnets.iter_mut().for_each(|subnet| subnet.space.host = Some(local_host.clone()));
         let addresses = std::mem::take(&mut network.host_access_addresses);
         let prefix = format!("{}{}/", schema::ENDPOINTS, network.id);
         let is_used = entries.iter().any(|entry| entry.key.starts_with(&prefix));
@@ -90,13 +90,13 @@ mod tests {
             "endpoint/1/2/",
             "claim/10.0.0.0_24/10.0.0.1/",
             "vni/256/",
-            "shim/1/2/",
-            "former/1/web/",
+            "host-access/1/2/",
+            "sticky/1/web/",
             "address-space/",
         ] {
             assert!(is_shared_record(key), "{key}");
         }
-        for key in ["host/1/", "host-id/", "sandbox/1/", "parent/eth0.5/", "view/network/1/", "outbox/1/"] {
+        for key in ["host/1/", "host-id/", "sandbox/1/", "parent/eth0.5/", "cache/network/1/", "outbox/1/"] {
             assert!(!is_shared_record(key), "{key}");
         }
     }

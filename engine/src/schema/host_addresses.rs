@@ -9,8 +9,6 @@ use store::{Entry, Txn};
 /// The stored addresses of one host's host-access interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostAccessRecord {
-    /// The version of this record's layout.
-    pub(crate) schema: u32,
     /// One address for each of the network's IP families.
     pub(crate) addresses: Vec<IpAddr>,
 }
@@ -32,12 +30,12 @@ pub(crate) fn parse_key(key: &str) -> Option<(NetworkId, HostId)> {
 
 /// Formats the claim value of a host-access address. The network ID comes last, where ownership checks expect it.
 pub(crate) fn owner(network: &NetworkId, host: &HostId) -> String {
-    format!("shim {host} {network}")
+    format!("host-access {host} {network}")
 }
 
 /// Serializes a host-access record.
 pub(crate) fn record(addresses: &[IpAddr]) -> Vec<u8> {
-    schema::json(&HostAccessRecord { schema: 1, addresses: addresses.to_vec() })
+    schema::json(&HostAccessRecord { addresses: addresses.to_vec() })
 }
 
 /// Parses the addresses from a host-access record.

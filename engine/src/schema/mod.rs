@@ -6,13 +6,13 @@
 //! - `network-name/<name>/`, `endpoint-name/<nid>/<name>/`, `claim/<subnet>/<address>/` and `vni/<vni>/` enforce
 //!   uniqueness, because they are created only if absent.
 //! - `address-space/` is rewritten with each new network, so that hosts cannot race to create overlapping subnets.
-//! - `shim/<nid>/<hid>/` holds a host's host-access addresses.
-//! - `former/<nid>/<name>/` holds the addresses of a removed endpoint.
+//! - `host-access/<nid>/<hid>/` holds a host's host-access addresses.
+//! - `sticky/<nid>/<name>/` holds the addresses of a removed endpoint.
 //! - `host/<hid>/` is a host's leased registration, and `known-host/<hid>/` is its persistent record.
 //! - `removed-host/<hid>/` marks a host as evicted until that host has processed the eviction.
 //! - `epoch/`, `last-write/` and `host-epoch/<hid>/` identify the store and reveal a restore. See [`epoch`].
 //!
-//! Keys in each host's local store include `parent/<link>/`, `sandbox/<id>/`, `outbox/`, `retained/` and `view/`.
+//! Keys in each host's local store include `parent/<link>/`, `sandbox/<id>/`, `outbox/`, `retained/` and `cache/`.
 
 pub(crate) mod access;
 pub(crate) mod epoch;
@@ -41,8 +41,8 @@ use store::{Entry, LeaseId, Store, Txn};
 
 pub(crate) const NETWORK_HOLDS: &str = "network-hold/";
 /// Prefix of the cached snapshot of the shared store, in the local store.
-pub(crate) const SNAPSHOT: &str = "view/";
-pub(crate) const PENDING_POOLS: &str = "engine-pool/";
+pub(crate) const SNAPSHOT: &str = "cache/";
+pub(crate) const PENDING_POOLS: &str = "runtime-pool/";
 pub(crate) const NETWORKS: &str = "network/";
 pub(crate) const ENDPOINTS: &str = "endpoint/";
 pub(crate) const CLAIMS: &str = "claim/";
@@ -60,9 +60,9 @@ pub(crate) const ADDRESS_SPACE: &str = "address-space/";
 /// The key that hosts sign their gossip with ([`crate::records::cluster::gossip_key`]).
 pub(crate) const GOSSIP_KEY: &str = "gossip-key/";
 /// Prefix of the records in [`host_addresses`].
-pub(crate) const HOST_ACCESS: &str = "shim/";
+pub(crate) const HOST_ACCESS: &str = "host-access/";
 pub(crate) const PARENTS: &str = "parent/";
-pub(crate) const HANDOFFS: &str = "handed/";
+pub(crate) const HANDOFFS: &str = "handoff/";
 /// Prefix of the earlier versions of networks whose update this host has not finished applying, in the local store.
 pub(crate) const PENDING_UPDATES: &str = "updating/";
 /// Prefix of the endpoints that this host detached because it was removed from the cluster, in the local store.
@@ -106,7 +106,7 @@ pub(crate) fn removed_key(host: &HostId) -> String {
 
 /// Returns the local store key that marks an eviction as processed.
 pub(crate) fn processed_eviction_key(removal: &Removal) -> String {
-    format!("honoured-removal/{}/", removal.nonce)
+    format!("removal-ack/{}/", removal.nonce)
 }
 
 /// The record with which `cluster remove` notifies a host of its eviction.
@@ -133,28 +133,28 @@ pub(crate) fn sandbox_key(sandbox: &Sandbox) -> String {
 /// In address spaces other than 0, the subnet is followed by `@` and the address space number.
 pub(crate) fn claim_key(network: &Network, address: IpAddr) -> String {
     let Some(subnet) = network.subnet_of(address) else { return format!("{CLAIMS}/{address}/") };
-    format!("{}{address}/", claim_prefix(subnet.claim_prefix(address), subnet.plan.number))
+    format!("{}{address}/", claim_prefix(subnet.claim_prefix(address), subnet.space.number))
 }
 
 /// Returns the key prefixes of all claims on `network`.
 pub(crate) fn claim_prefixes(network: &Network) -> BTreeSet<String> {
     let of = |subnet: &Subnet| {
-        let shared = subnet.plan.claims.iter().map(|claims| claims.under);
-        let plan = subnet.plan.number;
-        shared.chain([subnet.prefix]).map(|prefix| claim_prefix(prefix, plan)).collect::<Vec<_>>()
+        let shared = subnet.space.claims.iter().map(|claims| claims.under);
+        let space = subnet.space.number;
+        shared.chain([subnet.prefix]).map(|prefix| claim_prefix(prefix, space)).collect::<Vec<_>>()
     };
     network.subnets.iter().flat_map(of).collect()
 }
 
-fn claim_prefix(prefix: IpNet, plan: u32) -> String {
-    let plan = Some(plan).filter(|n| *n > 0).map_or_else(String::new, |n| format!("@{n}"));
-    format!("{CLAIMS}{}_{}{plan}/", prefix.addr(), prefix.prefix_len())
+fn claim_prefix(prefix: IpNet, space: u32) -> String {
+    let space = Some(space).filter(|n| *n > 0).map_or_else(String::new, |n| format!("@{n}"));
+    format!("{CLAIMS}{}_{}{space}/", prefix.addr(), prefix.prefix_len())
 }
 
 /// Parses the IP address from a claim key.
 pub(crate) fn parse_claim(key: &str) -> Option<IpAddr> {
     let (subnet, address) = key.strip_prefix(CLAIMS)?.trim_end_matches('/').split_once('/')?;
-    let (prefix, _plan) = subnet.split_once('@').unwrap_or((subnet, ""));
+    let (prefix, _space) = subnet.split_once('@').unwrap_or((subnet, ""));
     prefix.replace('_', "/").parse::<ipnet::IpNet>().ok()?;
     address.parse().ok()
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use store::Txn;
 
 /// Returns the key of the network label that holds the runtime's network ID.
-pub(crate) fn label(engine: Runtime) -> String {
-    engine.network_label()
+pub(crate) fn label(runtime: Runtime) -> String {
+    runtime.network_label()
 }
 
 /// Returns whether a CNI configuration defined the network that has `labels`.
@@ -17,7 +17,7 @@ pub(crate) fn is_defined_by_cni(labels: &BTreeMap<String, String>) -> bool {
 
 /// Returns the local store key that marks a host-access or passthru network as created on this host.
 pub(crate) fn origin_marker_key(network: &NetworkId) -> String {
-    format!("made-here/{network}/")
+    format!("origin/{network}/")
 }
 
 pub(crate) fn is_passthru(network: &Network) -> bool {

@@ -1,9 +1,8 @@
-//! Records the addresses of removed endpoints in `former/<nid>/<address>/`, so that a recreated container can reuse
+//! Records the addresses of removed endpoints in `sticky/<nid>/<address>/`, so that a recreated container can reuse
 //! them.
 //!
 //! Each record is written with its endpoint's removal and is only a hint to the allocator. Records are keyed by address
 //! because one name can have several: on different hosts, for different interfaces, or for the replicas of a job.
-//! Records of earlier versions have no holder, and are keyed by the container's name.
 
 use crate::schema;
 use model::{Container, Endpoint, HostId, MacAddr, Name, Network, NetworkId, Owner, Runtime, Timestamp};
@@ -11,13 +10,11 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use store::Txn;
 
-pub(crate) const PREVIOUS_ASSIGNMENTS: &str = "former/";
+pub(crate) const PREVIOUS_ASSIGNMENTS: &str = "sticky/";
 
 /// The addresses that an endpoint had when it was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PreviousAssignment {
-    /// The version of this record's layout.
-    pub(crate) schema: u32,
     /// The endpoint's IP addresses, primary ones first.
     pub(crate) addresses: Vec<IpAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -26,12 +23,10 @@ pub(crate) struct PreviousAssignment {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fixed: bool,
     /// When the endpoint was removed, by its host's clock.
-    pub(crate) left: Timestamp,
+    pub(crate) released: Timestamp,
     /// When the endpoint was created, by its host's clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) created: Option<Timestamp>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) holder: Option<Holder>,
+    pub(crate) created: Timestamp,
+    pub(crate) holder: Holder,
 }
 
 /// The container that held an assignment, or that asks for one.
@@ -50,7 +45,7 @@ pub(crate) struct Holder {
 impl Holder {
     /// Describes the container of an endpoint called `name`. The host and the fingerprint are left unset.
     pub(crate) fn new(name: Option<&Name>, owner: Option<&Owner>, aliases: &[Name], container: &Container) -> Self {
-        let runtime = owner.map(|owner| owner.engine);
+        let runtime = owner.map(|owner| owner.runtime);
         let name = match runtime {
             Some(Runtime::Docker) => container.name.as_ref(),
             // Some CNI runtimes pass only aliases, or only a container ID, which is then the endpoint's name.
@@ -82,16 +77,6 @@ impl Holder {
         let [namespace, group] = [namespace, group].map(|part| part.as_ref().map_or("", Name::as_str));
         let runtime = self.runtime.map(|runtime| runtime.to_string()).unwrap_or_default();
         Some(format!("{runtime}/{namespace}/{}/{group}", name.as_ref()?))
-    }
-}
-
-impl PreviousAssignment {
-    /// Returns whether this record, which is stored under `key`, belongs to a container with `holder`'s identity.
-    pub(crate) fn belongs_to(&self, key: &str, holder: &Holder) -> bool {
-        match &self.holder {
-            Some(recorded) => recorded.is_same(holder),
-            None => holder.container.name.as_ref().is_some_and(|name| name.as_str() == key),
-        }
     }
 }
 
@@ -131,15 +116,15 @@ pub(crate) fn assignment_of(
         return None;
     }
     let addresses: Vec<IpAddr> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-    // Earlier versions recorded neither a fingerprint nor whether the MAC address is static. Another Docker container
-    // could inherit it, and then prevent its owner from starting.
-    let may_be_static = endpoint.static_mac || holder.runtime == Some(Runtime::Docker) && endpoint.fingerprint == 0;
-    let mac = endpoint.ep_iface.mac.filter(|_| !may_be_static);
+    // Another container could inherit a static MAC address, and then prevent its owner from starting.
+    let mac = endpoint.ep_iface.mac.filter(|_| !endpoint.static_mac);
     // A DHCP server can give the IP address to another container at any time.
     let by_mac = mac.filter(|_| network.settings.dhcp || addresses.is_empty()).map(|mac| mac.to_string());
     let key = by_mac.or_else(|| addresses.first().map(IpAddr::to_string))?.replace(':', "-");
-    let (fixed, created) = (endpoint.fixed, Some(endpoint.created));
-    Some((key, PreviousAssignment { schema: 1, addresses, mac, fixed, left: now, created, holder: Some(holder) }))
+    Some((
+        key,
+        PreviousAssignment { addresses, mac, fixed: endpoint.fixed, released: now, created: endpoint.created, holder },
+    ))
 }
 
 /// Extends `txn` to write the assignment in `departure` and delete the evicted ones.
@@ -157,7 +142,7 @@ mod tests {
     #[test]
     fn stable_name_depends_on_runtime_and_ignores_generated_names() {
         let name = |text: &str| Container::field(text).unwrap();
-        let owner = |engine| Some(Owner { engine, container: "0123".into(), ifname: "eth0".into() });
+        let owner = |runtime| Some(Owner { runtime, container: "0123".into(), ifname: "eth0".into() });
         let (podman, docker, cni) = (owner(Runtime::Podman), owner(Runtime::Docker), owner(Runtime::Cni));
         let (generated, aliases) = (name("ep-0123456789ab"), [name("web"), name("www")]);
         for (own, owner, aliases, expected) in [

@@ -106,7 +106,7 @@ fn claim_key_encodes_subnet_and_address() {
     }
     // In a second address space, addresses within the smaller subnet use that subnet's claim prefix.
     let mut second = self::network(2, "second", "192.168.0.0/16");
-    second.subnets[0].plan.number = 1;
+    second.subnets[0].space.number = 1;
     second.subnets[0].share_claims(&network.subnets[0]);
     let key = claim_key(&second, "192.168.0.7".parse().unwrap());
     assert_eq!(key, "claim/192.168.0.0_24@1/192.168.0.7/");
@@ -120,8 +120,8 @@ fn claim_key_encodes_subnet_and_address() {
 fn first_range_is_stored_where_older_versions_read_it() {
     for stored in [
         r#"{"prefix":"10.0.0.0/24"}"#,
-        r#"{"prefix":"10.0.0.0/24","range":"10.0.0.8/29"}"#,
-        r#"{"prefix":"10.0.0.0/24","range":"10.0.0.8/29","more_ranges":["10.0.0.2-10.0.0.4","10.0.0.99/32"]}"#,
+        r#"{"prefix":"10.0.0.0/24","ranges":["10.0.0.8/29"]}"#,
+        r#"{"prefix":"10.0.0.0/24","ranges":["10.0.0.8/29","10.0.0.2-10.0.0.4","10.0.0.99/32"]}"#,
     ] {
         let subnet: model::Subnet = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&subnet).unwrap(), stored);

@@ -109,7 +109,6 @@ mod tests {
 
         let id = HostId::from_entropy([1; 32]);
         let good = Host {
-            schema: Host::SCHEMA,
             id: id.clone(),
             name: "node1".into(),
             vtep: [192, 168, 56, 11].into(),
@@ -117,7 +116,7 @@ mod tests {
             underlay_mtu: 1500,
             version: "1.0".into(),
             registered: Timestamp(0),
-            runs_in: None,
+            machine: None,
             credential: None,
         };
         for key in [host_key(&id), known_key(&id)] {

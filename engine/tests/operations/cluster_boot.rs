@@ -16,7 +16,7 @@ const DUAL_STACK: &[&str] = &["10.9.0.0/24", "fd00:9::/64"];
 
 fn start_as(host: &TestHost, runtime: Runtime, name: &str, ip: Option<&str>) -> Result<Vec<IpNet>, Error> {
     let endpoint = EndpointSpec {
-        owner: Some(Owner { engine: runtime, container: name.into(), ifname: "eth0".into() }),
+        owner: Some(Owner { runtime, container: name.into(), ifname: "eth0".into() }),
         container: Container { id: Container::field(name), name: Container::field(name), ..Container::default() },
         ip: ip.map(Into::into),
         ..EndpointSpec::default()
@@ -86,7 +86,7 @@ fn static_mac_address_stays_with_its_container_without_the_store() {
     let host = &cluster.hosts[0];
     host.engine().create_network(&spec("macvlan", "n", DUAL_STACK, &[("parent", "eth0")])).unwrap();
     let start = |name: &str, mac: Option<&str>| {
-        let owner = Some(Owner { engine: Podman, container: name.into(), ifname: "eth0".into() });
+        let owner = Some(Owner { runtime: Podman, container: name.into(), ifname: "eth0".into() });
         let view =
             host.attach_as("n", name, EndpointSpec { owner, mac_address: mac.map(Into::into), ..Default::default() });
         view.unwrap().mac.unwrap().to_string()

@@ -52,7 +52,7 @@ fn clone_of_a_running_host_sets_its_state_aside() {
     });
     assert_eq!(id(original), before);
     assert!(clone.local.list("other/").unwrap().0.is_empty());
-    assert_eq!(clone.local.list(&format!("set-aside/{before}/other/")).unwrap().0.len(), 100);
+    assert_eq!(clone.local.list(&format!("cloned/{before}/other/")).unwrap().0.len(), 100);
     assert!(clone.local_endpoints().is_empty());
     until!(original.local_endpoints().len() == 1 && cluster.records().len() == 2);
 }

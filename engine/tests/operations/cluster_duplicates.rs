@@ -39,7 +39,7 @@ fn rebuilt_host_is_removed_by_name() {
             // All fake kernels have the same boot ID.
             let (store, key) = (cluster.server.store(), format!("host/{}/", old.host));
             let mut host: model::Host = serde_json::from_slice(&store.get(&key).unwrap().unwrap().value).unwrap();
-            host.runs_in.iter_mut().for_each(|namespace| namespace.boot = "earlier".into());
+            host.machine.iter_mut().for_each(|namespace| namespace.boot = "earlier".into());
             predecessor.stop();
             store.commit(Txn::new().put(&key, serde_json::to_vec(&host).unwrap())).unwrap();
             cluster.server.store().commit(Txn::new().put("network/other/", "")).unwrap();

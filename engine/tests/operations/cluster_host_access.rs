@@ -90,7 +90,7 @@ fn host_removal_releases_host_access_addresses() {
     until("b is missing", || !a.engine().hosts().iter().any(is_alive));
     a.engine().force_remove_host(&b.name).unwrap();
     cluster.assert_claims();
-    let record_count = || cluster.server.keys().iter().filter(|key| key.starts_with("shim/")).count();
+    let record_count = || cluster.server.keys().iter().filter(|key| key.starts_with("host-access/")).count();
     assert_eq!(record_count(), 1);
     b.start();
     until("host b releases its endpoints", || {
@@ -111,14 +111,14 @@ fn lost_host_access_records_are_restored() {
     b.attach("lan", "d0").unwrap();
     let before = host_addresses(b);
     let deleted = b.kernel.counts().links_deleted;
-    let record_count = || cluster.server.keys().iter().filter(|key| key.starts_with("shim/")).count();
+    let record_count = || cluster.server.keys().iter().filter(|key| key.starts_with("host-access/")).count();
     // Restore a backup that predates the host-access record of b.
     cluster.server.restore(&copy);
     until("the records of host b are restored", || record_count() == 2 && cluster.records().len() == 2);
     assert_consistent(&cluster);
     assert_eq!((host_addresses(b), b.kernel.counts().links_deleted), (before.clone(), deleted));
     // Delete only the host-access records and leave their claims.
-    cluster.server.delete(&["shim/"]);
+    cluster.server.delete(&["host-access/"]);
     until("the host-access records are restored", || record_count() == 2);
     until("both hosts have host-access addresses", || {
         host_addresses(a).len() == 2 && host_addresses(b) == before && has_link(a) && has_link(b)
@@ -151,8 +151,10 @@ fn overlay_access_survives_restarts_outages_and_lost_records() {
     b.restart();
     await_host_peers(&[a, b, c]);
     b.reconnect_store();
-    cluster.server.delete(&["shim/"]);
-    until("the records are restored", || cluster.server.keys().iter().filter(|k| k.starts_with("shim/")).count() == 3);
+    cluster.server.delete(&["host-access/"]);
+    until("the records are restored", || {
+        cluster.server.keys().iter().filter(|k| k.starts_with("host-access/")).count() == 3
+    });
     await_host_peers(&[a, b, c]);
     assert_consistent(&cluster);
     assert_eq!((host_addresses(b), b.kernel.counts().links_deleted), (before, deleted));

@@ -468,7 +468,7 @@ fn engine_starts_from_cached_snapshot_during_outage() {
     cluster.converge("n");
     a.detach("n", "c1").unwrap();
     // The cached snapshot is written asynchronously.
-    until("the cached snapshot is written", || a.local.list("view/endpoint/").unwrap().0.len() == 2);
+    until("the cached snapshot is written", || a.local.list("cache/endpoint/").unwrap().0.len() == 2);
     a.connection.set(Condition::Disconnected);
     let before = a.kernel.counts();
     a.restart();

@@ -59,7 +59,7 @@ fn step(host: &TestHost, random: &mut Random, running: &mut Running, in_use: &In
             // Draw from a small set of names so that re-created containers reuse them.
             let name = if choice < 5 { format!("{}-e{}", host.name, random.below(5)) } else { String::new() };
             // The addresses of a runtime's container are retained when it stops.
-            let owner = Owner { engine: Runtime::Podman, container: name.clone(), ifname: "eth0".into() };
+            let owner = Owner { runtime: Runtime::Podman, container: name.clone(), ifname: "eth0".into() };
             let owner = (choice < 3).then_some(owner);
             let is_free = !running.contains_key(&(network, sandbox.clone()));
             let request = EndpointSpec { ip, name, owner, ..EndpointSpec::default() };

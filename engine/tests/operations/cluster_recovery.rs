@@ -139,7 +139,7 @@ fn address_of_late_host_is_not_allocated_again() {
         let epoch = other.engine().status().store_epoch.unwrap();
         assert!(epoch.number == 2 && epoch.restored.is_some() && epoch.late_hosts == 1, "{disaster:?}: {epoch:?}");
         assert!(codes(other).contains(&FindingCode::HostNotResynced), "{disaster:?}");
-        other.engine().attach_gossip(Box::new(Peer(owner.engine())));
+        other.engine().attach_gossip(Box::new(Peer(owner.runtime())));
         let error = other.attach_as("n", "thief", at(&running)).unwrap_err();
         assert_error(&error, ErrorCode::AddressInUse, &[&owner.name]);
         owner.reconnect_store();
@@ -157,7 +157,7 @@ fn restore_is_detected_by_hosts_that_were_stopped() {
     a.engine().create_network(&spec("overlay", "newer", &["10.10.0.0/24"], &[])).unwrap();
     // This host knows of no write after the backup, and hides the restore by writing.
     b.stop();
-    b.local.commit(Txn::new().delete("known-epoch/").delete("view-revision/")).unwrap();
+    b.local.commit(Txn::new().delete("known-epoch/").delete("cache-revision/")).unwrap();
     a.stop();
     Disaster::BumpedSnapshot.strike(&cluster, &backup);
     b.start();
@@ -232,7 +232,7 @@ fn interrupted_detach_does_not_displace_running_container() {
     let [previous, owner] = &cluster.hosts[..] else { unreachable!() };
     cluster.overlay("n", NET, &[]);
     let old = previous.attach("n", "old").unwrap();
-    let copy = previous.local.list("view/endpoint/").unwrap().0.remove(0);
+    let copy = previous.local.list("cache/endpoint/").unwrap().0.remove(0);
     previous.detach("n", "old").unwrap();
     previous.stop();
     previous.local.commit(Txn::new().put(copy.key, copy.value)).unwrap();

@@ -17,8 +17,8 @@ fn version(last: u8, mtu: &str) -> NetworkSpec {
     }
 }
 
-fn owner(engine: Runtime, container: &str) -> Owner {
-    Owner { engine, container: container.into(), ifname: "eth0".into() }
+fn owner(runtime: Runtime, container: &str) -> Owner {
+    Owner { runtime, container: container.into(), ifname: "eth0".into() }
 }
 
 /// Attaches `container` with a definition, and returns the state of its interface.
@@ -99,7 +99,7 @@ fn different_subnets_under_one_cni_name_coexist() {
     let checked = a.engine().check_network("n", &CheckRequest { target: Some(target("c2")), define: None }).unwrap();
     assert_eq!((checked.findings, checked.endpoint.is_some()), (vec![], true));
     a.engine().disconnect("n", &target("c2")).unwrap();
-    let collected = b.engine().collect_endpoints("n", &CollectRequest { engine: Runtime::Cni, keep: Vec::new() });
+    let collected = b.engine().collect_endpoints("n", &CollectRequest { runtime: Runtime::Cni, keep: Vec::new() });
     assert_eq!(collected.unwrap().gone.len(), 2);
 }
 

@@ -34,7 +34,7 @@ fn start(fixture: &TestEngine, runtime: Runtime, name: &str) -> String {
         return interface.addr.unwrap().to_string();
     }
     fixture.sandbox(name);
-    let owner = Some(Owner { engine: runtime, container: name.into(), ifname: "eth0".into() });
+    let owner = Some(Owner { runtime, container: name.into(), ifname: "eth0".into() });
     let endpoint = EndpointSpec { owner, container, ..EndpointSpec::default() };
     fixture.connect("n", name, endpoint).unwrap().addresses[0].to_string()
 }

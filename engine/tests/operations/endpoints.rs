@@ -395,7 +395,7 @@ fn check_and_gc_detect_namespace_replaced_without_event() {
 fn runtime_endpoints_are_identified_by_owner() {
     let fixture = with_network(&[]);
     fixture.sandbox("c1");
-    let owner = |ifname: &str| Owner { engine: Runtime::Cni, container: "3f9a02c1".into(), ifname: ifname.to_owned() };
+    let owner = |ifname: &str| Owner { runtime: Runtime::Cni, container: "3f9a02c1".into(), ifname: ifname.to_owned() };
     let of = |ifname: &str, name: &str| EndpointSpec {
         name: name.into(),
         owner: Some(owner(ifname)),
@@ -418,7 +418,7 @@ fn runtime_endpoints_are_identified_by_owner() {
 #[test]
 fn recreated_container_reattaches_without_detach() {
     let fixture = with_network(&[]);
-    let owner = Owner { engine: Runtime::Cni, container: "alloc".into(), ifname: "eth0".into() };
+    let owner = Owner { runtime: Runtime::Cni, container: "alloc".into(), ifname: "eth0".into() };
     let requested = || EndpointSpec {
         name: "alloc".into(),
         owner: Some(owner.clone()),

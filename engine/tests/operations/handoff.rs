@@ -143,7 +143,7 @@ fn gc_removes_abandoned_reservations_after_grace_period() {
                 let count = |kind: &str| left.iter().filter(|key| key.starts_with(&format!("{kind}/"))).count();
                 // In a cluster, the container's address stays with its host.
                 let retained = count("retained");
-                let permanent: usize = ["network", "network-name", "vni", "former"].map(count).iter().sum();
+                let permanent: usize = ["network", "network-name", "vni", "sticky"].map(count).iter().sum();
                 count("claim") == retained && left.len() == permanent + 2 * retained
             });
             // Only the runtime or an operator may remove the network itself.

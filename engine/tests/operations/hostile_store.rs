@@ -122,7 +122,7 @@ fn forged_host_access_addresses_are_ignored() {
         .iter()
         .map(|host| {
             let target_host = host.engine().hosts().into_iter().find(|h| h.this).unwrap().id;
-            (format!("shim/{id}/{target_host}/"), json!({"schema": 1, "addresses": ["192.168.5.1", "8.8.8.8"]}))
+            (format!("host-access/{id}/{target_host}/"), json!({"addresses": ["192.168.5.1", "8.8.8.8"]}))
         })
         .collect();
     // Forge host-access records for a, which has an endpoint, and b, which has none. Then forge the parent.
@@ -145,7 +145,7 @@ fn colliding_network_id_does_not_affect_other_networks() {
     let [a, _] = &cluster.hosts[..] else { unreachable!() };
     let (before, overlay_netns, peers) = (host_snapshot(a), a.overlay_netns("n").unwrap(), a.peers("n"));
     let groups: Vec<u32> = a.kernel.host_links().unwrap().iter().map(|l| l.group).filter(|group| *group != 0).collect();
-    assert!(groups.len() > 2, "bridge, trunk, shim: {groups:?}");
+    assert!(groups.len() > 2, "bridge, trunk, host access: {groups:?}");
     let (_, overlay) = network(&cluster, "n");
     let (_, lan) = network(&cluster, "lan");
     let mut forged: Vec<Value> = Vec::new();
@@ -271,7 +271,7 @@ fn forged_records_cannot_block_well_known_ports() {
         (format!("network/{id}/"), record)
     });
     let id = "3".repeat(64);
-    let host = json!({"schema": 1, "id": id, "name": "forged", "vtep": "192.168.56.99", "gossip": "192.168.56.99:443",
+    let host = json!({"id": id, "name": "forged", "vtep": "192.168.56.99", "gossip": "192.168.56.99:443",
         "underlay_mtu": 1500, "version": "1", "registered": 0});
     write(&cluster, &[(format!("host/{id}/"), host)]);
     write(&cluster, &forged);
@@ -308,7 +308,7 @@ fn endpoints_survive_conflicting_and_malformed_records() {
     write(&cluster, &[(format!("network/{id}/"), rival)]);
     let text = "\u{1b}]0;owned\u{7}".to_owned();
     let target_host = a.engine().hosts().into_iter().find(|h| !h.this).unwrap();
-    let host = json!({"schema": 1, "id": target_host.id, "name": text, "vtep": "192.168.56.12", "gossip": null,
+    let host = json!({"id": target_host.id, "name": text, "vtep": "192.168.56.12", "gossip": null,
         "underlay_mtu": 4_000_000_000_u32, "version": text, "registered": 0});
     write(
         &cluster,
@@ -323,7 +323,7 @@ fn endpoints_survive_conflicting_and_malformed_records() {
     assert!(a.engine().hosts().iter().all(|h| !h.name.contains('\u{1b}') && !h.version.contains('\u{1b}')));
     let d1 = b.attach("n", "d1").unwrap();
     until("the cached snapshot includes d1", || {
-        a.local.list("view/endpoint/").unwrap().0.iter().any(|e| e.key.contains(d1.id.as_str()))
+        a.local.list("cache/endpoint/").unwrap().0.iter().any(|e| e.key.contains(d1.id.as_str()))
     });
     let deleted = a.kernel.counts().links_deleted;
     for offline in [false, true] {
@@ -337,47 +337,42 @@ fn endpoints_survive_conflicting_and_malformed_records() {
     assert_eq!(a.kernel.counts().links_deleted, deleted);
 }
 
-/// Earlier versions cached local endpoint records from the shared store, or stored them locally in standalone mode. The
-/// first start after an upgrade adopts only records whose links exist, and creates no links.
+/// The first start in a cluster adopts only the standalone records whose links exist, and creates no links.
 #[test]
-fn legacy_records_are_adopted_only_if_links_exist() {
-    for standalone in [false, true] {
-        let cluster = victims();
-        let [a, _] = &cluster.hosts[..] else { unreachable!() };
-        let bystander = a.sandbox("bystander");
-        let (local, before) = (a.local_endpoints(), host_snapshot(a));
+fn standalone_records_are_adopted_only_if_links_exist() {
+    let cluster = victims();
+    let [a, _] = &cluster.hosts[..] else { unreachable!() };
+    let bystander = a.sandbox("bystander");
+    let (local, before) = (a.local_endpoints(), host_snapshot(a));
+    a.stop();
+    let records = a.local.list("cache/endpoint/").unwrap().0.into_iter().filter(|e| {
+        let record: Value = serde_json::from_slice(&e.value).unwrap();
+        local.iter().any(|local| record["id"] == local.id.as_str())
+    });
+    let records: Vec<store::Entry> = records.collect();
+    assert_eq!(records.len(), 2);
+    let txn = Txn::new().delete("cache-complete/");
+    let txn = records
+        .iter()
+        .fold(txn, |txn, e| txn.delete(e.key.clone()).put(e.key.trim_start_matches("cache/"), e.value.clone()));
+    // Plant a record in both stores for an endpoint that never had a link.
+    let mut planted: Value = serde_json::from_slice(&records[0].value).unwrap();
+    let (id, network) = ("5".repeat(64), planted["network"].as_str().unwrap().to_owned());
+    planted["id"] = json!(id);
+    planted["name"] = json!("planted");
+    planted["ep_iface"] = json!({"addr": "10.9.0.77/24", "mac": "02:42:0a:09:00:4d"});
+    planted["attachment"] = json!({"path": bystander.path, "namespace": bystander.id});
+    let (key, value) = (format!("endpoint/{network}/{id}/"), serde_json::to_vec(&planted).unwrap());
+    a.local.commit(txn.put(key.clone(), value.clone())).unwrap();
+    cluster.server.store().commit(Txn::new().put(key, value)).unwrap();
+    for _ in 0..2 {
+        a.start();
+        assert_eq!(
+            a.local_endpoints().iter().map(|e| &e.id).collect::<Vec<_>>(),
+            local.iter().map(|e| &e.id).collect::<Vec<_>>()
+        );
+        assert_eq!(host_snapshot(a), before);
+        assert!(a.links_in("bystander").is_empty() && a.links_in("c0").len() == 2);
         a.stop();
-        let records = a.local.list("view/endpoint/").unwrap().0.into_iter().filter(|e| {
-            let record: Value = serde_json::from_slice(&e.value).unwrap();
-            local.iter().any(|local| record["id"] == local.id.as_str())
-        });
-        let records: Vec<store::Entry> = records.collect();
-        assert_eq!(records.len(), 2);
-        let mut txn = Txn::new().delete("view-own/");
-        if standalone {
-            txn = records
-                .iter()
-                .fold(txn, |txn, e| txn.delete(e.key.clone()).put(e.key.trim_start_matches("view/"), e.value.clone()));
-        }
-        // Plant a record in both stores for an endpoint that never had a link.
-        let mut planted: Value = serde_json::from_slice(&records[0].value).unwrap();
-        let (id, network) = ("5".repeat(64), planted["network"].as_str().unwrap().to_owned());
-        planted["id"] = json!(id);
-        planted["name"] = json!("planted");
-        planted["ep_iface"] = json!({"addr": "10.9.0.77/24", "mac": "02:42:0a:09:00:4d"});
-        planted["attachment"] = json!({"path": bystander.path, "namespace": bystander.id});
-        let (key, value) = (format!("endpoint/{network}/{id}/"), serde_json::to_vec(&planted).unwrap());
-        a.local.commit(txn.put(format!("view/{key}"), value.clone())).unwrap();
-        cluster.server.store().commit(Txn::new().put(key, value)).unwrap();
-        for _ in 0..2 {
-            a.start();
-            assert_eq!(
-                a.local_endpoints().iter().map(|e| &e.id).collect::<Vec<_>>(),
-                local.iter().map(|e| &e.id).collect::<Vec<_>>()
-            );
-            assert_eq!(host_snapshot(a), before, "standalone {standalone}");
-            assert!(a.links_in("bystander").is_empty() && a.links_in("c0").len() == 2);
-            a.stop();
-        }
     }
 }

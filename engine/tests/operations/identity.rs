@@ -7,11 +7,9 @@ use model::Runtime::{Cni, Docker, Podman};
 use model::request::{EndpointSpec, Target};
 use model::view::EndpointView;
 use model::{Container, ErrorCode, Owner, Runtime};
-use serde_json::json;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
-use store::{Store as _, Txn};
 use testkit::until;
 use trunkline_engine::{Engine, PoolId, RuntimeEndpoint, RuntimeNetwork};
 
@@ -22,11 +20,11 @@ const LAN: &[(&str, &str)] = &[("parent", "eth0"), ("mac", "random")];
 /// A container's runtime, and its `NAMESPACE/NAME/GROUP`.
 type Identity = (Runtime, &'static str);
 
-fn endpoint((engine, path): Identity, id: &str) -> EndpointSpec {
+fn endpoint((runtime, path): Identity, id: &str) -> EndpointSpec {
     let mut parts = path.split('/').map(Container::field);
     let [namespace, name, group] = [(); 3].map(|()| parts.next().flatten());
     let container = Container { id: Container::field(id), name, namespace, group, hostname: None };
-    let owner = Owner { engine, container: id.into(), ifname: "eth0".into() };
+    let owner = Owner { runtime, container: id.into(), ifname: "eth0".into() };
     EndpointSpec { owner: Some(owner), container, ..EndpointSpec::default() }
 }
 
@@ -88,21 +86,6 @@ fn nomad_replacement_that_overtakes_the_detach_gets_the_same_addresses() {
         start(&fixture, group, "new")
     });
     assert_eq!(addresses(&new), addresses(&old));
-}
-
-#[test]
-fn record_of_earlier_version_is_used_by_one_namespace() {
-    let mut fixture = TestEngine::new();
-    fixture.create(&spec("macvlan", "n", &[SUBNET], LAN)).unwrap();
-    let key = format!("former/{}/web/", fixture.engine.network("n").unwrap().id);
-    let record = json!({"schema": 1, "addresses": ["192.0.2.77"], "left": 1}).to_string();
-    fixture.process.store.commit(Txn::new().put(key, record)).unwrap();
-    fixture.reopen();
-    for (id, path, is_restored) in [("a", "shop/web", true), ("b", "blog/web", false), ("c", "shop/web", true)] {
-        let pod = start(&fixture, (Cni, path), id);
-        assert_eq!(pod.addresses[0].to_string() == "192.0.2.77/24", is_restored, "{id}");
-        fixture.disconnect("n", id).unwrap();
-    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use store::{Store, Txn};
 use testkit::until;
-use trunkline_engine::{Caller, PoolRequest, RuntimeEndpoint, RuntimeNetwork, validate_write};
+use trunkline_engine::{Caller, PoolRequest, RuntimeEndpoint, RuntimeNetwork};
 
 /// Parseable but invalid values: part of a key, a JSON pointer, and the new string.
 const INVALID_FIELDS: &[(&str, &str, &str)] = &[
@@ -20,12 +20,12 @@ const INVALID_FIELDS: &[(&str, &str, &str)] = &[
     ("embedded endpoint/", "/ep_iface/addr", "203.0.113.5/24"),
     ("parent/", "/kind/vlan/lower", "eth1.5.6"),
     ("lease/", "/address", "192.0.2.255/24"),
-    ("gateway/", "/v4", "172.31.0.9/16"),
+    ("egress/", "/v4", "172.31.0.9/16"),
 ];
 
 /// Records that may go unreported, because startup rewrites them or any value will do.
 const SELF_HEALING: &[&str] =
-    &["epoch/", "last-write/", "host-id/", "host/", "runs-in/", "gateway/", "address-space/", " view", "made-here/"];
+    &["epoch/", "last-write/", "host-id/", "host/", "machine/", "egress/", "address-space/", " cache", "origin/"];
 
 /// A host with running containers and every kind of record.
 struct Host {
@@ -67,7 +67,7 @@ impl Host {
         fixture.engine.request_pool(&pool).unwrap();
         let host = Self { fixture, containers, dhcp };
         until("the cached view is current", || {
-            !shared || host.records().keys().any(|k| k.contains("view/claim/10.1.0.0_24/10.1.0.4/"))
+            !shared || host.records().keys().any(|k| k.contains("cache/claim/10.1.0.0_24/10.1.0.4/"))
         });
         host.fixture.engine.stop();
         host
@@ -184,26 +184,6 @@ fn cluster_host_survives_any_corrupt_local_record() {
 #[test]
 fn cluster_host_survives_any_corrupt_shared_record() {
     corrupt_each_record(true, "shared");
-}
-
-#[test]
-fn network_with_invalid_learned_subnet_stays_usable() {
-    for (shared, label) in [(false, "embedded network/lan/"), (true, "shared network/lan/")] {
-        let mut host = Host::new(shared);
-        let mut record = host.read(label).unwrap();
-        let mut subnet = record["subnets"][0].clone();
-        (subnet["prefix"], subnet["gateway"]) = (json!("10.7.0.0/24"), json!("10.7.0.255"));
-        record["subnets"].as_array_mut().unwrap().insert(0, subnet);
-        let key = host.write(label, record.to_string());
-        assert!(validate_write(&key, record.to_string().as_bytes()).is_err());
-        host.fixture.reopen();
-        host.fixture.sandbox("new");
-        host.fixture.connect("lan", "new", EndpointSpec::default()).unwrap();
-        host.fixture.engine.gc(true).unwrap();
-        assert_eq!(host.reported(), [key]);
-        host.fixture.engine.gc(false).unwrap();
-        assert_eq!(host.fixture.findings(), [""; 0]);
-    }
 }
 
 #[test]

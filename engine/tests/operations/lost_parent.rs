@@ -62,7 +62,7 @@ fn connect_docker(fixture: &TestEngine, network: &str, sandbox: &SandboxPath, na
     fixture.kernel().apply(&Netns::Host, link.tag, &[Op::DelLink]).unwrap();
     fixture.kernel().apply(&Netns::Sandbox(sandbox.clone()), link.tag, &ops).unwrap();
     let is_recorded = |entry: &store::Entry| String::from_utf8_lossy(&entry.value).contains(&format!("\"{name}\""));
-    until!(fixture.process.store.list("handed/").unwrap().0.iter().any(is_recorded));
+    until!(fixture.process.store.list("handoff/").unwrap().0.iter().any(is_recorded));
     link
 }
 

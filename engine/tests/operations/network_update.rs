@@ -369,7 +369,7 @@ fn host_access_enabled_elsewhere_needs_permission() {
     until("host access is removed", || {
         cluster.hosts.iter().all(|host| !has_host_access(host.host_links()) && host.findings().is_empty())
     });
-    until("its addresses are released", || !cluster.server.keys().iter().any(|key| key.starts_with("shim/")));
+    until("its addresses are released", || !cluster.server.keys().iter().any(|key| key.starts_with("host-access/")));
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn largest_policies_survive_a_restart_during_an_outage() {
     let cluster = Cluster::new(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
     apply(a, &(document("p", "") + &"# comment\n".repeat(22_000))).unwrap();
-    until!(b.local.get("view/policy/").unwrap().is_some());
+    until!(b.local.get("cache/policy/").unwrap().is_some());
     b.disconnect_store();
     b.restart();
     assert_eq!(names(b), ["p"]);
@@ -110,7 +110,7 @@ fn invalid_record_never_opens_a_network() {
     let file = document("p", "networks: [guarded]");
     apply(host, &file).unwrap();
     cluster.server.store().commit(Txn::new().put(KEY, "garbage")).unwrap();
-    until!(host.local.get("view/policy/").unwrap().is_some_and(|entry| entry.value == b"garbage"));
+    until!(host.local.get("cache/policy/").unwrap().is_some_and(|entry| entry.value == b"garbage"));
     assert_eq!(names(host), ["p"]);
 
     host.restart();

@@ -16,7 +16,7 @@ fn definition() -> NetworkSpec {
 }
 
 fn owner(container: &str) -> Owner {
-    Owner { engine: Runtime::Cni, container: container.into(), ifname: "eth0".into() }
+    Owner { runtime: Runtime::Cni, container: container.into(), ifname: "eth0".into() }
 }
 
 /// Attaches `container` with an inline network definition, as a runtime plugin does.
@@ -219,9 +219,9 @@ fn collect_removes_endpoints_unknown_to_runtime() {
         attach(&fixture.engine, container, definition()).unwrap();
     }
     fixture.connect("n", "c4", EndpointSpec::default()).unwrap();
-    let collect = |engine, keep: &[&str]| {
+    let collect = |runtime, keep: &[&str]| {
         let keep = keep.iter().map(|c| owner(c)).collect();
-        let done = fixture.engine.collect_endpoints("n", &CollectRequest { engine, keep }).unwrap();
+        let done = fixture.engine.collect_endpoints("n", &CollectRequest { runtime, keep }).unwrap();
         assert!(done.failed.is_empty(), "{done:?}");
         let mut gone: Vec<_> = done.gone.into_iter().map(|e| e.owner.unwrap().container).collect();
         gone.sort();
@@ -244,7 +244,7 @@ fn collect_continues_after_failure() {
         attach(&fixture.engine, container, definition()).unwrap();
     }
     fixture.process.kernel.fail_at(fixture.process.kernel.steps() + 1);
-    let request = CollectRequest { engine: Runtime::Cni, keep: Vec::new() };
+    let request = CollectRequest { runtime: Runtime::Cni, keep: Vec::new() };
     let done = fixture.engine.collect_endpoints("n", &request).unwrap();
     assert_eq!((done.gone.len(), done.failed.len()), (2, 1), "{done:?}");
     fixture.engine.gc(false).unwrap();

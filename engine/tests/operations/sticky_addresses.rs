@@ -22,8 +22,8 @@ fn named(name: &str) -> EndpointSpec {
 }
 
 /// Builds the endpoint spec for a runtime's container with the ID `container` and the stable name `name`.
-fn runtime_endpoint(engine: Runtime, container: &str, name: &str) -> EndpointSpec {
-    let owner = Owner { engine, container: container.into(), ifname: "eth0".into() };
+fn runtime_endpoint(runtime: Runtime, container: &str, name: &str) -> EndpointSpec {
+    let owner = Owner { runtime, container: container.into(), ifname: "eth0".into() };
     EndpointSpec { owner: Some(owner), aliases: vec![name.into(), "www".into()], ..EndpointSpec::default() }
 }
 
@@ -39,7 +39,12 @@ fn start(fixture: &TestEngine, sandbox: &str, endpoint: EndpointSpec) -> Endpoin
 
 /// Returns the stored records of previous address assignments.
 fn records(fixture: &TestEngine) -> Vec<store::Entry> {
-    fixture.process.store.list("former/").unwrap().0
+    fixture.process.store.list("sticky/").unwrap().0
+}
+
+/// Returns the stored identity of an endpoint that has no runtime.
+fn holder(name: &str) -> serde_json::Value {
+    json!({"container": {"name": name}, "ifname": "", "fingerprint": 0})
 }
 
 #[test]
@@ -173,8 +178,12 @@ fn oldest_assignments_are_evicted_at_capacity() {
     let network = fixture.engine.network("n").unwrap().id;
     let record = |n: usize| {
         let address = format!("10.0.{}.{}", 100 + n / 250, 1 + n % 250);
-        let key = format!("former/{network}/job-{n}/");
-        (key, json!({"schema": 1, "addresses": [address], "left": n}).to_string())
+        let key = format!("sticky/{network}/job-{n}/");
+        (
+            key,
+            json!({"addresses": [address], "released": n, "created": 0, "holder": holder(&format!("job-{n}"))})
+                .to_string(),
+        )
     };
     let all: Vec<_> = (0..CAPACITY + 2).map(record).collect();
     for chunk in all.chunks(MAX_OPERATIONS) {
@@ -190,8 +199,8 @@ fn oldest_assignments_are_evicted_at_capacity() {
         assert!(!keys.contains(&all[2].0) && keys.contains(&all[3].0), "the oldest records should be evicted");
         assert_eq!(last_octet(&start(&fixture, "a", named("web"))), "2");
     }
-    // Earlier versions leave these records behind when they remove a network, so `gc` must delete them.
-    let stray = "former/".to_owned() + &"ab".repeat(32) + "/web/";
+    // A crash can leave these records behind when a network is removed, so `gc` must delete them.
+    let stray = "sticky/".to_owned() + &"ab".repeat(32) + "/web/";
     fixture.process.store.commit(Txn::new().put(stray.clone(), &*all[0].1)).unwrap();
     assert_eq!(fixture.engine.gc(false).unwrap(), []);
     assert!(records(&fixture).len() == CAPACITY && records(&fixture).iter().all(|entry| entry.key != stray));
@@ -246,11 +255,12 @@ fn forged_previous_assignment_cannot_bypass_allocation_rules() {
         ("192.0.2.7", "02:00:00:00:00:07", false, false),
         ("198.51.100.7", "02:00:00:00:00:07", false, false),
     ] {
-        let record = json!({"schema": 1, "addresses": [address], "mac": mac, "left": 1}).to_string();
+        let record = json!({"addresses": [address], "mac": mac, "released": 1, "created": 0, "holder": holder("web")})
+            .to_string();
         for genuine in records(&fixture) {
             fixture.process.store.commit(Txn::new().delete(genuine.key)).unwrap();
         }
-        fixture.process.store.commit(Txn::new().put(format!("former/{network}/web/"), record)).unwrap();
+        fixture.process.store.commit(Txn::new().put(format!("sticky/{network}/web/"), record)).unwrap();
         fixture.reopen();
         let web = start(&fixture, "a", named("web"));
         let current = (web.addresses[0].addr().to_string() == address, web.mac == Some(mac.parse().unwrap()));
@@ -298,5 +308,5 @@ fn addresses_move_with_container_to_another_host() {
     assert_eq!((&reattached.addresses, reattached.mac), (&web.addresses, web.mac));
     a.detach("n", "web").unwrap();
     a.engine().remove_network("n").unwrap();
-    assert!(!cluster.server.keys().iter().any(|key| key.starts_with("former/")));
+    assert!(!cluster.server.keys().iter().any(|key| key.starts_with("sticky/")));
 }

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use store::Txn;
 use testkit::until;
 
+const EPOCH: &str = "epoch/current/";
+
 /// Returns the store key and record of the cluster's only network.
 fn record(cluster: &Cluster) -> (String, Value) {
     let entry = cluster.server.store().list("network/").unwrap().0.remove(0);
@@ -36,7 +38,7 @@ fn unknown_required_feature_blocks_attach_and_is_preserved() {
 
     // A lost record is restored with its unknown fields intact.
     until("the cached snapshot has the new record", || {
-        let observed = a.local.get(&format!("view/{key}")).unwrap().unwrap();
+        let observed = a.local.get(&format!("cache/{key}")).unwrap().unwrap();
         serde_json::from_slice::<Value>(&observed.value).unwrap() == later
     });
     cluster.server.delete(&["network/"]);
@@ -78,4 +80,32 @@ fn unknown_record_types_are_preserved() {
     until("host b observes the change", || b.engine().endpoints().is_empty());
     b.engine().remove_network("n").unwrap();
     assert!(cluster.server.keys().contains(&later));
+}
+
+#[test]
+fn store_in_an_older_format_is_rejected_and_left_untouched() {
+    for has_epoch in [true, false] {
+        let cluster = Cluster::new(1);
+        let (host, store) = (&cluster.hosts[0], cluster.server.store());
+        cluster.overlay("n", &["10.9.0.0/24"], &[]);
+        host.attach("n", "c0").unwrap();
+        cluster.await_sync();
+        host.stop();
+        let (key, mut network) = record(&cluster);
+        network["schema"] = json!(1);
+        let mut epoch: Value = serde_json::from_slice(&store.get(EPOCH).unwrap().unwrap().value).unwrap();
+        epoch.as_object_mut().unwrap().remove("format").unwrap();
+        let txn = Txn::new().put(key, network.to_string());
+        store.commit(if has_epoch { txn.put(EPOCH, epoch.to_string()) } else { txn.delete(EPOCH) }).unwrap();
+        let records = || Vec::from_iter(store.list("").unwrap().0.into_iter().filter(|e| !e.key.starts_with("host/")));
+        let before = records();
+
+        // The host treats the store as unavailable, and keeps its containers.
+        host.start();
+        assert_error(&host.attach("n", "c1").unwrap_err(), ErrorCode::StoreUnreachable, &["older format"]);
+        assert_eq!(host.local_endpoints().len(), 1);
+        assert!(trunkline_engine::promote_store(&*store).is_err());
+        host.stop();
+        assert_eq!(records(), before);
+    }
 }

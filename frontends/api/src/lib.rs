@@ -35,7 +35,7 @@ pub const DEFAULT_SOCKET: &str = "/run/trunkline/trunkline.sock";
 pub const PUBLIC_SOCKET: &str = "public.sock";
 
 /// File name of the socket in the run directory on which the daemon sends updates to the DNS server.
-pub const NAMES_SOCKET: &str = "names.sock";
+pub const RECORDS_SOCKET: &str = "dns-records.sock";
 
 /// Default TCP port of `trunkline web`.
 pub const WEB_PORT: u16 = 9680;

@@ -91,6 +91,7 @@ fn export(args: &ExportArgs, session: &Session) -> Result<u8, Error> {
                 std::fs::symlink_metadata(path).map_err(failed)?;
             }
             let store = config.open()?;
+            ::daemon::check_store_format(store.as_ref())?;
             transfer::export(store.as_ref(), "", |key| !::daemon::is_shared_record(key), &mut lines)?;
         }
         None => session.daemon()?.lines(&call::export(), None, |line| {
@@ -127,6 +128,7 @@ fn import(args: &ImportArgs) -> Result<u8, Error> {
         _ => ImportMode::Empty,
     };
     let store = config.open()?;
+    ::daemon::check_store_format(store.as_ref())?;
     let in_use = || ::daemon::is_in_use(store.as_ref()).map_err(|error| rejected(&error.to_string()));
     if args.replace && in_use()? {
         return Err(rejected(

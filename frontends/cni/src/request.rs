@@ -21,7 +21,7 @@ const GROUP_LABEL: &str = "nomad.group";
 
 /// Returns the owner key that identifies a CNI attachment.
 pub fn owner(container: &str, ifname: &str) -> Owner {
-    Owner { engine: Runtime::Cni, container: container.to_owned(), ifname: ifname.to_owned() }
+    Owner { runtime: Runtime::Cni, container: container.to_owned(), ifname: ifname.to_owned() }
 }
 
 /// Builds the endpoint specification for an ADD request.

@@ -124,7 +124,7 @@ fn status(engine: &Engine, request: &Environment, config: &Config, version: Vers
 fn gc(engine: &Engine, config: &Config, version: Version) -> Result<(), Error> {
     version.at_least(Version::V110, "GC")?;
     let keep = config.attached()?.iter().map(|a| owner(&a.container, &a.ifname)).collect();
-    let requested = CollectRequest { engine: Runtime::Cni, keep };
+    let requested = CollectRequest { runtime: Runtime::Cni, keep };
     match engine.collect_endpoints(config.network_name()?, &requested) {
         Ok(collected) if collected.failed.is_empty() => Ok(()),
         Ok(collected) => {

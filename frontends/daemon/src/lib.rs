@@ -48,7 +48,7 @@ mod vtep;
 
 pub use app::router;
 pub use config::{Config, Flags, StoreConfig, StoreFlags};
-pub use engine::{describe_unique_key, is_in_use, is_shared_record, promote_store, validate_write};
+pub use engine::{check_store_format, describe_unique_key, is_in_use, is_shared_record, promote_store, validate_write};
 pub use error::Error;
 pub use serve::{Limits, Server};
 pub use service::run;

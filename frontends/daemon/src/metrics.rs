@@ -188,7 +188,7 @@ impl Metrics {
         scrape.counter("trunkline_store_failures_total", "Failed store transactions, excluding conflicts.", failures);
         if let Some(revision) = engine.watched_revision() {
             scrape.gauge(
-                "trunkline_store_seen_revision",
+                "trunkline_store_observed_revision",
                 "Latest store revision that this host has processed.",
                 revision,
             );
@@ -227,7 +227,7 @@ fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {
         ("trunkline_gossip_exchanges_total", "Full state syncs with other gossip members.", serf.exchanges),
         ("trunkline_gossip_stream_failures_total", "Failed gossip TCP connections.", serf.stream_failures),
         ("trunkline_gossip_send_failures_total", "Gossip datagrams that could not be sent.", stats.send_failures),
-        ("trunkline_gossip_refused_total", "Gossip datagrams and messages rejected as invalid.", serf.rejected),
+        ("trunkline_gossip_rejected_total", "Gossip datagrams and messages rejected as invalid.", serf.rejected),
         ("trunkline_gossip_suspicions_total", "Times this host marked a gossip member as suspect.", serf.suspicions),
         ("trunkline_gossip_refutations_total", "Times this host refuted a report that it was down.", serf.refutations),
         ("trunkline_gossip_conflicts_total", "Gossip member name conflicts.", serf.conflicts),

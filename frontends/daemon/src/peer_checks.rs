@@ -38,7 +38,7 @@ pub(crate) fn tunnel_opener(engine: &Engine) -> impl Fn(&TestEnd) -> Result<Tunn
 /// Returns the function through which the background checks contact other hosts.
 pub(crate) fn background_query(membership: Arc<Membership>) -> PeerQuery {
     Box::new(move |host: &str, request: &[u8]| {
-        membership.query_directly(host, underlay_check::QUERY, request, BACKGROUND_QUERY_TIMEOUT)
+        membership.query_member(host, underlay_check::QUERY, request, BACKGROUND_QUERY_TIMEOUT)
     })
 }
 
@@ -112,12 +112,8 @@ fn check_direct(
     }
     let mtu = host.underlay_mtu.unwrap_or(DEFAULT_MTU).min(mtu);
     let query = |payload: &[u8]| {
-        // Older versions may respond only to broadcasts.
-        let once = |attempt| match attempt {
-            0 => membership.query_directly(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT),
-            _ => membership.query_member(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT),
-        };
-        (0..QUERY_ATTEMPTS).find_map(once)
+        (0..QUERY_ATTEMPTS)
+            .find_map(|_| membership.query_member(&host.name, underlay_check::QUERY, payload, QUERY_TIMEOUT))
     };
     let Some((port, extra_ports)) = ports.split_first() else {
         return underlay_check::check_gossip(&Peer { vtep, gossip, mtu, port: 0 }, query);

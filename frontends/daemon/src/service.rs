@@ -52,7 +52,7 @@ pub fn run(config: &Config) -> Result<(), Error> {
         (None, Some(path)) => Some(listen::bind(path, listen::WORLD_MODE)?),
         (None, None) => None,
     };
-    let dns_feed = dns_feed::bind(&config.run_dir.join(api::NAMES_SOCKET))?;
+    let dns_feed = dns_feed::bind(&config.run_dir.join(api::RECORDS_SOCKET))?;
     let (docker, plugins) = match &config.docker_plugins {
         Some(plugins) => {
             ensure_directory(plugins, 0o755)?;

@@ -42,12 +42,12 @@ pub struct Flags {
     /// Path to the socket on which the daemon publishes DNS records
     #[arg(
         long,
-        env = "TRUNKLINE_NAMES_SOCKET",
+        env = "TRUNKLINE_RECORDS_SOCKET",
         hide_env_values = true,
         value_name = "PATH",
-        default_value = "/run/trunkline/names.sock"
+        default_value = "/run/trunkline/dns-records.sock"
     )]
-    pub names_socket: PathBuf,
+    pub records_socket: PathBuf,
 }
 
 /// An upstream DNS server.

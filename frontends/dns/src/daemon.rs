@@ -49,7 +49,7 @@ impl Reporter {
         }
         self.due = Instant::now() + REPORT_INTERVAL;
         let report = service.report();
-        // Never block, because an older daemon reads the socket only after it has sent an update.
+        // Never block, because a stalled daemon must not delay this thread.
         let try_send = |text: Vec<u8>| send(daemon, &text, SendFlags::NOSIGNAL | SendFlags::DONTWAIT).is_ok();
         if self.sent.as_ref() != Some(&report) && serde_json::to_vec(&report).is_ok_and(try_send) {
             self.sent = Some(report);

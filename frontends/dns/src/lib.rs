@@ -48,7 +48,7 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
         let opened = listeners::open(&service, runtime.handle(), &listener, udp, tcp);
         opened.map_err(failed("listen on the sockets restored by systemd"))?;
     }
-    daemon::subscribe(&flags.names_socket, Arc::clone(&service), runtime.handle().clone())
+    daemon::subscribe(&flags.records_socket, Arc::clone(&service), runtime.handle().clone())
         .map_err(failed("subscribe to updates from the daemon"))?;
     runtime.block_on(async {
         let stop = |kind| signal(kind).map_err(failed("install signal handlers"));

@@ -221,7 +221,7 @@ pub fn subnets(network: &NetworkView) -> Vec<Subnet> {
 /// Returns the owner key that identifies a Podman attachment.
 pub fn owner(attachment: &Attachment) -> Owner {
     Owner {
-        engine: Runtime::Podman,
+        runtime: Runtime::Podman,
         container: attachment.container_id.clone(),
         ifname: attachment.network_options.interface_name.clone(),
     }

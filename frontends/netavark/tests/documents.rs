@@ -189,7 +189,7 @@ proptest! {
         prop_assert_eq!(spec.mac_address, mac.filter(|mac| !mac.is_empty()));
         prop_assert_eq!(spec.ifname, Some(ifname.clone()));
         let owner = spec.owner.unwrap();
-        prop_assert_eq!((owner.engine, owner.container, owner.ifname), (Runtime::Podman, container, ifname));
+        prop_assert_eq!((owner.runtime, owner.container, owner.ifname), (Runtime::Podman, container, ifname));
     }
 }
 

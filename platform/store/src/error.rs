@@ -111,20 +111,9 @@ pub enum Error {
         /// The reason the journal cannot be used.
         reason: String,
     },
-    /// The file was written by a newer version of Trunkline.
-    #[error(
-        "failed to open store {}: schema version {found} is newer than the latest supported version ({known}); hint: \
-         upgrade Trunkline",
-        .path.display()
-    )]
-    Schema {
-        /// Path of the store file.
-        path: PathBuf,
-        /// The schema version of the file.
-        found: u64,
-        /// The latest supported schema version.
-        known: u64,
-    },
+    /// A store or file is in another [format](crate::FORMAT) than this version reads.
+    #[error("{0}")]
+    Format(String),
     /// The operation was not performed, for example because the store is unreachable or the disk is full.
     #[error("{operation} {object}: {reason}")]
     Unavailable {

@@ -40,6 +40,7 @@ mod error;
 mod etcd;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
+mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod health;
@@ -61,6 +62,7 @@ pub use crate::backoff::jitter;
 pub use crate::error::Error;
 pub use crate::etcd::admin::{EtcdAdmin, EtcdMember, EtcdStatus};
 pub use crate::etcd::database::read_etcd_database;
+pub use crate::format::{FORMAT, check_format};
 pub use crate::health::Health;
 pub use crate::layer::Layer;
 pub use crate::lease::LeaseId;

@@ -3,7 +3,7 @@
 //! The first line is a header with the format version. Each following line is one entry:
 //!
 //! ```text
-//! {"trunkline_store":1}
+//! {"trunkline_store":2}
 //! {"key":"network/n1/","value":{"name":"demonet"}}
 //! {"key":"x","base64":"/w=="}
 //! ```
@@ -19,10 +19,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Change, Entry, Error, MAX_BYTES, MAX_OPERATIONS, Store, Txn};
+use crate::{Change, Entry, Error, FORMAT, MAX_BYTES, MAX_OPERATIONS, Store, Txn, check_format};
 
-/// The version of the export format.
-pub const SCHEMA: u64 = 1;
 /// Maximum number of conflicting records listed in an error message.
 const MAX_LISTED_CONFLICTS: usize = 20;
 /// Maximum line length in bytes, enough for a key and the largest value in base64.
@@ -128,7 +126,7 @@ pub fn export(
 pub fn write(entries: impl Iterator<Item = Entry>, mut to: impl Write) -> Result<usize, Error> {
     let failed = |reason: String| Error::Unavailable { operation: "write", object: "export".to_owned(), reason };
     let header =
-        serde_json::to_string(&Header { trunkline_store: SCHEMA }).map_err(|error| failed(error.to_string()))?;
+        serde_json::to_string(&Header { trunkline_store: FORMAT }).map_err(|error| failed(error.to_string()))?;
     writeln!(to, "{header}").map_err(|error| failed(error.to_string()))?;
     let mut written = 0;
     for Entry { key, value, .. } in entries {
@@ -222,10 +220,7 @@ fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
         if number == 1 {
             let header: Header = serde_json::from_str(&text)
                 .map_err(|error| invalid(format!("invalid store export header: {}", sanitized_message(&error))))?;
-            if header.trunkline_store != SCHEMA {
-                let found = header.trunkline_store;
-                return Err(invalid(format!("unsupported export version {found} (expected {SCHEMA})")));
-            }
+            check_format("the export", header.trunkline_store)?;
             continue;
         }
         let line: Line<'_> = serde_json::from_str(&text).map_err(|error| invalid(sanitized_message(&error)))?;
@@ -284,7 +279,7 @@ mod tests {
     fn export_and_import_round_trip() {
         let from = filled();
         let file = exported(&from);
-        assert!(file.starts_with(b"{\"trunkline_store\":1}\n"));
+        assert!(file.starts_with(b"{\"trunkline_store\":2}\n"));
         let to = Redb::in_memory().unwrap();
         let imported = import(&to, ImportMode::Empty, &file[..]).unwrap();
         assert_eq!((imported.written, imported.same), (108, 0));
@@ -348,12 +343,13 @@ mod tests {
     #[test]
     fn import_of_invalid_file_changes_nothing() {
         let to = Redb::in_memory().unwrap();
-        let header = "{\"trunkline_store\":1}\n";
+        let header = "{\"trunkline_store\":2}\n";
         let good = "{\"key\":\"a\",\"value\":1}\n";
         for (file, expected) in [
             (String::new(), "line 1: input is empty"),
             ("[]\n".to_owned(), "line 1: invalid store export header"),
-            ("{\"trunkline_store\":2}\n".to_owned(), "version 2"),
+            ("{\"trunkline_store\":1}\n".to_owned(), "an older format"),
+            ("{\"trunkline_store\":3}\n".to_owned(), "a newer format"),
             (format!("{header}{good}{good}"), "line 3: duplicate key"),
             (format!("{header}{good}{{\"key\":\"b\"}}\n"), "line 3: entry must have"),
             (format!("{header}{good}{{\"key\":\"b\",\"value\":"), "line 3: EOF"),

@@ -64,7 +64,7 @@ fn bridge_forwards_to_remote_endpoints_without_flooding() {
     let delete = format!("bridge fdb del {MAC} dev vxlan0 master");
     assert!(cluster.inside(0, "net", &delete).success());
     until!(is_remote(&cluster, 0));
-    // An older version wrote no such entries, so a start must add them.
+    // A start restores an entry that was deleted while the daemon was down.
     let netns = cluster.ok(0, "network inspect -f {{.netns}} net");
     cluster.daemons[0].stop().unwrap();
     underlay.hosts[0].run("sh", ["-c", &format!("nsenter --net={netns} {delete}")]).unwrap();

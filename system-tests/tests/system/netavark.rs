@@ -140,7 +140,7 @@ fn plugin_creates_network_and_attaches_containers() {
     ping(&one, "192.168.1.77");
     ping(&two, "192.168.1.2");
     let owners: Vec<Value> = fixture.endpoints().iter().map(|e| e["owner"].clone()).collect();
-    assert!(owners.contains(&json!({"engine": "podman", "container": "c2", "ifname": "lan0"})), "{owners:?}");
+    assert!(owners.contains(&json!({"runtime": "podman", "container": "c2", "ifname": "lan0"})), "{owners:?}");
 
     assert_eq!(fixture.ok("trunkline-macvlan", &["teardown", &path(&two)], &second), Value::Null);
     assert_eq!(two.links().unwrap(), ["lo"]);

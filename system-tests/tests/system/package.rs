@@ -128,10 +128,10 @@ fn upgrade_leaves_disabled_units_off() {
 }
 
 #[test]
-fn upgrade_enables_units_that_were_previously_opt_in() {
+fn upgrade_enables_new_units() {
     let (_switch, host, router) = lan();
     let fixture = PackageFixture::installed(&host, &router);
-    // Earlier packages shipped these units without enabling them or registering them with deb-systemd-helper.
+    // Simulate a previous package that did not have these units.
     fixture.ok("cd /usr/lib/systemd/system && units=$(ls trunkline-dns.service trunkline-docker-*) && \
             systemctl disable --now $units && DPKG_MAINTSCRIPT_PACKAGE=trunkline deb-systemd-helper purge $units");
     fixture.ok("systemctl restart trunkline.service docker.service");

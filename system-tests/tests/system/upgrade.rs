@@ -5,10 +5,6 @@
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use std::path::PathBuf;
 
-/// The step after a rollback that `docs/operations/upgrade.md` describes.
-const DELETE_BRIDGE_ENTRIES: &str =
-    "sh -c 'bridge fdb show brport vxlan0 | grep static | cut -c1-17 | xargs -rI% bridge fdb del % dev vxlan0 master'";
-
 /// Returns the paths of the older and the current binary.
 fn versions() -> [PathBuf; 2] {
     ["TRUNKLINE_OLDER_BIN", "TRUNKLINE_BIN"].map(|name| PathBuf::from(std::env::var_os(name).unwrap()))
@@ -53,10 +49,6 @@ fn rolling_upgrade_and_downgrade_lose_no_packets() {
         (0, &newer, "one host upgraded again"),
     ] {
         cluster.daemons[host].restart_as(program).unwrap();
-        if *program == older {
-            let output = cluster.inside(host, "net", DELETE_BRIDGE_ENTRIES);
-            assert!(output.success(), "{output}");
-        }
         assert_healthy(&cluster, step);
         // Restart the other host so that it reloads the records that this version wrote.
         cluster.daemons[1 - host].restart().unwrap();

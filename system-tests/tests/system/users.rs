@@ -85,7 +85,7 @@ fn open_to_others(directory: &Path) -> Vec<String> {
 #[test]
 fn state_and_logs_are_readable_only_by_root() {
     let (_switch, host, _) = lan();
-    let mut fixture = setup(&host);
+    let fixture = setup(&host);
     fixture.create("-o parent=eth0 --subnet 10.1.0.0/24 lan");
     let run = "umask 0; trunkline run -d --name web --net lan sh -c 'echo the password is hunter2; exec sleep 1000'";
     assert!(fixture.daemon.shell(run).unwrap().success());
@@ -96,15 +96,6 @@ fn state_and_logs_are_readable_only_by_root() {
     let listed =
         as_user(&fixture, UNPRIVILEGED_UID, &format!("ls {0}; cat {0}/log/* {0}/intents/*", run_dir.display()));
     assert_eq!(listed.stdout, "", "{listed}");
-    // On startup, the daemon tightens permissions left by earlier versions.
-    for directory in ["log", "intents", "exit"] {
-        fs::set_permissions(run_dir.join(directory), Permissions::from_mode(0o755)).unwrap();
-        for file in fs::read_dir(run_dir.join(directory)).unwrap().flatten() {
-            fs::set_permissions(file.path(), Permissions::from_mode(0o644)).unwrap();
-        }
-    }
-    fixture.daemon.restart().unwrap();
-    assert_eq!(open_to_others(&run_dir), [""; 0]);
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
     }
     for (file, destination) in [
         ("10-trunkline.network", "usr/lib/systemd/network"),
-        ("10-trunkline-made.network", "usr/lib/systemd/network"),
+        ("10-trunkline-managed.network", "usr/lib/systemd/network"),
         ("80-trunkline.rules", "usr/lib/udev/rules.d"),
         ("trunkline.conf", "usr/lib/NetworkManager/conf.d"),
     ] {

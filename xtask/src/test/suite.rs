@@ -85,7 +85,7 @@ impl Suite {
             Kind::Host(_) | Kind::Doctests => {}
         }
         let (name, path) = match &self.variant {
-            Some(Variant::LatestRuntimes) => ("TRUNKLINE_LAB_ENGINES", rootfs::newest()?),
+            Some(Variant::LatestRuntimes) => ("TRUNKLINE_LAB_RUNTIMES", rootfs::newest()?),
             Some(Variant::OlderVersion(commit)) => ("TRUNKLINE_OLDER_BIN", build_old_version(commit)?),
             None => return Ok(self),
         };

@@ -45,8 +45,8 @@ impl Queries {
     /// again if the connection is closed before any response.
     ///
     /// # Errors
-    /// Fails with `cluster_unreachable` if the host does not respond within `timeout` or cannot be authenticated, and
-    /// with `unsupported` if it runs an older version. Other errors come from the host itself.
+    /// Fails with `cluster_unreachable` if the host does not respond within `timeout` or cannot be authenticated.
+    /// Other errors come from the host itself.
     pub fn call(
         &self,
         id: &HostId,
@@ -86,11 +86,7 @@ impl Queries {
 
     fn target(&self, id: &HostId) -> Result<Host> {
         let not_found = || format!("host {} not found; hint: list hosts with `trunkline host ls`", id.short());
-        match (self.find_host)(&|host| host.id == *id) {
-            None => Err(Error::new(ErrorCode::HostNotFound, not_found())),
-            Some(host) if host.credential.is_none() => Err(too_old(&host)),
-            Some(host) => Ok(host),
-        }
+        (self.find_host)(&|host| host.id == *id).ok_or_else(|| Error::new(ErrorCode::HostNotFound, not_found()))
     }
 
     /// Opens a connection, and waits until the host has accepted this host's certificate.
@@ -103,9 +99,6 @@ impl Queries {
         let mut stream = StreamOwned::new(connection, Timed::new(socket, remaining(deadline)?));
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
-        }
-        if stream.conn.alpn_protocol() != Some(PROTOCOL) {
-            return Err(too_old(host).into());
         }
         let peer = self.identify(&stream.conn).ok_or_else(|| wrong_certificate(host))?;
         self.check_server(&peer, host)?;
@@ -176,10 +169,4 @@ fn wrong_certificate(host: &Host) -> Error {
     let hint = format!("check whether another daemon uses that address or TCP port {CLUSTER_PORT}");
     let message = format!("the certificate at {address} is not that of host {name}; hint: {hint}");
     Error::new(ErrorCode::ClusterUnreachable, message)
-}
-
-fn too_old(host: &Host) -> Error {
-    let message =
-        format!("host {} does not support queries from other hosts; hint: upgrade Trunkline there", host.name);
-    Error::new(ErrorCode::Unsupported, message)
 }

@@ -48,7 +48,6 @@ impl TestHost {
         let identity = Arc::new(SelfSigned::load_or_create(&directory.path().join("host.pem")).unwrap());
         let (id, vtep) = (HostId::from_entropy(random().unwrap()), IpAddr::from([127, a | 1, b, c & 0x7f | 1]));
         let record = Host {
-            schema: Host::SCHEMA,
             id,
             name: name.into(),
             vtep,
@@ -56,7 +55,7 @@ impl TestHost {
             underlay_mtu: 1500,
             version: String::new(),
             registered: model::Timestamp(0),
-            runs_in: None,
+            machine: None,
             credential: Some(identity.credential()),
         };
         let records = Records::default();
@@ -101,13 +100,11 @@ fn connection_is_reused_and_survives_a_restart() {
 fn both_sides_check_the_current_record_for_every_request() {
     type Change = fn(&mut Vec<Host>);
     let (remove, replace): (Change, Change) = (Vec::clear, |hosts| hosts[0].credential = Some("other".into()));
-    let downgrade: Change = |hosts| hosts[0].credential = None;
     for (on_server, change, code) in [
         (true, remove, ErrorCode::PermissionDenied),
         (true, replace, ErrorCode::PermissionDenied),
         (false, remove, ErrorCode::HostNotFound),
         (false, replace, ErrorCode::ClusterUnreachable),
-        (false, downgrade, ErrorCode::Unsupported),
     ] {
         let (a, b) = pair();
         a.call(&b, "caller").unwrap();

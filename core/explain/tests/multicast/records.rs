@@ -70,7 +70,7 @@ pub(crate) fn network(multicast: bool) -> NetworkView {
         probe: false,
         dhcp: false,
         dhcp_client: Default::default(),
-        names: false,
+        dns: false,
         failover: false,
         floating_ips: Vec::new(),
         routers: Vec::new(),

@@ -41,9 +41,9 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// # Errors
     /// Fails if the network is unknown, or if none of these addresses is free.
     pub fn claim_dynamic_within(&mut self, network: &N, ranges: &[AddressRange]) -> Result<Claim> {
-        let next = self.entry(network)?.pools().find_map(|(plan, subnet)| {
+        let next = self.entry(network)?.pools().find_map(|(space, subnet)| {
             let inside: Vec<AddressRange> = ranges.iter().copied().filter(|range| range.is_in(&subnet)).collect();
-            containing(&self.pools, plan, subnet.addr())?.1.next_within(network, &subnet, &inside, self.order)
+            containing(&self.pools, space, subnet.addr())?.1.next_within(network, &subnet, &inside, self.order)
         });
         let family = if ranges.iter().any(|range| range.first().is_ipv6()) { Family::V6 } else { Family::V4 };
         let exhausted = || Error::Exhausted { network: network.to_string(), family, ranges: ranges.to_vec() };
@@ -56,8 +56,8 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// Fails if the network is unknown.
     pub fn upcoming(&self, network: &N, count: usize) -> Result<Vec<Claim>> {
         let mut all = Vec::new();
-        for (plan, subnet) in self.entry(network)?.pools() {
-            let Some((_, pool)) = containing(&self.pools, plan, subnet.addr()) else { continue };
+        for (space, subnet) in self.entry(network)?.pools() {
+            let Some((_, pool)) = containing(&self.pools, space, subnet.addr()) else { continue };
             let next = pool.upcoming(network, &subnet, count, self.order);
             all.extend(next.into_iter().map(|address| Claim { address, subnet }));
         }
@@ -86,8 +86,8 @@ impl<N: NetworkKey> AddressSpace<N> {
         address: IpAddr,
         holder: impl Fn(&Pool<N>, &IpNet) -> Option<Holder<N>>,
     ) -> Result<Claim> {
-        let (plan, subnet) = self.subnet_of(network, address)?;
-        let Some((_, pool)) = containing_mut(&mut self.pools, plan, address) else {
+        let (space, subnet) = self.subnet_of(network, address)?;
+        let Some((_, pool)) = containing_mut(&mut self.pools, space, address) else {
             return Err(Error::UnknownSubnet { network: network.to_string(), subnet });
         };
         if let Some(by) = holder(pool, &subnet) {
@@ -104,8 +104,8 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// # Errors
     /// Fails like [`claim_recorded`](Self::claim_recorded), unless this network has already claimed the address.
     pub fn replay(&mut self, network: &N, address: IpAddr) -> Result<Claim> {
-        let (plan, subnet) = self.subnet_of(network, address)?;
-        let holder = containing(&self.pools, plan, address).and_then(|(_, pool)| pool.holder(address));
+        let (space, subnet) = self.subnet_of(network, address)?;
+        let holder = containing(&self.pools, space, address).and_then(|(_, pool)| pool.holder(address));
         match holder {
             Some(Holder::Endpoint(by)) if by == *network => Ok(Claim { address, subnet }),
             _ => self.claim_recorded(network, address),
@@ -115,14 +115,14 @@ impl<N: NetworkKey> AddressSpace<N> {
     /// Marks a free address as just released, which delays its reuse.
     pub fn mark_released(&mut self, network: &N, address: IpAddr) {
         let enclosing = self.subnet_of(network, address).ok();
-        let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
+        let pool = enclosing.and_then(|(space, _)| containing_mut(&mut self.pools, space, address));
         pool.into_iter().for_each(|(_, pool)| pool.mark_released(address));
     }
 
     /// Gives a free address the lowest allocation priority. Used for static addresses that may be requested again.
     pub fn deprioritize(&mut self, network: &N, address: IpAddr) {
         let enclosing = self.subnet_of(network, address).ok();
-        let pool = enclosing.and_then(|(plan, _)| containing_mut(&mut self.pools, plan, address));
+        let pool = enclosing.and_then(|(space, _)| containing_mut(&mut self.pools, space, address));
         pool.into_iter().for_each(|(_, pool)| pool.deprioritize(address));
     }
 
@@ -133,15 +133,15 @@ impl<N: NetworkKey> AddressSpace<N> {
     pub fn release(&mut self, network: &N, address: IpAddr) -> Result<()> {
         let entry = self.entry(network)?;
         let subnet = entry.pools().find(|(_, subnet)| subnet.contains(&address));
-        let released = subnet.is_some_and(|(plan, subnet)| {
-            let pool = containing_mut(&mut self.pools, plan, address);
+        let released = subnet.is_some_and(|(space, subnet)| {
+            let pool = containing_mut(&mut self.pools, space, address);
             pool.is_some_and(|(_, pool)| pool.release(network, &subnet, address))
         });
         if released {
             return Ok(());
         }
         let by = match subnet {
-            Some((plan, _)) => containing(&self.pools, plan, address).and_then(|(_, pool)| pool.holder(address)),
+            Some((space, _)) => containing(&self.pools, space, address).and_then(|(_, pool)| pool.holder(address)),
             None => self.holder(address),
         };
         Err(Error::NotClaimed { address, network: network.to_string(), by: by.map(Holder::named) })
@@ -149,15 +149,15 @@ impl<N: NetworkKey> AddressSpace<N> {
 
     /// Claims a dynamic address from the first of the given pools that has one available.
     fn claim_from(&mut self, network: &N, keys: &[PoolKey]) -> Result<Claim> {
-        for &(plan, subnet) in keys {
-            let Some((_, pool)) = containing_mut(&mut self.pools, plan, subnet.addr()) else { continue };
+        for &(space, subnet) in keys {
+            let Some((_, pool)) = containing_mut(&mut self.pools, space, subnet.addr()) else { continue };
             if let Some(address) = pool.next_dynamic(network, &subnet, self.order) {
                 pool.claim(network, &subnet, address);
                 return Ok(Claim { address, subnet });
             }
         }
-        let spec = |(plan, subnet): &PoolKey| {
-            let (_, pool) = containing(&self.pools, *plan, subnet.addr())?;
+        let spec = |(space, subnet): &PoolKey| {
+            let (_, pool) = containing(&self.pools, *space, subnet.addr())?;
             pool.spec(network, subnet)
         };
         Err(Error::Exhausted {

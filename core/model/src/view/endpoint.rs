@@ -81,7 +81,7 @@ pub struct EndpointView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
     /// Egress interface, for traffic that leaves the overlay. Overlay networks only.
-    #[serde(rename = "way_out", default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub egress: Option<EgressView>,
     /// Network policies that isolate the endpoint. Reported only by the endpoint's own host.
     #[serde(default, skip_serializing_if = "Option::is_none")]

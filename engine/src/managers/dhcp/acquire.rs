@@ -17,7 +17,7 @@ use crate::managers::dhcp::keys::lease_key;
 use crate::managers::dhcp::last_lease::{LastLease, last_lease};
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
 use crate::managers::dhcp::release::release_unless_kept;
-use crate::managers::dhcp::resume::{MIN_TIMEOUT, SHORT_TIMEOUT, patience};
+use crate::managers::dhcp::resume::{MIN_TIMEOUT, SHORT_TIMEOUT, silence_timeout};
 use crate::managers::dhcp::routes::{awaits_sandbox, may_have_foreign_routes, remove_foreign_routes, routes};
 use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
 use crate::netns::netns_of;
@@ -187,7 +187,8 @@ impl DhcpManager {
             let is_silence =
                 |it: &Outcome| *it == Outcome::TimedOut(None) && !cx.threads.is_stopping() && !is_canceled();
             // Docker attaches one container at a time, so only the first should wait long for a server that is down.
-            let (required, known) = (last.as_ref().map(|last| patience(last, timeout)), self.silence(&network.id));
+            let (required, known) =
+                (last.as_ref().map(|last| silence_timeout(last, timeout)), self.silence(&network.id));
             let wait = required.map_or(timeout, |required| required.saturating_sub(known).max(MIN_TIMEOUT));
             let mut outcome = ask(wait)?;
             if let Some((last, required)) = last.zip(required).filter(|_| is_silence(&outcome)) {

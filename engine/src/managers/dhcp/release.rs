@@ -167,7 +167,7 @@ fn can_return(endpoint: &Endpoint) -> bool {
 fn container_of(endpoint: &Endpoint) -> Option<String> {
     match &endpoint.owner {
         Some(owner) => {
-            endpoint.container.id.as_ref().filter(|_| owner.engine == Runtime::Docker).map(ToString::to_string)
+            endpoint.container.id.as_ref().filter(|_| owner.runtime == Runtime::Docker).map(ToString::to_string)
         }
         None => endpoint.attachment.sandbox.as_ref().map(ToString::to_string),
     }

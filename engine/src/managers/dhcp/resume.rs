@@ -25,7 +25,7 @@ fn is_valid(last: &LastLease) -> bool {
 /// Returns how long a server must have been silent before `last` is resumed.
 ///
 /// Only a probe shows that the address of an invalid lease is free, so the switch port gets time to start forwarding.
-pub(super) fn patience(last: &LastLease, timeout: Duration) -> Duration {
+pub(super) fn silence_timeout(last: &LastLease, timeout: Duration) -> Duration {
     if is_valid(last) { timeout.min(SHORT_TIMEOUT) } else { timeout }
 }
 

@@ -20,7 +20,7 @@ impl DhcpManager {
         let mut networks: Vec<Network> =
             cx.registry.lock().ready_networks().filter(|network| !added_later(network).is_empty()).cloned().collect();
         // Only the host that learned a subnet and the cleanup leader read the claims.
-        let is_local = |subnet: &Subnet| subnet.plan.host.as_ref() == cx.records.origin();
+        let is_local = |subnet: &Subnet| subnet.space.host.as_ref() == cx.records.origin();
         networks.retain(|network| added_later(network).iter().any(is_local) || cx.records.is_cleanup_leader());
         self.subnet_claims.lock().retain(|(id, _), _| networks.iter().any(|network| network.id == *id));
         let mut findings = Vec::new();

@@ -16,7 +16,7 @@ impl DnsManager {
     pub(crate) fn check_names(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let dns_networks: Vec<String> = {
             let registry = cx.registry.lock();
-            registry.ready_networks().filter(|network| network.settings.names).map(|n| n.name.to_string()).collect()
+            registry.ready_networks().filter(|network| network.settings.dns).map(|n| n.name.to_string()).collect()
         };
         if dns_networks.is_empty() {
             return Ok(Vec::new());

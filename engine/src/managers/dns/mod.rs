@@ -87,7 +87,7 @@ impl DnsManager {
 
     /// Returns whether `network` should have a DNS server. A default does not count on a host that runs none.
     fn is_expected_on(&self, network: &Network) -> bool {
-        network.settings.names && (self.subscribers.lock().is_expected || is_requested(network))
+        network.settings.dns && (self.subscribers.lock().is_expected || is_requested(network))
     }
 
     /// Returns whether to direct new containers on `network` to the DNS server. Unless the user asked for DNS, they
@@ -112,7 +112,7 @@ impl DnsManager {
 
 /// Returns whether DNS was enabled with an option, rather than by default.
 fn is_requested(network: &Network) -> bool {
-    network.settings.names && network.options.keys().any(|key| model::option::canonical_key(key) == "dns")
+    network.settings.dns && network.options.keys().any(|key| model::option::canonical_key(key) == "dns")
 }
 
 /// Returns whether a network has no egress, in which case its queries must not leave the host.

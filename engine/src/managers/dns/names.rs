@@ -41,7 +41,7 @@ pub(crate) fn dns_listeners(cx: &Context) -> Vec<(DnsListener, Netns)> {
 pub(super) fn listeners_of(cx: &Context, names: Option<&BTreeSet<String>>) -> Vec<(DnsListener, Netns)> {
     let networks: Vec<_> = {
         let registry = cx.registry.lock();
-        let is_local = |n: &&Network| n.settings.names && registry.endpoints.count_on(&n.id) > 0;
+        let is_local = |n: &&Network| n.settings.dns && registry.endpoints.count_on(&n.id) > 0;
         match names {
             Some(names) => {
                 let named = names.iter().filter_map(|name| registry.networks.named(name));

@@ -53,7 +53,7 @@ impl DnsManager {
             internal: is_internal(network),
             sandbox: is_in_sandbox.then(|| endpoint.attachment.namespace.clone()),
             restricted: restricted_names(endpoint),
-            hidden: is_internal(network) || !network.settings.names,
+            hidden: is_internal(network) || !network.settings.dns,
             local: is_local.then(local),
         })
     }
@@ -78,7 +78,7 @@ fn group_name(container: &Container) -> Option<String> {
 /// jobs and groups, which any tenant can choose, and hostnames. They could otherwise shadow public names.
 fn restricted_names(endpoint: &Endpoint) -> Vec<String> {
     let container = &endpoint.container;
-    let is_pod = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Cni);
+    let is_pod = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Cni);
     let pod_names = [Some(&endpoint.name), container.name.as_ref()].into_iter().flatten().filter(|_| is_pod);
     let hostname = container.hostname.iter().filter(|hostname| container.name.as_ref() != Some(hostname));
     let names = pod_names.chain(hostname).map(Name::to_string).chain(group_name(container));

@@ -184,7 +184,7 @@ impl DnsSubscriber {
 
 /// Returns whether the DNS server needs to know the addresses that Trunkline did not assign to the network's endpoints.
 fn has_unassigned_addresses(network: &Network) -> bool {
-    (network.settings.names && network.settings.accept_ra) || is_ipv6_only_lan(network)
+    (network.settings.dns && network.settings.accept_ra) || is_ipv6_only_lan(network)
 }
 
 /// Returns whether the DNS server ignores the network's queries unless it knows their source address.

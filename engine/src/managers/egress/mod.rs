@@ -20,7 +20,7 @@ use model::EndpointId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
-/// Owns the egress bridge, its subnets (stored under `gateway/`), its firewall rules and the published ports.
+/// Owns the egress bridge, its subnets (stored under `egress/`), its firewall rules and the published ports.
 #[derive(Default)]
 pub(crate) struct EgressManager {
     pool: Mutex<EgressPool>,

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use store::Txn;
 
 /// The key of the egress subnets in the local store.
-const KEY: &str = "gateway/";
+const KEY: &str = "egress/";
 /// The prefix length of the subnet to take from a configured egress pool.
 const SUBNET_PREFIX_LEN: u8 = 16;
 

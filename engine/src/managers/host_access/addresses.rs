@@ -1,9 +1,9 @@
 //! Allocates and stores the addresses of host-access interfaces.
 //!
 //! On a single host, the addresses are part of the network record. With a shared store, each host writes a record
-//! (`shim/<nid>/<hid>/`) and claims when it attaches its first endpoint or joins an overlay, and they are deleted with
-//! the network or by `cluster remove`. IPAM treats these claims as foreign: no local endpoint owns them, and the store
-//! watch releases them.
+//! (`host-access/<nid>/<hid>/`) and claims when it attaches its first endpoint or joins an overlay, and they are
+//! deleted with the network or by `cluster remove`. IPAM treats these claims as foreign: no local endpoint owns them,
+//! and the store watch releases them.
 
 use crate::context::Context;
 use crate::locks::{Lock, LockGuard};

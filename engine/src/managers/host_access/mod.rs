@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub(crate) enum AddressLayout {
     /// In the network's record. They are allocated when the network is created.
     InNetwork,
-    /// Under `shim/<nid>/<hid>/`. They are allocated with the host's first endpoint on the network.
+    /// Under `host-access/<nid>/<hid>/`. They are allocated with the host's first endpoint on the network.
     PerHost,
 }
 

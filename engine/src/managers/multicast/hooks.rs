@@ -27,7 +27,7 @@ impl Manager for MulticastManager {
     }
 
     fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
-        let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker);
+        let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker);
         let has_route = plan::multicast::has_routes(network) && endpoint.ep_iface.addrv6.is_some();
         if is_docker && has_route { SandboxNeed::Configure } else { SandboxNeed::None }
     }

@@ -13,11 +13,9 @@ use store::{Entry, Txn};
 
 /// The maximum size of the record, in bytes. The rest of a transaction is left for keys and the store's epoch.
 const MAX_RECORD_BYTES: usize = store::MAX_BYTES - 16 * 1024;
-const SCHEMA: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    schema: u32,
     generation: u64,
     policies: Vec<String>,
 }
@@ -37,7 +35,7 @@ impl PolicyRecord {
         if value.len() > MAX_RECORD_BYTES {
             return Err(invalid("it is too large"));
         }
-        let Stored { generation, policies: sources, .. } = schema::read(POLICY, value)?;
+        let Stored { generation, policies: sources } = schema::read(POLICY, value)?;
         let mut policies = Vec::new();
         for source in sources {
             policies.extend(policy::parse(&source).map_err(|error| invalid(&error.to_string()))?);
@@ -66,7 +64,7 @@ impl PolicyRecord {
 
     pub(super) fn to_json(&self) -> Vec<u8> {
         let policies = self.policies.iter().map(|policy| policy.source.clone()).collect();
-        schema::json(&Stored { schema: SCHEMA, generation: self.generation, policies })
+        schema::json(&Stored { generation: self.generation, policies })
     }
 
     /// Returns the transaction that writes this record, unless the store no longer has `current`.

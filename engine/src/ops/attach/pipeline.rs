@@ -45,7 +45,7 @@ pub(crate) fn connect_for(
     request: &ConnectRequest,
 ) -> Result<EndpointView, Error> {
     connect(cx, managers, caller, network, request).inspect_err(|error| {
-        let is_podman = request.endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Podman);
+        let is_podman = request.endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Podman);
         if let (Target::Path(namespace), true) = (&request.target, is_podman && caller.is_root()) {
             let (failed, error) =
                 (FailedStarts::new(cx.intents.path(), Runtime::Podman), error.code().annotate(&error.to_string()));
@@ -70,7 +70,7 @@ fn connect(
     let Some(definition) = &request.define else {
         return attach(cx, managers, network, &Workload::direct(cx, &request.endpoint, attachment)?);
     };
-    let definition = labeled(definition, request.endpoint.owner.as_ref().map(|owner| owner.engine));
+    let definition = labeled(definition, request.endpoint.owner.as_ref().map(|owner| owner.runtime));
     let mut retries = 0;
     loop {
         // Attach by ID, because another definition can replace the network as long as it has no endpoints.

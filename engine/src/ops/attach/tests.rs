@@ -69,7 +69,7 @@ fn attach_as(host: &TestHost, runtime: Option<Runtime>, sandbox: &SandboxPath) -
             host.engine.create_endpoint(Runtime::Docker, "bound", "container", &RuntimeEndpoint::default()).map(drop)
         }
         Some(runtime) => {
-            let owner = Some(Owner { engine: runtime, container: "container".into(), ifname: "eth0".into() });
+            let owner = Some(Owner { runtime, container: "container".into(), ifname: "eth0".into() });
             let request = ConnectRequest {
                 target: Target::Path(sandbox.path.clone()),
                 endpoint: EndpointSpec { owner, ..endpoint },
@@ -101,7 +101,7 @@ fn failing_manager_rejects_attach_cleanly_for_every_runtime() {
             let snapshot = || {
                 let mut keys: Vec<_> = host.store.list("").unwrap().0.into_iter().map(|entry| entry.key).collect();
                 // The egress subnet is chosen once per host and is meant to outlive its endpoints.
-                keys.retain(|key| key != "gateway/");
+                keys.retain(|key| key != "egress/");
                 let links = host.kernel.observe(&Netns::Sandbox(sandbox.clone()), None).unwrap();
                 (keys, links, host.created_links(), host.namespaces(), host.engine.network("n").unwrap())
             };

@@ -5,7 +5,7 @@ use crate::outage::{Cause, Outage};
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::epoch::{ANNOUNCEMENT, epoch_changed};
 use crate::records::cluster::outage::set_outage;
-use crate::records::cluster::verdict::{Stored, Verdict, judge};
+use crate::records::cluster::verdict::{Stored, Verdict, classify};
 use crate::registry::watch_scope::Listed;
 use crate::schema;
 use crate::schema::epoch::{self, CURRENT, Epoch, KnownEpoch, LAST_WRITE, OPEN, PROMOTE, Progress};
@@ -21,7 +21,7 @@ const MAX_ATTEMPTS: usize = 8;
 
 /// How this host can use the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum EpochStatus {
     Current,
     /// This host must rewrite its records first.
     NeedsResync,
@@ -61,16 +61,17 @@ fn read_store(cx: &Context) -> Result<Reading, store::Error> {
 
 /// Compares the store with what this host remembers, and enters or starts the epoch that follows from that.
 ///
-/// Fails while the store is unreachable or full.
-pub(super) fn verify_epoch(cx: &Context, cluster: &ClusterRecords) -> Result<Standing, store::Error> {
+/// Fails while the store is unreachable, full or in another format.
+pub(super) fn verify_epoch(cx: &Context, cluster: &ClusterRecords) -> Result<EpochStatus, store::Error> {
     if let Some(servers) = cx.store.maintenance().filter(|_| cluster.reachability.cause() == Some(Cause::Full)) {
         servers.check_space()?;
     }
+    epoch::check_store_format(&*cx.store)?;
     for _ in 0..MAX_ATTEMPTS {
         // Take the expectation first, because a concurrent commit can raise it above the responses.
         let known = cluster.epoch.known();
         let reading = read_store(cx)?;
-        let verdict = judge(known.as_ref(), &reading.stored);
+        let verdict = classify(known.as_ref(), &reading.stored);
         match (verdict, &reading.stored.epoch) {
             (Verdict::Stale, Some((epoch, _))) => return Ok(reject_store(cx, cluster, known.as_ref(), epoch)),
             (Verdict::Intact | Verdict::Join | Verdict::Follow, Some((epoch, progress))) => {
@@ -82,12 +83,12 @@ pub(super) fn verify_epoch(cx: &Context, cluster: &ClusterRecords) -> Result<Sta
     Err(epoch_changed("read"))
 }
 
-fn reject_store(cx: &Context, cluster: &ClusterRecords, known: Option<&KnownEpoch>, stored: &Epoch) -> Standing {
+fn reject_store(cx: &Context, cluster: &ClusterRecords, known: Option<&KnownEpoch>, stored: &Epoch) -> EpochStatus {
     let reason = format!("it is in epoch {}, and a restored copy is in epoch {}", stored.number, latest_number(known));
     set_outage(cluster, Outage::new(Cause::Stale, reason));
     // The list of servers may include both the old and the new ones.
     cx.store.maintenance().into_iter().for_each(|servers| servers.switch_server());
-    Standing::Stale
+    EpochStatus::Stale
 }
 
 fn latest_number(known: Option<&KnownEpoch>) -> u32 {
@@ -101,7 +102,7 @@ fn enter_epoch(
     verdict: Verdict,
     epoch: &Epoch,
     progress: Progress,
-) -> Result<Standing, store::Error> {
+) -> Result<EpochStatus, store::Error> {
     let late = reading.entry(OPEN).map(late_hosts);
     let is_expected = late.as_ref().is_none_or(|late| late.contains(&cx.this_host.id));
     if verdict != Verdict::Intact {
@@ -120,7 +121,7 @@ fn enter_epoch(
         cluster.epoch.save(&*cx.local)?;
     }
     let is_synced = cluster.epoch.known().is_some_and(|known| known.synced);
-    Ok(if is_synced { Standing::Current } else { Standing::NeedsResync })
+    Ok(if is_synced { EpochStatus::Current } else { EpochStatus::NeedsResync })
 }
 
 /// Replaces the known epoch. Keeps an announcement that arrived while the store was read.
@@ -192,7 +193,8 @@ fn next_epoch(
     replaced.drain(..replaced.len().saturating_sub(MAX_REPLACED));
     let latest = latest_number(known).max(found.map_or(1, |(epoch, _)| epoch.number));
     let number = if is_first { 1 } else { latest.saturating_add(1) };
-    Ok(Epoch { cluster: cluster.map_or_else(random, Ok)?, number, id: random()?, started: now(), promoted, replaced })
+    let cluster = cluster.map_or_else(random, Ok)?;
+    Ok(Epoch { format: store::FORMAT, cluster, number, id: random()?, started: now(), promoted, replaced })
 }
 
 /// Returns whether only a restore lowers the revision of a listing. Consul also does so when it drops tombstones.
@@ -202,7 +204,7 @@ fn has_monotonic_revision(cx: &Context) -> bool {
 
 /// Returns whether `listed` is from the verified epoch and may be applied. If not, the epoch must be verified again.
 ///
-/// The epoch's keys do not cover the writes of older versions, so this also checks the store's revision.
+/// The epoch's keys cover only allocations, so this also checks the store's revision.
 pub(super) fn accept_listing(cx: &Context, cluster: &ClusterRecords, listed: &Listed) -> Result<bool, store::Error> {
     let reading = read_store(cx)?;
     let known = cluster.epoch.known();

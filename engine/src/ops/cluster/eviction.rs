@@ -19,7 +19,7 @@ use crate::schema::retained::RetainedClaim;
 use crate::schema::{NETWORK_HOLDS, Removal, sticky};
 use crate::system::{entropy, now};
 use crate::{Error, ObjectKind, reference, schema};
-use model::view::{HostState as Standing, HostView};
+use model::view::{HostState, HostView};
 use model::{ErrorCode, HostId};
 use std::collections::BTreeSet;
 use store::{Entry, Store, Txn};
@@ -28,8 +28,8 @@ use store::{Entry, Store, Txn};
 pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
     let view = find_host(cx, reference)?;
     // Probe a failed host again, because the outage may have been temporary.
-    let is_reachable = || view.status == Standing::Failed && answers_probe(cx, &view.id);
-    if view.status == Standing::Unknown || is_reachable() {
+    let is_reachable = || view.status == HostState::Failed && answers_probe(cx, &view.id);
+    if view.status == HostState::Unknown || is_reachable() {
         return Err(Error::Conflict(
             ErrorCode::HostActive,
             format!(
@@ -54,7 +54,7 @@ fn find_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
 
 /// Chooses among hosts with the same name. A host that is alive cannot be removed, so the name refers to another one.
 fn find_predecessor(namesakes: &[&HostView]) -> Result<HostView, Error> {
-    let down: Vec<&&HostView> = namesakes.iter().filter(|host| host.status != Standing::Alive && !host.this).collect();
+    let down: Vec<&&HostView> = namesakes.iter().filter(|host| host.status != HostState::Alive && !host.this).collect();
     if let [host] = down[..] {
         return Ok((*host).clone());
     }
@@ -84,7 +84,7 @@ pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostVie
             ),
         ));
     }
-    if view.status == Standing::Alive {
+    if view.status == HostState::Alive {
         return Err(Error::Conflict(
             ErrorCode::HostActive,
             format!("host {} is still alive; hint: stop its daemon before removing it", view.name),

@@ -5,7 +5,7 @@ use crate::managers::host_access::addresses::cache_host_addresses;
 use crate::netns::netns_of;
 use crate::persist::handoff_stage;
 use crate::records::cluster::ClusterRecords;
-use crate::records::cluster::local_copies::{COMPLETE, SNAPSHOT_REVISION, delete_local_copy, save_local_copy};
+use crate::records::cluster::local_copies::{COMPLETE, SNAPSHOT_REVISION, save_local_copy};
 use crate::schema::access::{commit_to, merged_record};
 use crate::schema::{SNAPSHOT, host_addresses, validate};
 use crate::system::now;
@@ -35,7 +35,7 @@ pub(crate) struct OwnRecords {
     pub(crate) host_access: BTreeMap<NetworkId, Vec<IpAddr>>,
 }
 
-/// Extracts this host's records from the cached snapshot, and migrates older records on the first start in a cluster.
+/// Extracts this host's records from the cached snapshot, and migrates them on the first start in a cluster.
 pub(super) fn load_own_records(
     cx: &Context,
     cluster: &ClusterRecords,
@@ -63,46 +63,30 @@ fn local_endpoints(cx: &Context, entries: &[Entry]) -> BTreeMap<EndpointId, Endp
     endpoints.filter(|e| e.host == cx.this_host.id).map(|e| (e.id.clone(), e)).collect()
 }
 
-/// Migrates records written in standalone mode or by an earlier version. Records are verified against the kernel first,
-/// so that migration never creates an interface.
+/// Adopts the records of a standalone host. They are verified against the kernel first, so that migration never creates
+/// an interface.
 fn migrate_records(cx: &Context, cluster: &ClusterRecords, own: &mut OwnRecords) -> Result<(), Error> {
     let (standalone, _) = cx.local.list(schema::ENDPOINTS).map_err(Error::store("list", schema::ENDPOINTS))?;
-    let standalone = local_endpoints(cx, &standalone);
-    ensure_endpoints_stored(cx, standalone.values().filter(|endpoint| has_link(cx, endpoint)).collect())?;
-    for (id, endpoint) in standalone {
-        own.endpoints.entry(id).or_insert(endpoint);
+    let (running, missing): (Vec<_>, Vec<_>) =
+        local_endpoints(cx, &standalone).into_values().partition(|endpoint| has_link(cx, endpoint));
+    ensure_endpoints_stored(cx, running.iter().collect())?;
+    for endpoint in missing {
+        tracing::warn!(endpoint = %endpoint.display_name(), "not migrating endpoint because its interface is missing");
+    }
+    for endpoint in running {
+        save_local_copy(cluster, &endpoint).wait().map_err(Error::store("save", "the local endpoints"))?;
+        own.endpoints.insert(endpoint.id.clone(), endpoint);
     }
     // A standalone host stores its host-access addresses in the network records.
     for entry in cx.local.list(schema::NETWORKS).map_err(Error::store("list", schema::NETWORKS))?.0 {
         let Ok(Network { id, host_access_addresses: addresses, .. }) = schema::read(&entry.key, &entry.value) else {
             continue;
         };
-        if !addresses.is_empty() && !own.host_access.contains_key(&id) {
+        if !addresses.is_empty() && has_host_access_addresses(cx, &id, &addresses)? {
             cache_host_addresses(cx, &id, Some(&addresses))?;
             own.host_access.insert(id, addresses);
         }
     }
-    let (kept, missing): (Vec<_>, Vec<_>) =
-        std::mem::take(&mut own.endpoints).into_values().partition(|endpoint| has_link(cx, endpoint));
-    let mut last = None;
-    for endpoint in missing {
-        tracing::warn!(
-            endpoint = %endpoint.display_name(), path = %endpoint.attachment.path.display(),
-            "not migrating endpoint because its interface is missing"
-        );
-        last = Some(delete_local_copy(cluster, &endpoint));
-    }
-    for endpoint in kept {
-        last = Some(save_local_copy(cluster, &endpoint));
-        own.endpoints.insert(endpoint.id.clone(), endpoint);
-    }
-    for (network, addresses) in std::mem::take(&mut own.host_access) {
-        match has_host_access_addresses(cx, &network, &addresses)? {
-            true => drop(own.host_access.insert(network, addresses)),
-            false => cache_host_addresses(cx, &network, None)?,
-        }
-    }
-    last.map_or(Ok(()), |last| last.wait().map(drop)).map_err(Error::store("save", "the local endpoints"))?;
     commit_to(&*cx.local, "save", "the local endpoints", Txn::new().put(COMPLETE, now().0.to_string()))
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
 /// find out that it is one.
 fn detect_clone(cx: &Context) {
     let (id, here) = (&cx.this_host.id, &cx.this_host.namespace);
-    let is_suspect = cx.registry.lock().hosts().get(id).is_some_and(|known| known.host.runs_in.as_ref() != Some(here));
+    let is_suspect = cx.registry.lock().hosts().get(id).is_some_and(|known| known.host.machine.as_ref() != Some(here));
     // The registry may still have this host's registration from before a reboot.
     let clone = is_suspect.then(|| registered_elsewhere(&*cx.store, id, here)).flatten();
     cx.registry.lock().twin = clone.map(|(host, _)| host);

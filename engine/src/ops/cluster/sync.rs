@@ -6,7 +6,7 @@ use crate::events::EventKind;
 use crate::host::addresses::local_host_record;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
-use crate::ops::cluster::epoch::{Standing, accept_listing, verify_epoch};
+use crate::ops::cluster::epoch::{EpochStatus, accept_listing, verify_epoch};
 use crate::ops::cluster::eviction::handle_eviction;
 use crate::ops::cluster::liveness::host_changed;
 use crate::ops::cluster::maintenance::update_allocation_order;
@@ -85,9 +85,9 @@ pub(crate) fn watch_store(cx: &Context, managers: &Managers, cluster: &ClusterRe
 /// listed again.
 fn list_shared(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> Result<Option<Watch>, store::Error> {
     match verify_epoch(cx, cluster)? {
-        Standing::Current => {}
-        Standing::NeedsResync => recover_store(cx, managers, cluster)?,
-        Standing::Stale => {
+        EpochStatus::Current => {}
+        EpochStatus::NeedsResync => recover_store(cx, managers, cluster)?,
+        EpochStatus::Stale => {
             cx.threads.signal.wait(cx.threads.signal.wakes(), MAX_BACKOFF.min(cx.this_host.lease_ttl / 3));
             return Ok(None);
         }
@@ -324,13 +324,19 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
     let load = || -> Result<(), store::Error> {
         await_first_contact(cx)?;
         // Recovering from a restore is slow, so leave it to the watcher thread and use the snapshot until then.
-        if verify_epoch(cx, cluster)? != Standing::Current {
+        if verify_epoch(cx, cluster)? != EpochStatus::Current {
             return Ok(());
         }
         let listed = list_watched(cluster, |_, _| Ok(()))?;
         if accept_listing(cx, cluster, &listed)? { apply_listing(cx, managers, cluster, &listed, None) } else { Ok(()) }
     };
-    load().unwrap_or_else(report_outage);
+    match load() {
+        // A host that has never used a shared store has no snapshot to continue with.
+        Err(error @ store::Error::Format(_)) if cluster.epoch.known().is_none() => {
+            return Err(Error::store("open", &cx.this_host.store_name)(error));
+        }
+        result => result.unwrap_or_else(report_outage),
+    }
     Ok(())
 }
 

@@ -48,6 +48,7 @@ pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
 /// # Errors
 /// Fails like [`check`] before it writes anything, or if a store fails.
 pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
+    schema::epoch::check_store_format(shared).map_err(Error::store("join", "the cluster"))?;
     let (ours, theirs) = (outgoing(local)?, list(shared)?);
     check_records(&ours, &theirs)?;
     // The first host's settings become those of the cluster.
@@ -105,7 +106,7 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
     let mut desired: BTreeMap<_, _> = settings.map(|entry| (entry.key.clone(), entry.value.clone())).collect();
     for (id, (network, entry)) in networks(&cached) {
         let own: Vec<_> = own.iter().filter(|(endpoint, _)| endpoint.network == id).collect();
-        let is_creator = network.subnets.iter().any(|subnet| subnet.plan.host.as_ref() == Some(&host));
+        let is_creator = network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(&host));
         if own.is_empty() && !is_creator && !keep_all && !bound.contains(&id) {
             continue;
         }

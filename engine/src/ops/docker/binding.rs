@@ -1,7 +1,7 @@
 //! Records which Trunkline network each of Docker's networks uses.
 //!
 //! A network that was created for a Docker network has that network's ID in the label `docker.network`. Every other
-//! Docker network has a *binding* in the local store (`engine-network/<runtime>/<id>/`) and a hold in the shared one.
+//! Docker network has a *binding* in the local store (`runtime-network/<runtime>/<id>/`) and a hold in the shared one.
 
 use crate::context::Context;
 use crate::events::EventKind;
@@ -16,7 +16,7 @@ use model::view::Finding;
 use model::{FindingCode, Network, Runtime};
 use store::{Entry, Txn};
 
-pub(crate) const PREFIX: &str = "engine-network/";
+pub(crate) const PREFIX: &str = "runtime-network/";
 
 fn key(runtime: Runtime, id: &str) -> String {
     format!("{PREFIX}{runtime}/{id}/")
@@ -40,16 +40,16 @@ pub(super) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<
 
 /// Saves `binding` in the local store and the registry.
 pub(super) fn write_binding(cx: &Context, binding: Binding) -> Result<(), Error> {
-    let txn = Txn::new().put(key(binding.engine, &binding.id), schema::json(&binding));
+    let txn = Txn::new().put(key(binding.runtime, &binding.id), schema::json(&binding));
     commit_to(&*cx.local, "save the Docker mapping of network", binding.network.short(), txn)?;
     cx.registry.lock().runtimes.bind(binding);
     Ok(())
 }
 
 /// Deletes a binding and its hold.
-pub(super) fn delete_binding(cx: &Context, Binding { engine, id, .. }: &Binding) -> Result<(), Error> {
-    commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(*engine, id)))?;
-    cx.registry.lock().runtimes.unbind(*engine, id);
+pub(super) fn delete_binding(cx: &Context, Binding { runtime, id, .. }: &Binding) -> Result<(), Error> {
+    commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(*runtime, id)))?;
+    cx.registry.lock().runtimes.unbind(*runtime, id);
     publish_holds(cx);
     Ok(())
 }
@@ -66,7 +66,7 @@ pub(super) fn join_network(cx: &Context, network: &Network, binding: &Binding) -
     if !is_ready || cx.records.outage().is_none() && is_marked() {
         return delete_binding(cx, binding).map(|()| false);
     }
-    let attributes = [("engine", binding.engine.to_string()), ("engine_network", binding.id.clone())];
+    let attributes = [("runtime", binding.runtime.to_string()), ("runtime_network", binding.id.clone())];
     cx.events.emit(EventKind::NetworkBind, network.id.as_str(), network.name.as_str(), &attributes);
     Ok(true)
 }
@@ -142,9 +142,7 @@ pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
 }
 
 pub(crate) fn load_bindings(cx: &Context) -> Result<(), Error> {
-    let mut all: Vec<Binding> = schema::list(cx.local.as_ref(), PREFIX)?;
-    // Earlier versions also saved Podman bindings. Skip them, because Podman does not report network removal.
-    all.retain(|binding| binding.engine == Runtime::Docker);
+    let all: Vec<Binding> = schema::list(cx.local.as_ref(), PREFIX)?;
     all.into_iter().for_each(|binding| cx.registry.lock().runtimes.bind(binding));
     Ok(())
 }

@@ -176,7 +176,7 @@ fn check_options(network: &Network, spec: &NetworkSpec) -> Result<(), Error> {
     let kind = network.settings.driver.kind();
     let (requested, _) = option::normalize(kind, &spec.options)?;
     let (mut configured, _) = option::normalize(kind, &network.options)?;
-    configured.insert("dns", network.settings.names.to_string());
+    configured.insert("dns", network.settings.dns.to_string());
     let differs = |known: &&option::DriverOption| {
         let current = configured.get(known.key).map(String::as_str).or(known.default);
         requested.get(known.key).is_some_and(|value| !current.is_some_and(|current| known.values_match(value, current)))

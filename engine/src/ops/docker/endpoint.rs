@@ -1,7 +1,7 @@
 //! Handles Docker's endpoint callbacks, which move a handoff through its stages: reserved, staged, live and returned.
 //! Every callback is idempotent, even across a daemon restart, because Docker retries when it loses a response.
 //!
-//! The stage is saved in the local store (`handed/<eid>/`) instead of the endpoint record, so joining and leaving work
+//! The stage is saved in the local store (`handoff/<eid>/`) instead of the endpoint record, so joining and leaving work
 //! without the shared store. It is saved before any change to the kernel.
 
 use crate::context::Context;
@@ -65,7 +65,7 @@ pub struct JoinedLink {
 }
 
 fn owner(runtime: Runtime, endpoint: &str) -> Owner {
-    Owner { engine: runtime, container: endpoint.into(), ifname: String::new() }
+    Owner { runtime, container: endpoint.into(), ifname: String::new() }
 }
 
 /// Creates an endpoint without a link, and returns its addresses. `network` and `endpoint` are the runtime's IDs.

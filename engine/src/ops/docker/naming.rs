@@ -41,7 +41,7 @@ pub(crate) fn name_network(
     id: &str,
     name: &Name,
 ) -> Result<Option<Network>, Error> {
-    let _runtime_guard = cx.locks.take([Lock::EngineNetwork(runtime, id.to_owned())]);
+    let _runtime_guard = cx.locks.take([Lock::RuntimeNetwork(runtime, id.to_owned())]);
     let Ok(before) = bound_network(cx, runtime, id) else { return Ok(None) };
     retry_while_busy(|| match try_name(cx, managers, runtime, id, name) {
         Err(error) if error.conflicting_key().is_some() => Ok(None),

@@ -66,7 +66,7 @@ pub(crate) fn bind_network(
     network: &RuntimeNetwork,
 ) -> Result<NetworkCreated, Error> {
     finish_removals(cx, managers);
-    let _network_guard = cx.locks.take([Lock::EngineNetwork(runtime, network.id.clone())]);
+    let _network_guard = cx.locks.take([Lock::RuntimeNetwork(runtime, network.id.clone())]);
     if let Ok(bound) = bound_network(cx, runtime, &network.id) {
         // An earlier attempt may have been interrupted before these steps.
         delete_network_pool_records(cx, &bound)?;

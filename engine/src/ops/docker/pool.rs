@@ -1,7 +1,7 @@
 //! Handles Docker's IPAM requests for pools and addresses.
 //!
 //! A pool's ID consists of its subnet and range, so requests are idempotent and a pool can be recreated from its ID.
-//! Until a network takes it over, a pool is saved in the local store (`engine-pool/<id>/`) with its gateway and
+//! Until a network takes it over, a pool is saved in the local store (`runtime-pool/<id>/`) with its gateway and
 //! auxiliary addresses.
 
 use crate::context::Context;

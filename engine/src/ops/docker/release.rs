@@ -17,7 +17,7 @@ use model::{EndpointId, ErrorCode, Network, Runtime};
 /// Removes the mapping of a runtime's network, and the Trunkline network if Docker created it and it is now unused.
 /// Ignores unknown networks.
 pub(crate) fn unbind_network(cx: &Context, managers: &Managers, runtime: Runtime, id: &str) -> Result<(), Error> {
-    let _network_guard = cx.locks.take([Lock::EngineNetwork(runtime, id.to_owned())]);
+    let _network_guard = cx.locks.take([Lock::RuntimeNetwork(runtime, id.to_owned())]);
     // A runtime only removes empty networks, so any remaining endpoints are stale.
     let stale: Vec<EndpointId> = {
         let registry = cx.registry.lock();
@@ -103,14 +103,14 @@ pub(crate) fn finish_removals(cx: &Context, managers: &Managers) {
         return;
     }
     let bindings: Vec<Binding> = cx.registry.lock().runtimes.bindings().values().cloned().collect();
-    for Binding { engine, id, state, .. } in bindings {
-        let provisional = || created_for(&cx.registry.lock(), engine, &id).cloned();
+    for Binding { runtime, id, state, .. } in bindings {
+        let provisional = || created_for(&cx.registry.lock(), runtime, &id).cloned();
         let finished = match state {
-            BindingState::Removed => unbind_network(cx, managers, engine, &id),
+            BindingState::Removed => unbind_network(cx, managers, runtime, &id),
             _ if provisional().is_none() => continue,
             _ => {
-                let _guard = cx.locks.take([Lock::EngineNetwork(engine, id.clone())]);
-                let superseded = provisional().filter(|_| find_binding(cx, engine, &id).is_some());
+                let _guard = cx.locks.take([Lock::RuntimeNetwork(runtime, id.clone())]);
+                let superseded = provisional().filter(|_| find_binding(cx, runtime, &id).is_some());
                 superseded.map_or(Ok(()), |network| release_created(cx, managers, &network))
             }
         };

@@ -83,7 +83,7 @@ pub(crate) fn restore_dhcp_identity(
     };
     let client_id = |old: &PreviousAssignment| match network.settings.driver.traits().has_own_mac {
         true => previous_mac(&registry, network, old).filter(is_free),
-        false => old.holder.as_ref().and_then(derive).filter(is_free),
+        false => derive(&old.holder).filter(is_free),
     };
     let previous = previous_assignment(&registry, network, request, |old| client_id(old).is_some());
     let named = || request.container.name.as_ref().and_then(|_| derive(&request.holder())).filter(is_free);
@@ -102,10 +102,10 @@ pub(crate) fn discard_conflicting_sticky(cx: &Context, network: &Network, endpoi
     }
     let holder = Holder::of(endpoint);
     let mut registry = cx.registry.lock();
-    let is_reused = |(key, old): &(&str, &PreviousAssignment)| {
+    let is_reused = |(_, old): &(&str, &PreviousAssignment)| {
         let addresses = endpoint.ep_iface.addresses().map(|address| address.addr());
         let has_same_address = || addresses.into_iter().any(|address| old.addresses.contains(&address));
-        old.belongs_to(key, &holder) && old.mac == endpoint.ep_iface.mac && (old.mac.is_some() || has_same_address())
+        old.holder.is_same(&holder) && old.mac == endpoint.ep_iface.mac && (old.mac.is_some() || has_same_address())
     };
     let reused = registry.previous_assignments.on(&network.id).find(is_reused).map(|(key, _)| key.to_owned());
     reused.inspect(|key| registry.previous_assignments.remove(&network.id, key)).is_some()
@@ -120,7 +120,7 @@ pub(crate) fn delete_sticky_records(cx: &Context, network: &NetworkId) {
     }
 }
 
-/// Deletes sticky address records whose network no longer exists, which a crash or an earlier version can leave behind.
+/// Deletes sticky address records whose network no longer exists, which a crash can leave behind.
 /// `entries` must be a listing of the whole store.
 pub(crate) fn delete_orphaned_sticky_records(cx: &Context, entries: &[Entry]) -> Result<(), Error> {
     let with_prefix = |prefix: &'static str| entries.iter().filter(move |entry| entry.key.starts_with(prefix));

@@ -61,6 +61,6 @@ fn teardown(
 /// `None` unless the runtime releases the addresses itself.
 fn runtime_reservation(cx: &Context, endpoint: &Endpoint) -> Option<(String, Timestamp)> {
     let leased = cx.registry.lock().runtimes.handoffs().get(&endpoint.id).is_some_and(|h| h.leased);
-    let (runtime, since) = (endpoint.owner.as_ref().filter(|_| leased)?.engine, now());
+    let (runtime, since) = (endpoint.owner.as_ref().filter(|_| leased)?.runtime, now());
     Some((reserved_addresses::owner(runtime, &cx.this_host.id, since), since))
 }

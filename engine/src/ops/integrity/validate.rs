@@ -32,7 +32,7 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
     let matches_key = |id: &str| require(id == subject(key), "the record does not match its key");
     let text = || String::from_utf8_lossy(value);
     match kind(key) {
-        schema::NETWORKS => network_record::validate(key, value),
+        schema::NETWORKS => network_record::load(key, value).map(drop),
         schema::ENDPOINTS => validate::endpoint(key, value).map(drop),
         schema::HOSTS | schema::KNOWN_HOSTS => validate::host(key, value).map(drop),
         schema::REMOVED_HOSTS => validate::removal(key, value).map(drop),
@@ -41,7 +41,7 @@ pub(crate) fn validate_record(key: &str, value: &[u8]) -> Result<(), Error> {
         schema::VNIS | "network-name/" => require(text().parse::<NetworkId>().is_ok(), "expected a network ID"),
         "endpoint-name/" => require(text().parse::<EndpointId>().is_ok(), "expected an endpoint ID"),
         schema::CLAIMS => {
-            let owned = matches!(text().split_once(' '), Some(("endpoint" | "host" | "shim", _)));
+            let owned = matches!(text().split_once(' '), Some(("endpoint" | "host" | "host-access", _)));
             let owned = owned || RetainedClaim::read(value).is_some();
             require(owned || reserved_addresses::read_owner(value).is_some(), "expected the owner of an IP address")
         }

@@ -142,12 +142,10 @@ pub(super) fn build_draft(
 /// Fails if `settings` enable DNS although an ipvlan network on `parent` already has it.
 pub(super) fn check_ipvlan_dns(registry: &Registry, parent: &LinkName, settings: &Settings) -> Result<(), Error> {
     let has_ipvlan_dns = |n: &&Network| {
-        n.parent.as_ref() == Some(parent)
-            && n.settings.names
-            && matches!(n.settings.driver, model::Driver::Ipvlan { .. })
+        n.parent.as_ref() == Some(parent) && n.settings.dns && matches!(n.settings.driver, model::Driver::Ipvlan { .. })
     };
     // ipvlan rejects an address that another link on the parent has (ipvlan_main.c, `ipvlan_addr_busy`).
-    let Some(other) = registry.networks.values().find(has_ipvlan_dns).filter(|_| settings.names) else { return Ok(()) };
+    let Some(other) = registry.networks.values().find(has_ipvlan_dns).filter(|_| settings.dns) else { return Ok(()) };
     Err(Error::Conflict(
         ErrorCode::ParentInUse,
         format!(

@@ -160,7 +160,7 @@ pub(crate) fn collect_endpoints(
         let registry = cx.registry.lock();
         let networks = with_cni_siblings(&registry, reference)?;
         let stale = |e: &&Endpoint| {
-            let of = e.owner.as_ref().filter(|owner| owner.engine == request.engine);
+            let of = e.owner.as_ref().filter(|owner| owner.runtime == request.runtime);
             of.is_some_and(|owner| !request.keep.contains(owner)) && !registry.endpoints.is_changing(&e.id)
         };
         networks

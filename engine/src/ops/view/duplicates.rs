@@ -19,7 +19,7 @@ pub(crate) fn namesake<'a>(registry: &'a Registry, host: &Host) -> Option<&'a Ho
 /// A daemon that only lost its state also gets a new ID, but the containers of the old ID may still be running.
 pub(crate) fn was_rebuilt(registry: &Registry, host: &Host) -> bool {
     namesake(registry, host).is_some_and(|new| {
-        new.vtep == host.vtep && host.runs_in.as_ref().zip(new.runs_in.as_ref()).is_some_and(|(old, new)| old != new)
+        new.vtep == host.vtep && host.machine.as_ref().zip(new.machine.as_ref()).is_some_and(|(old, new)| old != new)
     })
 }
 

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::host::addresses::local_host_record;
 use crate::registry::hosts::HostState;
 use crate::system::now;
-use model::view::{Finding, HostState as Standing, HostView};
+use model::view::{Finding, HostState as HostStatus, HostView};
 use model::{FindingCode, HostId, Problem};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -89,9 +89,9 @@ pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<Hos
             name: h.host.name.clone(),
             this: h.host.id == cx.this_host.id,
             status: match (alive(h), h.failed) {
-                (true, _) => Standing::Alive,
-                (false, false) => Standing::Unknown,
-                (false, true) => Standing::Failed,
+                (true, _) => HostStatus::Alive,
+                (false, false) => HostStatus::Unknown,
+                (false, true) => HostStatus::Failed,
             },
             vtep: Some(h.host.vtep),
             gossip: h.host.gossip,
@@ -107,7 +107,7 @@ pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<Hos
             id: host.id,
             name: host.name,
             this: true,
-            status: Standing::Alive,
+            status: HostStatus::Alive,
             vtep: cx.this_host.vtep(),
             gossip: host.gossip,
             underlay_mtu: Some(host.underlay_mtu),

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use store::{Entry, Pending, Store, Txn};
 
 /// Local store key that records the network namespace in which the daemon last ran.
-const RUNS_IN: &str = "runs-in/";
+const MACHINE: &str = "machine/";
 /// Prefix under which a clone keeps the records that it copied, followed by the original's ID.
-const SET_ASIDE: &str = "set-aside/";
+const CLONED: &str = "cloned/";
 /// Number of times that another daemon must register again. One answer could be a delayed write from before a reboot.
 const CHALLENGES: usize = 2;
 /// Time that another daemon has to register again. A boot is delayed by this much if its old lease still exists.
@@ -29,7 +29,7 @@ pub(crate) fn reset_if_cloned(shared: &dyn Store, local: &dyn Store, here: &Name
     let failed = || Error::store("read", "the host ID");
     if let Some(id) = local.get(ID).map_err(failed())? {
         let id = String::from_utf8_lossy(&id.value).parse()?;
-        let before = local.get(RUNS_IN).map_err(failed())?;
+        let before = local.get(MACHINE).map_err(failed())?;
         let before = before.and_then(|entry| serde_json::from_slice::<NamespaceId>(&entry.value).ok());
         if let Some(other) = running_elsewhere(shared, &id, here) {
             let (name, vtep) = (&other.name, other.vtep);
@@ -44,24 +44,24 @@ pub(crate) fn reset_if_cloned(shared: &dyn Store, local: &dyn Store, here: &Name
                 ));
             }
             tracing::warn!("state directory was copied from running host {name} ({vtep}); starting with a new host ID");
-            set_aside(local, &id).map_err(Error::store("set aside", "the cloned host state"))?;
+            archive(local, &id).map_err(Error::store("set aside", "the cloned host state"))?;
         }
     }
-    let txn = Txn::new().put(RUNS_IN, schema::json(here));
+    let txn = Txn::new().put(MACHINE, schema::json(here));
     local.commit(txn).map(drop).map_err(Error::store("record", "the host location"))
 }
 
 /// Returns whether the daemon last ran in another namespace than `here`, as it does before a reboot. Call this before
 /// [`reset_if_cloned`], which records `here`.
 pub(crate) fn has_rebooted(local: &dyn Store, here: &NamespaceId) -> bool {
-    local.get(RUNS_IN).ok().flatten().is_some_and(|entry| entry.value != schema::json(here))
+    local.get(MACHINE).ok().flatten().is_some_and(|entry| entry.value != schema::json(here))
 }
 
 /// Returns the registration of host `id` and its revision, if it was written from another namespace than `here`.
 pub(crate) fn registered_elsewhere(shared: &dyn Store, id: &HostId, here: &NamespaceId) -> Option<(Host, u64)> {
     let entry = shared.get(&schema::host_key(id)).ok().flatten()?;
     let host = validate::host(&entry.key, &entry.value).ok()?;
-    host.runs_in.as_ref().is_some_and(|there| there != here).then_some((host, entry.revision))
+    host.machine.as_ref().is_some_and(|there| there != here).then_some((host, entry.revision))
 }
 
 /// Returns the host with the ID `id` if it proves that it is running in another namespace. Silence and errors prove
@@ -86,18 +86,18 @@ fn running_elsewhere(shared: &dyn Store, id: &HostId, here: &NamespaceId) -> Opt
     Some(host)
 }
 
-/// Moves every record in the local store below [`SET_ASIDE`], where nothing reads it.
-fn set_aside(local: &dyn Store, id: &HostId) -> Result<(), store::Error> {
+/// Moves every record in the local store below [`CLONED`], where nothing reads it.
+fn archive(local: &dyn Store, id: &HostId) -> Result<(), store::Error> {
     let rename = |entry: &Entry| {
         let removal = Txn::new().delete(&entry.key);
-        let txn = removal.clone().put(format!("{SET_ASIDE}{id}/{}", entry.key), entry.value.clone());
+        let txn = removal.clone().put(format!("{CLONED}{id}/{}", entry.key), entry.value.clone());
         // Only a cached copy of a shared record can be too large to rename.
         local.submit(if txn.validate().is_ok() { txn } else { removal })
     };
     let (mut entries, _) = local.list("")?;
-    entries.retain(|entry| !entry.key.starts_with(SET_ASIDE));
+    entries.retain(|entry| !entry.key.starts_with(CLONED));
     // The identity goes last, so that the next start resumes an interrupted move.
-    let (identity, records): (Vec<Entry>, _) = entries.into_iter().partition(|e| [ID, RUNS_IN].contains(&&*e.key));
+    let (identity, records): (Vec<Entry>, _) = entries.into_iter().partition(|e| [ID, MACHINE].contains(&&*e.key));
     for batch in [records, identity] {
         let renames: Vec<Pending> = batch.iter().map(rename).collect();
         renames.into_iter().try_for_each(|pending| pending.wait().map(drop))?;

@@ -102,11 +102,11 @@ impl EpochState {
         let (Some(known), Ok(number)) = (&mut state.known, u32::try_from(number)) else { return false };
         let is_later = (number, id) > known.epoch.rank() && Some((number, id)) > known.announced;
         let is_plausible = number.saturating_sub(known.epoch.number) <= MAX_ANNOUNCED_STEP;
-        let is_news = cluster == known.epoch.cluster && is_later && is_plausible;
-        if is_news {
+        let is_update = cluster == known.epoch.cluster && is_later && is_plausible;
+        if is_update {
             known.announced = Some((number, id));
         }
-        is_news
+        is_update
     }
 }
 

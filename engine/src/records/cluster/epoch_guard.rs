@@ -32,7 +32,9 @@ impl Layer for Guard {
         let state = self.epoch.lock();
         let Some(known) = state.known.as_ref().filter(|_| !starts_epoch) else {
             drop(state);
-            return store.submit(txn);
+            // Without a known epoch, no condition keeps the transaction out of a store in another format.
+            return epoch::check_store_format(&**store)
+                .map_or_else(|error| Pending::ready(Err(error)), |()| store.submit(txn));
         };
         let is_held = !known.synced && state.resyncing != Some(std::thread::current().id());
         if known.announced.is_some() || allocates && is_held {

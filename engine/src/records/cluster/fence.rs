@@ -25,7 +25,7 @@ pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network, force: 
     };
     let key = schema::network_key(&network.id);
     let Some(mut entry) = cluster.store.get(&key).map_err(failed())? else { return Ok(()) };
-    if network_record::validate(&key, &entry.value).is_err() {
+    if network_record::load(&key, &entry.value).is_err() {
         // An invalid record could not be written back if the removal is rejected.
         entry.value = rewritten(&entry.value, network);
     }

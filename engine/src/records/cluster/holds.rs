@@ -32,13 +32,13 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
     let podman_networks = podman::networks()?;
     let desired: BTreeMap<String, Binding> = {
         let registry = cluster.registry.lock();
-        let bound = registry.runtimes.bindings().values().map(|bound| (bound.engine, &bound.id, &bound.network));
+        let bound = registry.runtimes.bindings().values().map(|bound| (bound.runtime, &bound.id, &bound.network));
         let bound = bound.filter(|(_, _, network)| registry.networks.contains_key(network));
         let defined = podman_networks
             .iter()
             .filter_map(|(name, id)| Some((Runtime::Podman, id, &registry.networks.named(name)?.id)));
-        let binding = |(engine, id, network): (Runtime, &String, &NetworkId)| {
-            (key(network, &cluster.this_host.id), Binding::new(engine, id, network))
+        let binding = |(runtime, id, network): (Runtime, &String, &NetworkId)| {
+            (key(network, &cluster.this_host.id), Binding::new(runtime, id, network))
         };
         defined.chain(bound).map(binding).collect()
     };
@@ -84,9 +84,9 @@ pub(super) fn remote_hold(cluster: &ClusterRecords, network: &Network) -> Result
         let binding = schema::read::<Binding>(&entry.key, &entry.value).ok()?;
         let host = host(&entry.key).filter(|host| *host != cluster.this_host.id)?;
         let name = registry.hosts().get(&host).map_or_else(|| host.short().to_owned(), |known| known.host.name.clone());
-        let (network, engine) = (&network.name, binding.engine.product_name());
+        let (network, runtime) = (&network.name, binding.runtime.product_name());
         Some(format!(
-            "network {network} is in use by a {engine} network on host {name}; hint: remove that network first, or \
+            "network {network} is in use by a {runtime} network on host {name}; hint: remove that network first, or \
              run `trunkline network rm --force {network}` if it no longer exists"
         ))
     };

@@ -1,8 +1,8 @@
 //! Authoritative local copies of this host's endpoints and host-access addresses.
 //!
-//! The copies are stored with the cached snapshot (`view/endpoint/`, `view/shim/`), but are never updated from the
-//! shared store. That store decides who owns an address. It must not choose a host's namespaces or addresses, because
-//! an attacker with write access could then redirect the host's traffic.
+//! The copies are stored with the cached snapshot (`cache/endpoint/`, `cache/host-access/`), but are never updated from
+//! the shared store. That store decides who owns an address. It must not choose a host's namespaces or addresses,
+//! because an attacker with write access could then redirect the host's traffic.
 
 use crate::records::cluster::ClusterRecords;
 use crate::schema;
@@ -13,19 +13,19 @@ use std::borrow::Cow;
 use store::Txn;
 
 /// Local store key for the shared store revision that the cached snapshot reflects.
-pub(crate) const SNAPSHOT_REVISION: &str = "view-revision/";
+pub(crate) const SNAPSHOT_REVISION: &str = "cache-revision/";
 /// Local store key that marks the local copies as complete and written only by this host.
 ///
-/// The value is the time at which the host joined the cluster, in Unix milliseconds. The key is missing after an
-/// upgrade from a version that copied these records from the shared store, and on a previously standalone host.
-pub(crate) const COMPLETE: &str = "view-own/";
+/// The value is the time at which the host joined the cluster, in Unix milliseconds. The key is missing on a
+/// previously standalone host.
+pub(crate) const COMPLETE: &str = "cache-complete/";
 
 /// Returns whether `key` names a record of this host's host-access addresses.
 pub(super) fn is_local_host_access_key(key: &str, local_host: &HostId) -> bool {
     host_addresses::parse_key(key).is_some_and(|(_, host)| host == *local_host)
 }
 
-/// Returns `endpoint` without its namespace, for the shared store. Older versions require a placeholder attachment.
+/// Returns `endpoint` without its namespace, for the shared store.
 pub(crate) fn stored_endpoint(endpoint: &Endpoint) -> Cow<'static, Endpoint> {
     Cow::Owned(Endpoint { attachment: Attachment::remote(), ..endpoint.clone() })
 }

@@ -32,7 +32,7 @@ pub(crate) enum Verdict {
     Stale,
 }
 
-pub(crate) fn judge(known: Option<&KnownEpoch>, stored: &Stored) -> Verdict {
+pub(crate) fn classify(known: Option<&KnownEpoch>, stored: &Stored) -> Verdict {
     let restored_if = |is_restored, otherwise| if is_restored { Verdict::Restored } else { otherwise };
     if stored.is_promoted {
         return Verdict::Restored;
@@ -72,8 +72,15 @@ mod tests {
     }
 
     fn stored(cluster: u64, number: u32, progress: Progress) -> Stored {
-        let epoch =
-            Epoch { cluster, number, id: progress.id, started: Timestamp(0), promoted: false, replaced: Vec::new() };
+        let epoch = Epoch {
+            format: 0,
+            cluster,
+            number,
+            id: progress.id,
+            started: Timestamp(0),
+            promoted: false,
+            replaced: Vec::new(),
+        };
         Stored { epoch: Some((epoch, progress)), ..Stored::default() }
     }
 
@@ -82,7 +89,8 @@ mod tests {
         use Verdict::*;
         // The host is in epoch 2. It left epoch 1 when that had its last write at revision 50.
         let replaced = vec![progress(10, 1, 50)];
-        let epoch = Epoch { cluster: 7, number: 2, id: 20, started: Timestamp(0), promoted: false, replaced };
+        let epoch =
+            Epoch { format: 0, cluster: 7, number: 2, id: 20, started: Timestamp(0), promoted: false, replaced };
         let known = KnownEpoch { epoch, progress: progress(20, 30, 90), own_write: 80, synced: true, announced: None };
         let warned = KnownEpoch { announced: Some((3, 30)), ..known.clone() };
         let (same, old) = (stored(7, 2, progress(20, 30, 95)), stored(7, 1, progress(10, 1, 50)));
@@ -109,7 +117,7 @@ mod tests {
             ("replaced according to gossip", Some(&warned), same, Stale),
             ("announced epoch", Some(&warned), stored(7, 3, progress(30, 5, 5)), Follow),
         ] {
-            assert_eq!(judge(known, &stored), verdict, "{case}");
+            assert_eq!(classify(known, &stored), verdict, "{case}");
         }
     }
 }

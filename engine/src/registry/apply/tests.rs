@@ -265,7 +265,6 @@ fn eviction_applies_only_to_older_endpoints() {
 fn live_host_survives_deletion_of_its_persistent_record() {
     let mut registry = Registry::default();
     let host = Host {
-        schema: Host::SCHEMA,
         id: remote_host(),
         name: "b".into(),
         vtep: [192, 168, 56, 12].into(),
@@ -273,7 +272,7 @@ fn live_host_survives_deletion_of_its_persistent_record() {
         underlay_mtu: 1500,
         version: "1".into(),
         registered: model::Timestamp(1),
-        runs_in: None,
+        machine: None,
         credential: None,
     };
     let (lease, known) = (schema::host_key(&host.id), schema::known_key(&host.id));

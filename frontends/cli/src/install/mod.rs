@@ -18,16 +18,16 @@ use std::path::PathBuf;
 /// If Trunkline's systemd units are installed, --docker enables the plugin sockets and restarts the Trunkline daemon,
 /// which does not interrupt container traffic. Docker is never restarted.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("engine").required(true).multiple(true))]
+#[command(group = clap::ArgGroup::new("runtime").required(true).multiple(true))]
 pub(crate) struct Args {
     /// Install the CNI plugin (for containerd, CRI-O and other CNI runtimes)
-    #[arg(long, group = "engine")]
+    #[arg(long, group = "runtime")]
     cni: bool,
     /// Register the network and IPAM drivers with Docker
-    #[arg(long, group = "engine")]
+    #[arg(long, group = "runtime")]
     docker: bool,
     /// Install the netavark plugins for Podman
-    #[arg(long, group = "engine")]
+    #[arg(long, group = "runtime")]
     podman: bool,
     /// Remove the selected plugins instead of installing them
     #[arg(long)]

@@ -167,7 +167,7 @@ fn dhcp_ipam_requires_no_subnet() {
 fn dns_option_is_independent_of_the_standard_dns_key() {
     let is_enabled = |options: &str| {
         let keys = r#""ipam": {"type": "dhcp"}, "dns": {"nameservers": ["192.0.2.53"]}"#;
-        with(&format!(r#"{keys}, "options": {options}"#)).unwrap().resolve().unwrap().settings.names
+        with(&format!(r#"{keys}, "options": {options}"#)).unwrap().resolve().unwrap().settings.dns
     };
     assert!(is_enabled(r#"{"dns": "true"}"#));
     assert!(!is_enabled("{}"));

@@ -153,17 +153,11 @@ impl Membership {
         }
     }
 
-    /// Works like [`Self::query_member`], but with one packet instead of a broadcast. Older versions may not respond.
-    pub(crate) fn query_directly(&self, member: &str, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
+    /// Queries one member with a single packet. Returns `None` if no correctly signed response arrives in time.
+    pub(crate) fn query_member(&self, member: &str, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
         let direct = Some(self.with_transport(|transport| transport.member(member))??.address);
         let filters = vec![Filter::Nodes(vec![member.to_owned()])];
         self.send_query(query, text, QueryOptions { filters, direct, ..QueryOptions::default() }, timeout)
-    }
-
-    /// Queries one member. Returns `None` if no correctly signed response arrives within `timeout`.
-    pub(crate) fn query_member(&self, member: &str, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
-        let filters = vec![Filter::Nodes(vec![member.to_owned()])];
-        self.send_query(query, text, QueryOptions { filters, ..QueryOptions::default() }, timeout)
     }
 
     /// Queries all members and returns the first correctly signed response, or `None` after `timeout`.

@@ -43,7 +43,7 @@ pub(super) fn enable(rules: &EgressRules, op: &str) -> Result<(), Error> {
     for family in needed(rules) {
         match read(global(family)).as_str() {
             OFF => switch(family, EGRESS_ONLY, op)?,
-            // Finish the work of an earlier version or an interrupted call.
+            // Finish the work of an interrupted call.
             EGRESS_ONLY if family == Ipv6 => act_as_ipv6_host(),
             _ => {}
         }

@@ -16,12 +16,12 @@ use ::redb::{
 use super::apply;
 use super::checkpoint::{self, LeasedKeys};
 use super::journal::{self, Journal};
-use crate::Error;
+use crate::{Error, FORMAT, check_format};
 
 /// Schema version of a store file that is complete without its journal.
-pub(super) const VERSION: u64 = 1;
-/// Schema version of a store file whose journal must be replayed. The table layout is the same as in version 1.
-pub(super) const JOURNALED: u64 = 2;
+pub(super) const VERSION: u64 = JOURNALED - 1;
+/// Schema version of a store file whose journal must be replayed. Each [`FORMAT`] has two versions.
+pub(super) const JOURNALED: u64 = 2 * FORMAT;
 /// Size of redb's page cache. The default of 1 GiB is far more than these small records need.
 const CACHE_BYTES: usize = 16 << 20;
 /// Suffix of a file that is still being created. The process ID is appended to it.
@@ -179,11 +179,8 @@ pub(super) fn database(path: &Path, backend: impl StorageBackend) -> Result<Data
 pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
     let foreign = |reason: String| Error::Foreign { path: path.to_owned(), reason };
     match schema(database) {
-        Ok(Some(VERSION | JOURNALED)) => {}
-        Ok(Some(found)) if found > JOURNALED => {
-            return Err(Error::Schema { path: path.to_owned(), found, known: JOURNALED });
-        }
-        Ok(Some(found)) => return Err(foreign(format!("invalid schema version {found}"))),
+        Ok(Some(0)) => return Err(foreign("invalid schema version 0".into())),
+        Ok(Some(found)) => check_format(path.display(), found.div_ceil(2))?,
         Ok(None) => {
             let stamp = |txn: &::redb::WriteTransaction| {
                 apply::drop_leased(txn)?;

@@ -83,7 +83,7 @@ impl Redb {
     /// # Errors
     ///
     /// Returns [`Error::Locked`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::Lost`], [`Error::Journal`],
-    /// [`Error::Schema`] or [`Error::Open`]. A file that is not a store is left unmodified.
+    /// [`Error::Format`] or [`Error::Open`]. A file that is not a store is left unmodified.
     pub fn open(path: impl AsRef<Path>) -> Result<Redb, Error> {
         let path = path.as_ref();
         // The working directory may change before the file is reopened.

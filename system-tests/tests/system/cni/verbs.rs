@@ -35,7 +35,7 @@ fn plugin_supports_cni_1_1() {
     fixture.check(&c, &config, &result).assert_ok();
     // The endpoint is identified by runtime, container and interface, and is named after the container.
     let endpoint = &endpoints(&fixture)[0];
-    assert_eq!(endpoint["owner"], json!({ "engine": "cni", "container": "c", "ifname": "eth0" }));
+    assert_eq!(endpoint["owner"], json!({ "runtime": "cni", "container": "c", "ifname": "eth0" }));
     assert_eq!(endpoint["name"], "c");
     fixture.del(&c, &config).assert_ok();
     assert_eq!(fixture.call_global("VERSION", &Value::Null).result()["cniVersion"], "1.1.0");
@@ -408,7 +408,7 @@ fn overlay_result_includes_egress_interface() {
     // A restarted daemon rediscovers the egress interface.
     fixture.daemon().kill9().unwrap();
     fixture.daemon().launch().unwrap();
-    until("the egress interface is rediscovered", || endpoints(&fixture)[0]["way_out"]["link"] == "gw0");
+    until("the egress interface is rediscovered", || endpoints(&fixture)[0]["egress"]["link"] == "gw0");
     fixture.check(&c, &config, &result).assert_ok();
     fixture.del(&c, &config).assert_ok();
     assert!(endpoints(&fixture).is_empty() && !c.host.has_link("gw0").unwrap());

@@ -25,7 +25,7 @@ fn run(plan: &Plan) {
             None => site.set_up(),
             Some(step) => site.apply(step),
         };
-        if let Err(failure) = outcome.and_then(|()| site.settle()) {
+        if let Err(failure) = outcome.and_then(|()| site.converge()) {
             let steps: String = steps.iter().map(|step| format!("  {step:?}\n")).collect();
             panic!("{}\n{plan} failed after these steps:\n{steps}{failure}", site.diagnostics());
         }

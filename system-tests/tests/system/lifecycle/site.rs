@@ -182,7 +182,7 @@ impl<'h> Site<'h> {
 
     /// Waits until a user sees what they should. Then starts the containers that `check` reported as stopped, if their
     /// obstacle is gone.
-    pub(super) fn settle(&mut self) -> Result<(), String> {
+    pub(super) fn converge(&mut self) -> Result<(), String> {
         self.verify()?;
         let is_clear = |host: usize| {
             self.nodes[host].machine.is_on()

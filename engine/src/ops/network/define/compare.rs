@@ -65,7 +65,7 @@ fn primary_parent(cx: &Context, network: &Network, definition: &Resolved) -> Opt
 
 /// Returns the settings of `network` as a base for comparison. It omits the labels and reserved addresses that
 /// `definition` does not mention, because they do not conflict with it.
-pub(super) fn implied_definition(network: &Network, definition: &Definition) -> Definition {
+fn implied_definition(network: &Network, definition: &Definition) -> Definition {
     let mut implied = Definition::new(&network.subnets, &network.labels, &network.options);
     let in_subnets = network.subnets.iter().flat_map(|s| s.aux.values().chain(&s.gateway));
     let reserved: Vec<_> = in_subnets.chain(&network.settings.floating_ips).collect();

@@ -5,7 +5,6 @@
 //! is a change if it is new, or if the host that applied the last one has gone back to it. Only its differences from
 //! the last one are applied, so it does not undo `trunkline network update`.
 
-use crate::ops::network::define::compare::implied_definition;
 use crate::{Error, schema};
 use model::update::{Definition, History};
 use model::{HostId, Network};
@@ -36,18 +35,11 @@ pub(super) fn is_author(history: &History, host: Option<&HostId>) -> bool {
     host.is_none() || history.defined_by.as_ref() == host
 }
 
-/// Returns the definition that was applied last. For a record from an older version, it is derived from the settings.
-fn last_definition(network: &Network, definition: &Definition) -> Definition {
-    network.history.definition.clone().unwrap_or_else(|| implied_definition(network, definition))
-}
-
 pub(super) fn age(network: &Network, definition: &Definition, host: Option<&HostId>) -> Age {
     let history = &network.history;
-    if definition.changes_since(&last_definition(network, definition)) == Default::default() {
+    if definition.changes_since(&history.definition.clone().unwrap_or_default()) == Default::default() {
         Age::Current
-    } else if is_superseded(history, definition) && !is_author(history, host)
-        || history.definition.is_none() && history.generation > 0
-    {
+    } else if is_superseded(history, definition) && !is_author(history, host) {
         Age::Stale
     } else {
         Age::Changed
@@ -64,7 +56,7 @@ pub(super) fn apply_definition(
     if age(network, definition, host) != Age::Changed {
         return Ok((network.clone(), Vec::new()));
     }
-    let last = last_definition(network, definition);
+    let last = network.history.definition.clone().unwrap_or_default();
     let (mut updated, warnings) = definition.changes_since(&last).apply(network)?;
     let history = &mut updated.history;
     // The recorded gateways include those that the definition omitted, so remember it without gateways too.

@@ -141,7 +141,7 @@ fn validate_on_host(cx: &Context, old: &Network, new: &Network) -> Result<(), Er
     inspect_update(cx, old, new)?;
     let mut allocator = {
         let registry = cx.registry.lock();
-        if let Some(parent) = new.parent.as_ref().filter(|_| !old.settings.names) {
+        if let Some(parent) = new.parent.as_ref().filter(|_| !old.settings.dns) {
             check_ipvlan_dns(&registry, parent, &new.settings)?;
         }
         registry.addresses.allocator().clone()
@@ -164,7 +164,7 @@ fn placeholder(network: &NetworkId) -> Result<Name, Error> {
 fn placeholder_pools(old: &Network, new: &Network) -> Vec<PoolSpec> {
     let reserved = newly_reserved(old, new);
     let pool = |subnet: &model::Subnet| PoolSpec {
-        plan: subnet.plan.number,
+        space: subnet.space.number,
         aux: reserved.iter().filter(|a| subnet.prefix.contains(*a)).map(|a| (a.to_string(), *a)).collect(),
         ..PoolSpec::new(subnet.prefix)
     };
@@ -174,7 +174,7 @@ fn placeholder_pools(old: &Network, new: &Network) -> Vec<PoolSpec> {
 /// Records in `new` what later operations need to know about `old`.
 fn advance_history(old: &Network, new: &mut Network) {
     new.history.generation = old.history.generation.saturating_add(1);
-    if new.settings.names && !old.settings.names {
+    if new.settings.dns && !old.settings.dns {
         new.history.dns_enabled = Some(now());
     }
     for (before, _) in old.subnets.iter().zip(&new.subnets).filter(|(before, after)| before.ranges != after.ranges) {

@@ -87,7 +87,7 @@ fn loses_dns_server(old: &Network, new: &Network, endpoint: &Endpoint) -> bool {
 }
 
 fn is_docker(endpoint: &Endpoint) -> bool {
-    endpoint.owner.as_ref().is_some_and(|owner| owner.engine == Runtime::Docker)
+    endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker)
 }
 
 fn in_range(network: &Network, address: IpAddr) -> bool {
@@ -133,7 +133,7 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
     let raises_mtu = after.mtu.is_some_and(|mtu| mtu > before.mtu.unwrap_or_default().max(1500));
     [
         (
-            after.names && !before.names && !endpoints.is_empty(),
+            after.dns && !before.dns && !endpoints.is_empty(),
             "running containers can be resolved now, but keep their current DNS servers until they restart",
         ),
         (
@@ -142,8 +142,8 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
              it to another network or disconnect it from one",
         ),
         (
-            after.names
-                && before.names
+            after.dns
+                && before.dns
                 && plan::dns::servers(old) != plan::dns::servers(new)
                 && endpoints.iter().any(is_docker),
             "the DNS server no longer listens on the old gateway; hint: if a container's --dns setting names that \

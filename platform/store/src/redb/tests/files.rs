@@ -107,17 +107,21 @@ fn open_rejects_foreign_files_without_modifying_them() {
 }
 
 #[test]
-fn open_rejects_newer_schema() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("store");
-    drop(Redb::open(&path).unwrap());
-    let database = Database::create(&path).unwrap();
-    let txn = database.begin_write().unwrap();
-    txn.open_table(apply::META).unwrap().insert(apply::SCHEMA, JOURNALED + 1).unwrap();
-    txn.commit().unwrap();
-    drop(database);
-    let error = Redb::open(&path).unwrap_err();
-    assert_eq!(error, Error::Schema { path: path.clone(), found: JOURNALED + 1, known: JOURNALED });
+fn open_rejects_other_formats() {
+    for (version, expected) in [(1, "an older format"), (2, "an older format"), (JOURNALED + 1, "a newer format")] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("store");
+        drop(Redb::open(&path).unwrap());
+        let database = Database::create(&path).unwrap();
+        let txn = database.begin_write().unwrap();
+        txn.open_table(apply::META).unwrap().insert(apply::SCHEMA, version).unwrap();
+        txn.commit().unwrap();
+        drop(database);
+        let before = std::fs::read(&path).unwrap();
+        let error = Redb::open(&path).unwrap_err();
+        assert!(matches!(&error, Error::Format(message) if message.contains(expected)), "{error}");
+        assert!(std::fs::read(&path).unwrap() == before, "the file was modified");
+    }
 }
 
 /// For any corruption, `open` must either return all entries or fail with an error that includes the path.

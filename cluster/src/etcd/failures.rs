@@ -9,7 +9,7 @@ const STABLE_TIME: Duration = Duration::from_secs(15);
 
 /// The failures since etcd last ran steadily. They concern one data directory.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Trouble {
+pub(crate) struct Failures {
     exits: u32,
     last_exit: Option<Instant>,
     /// The reason for the last exit, if etcd gave one.
@@ -18,7 +18,7 @@ pub(crate) struct Trouble {
     pub(crate) error: Option<Error>,
 }
 
-impl Trouble {
+impl Failures {
     pub(crate) fn record_exit(&mut self, crash: Option<Crash>) {
         (self.exits, self.last_exit, self.crash) = (self.exits.saturating_add(1), Some(Instant::now()), crash);
     }
