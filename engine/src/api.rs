@@ -45,7 +45,7 @@ use crate::ops::reconcile::audit::gc;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::check_network::{check_network, collect_endpoints};
 use crate::ops::reconcile::repair::reconcile_network;
-use crate::ops::runtime_names::{BoundContainer, BoundNetwork, endpoints_of, name_endpoint, networks_of};
+use crate::ops::runtime_names::{BoundContainer, BoundNetwork, bound_containers, bound_networks, name_endpoint};
 use crate::ops::sandbox::{create_sandbox, remove_sandbox, sandbox_exited};
 use crate::ops::status::status;
 use crate::ops::view::hosts::{host_views, list_hosts};
@@ -63,7 +63,7 @@ use model::view::{
     Collected, DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
     ParentView, PeerView, Pruned, SandboxView, Status, StoreState,
 };
-use model::{Container, EndpointInterface, Name, NetworkSpec, Runtime, Timestamp};
+use model::{Container, EndpointInterface, Name, NetworkSpec, Timestamp};
 use plan::TestEnd;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -372,8 +372,8 @@ impl Engine {
     }
 
     /// Returns the containers of a runtime's endpoints on this host, by the runtime's endpoint ID.
-    pub fn endpoints_of(&self, runtime: Runtime) -> BTreeMap<String, BoundContainer> {
-        endpoints_of(&self.cx, &self.managers, runtime)
+    pub fn bound_containers(&self) -> BTreeMap<String, BoundContainer> {
+        bound_containers(&self.cx, &self.managers)
     }
 
     /// Records the container and the DNS aliases of a runtime's endpoint. Ignores invalid aliases and unknown
@@ -385,13 +385,12 @@ impl Engine {
     /// host at once, and reaches the shared store later.
     pub fn name_endpoint(
         &self,
-        runtime: Runtime,
         endpoint: &str,
         container: &Container,
         aliases: &[String],
         labels: Option<&BTreeMap<String, String>>,
     ) -> Result<(), Error> {
-        name_endpoint(&self.cx, &self.managers, runtime, endpoint, container, aliases, labels)
+        name_endpoint(&self.cx, &self.managers, endpoint, container, aliases, labels)
     }
 
     /// Marks a local container's endpoints as ready or not, and returns them. `reference` is the name or ID of the
@@ -405,8 +404,8 @@ impl Engine {
     }
 
     /// Lists a container runtime's networks on this host.
-    pub fn networks_of(&self, runtime: Runtime) -> Vec<BoundNetwork> {
-        networks_of(&self.cx, runtime)
+    pub fn bound_networks(&self) -> Vec<BoundNetwork> {
+        bound_networks(&self.cx)
     }
 
     /// Records the name of a runtime's network. A Trunkline network with a generated name and no endpoints takes it,
@@ -415,8 +414,8 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if the network with that name has other settings. If the store is unreachable, the caller should retry.
-    pub fn name_network(&self, runtime: Runtime, id: &str, name: &Name) -> Result<(), Error> {
-        if let Some(renamed) = name_network(&self.cx, &self.managers, runtime, id, name)? {
+    pub fn name_network(&self, id: &str, name: &Name) -> Result<(), Error> {
+        if let Some(renamed) = name_network(&self.cx, &self.managers, id, name)? {
             reconcile_network(&self.cx, &self.managers, &renamed);
         }
         Ok(())
@@ -428,8 +427,8 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if the named network is missing or does not match the request. See also [`Engine::create_network`].
-    pub fn bind_network(&self, runtime: Runtime, request: &RuntimeNetwork) -> Result<NetworkCreated, Error> {
-        bind_network(&self.cx, &self.managers, runtime, request)
+    pub fn bind_network(&self, request: &RuntimeNetwork) -> Result<NetworkCreated, Error> {
+        bind_network(&self.cx, &self.managers, request)
     }
 
     /// Removes the mapping of a container runtime's network, and the Trunkline network if Docker created it and
@@ -438,8 +437,8 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if a store cannot be written. The next audit then completes the removal.
-    pub fn unbind_network(&self, runtime: Runtime, id: &str) -> Result<(), Error> {
-        unbind_network(&self.cx, &self.managers, runtime, id)
+    pub fn unbind_network(&self, id: &str) -> Result<(), Error> {
+        unbind_network(&self.cx, &self.managers, id)
     }
 
     /// Reserves an address pool for a new network, or returns the pool of an existing network.
@@ -466,14 +465,8 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if the pool does not exist or is exhausted, or if the address is in use.
-    pub fn request_address(
-        &self,
-        runtime: Runtime,
-        id: &PoolId,
-        address: Option<IpAddr>,
-        gateway: bool,
-    ) -> Result<IpNet, Error> {
-        request_address(&self.cx, &self.managers, runtime, id, address, gateway)
+    pub fn request_address(&self, id: &PoolId, address: Option<IpAddr>, gateway: bool) -> Result<IpNet, Error> {
+        request_address(&self.cx, &self.managers, id, address, gateway)
     }
 
     /// Allocates `address`, or any free address if `None`, for a container that is one of `candidates`. The list is
@@ -484,12 +477,11 @@ impl Engine {
     /// See [`Engine::request_address`].
     pub fn request_container_address(
         &self,
-        runtime: Runtime,
         id: &PoolId,
         address: Option<IpAddr>,
         candidates: &[Container],
     ) -> Result<IpNet, Error> {
-        request_container_address(&self.cx, &self.managers, runtime, id, address, candidates)
+        request_container_address(&self.cx, &self.managers, id, address, candidates)
     }
 
     /// Releases an address to its pool.
@@ -509,12 +501,11 @@ impl Engine {
     /// this host has no address to reuse.
     pub fn create_endpoint(
         &self,
-        runtime: Runtime,
         network: &str,
         endpoint: &str,
         request: &RuntimeEndpoint,
     ) -> Result<EndpointInterface, Error> {
-        create_endpoint(&self.cx, &self.managers, runtime, network, endpoint, request)
+        create_endpoint(&self.cx, &self.managers, network, endpoint, request)
     }
 
     /// Creates an endpoint's interface, which the container runtime then moves into the namespace at `sandbox`.
@@ -522,14 +513,14 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if the endpoint does not exist or the interface cannot be created. The endpoint is left unchanged.
-    pub fn join_endpoint(&self, runtime: Runtime, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
-        join_endpoint(&self.cx, &self.managers, runtime, endpoint, sandbox)
+    pub fn join_endpoint(&self, endpoint: &str, sandbox: &Path) -> Result<JoinedLink, Error> {
+        join_endpoint(&self.cx, &self.managers, endpoint, sandbox)
     }
 
     /// Applies policies and limits to an interface that the container runtime may have moved into its sandbox. Ignores
     /// unknown endpoints. A failure marks the endpoint as degraded.
-    pub fn sync_endpoint(&self, runtime: Runtime, endpoint: &str) {
-        sync_endpoint(&self.cx, &self.managers, runtime, endpoint);
+    pub fn sync_endpoint(&self, endpoint: &str) {
+        sync_endpoint(&self.cx, &self.managers, endpoint);
     }
 
     /// Records that the container runtime is about to move an endpoint's interface back to the host. Ignores unknown
@@ -538,8 +529,8 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if the embedded store cannot be written.
-    pub fn leave_endpoint(&self, runtime: Runtime, endpoint: &str) -> Result<(), Error> {
-        leave_endpoint(&self.cx, runtime, endpoint)
+    pub fn leave_endpoint(&self, endpoint: &str) -> Result<(), Error> {
+        leave_endpoint(&self.cx, endpoint)
     }
 
     /// Deletes a container runtime's endpoint and its interface. Ignores unknown endpoints.
@@ -547,8 +538,8 @@ impl Engine {
     /// # Errors
     ///
     /// Fails if the interface or the record cannot be removed, in which case the endpoint remains.
-    pub fn delete_endpoint(&self, runtime: Runtime, endpoint: &str) -> Result<(), Error> {
-        delete_endpoint(&self.cx, &self.managers, runtime, endpoint)
+    pub fn delete_endpoint(&self, endpoint: &str) -> Result<(), Error> {
+        delete_endpoint(&self.cx, &self.managers, endpoint)
     }
 
     /// Removes orphaned resources, rolls back interrupted operations, and repairs or removes invalid records. With

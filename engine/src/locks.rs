@@ -6,7 +6,7 @@
 //! A thread may wait for a second lock of the same rank in only one case: an endpoint that reuses the addresses of a
 //! detached endpoint locks that endpoint's outbox entry. The reverse never happens, so this cannot deadlock.
 
-use model::{EndpointId, LinkName, Network, NetworkId, Owner, Runtime, SandboxId};
+use model::{EndpointId, LinkName, Network, NetworkId, Owner, SandboxId};
 use parking_lot::{Condvar, Mutex};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ use std::path::Path;
 /// A resource that only one operation may change at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lock {
-    /// The mapping of a container runtime's network, by the runtime's network ID.
-    RuntimeNetwork(Runtime, String),
+    /// The mapping of a Docker network, by Docker's network ID.
+    DockerNetwork(String),
     /// Serializes a container runtime's requests for one endpoint.
     Owner(Owner),
     /// Serializes the creation of the named network from a definition in an attach request.
@@ -48,7 +48,7 @@ impl Lock {
     /// Returns the position in the lock order. Lower ranks must be acquired first.
     fn rank(&self) -> u8 {
         match self {
-            Self::RuntimeNetwork(..) => 0,
+            Self::DockerNetwork(..) => 0,
             Self::Owner(_) => 1,
             Self::Definition(_) => 2,
             Self::Sandbox(_) => 3,

@@ -12,7 +12,6 @@ use crate::start::start_engine;
 use crate::{Error, netns};
 use kernel::fake::FakeKernel;
 use kernel::{Kernel, Netns, SandboxPath};
-use model::Runtime::Docker;
 use model::request::{ConnectRequest, EndpointSpec, Target};
 use model::{Endpoint, Network, NetworkSpec};
 use std::path::Path;
@@ -99,8 +98,8 @@ impl TestHost {
         let [id, endpoint] = ["d", "e"].map(|digit| digit.repeat(64));
         let spec = NetworkSpec { driver: network.settings.driver.kind().to_string(), ..NetworkSpec::default() };
         let request = RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
-        self.engine.bind_network(Docker, &request).unwrap();
-        self.engine.create_endpoint(Docker, &id, &endpoint, &RuntimeEndpoint::default()).unwrap();
+        self.engine.bind_network(&request).unwrap();
+        self.engine.create_endpoint(&id, &endpoint, &RuntimeEndpoint::default()).unwrap();
         endpoint
     }
 

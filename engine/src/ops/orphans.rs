@@ -202,7 +202,6 @@ mod tests {
     use crate::ops::reconcile::repair::reconcile_all;
     use crate::test_host::TestHost;
     use kernel::Kernel;
-    use model::Runtime::Docker;
     use model::request::{ConnectRequest, EndpointSpec, Target};
     use model::{EndpointId, FindingCode};
     use std::path::Path;
@@ -292,7 +291,7 @@ mod tests {
         let mut host = TestHost::new();
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let endpoint = host.attach_docker(&network);
-        host.engine.join_endpoint(Docker, &endpoint, Path::new("/run/netns/other")).unwrap();
+        host.engine.join_endpoint(&endpoint, Path::new("/run/netns/other")).unwrap();
         assert!(check_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());
         host.lose_store();
         let findings = check_host(&host.engine.cx, &host.engine.managers).unwrap();

@@ -9,7 +9,7 @@ use crate::registry::address_space::originates_from;
 use crate::registry::docker_assignments::docker_assignments;
 use crate::registry::pools::PoolId;
 use crate::registry::runtime_networks::{
-    Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name, label, listed_pools, runtime_name,
+    Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name, label, listed_pools, name_in_docker,
 };
 use model::{Container, Endpoint, Name, Network, Runtime, Stage};
 use std::collections::BTreeMap;
@@ -47,19 +47,19 @@ pub struct BoundContainer {
 }
 
 /// Lists the runtime's networks on this host.
-pub(crate) fn networks_of(cx: &Context, runtime: Runtime) -> Vec<BoundNetwork> {
-    let (registry, label) = (cx.registry.lock(), label(runtime));
+pub(crate) fn bound_networks(cx: &Context) -> Vec<BoundNetwork> {
+    let (registry, label) = (cx.registry.lock(), label(Runtime::Docker));
     let describe = |id: &String, network: &Network, binding: Option<&Binding>| {
         let endpoints = registry.endpoints.on(&network.id);
-        let is_own = |e: &&&Endpoint| e.owner.as_ref().is_some_and(|owner| owner.runtime == runtime);
+        let is_own = |e: &&&Endpoint| e.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker);
         let attached: Vec<Name> = endpoints.iter().filter(is_own).filter_map(|e| e.container.name.clone()).collect();
         let is_detached = |name: &Option<Name>| name.as_ref().is_none_or(|name| !attached.contains(name));
-        let name = runtime_name(&registry, runtime, id, network);
+        let name = name_in_docker(&registry, id, network);
         BoundNetwork {
             id: id.clone(),
             needs_name: name.is_none()
                 || binding.is_some_and(|binding| binding.state == BindingState::Tentative)
-                || can_rename(&registry, runtime, id, network),
+                || can_rename(&registry, id, network),
             placeholders: binding
                 .map_or_else(|| listed_pools(network, DEFAULT_POOLS_LABEL), |b| b.placeholders.clone()),
             name,
@@ -70,32 +70,31 @@ pub(crate) fn networks_of(cx: &Context, runtime: Runtime) -> Vec<BoundNetwork> {
         }
     };
     let bindings = registry.runtimes.bindings();
-    let current =
-        bindings.values().filter(|binding| binding.runtime == runtime && binding.state != BindingState::Removed);
+    let current = bindings.values().filter(|binding| binding.state != BindingState::Removed);
     let bound = current.filter_map(|b| Some(describe(&b.id, registry.networks.get(&b.network)?, Some(b))));
     // A network without subnets does not record its host.
     let is_local = |network: &&Network| network.subnets.is_empty() || originates_from(network, cx.records.origin());
     let created = registry.ready_networks().filter(is_local).filter_map(|network| {
-        let id = network.labels.get(&label).filter(|id| !bindings.contains_key(&(runtime, (*id).clone())))?;
+        let id = network.labels.get(&label).filter(|id| !bindings.contains_key(*id))?;
         Some(describe(id, network, None))
     });
     bound.chain(created).collect()
 }
 
 /// Returns whether `network` has a generated name and no endpoints, whose DNS names would change with it.
-pub(crate) fn can_rename(registry: &Registry, runtime: Runtime, id: &str, network: &Network) -> bool {
-    network.name.as_str() == generated_name(runtime, id)
+pub(crate) fn can_rename(registry: &Registry, id: &str, network: &Network) -> bool {
+    network.name.as_str() == generated_name(id)
         && registry.endpoints.count_on(&network.id) == 0
         && registry.remote.on(&network.id).is_empty()
 }
 
 /// Returns the containers of the runtime's endpoints on this host, by the runtime's endpoint ID.
-pub(crate) fn endpoints_of(cx: &Context, managers: &Managers, runtime: Runtime) -> BTreeMap<String, BoundContainer> {
+pub(crate) fn bound_containers(cx: &Context, managers: &Managers) -> BTreeMap<String, BoundContainer> {
     let registry = cx.registry.lock();
     let (mut all, mut unidentified) = (BTreeMap::new(), Vec::new());
     for (id, handoff) in registry.runtimes.handoffs() {
         let Some(endpoint) = registry.endpoints.get(id) else { continue };
-        let Some(owner) = endpoint.owner.as_ref().filter(|owner| owner.runtime == runtime) else { continue };
+        let Some(owner) = endpoint.owner.as_ref().filter(|owner| owner.runtime == Runtime::Docker) else { continue };
         let (container, is_identified) = (endpoint.container.clone(), endpoint.is_identified());
         let is_pending =
             matches!(handoff.stage, Stage::Reserved | Stage::Staged) && !registry.endpoints.is_changing(id);
@@ -120,7 +119,6 @@ pub(crate) fn endpoints_of(cx: &Context, managers: &Managers, runtime: Runtime) 
 pub(crate) fn name_endpoint(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     endpoint: &str,
     container: &Container,
     aliases: &[String],
@@ -132,7 +130,8 @@ pub(crate) fn name_endpoint(
     others.retain(|alias| Some(alias) != container.name.as_ref());
     // The first alias is the answer to reverse lookups.
     let aliases: Vec<Name> = container.name.iter().cloned().chain(others).take(Endpoint::MAX_ALIASES).collect();
-    let known = |e: &&Endpoint| e.owner.as_ref().is_some_and(|o| o.runtime == runtime && o.container == endpoint);
+    let known =
+        |e: &&Endpoint| e.owner.as_ref().is_some_and(|o| o.runtime == Runtime::Docker && o.container == endpoint);
     let Some(id) = cx.registry.lock().endpoints.values().find(known).map(|e| e.id.clone()) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
     // The endpoint may have been removed while this thread waited for the lock.

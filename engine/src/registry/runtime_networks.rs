@@ -1,6 +1,6 @@
 //! Maps container runtime networks to the Trunkline networks that they use.
 
-pub(crate) use crate::registry::runtimes::{Binding, BindingState, generated_name, name_label};
+pub(crate) use crate::registry::runtimes::{Binding, BindingState, DOCKER_NAME_LABEL, generated_name};
 pub(crate) use crate::schema::origin::label;
 
 use crate::Error;
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Returns the name of the runtime's network `id`, which maps to `network`, if it has been recorded.
-pub(crate) fn runtime_name(registry: &Registry, runtime: Runtime, id: &str, network: &Network) -> Option<Name> {
-    match registry.runtimes.bindings().get(&(runtime, id.to_owned())) {
+pub(crate) fn name_in_docker(registry: &Registry, id: &str, network: &Network) -> Option<Name> {
+    match registry.runtimes.bindings().get(id) {
         Some(binding) => binding.name.clone(),
-        None => Container::field(network.labels.get(&name_label(runtime))?),
+        None => Container::field(network.labels.get(DOCKER_NAME_LABEL)?),
     }
 }
 
@@ -67,8 +67,8 @@ pub(crate) fn listed_pools(network: &Network, label: &str) -> Vec<PoolId> {
 }
 
 /// Returns the network that was created for the runtime's network `id`.
-pub(crate) fn created_for<'a>(registry: &'a Registry, runtime: Runtime, id: &str) -> Option<&'a Network> {
-    let label = label(runtime);
+pub(crate) fn created_for<'a>(registry: &'a Registry, id: &str) -> Option<&'a Network> {
+    let label = label(Runtime::Docker);
     registry.ready_networks().find(|network| network.labels.get(&label).is_some_and(|own| own == id))
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn runtime_usage(
     };
     let defined = || podman_networks.get(network.name.as_str()).map(|name| here((Runtime::Podman, name)));
     let (runtime, id, at) = bound.map(here).or_else(labeled).or_else(defined)?;
-    let known = runtime_name(registry, runtime, &id, network);
+    let known = name_in_docker(registry, &id, network).filter(|_| runtime == Runtime::Docker);
     let fallback = if runtime == Runtime::Podman { &id } else { id.get(..12).unwrap_or(&id) };
     let name = known.as_ref().map_or(fallback, Name::as_str);
     Some(format!(

@@ -48,14 +48,12 @@ impl BindingState {
     }
 }
 
-/// Returns the key of the network label that holds the runtime's network name.
-pub(crate) fn name_label(runtime: Runtime) -> String {
-    format!("{runtime}.name")
-}
+/// The label that holds a network's name in Docker.
+pub(crate) const DOCKER_NAME_LABEL: &str = "docker.name";
 
 /// Returns the name that a network created for the runtime's network `id` has until its real name is known.
-pub(crate) fn generated_name(runtime: Runtime, id: &str) -> String {
-    format!("{runtime}-{}", id.get(..12).unwrap_or(id))
+pub(crate) fn generated_name(id: &str) -> String {
+    format!("docker-{}", id.get(..12).unwrap_or(id))
 }
 
 /// Endpoint handoffs, pending address pools and network bindings.
@@ -63,7 +61,7 @@ pub(crate) fn generated_name(runtime: Runtime, id: &str) -> String {
 pub(crate) struct RuntimeObjects {
     handoffs: BTreeMap<EndpointId, Handoff>,
     pools: PendingPools,
-    bindings: BTreeMap<(Runtime, String), Binding>,
+    bindings: BTreeMap<String, Binding>,
 }
 
 impl RuntimeObjects {
@@ -105,23 +103,23 @@ impl RuntimeObjects {
     }
 
     /// Returns the network that each runtime network ID maps to.
-    pub(crate) fn bindings(&self) -> &BTreeMap<(Runtime, String), Binding> {
+    pub(crate) fn bindings(&self) -> &BTreeMap<String, Binding> {
         &self.bindings
     }
 
     pub(crate) fn bind(&mut self, binding: Binding) {
-        self.bindings.insert((binding.runtime, binding.id.clone()), binding);
+        self.bindings.insert(binding.id.clone(), binding);
     }
 
     /// Returns whether Docker knows `network` as `name`, or whether `name` was generated for it.
     pub(super) fn is_docker_name(&self, network: &Network, name: &str) -> bool {
         let has_name = |binding: &Binding| binding.name.as_ref().is_some_and(|own| own.as_str() == name);
         self.bindings.values().any(|binding| binding.network == network.id && has_name(binding))
-            || network.labels.get(&name_label(Runtime::Docker)).is_some_and(|own| own == name)
-            || network.labels.get(&label(Runtime::Docker)).is_some_and(|id| generated_name(Runtime::Docker, id) == name)
+            || network.labels.get(DOCKER_NAME_LABEL).is_some_and(|own| own == name)
+            || network.labels.get(&label(Runtime::Docker)).is_some_and(|id| generated_name(id) == name)
     }
 
-    pub(crate) fn unbind(&mut self, runtime: Runtime, id: &str) {
-        self.bindings.remove(&(runtime, id.to_owned()));
+    pub(crate) fn unbind(&mut self, id: &str) {
+        self.bindings.remove(id);
     }
 }

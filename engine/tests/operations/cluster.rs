@@ -5,7 +5,7 @@ use crate::fixture::cluster::Cluster;
 use crate::fixture::spec;
 use kernel::{Kernel, Netns};
 use model::request::EndpointSpec;
-use model::{ErrorCode, FindingCode, Runtime, VlanProtocol, VlanTag};
+use model::{ErrorCode, FindingCode, VlanProtocol, VlanTag};
 use plan::ObservedKind;
 use testkit::until;
 use trunkline_engine::{RuntimeEndpoint, RuntimeNetwork};
@@ -244,11 +244,11 @@ fn prune_keeps_network_bound_by_remote_runtime() {
     let id = "d".repeat(64);
     let network = spec("overlay", "", &["10.9.0.0/24"], &[]);
     let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec: network };
-    b.bind_network(Runtime::Docker, &binding).unwrap();
+    b.bind_network(&binding).unwrap();
     let pruned = a.prune_networks().unwrap();
     assert!(pruned.removed.is_empty() && pruned.kept[0].contains("Docker network on host host"), "{pruned:?}");
     assert_error(&a.remove_network("n").unwrap_err(), ErrorCode::NetworkInUse, &["--force"]);
-    b.unbind_network(Runtime::Docker, &id).unwrap();
+    b.unbind_network(&id).unwrap();
     assert_eq!(a.prune_networks().unwrap().removed, ["n"]);
 }
 
@@ -265,10 +265,10 @@ fn join_recreates_deleted_parent() {
     let binding =
         RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
     let engine = b.engine();
-    engine.bind_network(Runtime::Docker, &binding).unwrap();
+    engine.bind_network(&binding).unwrap();
     let endpoint = "e".repeat(64);
-    engine.create_endpoint(Runtime::Docker, &binding.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
+    engine.create_endpoint(&binding.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
     b.kernel.remove_host_link("eth0.20");
-    engine.join_endpoint(Runtime::Docker, &endpoint, "/run/netns/absent".as_ref()).unwrap();
+    engine.join_endpoint(&endpoint, "/run/netns/absent".as_ref()).unwrap();
     assert!(b.host_links().iter().any(|link| link == "eth0.20"));
 }

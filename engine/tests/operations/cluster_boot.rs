@@ -4,7 +4,7 @@ use crate::assert_error;
 use crate::fixture::cluster::{Cluster, Condition, TestHost};
 use crate::fixture::spec;
 use ipnet::IpNet;
-use model::Runtime::{Cni, Docker, Podman};
+use model::Runtime::{Cni, Podman};
 use model::request::EndpointSpec;
 use model::view::HostState;
 use model::{Container, ErrorCode, Owner, Runtime};
@@ -111,16 +111,16 @@ fn docker_container_gets_its_address_without_the_store() {
         cluster.overlay("n", subnets, &[]);
         let spec = spec("overlay", "", subnets, &[]);
         let binding = RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec };
-        host.engine().bind_network(Docker, &binding).unwrap();
+        host.engine().bind_network(&binding).unwrap();
         let start = |id: &str| {
-            let addr = has_ipam_driver.then(|| host.engine().request_address(Docker, &pool, None, false).unwrap());
+            let addr = has_ipam_driver.then(|| host.engine().request_address(&pool, None, false).unwrap());
             let request = RuntimeEndpoint { addr: addr.map(|a| a.to_string().parse().unwrap()), ..Default::default() };
-            let address = host.engine().create_endpoint(Docker, NETWORK, id, &request).unwrap().addr.unwrap();
-            host.engine().join_endpoint(Docker, id, Path::new("/run/netns/absent")).unwrap();
+            let address = host.engine().create_endpoint(NETWORK, id, &request).unwrap().addr.unwrap();
+            host.engine().join_endpoint(id, Path::new("/run/netns/absent")).unwrap();
             address
         };
         let stop = |id: &str, address: ipnet::Ipv4Net| {
-            host.engine().delete_endpoint(Docker, id).unwrap();
+            host.engine().delete_endpoint(id).unwrap();
             if has_ipam_driver {
                 host.engine().release_address(&pool, address.addr().into()).unwrap();
             }

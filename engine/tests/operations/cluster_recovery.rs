@@ -139,7 +139,7 @@ fn address_of_late_host_is_not_allocated_again() {
         let epoch = other.engine().status().store_epoch.unwrap();
         assert!(epoch.number == 2 && epoch.restored.is_some() && epoch.late_hosts == 1, "{disaster:?}: {epoch:?}");
         assert!(codes(other).contains(&FindingCode::HostNotResynced), "{disaster:?}");
-        other.engine().attach_gossip(Box::new(Peer(owner.runtime())));
+        other.engine().attach_gossip(Box::new(Peer(owner.engine())));
         let error = other.attach_as("n", "thief", at(&running)).unwrap_err();
         assert_error(&error, ErrorCode::AddressInUse, &[&owner.name]);
         owner.reconnect_store();
@@ -354,7 +354,6 @@ fn full_store_is_reported_and_allows_detaches() {
 
 #[test]
 fn attach_is_retried_after_lost_response() {
-    use model::Runtime::Docker;
     let cluster = Cluster::new(1);
     let a = &cluster.hosts[0];
     *a.store_startup_timeout.lock().unwrap() = Duration::from_secs(600);
@@ -363,7 +362,7 @@ fn attach_is_retried_after_lost_response() {
     let (network, pool) = ("d0c0".repeat(16), NET[0].parse().unwrap());
     let binding =
         RuntimeNetwork { id: network.clone(), existing: Some("n".into()), spec: spec("overlay", "", NET, &[]) };
-    a.engine().bind_network(Docker, &binding).unwrap();
+    a.engine().bind_network(&binding).unwrap();
     for (takes_effect, last) in [(false, 10), (true, 20)] {
         let during_election = |operation: &(dyn Fn() + Sync)| {
             until("the store is reachable", || state(a) == "reachable");
@@ -379,10 +378,10 @@ fn attach_is_retried_after_lost_response() {
         during_election(&|| drop(a.attach_as("n", &name, endpoint.clone()).unwrap()));
         let address: ipnet::Ipv4Net = format!("10.9.0.{}/24", last + 1).parse().unwrap();
         during_election(&|| {
-            a.engine().request_address(Docker, &pool, Some(address.addr().into()), false).unwrap();
+            a.engine().request_address(&pool, Some(address.addr().into()), false).unwrap();
         });
         let endpoint = RuntimeEndpoint { addr: Some(address), ..RuntimeEndpoint::default() };
-        during_election(&|| drop(a.engine().create_endpoint(Docker, &network, &name, &endpoint).unwrap()));
+        during_election(&|| drop(a.engine().create_endpoint(&network, &name, &endpoint).unwrap()));
     }
     assert_eq!((cluster.records().len(), a.local_endpoints().len()), (4, 4));
     cluster.assert_claims();

@@ -5,7 +5,6 @@
 use crate::fixture::cluster::Cluster;
 use crate::fixture::{TestEngine, spec};
 use kernel::VxlanSenders;
-use model::Runtime::Docker;
 use model::request::EndpointSpec;
 use policy::view::ApplyPolicies;
 use std::collections::BTreeSet;
@@ -122,13 +121,13 @@ fn docker_attach_cost_is_independent_of_endpoints() {
         let (id, endpoint) = ("d0c0".repeat(16), "e0".repeat(32));
         let spec = spec(driver, "", &["10.250.0.0/22"], options);
         let binding = RuntimeNetwork { id: id.clone(), existing: Some("n".into()), spec };
-        fixture.engine.bind_network(Docker, &binding).unwrap();
+        fixture.engine.bind_network(&binding).unwrap();
         let start_and_stop = |fixture: &mut TestEngine| {
             let request = RuntimeEndpoint { addr: "10.250.3.9/22".parse().ok(), ..RuntimeEndpoint::default() };
-            fixture.engine.create_endpoint(Docker, &id, &endpoint, &request).unwrap();
-            fixture.engine.join_endpoint(Docker, &endpoint, Path::new("/run/netns/absent")).unwrap();
-            fixture.engine.leave_endpoint(Docker, &endpoint).unwrap();
-            fixture.engine.delete_endpoint(Docker, &endpoint).unwrap();
+            fixture.engine.create_endpoint(&id, &endpoint, &request).unwrap();
+            fixture.engine.join_endpoint(&endpoint, Path::new("/run/netns/absent")).unwrap();
+            fixture.engine.leave_endpoint(&endpoint).unwrap();
+            fixture.engine.delete_endpoint(&endpoint).unwrap();
         };
         assert_flat(work_by_size(fixture, add_endpoint, start_and_stop), (driver, options));
     }

@@ -21,7 +21,7 @@ fn lan(driver: &str, size: u8) -> (TestEngine, Arc<Mutex<Server>>) {
     server.lock().unwrap().pool = (100..100 + size).map(|last| [192, 0, 2, last].into()).collect();
     fixture.create(&spec(driver, "n", &["192.0.2.0/24"], DHCP)).unwrap();
     let docker = RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec(driver, "", &[], &[]) };
-    fixture.engine.bind_network(Docker, &docker).unwrap();
+    fixture.engine.bind_network(&docker).unwrap();
     (fixture, server)
 }
 
@@ -30,7 +30,7 @@ fn start(fixture: &TestEngine, runtime: Runtime, name: &str) -> String {
     let container = Container { id: Container::field(name), name: Container::field(name), ..Container::default() };
     if runtime == Docker {
         let request = RuntimeEndpoint { candidates: vec![container], fingerprint: 1, ..RuntimeEndpoint::default() };
-        let interface = fixture.engine.create_endpoint(Docker, &"d".repeat(64), name, &request).unwrap();
+        let interface = fixture.engine.create_endpoint(&"d".repeat(64), name, &request).unwrap();
         return interface.addr.unwrap().to_string();
     }
     fixture.sandbox(name);
@@ -41,7 +41,7 @@ fn start(fixture: &TestEngine, runtime: Runtime, name: &str) -> String {
 
 fn stop(fixture: &TestEngine, runtime: Runtime, name: &str) {
     match runtime {
-        Docker => fixture.engine.delete_endpoint(Docker, name).unwrap(),
+        Docker => fixture.engine.delete_endpoint(name).unwrap(),
         _ => drop(fixture.disconnect("n", name).unwrap()),
     }
 }

@@ -6,7 +6,7 @@ use crate::fixture::{TestEngine, spec};
 use dhcp::fake::{DhcpOption, Server};
 use kernel::{Kernel, Netns, SandboxPath};
 use model::request::EndpointSpec;
-use model::{ErrorCode, FindingCode, Runtime};
+use model::{ErrorCode, FindingCode};
 use std::sync::{Arc, Mutex};
 use testkit::until;
 use trunkline_engine::{RuntimeEndpoint, RuntimeNetwork};
@@ -57,9 +57,9 @@ fn docker_gets_no_leased_routes_into_other_networks() {
     let (engine, endpoint) = (&fixture.engine, "e".repeat(64));
     let network =
         RuntimeNetwork { id: "d".repeat(64), existing: Some("n".into()), spec: spec("macvlan", "", &[], &[]) };
-    engine.bind_network(Runtime::Docker, &network).unwrap();
-    engine.create_endpoint(Runtime::Docker, &network.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
-    let joined = engine.join_endpoint(Runtime::Docker, &endpoint, &fixture.sandbox("app").path).unwrap();
+    engine.bind_network(&network).unwrap();
+    engine.create_endpoint(&network.id, &endpoint, &RuntimeEndpoint::default()).unwrap();
+    let joined = engine.join_endpoint(&endpoint, &fixture.sandbox("app").path).unwrap();
     let destinations: Vec<String> = joined.routes.iter().map(|route| route.destination.to_string()).collect();
     assert_eq!(destinations, [OFFICE, "0.0.0.0/0"]);
 }

@@ -3,7 +3,6 @@
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
-use model::Runtime::Docker;
 use model::request::EndpointSpec;
 use model::view::HostState;
 use model::{ErrorCode, FindingCode};
@@ -73,7 +72,7 @@ fn returning_host_keeps_address_that_is_free_again() {
     await_status(new, old, HostState::Failed);
     // Docker requests the address before it creates the endpoint.
     let pool = SUBNET.parse().unwrap();
-    new.engine().request_container_address(Docker, &pool, IP.parse().ok(), &[]).unwrap();
+    new.engine().request_container_address(&pool, IP.parse().ok(), &[]).unwrap();
     new.engine().release_address(&pool, IP.parse().unwrap()).unwrap();
     assert_eq!(cluster.records(), []);
     old.reconnect_store();

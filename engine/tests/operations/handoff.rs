@@ -7,7 +7,6 @@
 use crate::fixture::faults::{Component, Fault, arm, count, disarm};
 use crate::fixture::{TestEngine, spec};
 use kernel::Kernel;
-use model::Runtime::Docker;
 use model::request::EndpointSpec;
 use plan::Route;
 use std::path::Path;
@@ -33,17 +32,15 @@ fn send_request(fixture: &TestEngine, driver: &str, request_index: usize) -> Res
     network.gateways = vec!["10.1.0.1".into()];
     match request_index {
         0 => engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).map(drop),
-        1 => engine.request_address(Docker, &pool(), Some(gateway), true).map(drop),
-        2 => {
-            engine.bind_network(Docker, &RuntimeNetwork { id: NETWORK.into(), existing: None, spec: network }).map(drop)
-        }
-        3 => engine.request_address(Docker, &pool(), Some(address), false).map(drop),
-        4 => engine.create_endpoint(Docker, NETWORK, ENDPOINT, &requested).map(drop),
-        5 => engine.join_endpoint(Docker, ENDPOINT, Path::new("/run/netns/absent")).map(drop),
-        6 => engine.leave_endpoint(Docker, ENDPOINT),
-        7 => engine.delete_endpoint(Docker, ENDPOINT),
+        1 => engine.request_address(&pool(), Some(gateway), true).map(drop),
+        2 => engine.bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec: network }).map(drop),
+        3 => engine.request_address(&pool(), Some(address), false).map(drop),
+        4 => engine.create_endpoint(NETWORK, ENDPOINT, &requested).map(drop),
+        5 => engine.join_endpoint(ENDPOINT, Path::new("/run/netns/absent")).map(drop),
+        6 => engine.leave_endpoint(ENDPOINT),
+        7 => engine.delete_endpoint(ENDPOINT),
         8 => engine.release_address(&pool(), address),
-        9 => engine.unbind_network(Docker, NETWORK),
+        9 => engine.unbind_network(NETWORK),
         10 => engine.release_address(&pool(), gateway),
         _ => engine.release_pool(&pool()),
     }
@@ -131,7 +128,7 @@ fn gc_removes_abandoned_reservations_after_grace_period() {
             let mut fixture = if shared { TestEngine::shared() } else { TestEngine::new() };
             (0..sent).for_each(|request_index| send_request(&fixture, "overlay", request_index).unwrap());
             if sent > 3 {
-                fixture.engine.request_address(Docker, &pool(), None, false).unwrap();
+                fixture.engine.request_address(&pool(), None, false).unwrap();
             }
             assert_eq!(fixture.engine.gc(false).unwrap(), [], "{sent}: collected during the grace period");
             assert_eq!(fixture.findings(), [""; 0], "{sent}");
@@ -167,7 +164,7 @@ fn pending_link_survives_restart() {
     assert!(!info.up && info.mac.is_some_and(|m| m.to_string() == "02:42:0a:01:00:8c"), "{info:?}");
     fixture.reopen();
     assert_eq!(waiting(&fixture), link);
-    let handoff = fixture.engine.join_endpoint(Docker, ENDPOINT, Path::new("/run/netns/other")).unwrap();
+    let handoff = fixture.engine.join_endpoint(ENDPOINT, Path::new("/run/netns/other")).unwrap();
     assert_eq!((handoff.link, handoff.routes.len(), handoff.allows_runtime_gateway), (link, 1, false));
     (7..REQUEST_COUNT).for_each(|request_index| send_request(&fixture, "macvlan", request_index).unwrap());
     assert!(fixture.keys().is_empty());
@@ -193,7 +190,7 @@ fn pool_reserves_gateway_and_auxiliary_addresses_in_use_on_lan() {
     let pool = fixture.engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
     let send_request = |address: Option<&str>, gateway| {
         let address = address.map(|text| text.parse().unwrap());
-        fixture.engine.request_address(Docker, &pool, address, gateway).map(|found| found.to_string())
+        fixture.engine.request_address(&pool, address, gateway).map(|found| found.to_string())
     };
     for _ in 0..2 {
         assert_eq!(send_request(None, true).unwrap(), "192.168.1.254/24", "expected the host's default gateway");
@@ -211,11 +208,11 @@ fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
     for (pool, id) in pools.iter().zip(&networks) {
         let mut network = spec("macvlan", "", &["10.1.0.0/24"], &[("parent", "eth0")]);
         network.ip_ranges = pool.range.iter().map(ToString::to_string).collect();
-        fixture.engine.bind_network(Docker, &RuntimeNetwork { id: id.clone(), existing: None, spec: network }).unwrap();
+        fixture.engine.bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec: network }).unwrap();
     }
     let addresses = ["10.1.0.22", "10.1.0.140"];
     for (pool, address) in pools.iter().zip(addresses) {
-        fixture.engine.request_address(Docker, pool, address.parse().ok(), false).unwrap();
+        fixture.engine.request_address(pool, address.parse().ok(), false).unwrap();
     }
     fixture.reopen();
     until("the store is reachable", || fixture.store_reachable());
@@ -224,10 +221,10 @@ fn reserved_address_is_usable_by_any_network_on_lan_after_restart() {
         for ((pool, network), address) in pools.iter().zip(&networks).zip(addresses) {
             let requested =
                 RuntimeEndpoint { addr: format!("{address}/24").parse().ok(), ..RuntimeEndpoint::default() };
-            let again = fixture.engine.request_address(Docker, pool, address.parse().ok(), false);
+            let again = fixture.engine.request_address(pool, address.parse().ok(), false);
             again.unwrap_or_else(|error| panic!("round {round}: {error}"));
-            fixture.engine.create_endpoint(Docker, network, ENDPOINT, &requested).unwrap();
-            fixture.engine.delete_endpoint(Docker, ENDPOINT).unwrap();
+            fixture.engine.create_endpoint(network, ENDPOINT, &requested).unwrap();
+            fixture.engine.delete_endpoint(ENDPOINT).unwrap();
             fixture.engine.release_address(pool, address.parse().unwrap()).unwrap();
         }
     }

@@ -3,7 +3,6 @@
 use crate::fixture::{TestEngine, spec};
 use dhcp::fake::Server;
 use kernel::{Kernel, Netns, SandboxPath};
-use model::Runtime::Docker;
 use model::request::{EndpointSpec, ExitReport, SandboxRequest};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -61,8 +60,8 @@ impl Host {
         fixture.engine.create_sandbox(Caller::ROOT, &request).unwrap();
         let docker =
             RuntimeNetwork { id: "d".repeat(64), existing: Some("vlan".into()), spec: spec("macvlan", "", &[], &[]) };
-        fixture.engine.bind_network(Docker, &docker).unwrap();
-        fixture.engine.create_endpoint(Docker, &docker.id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
+        fixture.engine.bind_network(&docker).unwrap();
+        fixture.engine.create_endpoint(&docker.id, &"e".repeat(64), &RuntimeEndpoint::default()).unwrap();
         let pool = PoolRequest { subnet: Some("10.3.0.0/24".into()), ..PoolRequest::default() };
         fixture.engine.request_pool(&pool).unwrap();
         let host = Self { fixture, containers, dhcp };
@@ -144,7 +143,7 @@ fn assert_survives(mut host: Host, label: &str, value: String) {
         host.fixture.engine.sandbox_exited(Caller::ROOT, "c", &ExitReport { code: 0 }).unwrap();
     }
     host.containers.iter().for_each(|container| host.fixture.kernel().destroy_namespace(&container.id));
-    host.fixture.engine.delete_endpoint(Docker, &"e".repeat(64)).unwrap();
+    host.fixture.engine.delete_endpoint(&"e".repeat(64)).unwrap();
     until(&format!("gc cleans up {case}"), || {
         host.fixture.engine.gc(false).unwrap();
         host.reported().is_empty()

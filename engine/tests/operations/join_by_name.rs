@@ -3,7 +3,6 @@
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, TestHost};
 use crate::fixture::spec;
-use model::Runtime::Docker;
 use model::{Container, ErrorCode, NetworkSpec};
 use std::collections::BTreeSet;
 use testkit::until;
@@ -47,28 +46,28 @@ impl Create {
         for pool in self.pools {
             let subnet = pool.contains('/').then(|| (*pool).to_owned());
             let pool = engine.request_pool(&PoolRequest { subnet, ipv6: *pool == "6", ..PoolRequest::default() })?.id;
-            spec.gateways.push(engine.request_address(Docker, &pool, None, true)?.addr().to_string());
+            spec.gateways.push(engine.request_address(&pool, None, true)?.addr().to_string());
             spec.subnets.push(pool.subnet.to_string());
             pools.push(pool);
         }
         spec.labels.extend(spec.name.is_empty().then(|| (DOCKER_PROVISIONAL_LABEL.into(), String::new())));
-        let bound = engine.bind_network(Docker, &RuntimeNetwork { id: host.name.clone(), existing: None, spec });
+        let bound = engine.bind_network(&RuntimeNetwork { id: host.name.clone(), existing: None, spec });
         bound.map(drop).inspect_err(|_| pools.iter().for_each(|pool| engine.release_pool(pool).unwrap()))
     }
 
     /// Creates a Docker network and reports its name.
     fn run(&self, host: &TestHost, name: &str) -> Result<(), Error> {
         self.send(host)?;
-        host.engine().name_network(Docker, &host.name, &Container::field(name).unwrap())
+        host.engine().name_network(&host.name, &Container::field(name).unwrap())
     }
 }
 
 fn start_container(host: &TestHost) -> Result<model::EndpointInterface, Error> {
-    host.engine().create_endpoint(Docker, &host.name, &host.name, &RuntimeEndpoint::default())
+    host.engine().create_endpoint(&host.name, &host.name, &RuntimeEndpoint::default())
 }
 
 fn down(host: &TestHost) {
-    host.engine().unbind_network(Docker, &host.name).unwrap();
+    host.engine().unbind_network(&host.name).unwrap();
 }
 
 fn stored_names(cluster: &Cluster) -> Vec<String> {
@@ -142,7 +141,7 @@ fn conflicting_definition_is_rejected_with_difference() {
         if conflicting.spec.driver == "overlay" {
             start_container(second).unwrap_err();
         }
-        let is_created = !second.engine().networks_of(Docker).is_empty();
+        let is_created = !second.engine().bound_networks().is_empty();
         assert_eq!(second.findings().iter().any(|found| found.contains(difference)), is_created, "{error}");
         down(second);
         assert_eq!(stored_names(&cluster), ["app"]);
@@ -225,7 +224,7 @@ fn audit_removes_network_after_outage_and_last_endpoint() {
     second.attach("app", "guest").unwrap();
     first.disconnect_store();
     // Docker ignores the result.
-    first.engine().unbind_network(Docker, &first.name).ok();
+    first.engine().unbind_network(&first.name).ok();
     first.reconnect_store();
     first.restart();
     first.engine().gc(false).unwrap();
@@ -242,7 +241,7 @@ fn host_access_address_avoids_first_address_of_docker_ipam() {
     macvlan(&[], &[("host_access", "true")]).with_docker_ipam("192.168.56.0/24").run(host, "lan").unwrap();
     let start = |address: &str| {
         let request = RuntimeEndpoint { addr: address.parse().ok(), ..RuntimeEndpoint::default() };
-        host.engine().create_endpoint(Docker, &host.name, address, &request)
+        host.engine().create_endpoint(&host.name, address, &request)
     };
     start("192.168.56.2/24").unwrap();
     start("192.168.56.3/24").unwrap();

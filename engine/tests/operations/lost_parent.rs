@@ -2,7 +2,6 @@
 
 use crate::fixture::{TestEngine, spec};
 use kernel::{Kernel, Netns, SandboxPath};
-use model::Runtime::Docker;
 use model::request::EndpointSpec;
 use plan::{Link, LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op};
 use store::Store as _;
@@ -32,10 +31,10 @@ fn interfaces(fixture: &TestEngine, sandbox: &SandboxPath) -> Vec<String> {
 fn connect_docker(fixture: &TestEngine, network: &str, sandbox: &SandboxPath, name: &str, has_gateway: bool) -> Link {
     let (id, driver) = (network.repeat(64), fixture.engine.network(network).unwrap().driver.to_string());
     let docker = RuntimeNetwork { id: id.clone(), existing: Some(network.into()), spec: spec(&driver, "", &[], &[]) };
-    fixture.engine.bind_network(Docker, &docker).unwrap();
+    fixture.engine.bind_network(&docker).unwrap();
     let request = RuntimeEndpoint { sysctls: "net.ipv4.conf.IFNAME.arp_ignore=2".into(), ..RuntimeEndpoint::default() };
-    let assigned = fixture.engine.create_endpoint(Docker, &id, network, &request).unwrap();
-    let joined = fixture.engine.join_endpoint(Docker, network, &sandbox.path).unwrap();
+    let assigned = fixture.engine.create_endpoint(&id, network, &request).unwrap();
+    let joined = fixture.engine.join_endpoint(network, &sandbox.path).unwrap();
     let staged = fixture.kernel().host_link(&joined.link.parse().unwrap()).unwrap().unwrap();
     let lower = fixture.kernel().host_link_by_index(staged.lower.unwrap()).unwrap().unwrap();
     let link = Link {
@@ -100,7 +99,7 @@ fn containers_get_the_same_interfaces_back() {
         if let Some(tag) = tag {
             assert_eq!(fixture.kernel().sysctls(&Netns::Sandbox(sandboxes[0].clone()), tag)["ipv4/arp_ignore"], "2");
         }
-        ["a", "b"].iter().for_each(|endpoint| fixture.engine.delete_endpoint(Docker, endpoint).unwrap());
+        ["a", "b"].iter().for_each(|endpoint| fixture.engine.delete_endpoint(endpoint).unwrap());
         assert_eq!(fixture.links_in(&sandboxes[0]).is_empty(), is_docker);
     }
 }

@@ -8,7 +8,7 @@ use kernel::fake::FakeKernel;
 use kernel::{Kernel, Netns, SandboxPath};
 use model::request::EndpointSpec;
 use model::update::NetworkUpdate;
-use model::{ErrorCode, FindingCode, NetworkSpec, Runtime};
+use model::{ErrorCode, FindingCode, NetworkSpec};
 use plan::ObservedLink;
 use store::Txn;
 use testkit::until;
@@ -265,15 +265,15 @@ fn docker_pool_outlives_a_range_update() {
     let pool = fixture.engine.request_pool(&PoolRequest { subnet, range, ..PoolRequest::default() }).unwrap().id;
     let spec = NetworkSpec { ip_ranges: Vec::new(), ..definition("macvlan", &[]) };
     let mut request = RuntimeNetwork { id: "d".repeat(64), spec, ..RuntimeNetwork::default() };
-    fixture.engine.bind_network(Runtime::Docker, &request).unwrap();
+    fixture.engine.bind_network(&request).unwrap();
     for (range, first) in [("range:10.1.0.64/26", "10.1.0.64/24"), ("range:10.1.0.128/26", "10.1.0.128/24")] {
         update(&fixture.engine, range).unwrap();
-        assert_eq!(fixture.engine.request_address(Runtime::Docker, &pool, None, false).unwrap().to_string(), first);
+        assert_eq!(fixture.engine.request_address(&pool, None, false).unwrap().to_string(), first);
     }
-    fixture.engine.unbind_network(Runtime::Docker, &request.id).unwrap();
+    fixture.engine.unbind_network(&request.id).unwrap();
 
     request.spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
-    fixture.engine.bind_network(Runtime::Docker, &request).unwrap();
+    fixture.engine.bind_network(&request).unwrap();
     for request in ["range:10.1.0.64/26", "gateway:10.1.0.254", "aux:nas=10.1.0.5", "opt:host_access=true"] {
         assert_error(&update(&fixture.engine, request).unwrap_err(), ErrorCode::UpdateRejected, &["--ipam-driver"]);
     }

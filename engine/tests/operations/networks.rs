@@ -300,7 +300,7 @@ fn docker_network_with_parent_cannot_use_a_default_pool() {
         spec.gateways.extend(gateway.map(str::to_owned));
         spec.labels.extend(subnet.map(|_| (DOCKER_IPAM_LABEL.to_owned(), "default".to_owned())));
         let request = RuntimeNetwork { id: "d".repeat(64), spec, ..RuntimeNetwork::default() };
-        let result = fixture.engine.bind_network(model::Runtime::Docker, &request).map(drop).map_err(|e| e.code());
+        let result = fixture.engine.bind_network(&request).map(drop).map_err(|e| e.code());
         let expected = if is_accepted { Ok(()) } else { Err(model::ErrorCode::InvalidSubnet) };
         assert_eq!(result, expected, "{link} {subnet:?} {gateway:?}");
     }
@@ -318,10 +318,10 @@ fn docker_ipam_must_reserve_floating_ips() {
         }
         spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
         let mut request = RuntimeNetwork { id: "d".repeat(64), existing, spec };
-        let error = fixture.engine.bind_network(model::Runtime::Docker, &request).unwrap_err();
+        let error = fixture.engine.bind_network(&request).unwrap_err();
         assert!(error.to_string().contains("--aux-address"), "{error}");
         request.spec.aux_addresses.insert("vip".into(), "10.1.0.9".into());
-        fixture.engine.bind_network(model::Runtime::Docker, &request).unwrap();
+        fixture.engine.bind_network(&request).unwrap();
     }
 }
 

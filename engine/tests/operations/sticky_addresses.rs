@@ -88,7 +88,6 @@ fn same_name_gets_previous_address_and_mac() {
 /// After boot, Docker starts containers in any order. Containers without `--ip` must not take a static address.
 #[test]
 fn docker_static_addresses_are_reused_last_after_restart() {
-    use model::Runtime::Docker;
     let mut fixture = TestEngine::new();
     fixture.create(&spec("macvlan", "n", &["192.0.2.0/29"], LAN)).unwrap();
     let pool: trunkline_engine::PoolId = "192.0.2.0/29".parse().unwrap();
@@ -97,16 +96,16 @@ fn docker_static_addresses_are_reused_last_after_restart() {
         existing: Some("n".into()),
         spec: spec("macvlan", "", &["192.0.2.0/29"], LAN),
     };
-    fixture.engine.bind_network(Docker, &network).unwrap();
+    fixture.engine.bind_network(&network).unwrap();
     let start = |fixture: &TestEngine, container: &str, ip: Option<&str>| {
-        let address = fixture.engine.request_address(Docker, &pool, ip.map(|ip| ip.parse().unwrap()), false).unwrap();
+        let address = fixture.engine.request_address(&pool, ip.map(|ip| ip.parse().unwrap()), false).unwrap();
         let ipnet::IpNet::V4(addr) = address else { unreachable!() };
         let requested = trunkline_engine::RuntimeEndpoint { addr: Some(addr), ..Default::default() };
-        fixture.engine.create_endpoint(Docker, &network.id, container, &requested).unwrap();
+        fixture.engine.create_endpoint(&network.id, container, &requested).unwrap();
         address.addr().to_string()
     };
     let stop = |fixture: &TestEngine, container: &str, address: &str| {
-        fixture.engine.delete_endpoint(Docker, container).unwrap();
+        fixture.engine.delete_endpoint(container).unwrap();
         fixture.engine.release_address(&pool, address.parse().unwrap()).unwrap();
     };
     start(&fixture, "named", Some("192.0.2.3"));

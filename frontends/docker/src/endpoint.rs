@@ -8,13 +8,12 @@ use crate::wire::{
 use crate::{Error, Lookup, Response, parsed, read, response};
 use engine::{Engine, JoinedLink, RuntimeEndpoint};
 use ipnet::IpNet;
-use model::{DriverKind, EndpointOptions, Runtime};
+use model::{DriverKind, EndpointOptions};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::FromStr;
 
-const DOCKER: Runtime = Runtime::Docker;
 /// Option keys from libnetwork's `netlabel` package.
 const EXPOSED_PORTS: &str = "com.docker.network.endpoint.exposedports";
 const IFNAME: &str = "com.docker.network.endpoint.ifname";
@@ -62,7 +61,7 @@ pub(super) fn create_endpoint(
         options,
         ..endpoint_request
     };
-    let assigned = engine.create_endpoint(DOCKER, &request.network, &request.endpoint, &endpoint_request)?;
+    let assigned = engine.create_endpoint(&request.network, &request.endpoint, &endpoint_request)?;
     let unless_provided =
         |given: &str, assigned: Option<String>| assigned.filter(|_| given.is_empty()).unwrap_or_default();
     Ok(response(&EndpointResponse {
@@ -110,7 +109,7 @@ pub(crate) fn endpoint_request(interface: &Interface) -> Result<RuntimeEndpoint,
 
 pub(super) fn delete_endpoint(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: Reference = read(body)?;
-    engine.delete_endpoint(DOCKER, &request.endpoint)?;
+    engine.delete_endpoint(&request.endpoint)?;
     Ok(response(&EmptyResponse {}))
 }
 
@@ -124,7 +123,7 @@ pub(super) fn join(
     if let Some(lookup) = lookup {
         lookup.name_endpoint(&request.network, &request.endpoint);
     }
-    let link = engine.join_endpoint(DOCKER, &request.endpoint, Path::new(&request.sandbox))?;
+    let link = engine.join_endpoint(&request.endpoint, Path::new(&request.sandbox))?;
     let join = join_response(link);
     tracing::debug!(%kind, endpoint = request.endpoint, answered = ?join);
     Ok(response(&join))
@@ -163,14 +162,14 @@ pub(super) fn join_response(link: JoinedLink) -> JoinResponse {
 /// Handles `EndpointOperInfo`. Docker 28 and later call it between moving the interfaces and starting the process.
 pub(super) fn describe(engine: &Engine, body: &[u8]) -> Response {
     if let Ok(request) = read::<Reference>(body) {
-        engine.sync_endpoint(DOCKER, &request.endpoint);
+        engine.sync_endpoint(&request.endpoint);
     }
     response(&OperInfo { value: BTreeMap::new() })
 }
 
 pub(super) fn leave(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: Reference = read(body)?;
-    engine.leave_endpoint(DOCKER, &request.endpoint)?;
+    engine.leave_endpoint(&request.endpoint)?;
     Ok(response(&EmptyResponse {}))
 }
 

@@ -7,7 +7,7 @@ use crate::wire::{
 use crate::{Error, Lookup, Response, read, response};
 use engine::{BoundNetwork, Engine, PoolId, PoolRequest};
 use ipnet::IpNet;
-use model::{Container, Runtime};
+use model::Container;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -133,18 +133,18 @@ fn request_address(engine: &Engine, lookup: Option<&dyn Lookup>, body: &[u8]) ->
     let gateway = request.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY);
     let (pool, address) = (DockerPool::parse(&request.pool)?, address(&request.address)?);
     let found = if gateway {
-        engine.request_address(Runtime::Docker, &pool.id, address, true)?
+        engine.request_address(&pool.id, address, true)?
     } else {
         // A conflict may belong to another network with the same pool, so `CreateEndpoint` reports it.
         let named = named_networks(engine, lookup, |network| pool.may_serve(network));
-        let networks = named.unwrap_or_else(|_| engine.networks_of(Runtime::Docker));
+        let networks = named.unwrap_or_else(|_| engine.bound_networks());
         let pool = pool.resolve(&networks);
         let candidates = match (request.options.get(NAME).and_then(|name| Container::field(name)), lookup) {
             (Some(name), _) => vec![Container { name: Some(name), ..Container::default() }],
             (None, Some(lookup)) if address.is_none() => returning_containers(lookup, networks, &pool),
             (None, _) => Vec::new(),
         };
-        engine.request_container_address(Runtime::Docker, &pool, address, &candidates)?
+        engine.request_container_address(&pool, address, &candidates)?
     };
     Ok(response(&AddressResponse { address: found.to_string(), data: BTreeMap::new() }))
 }
@@ -158,7 +158,7 @@ fn returning_containers(lookup: &dyn Lookup, mut networks: Vec<BoundNetwork>, po
 fn release_address(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: AddressRequest = read(body)?;
     if let Some(address) = address(&request.address)? {
-        let pool = DockerPool::parse(&request.pool)?.resolve(&engine.networks_of(Runtime::Docker));
+        let pool = DockerPool::parse(&request.pool)?.resolve(&engine.bound_networks());
         engine.release_address(&pool, address)?;
     }
     Ok(response(&EmptyResponse {}))

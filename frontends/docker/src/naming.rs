@@ -2,7 +2,7 @@
 
 use crate::{Error, Lookup};
 use engine::{BoundNetwork, DOCKER_PROVISIONAL_LABEL, Engine, Kind, RuntimeNetwork};
-use model::{ErrorCode, Runtime};
+use model::ErrorCode;
 
 /// Marks a network without `-o name` as waiting for its name. Rejects an overlay in a cluster if the name cannot be
 /// found, because each host would get a separate network.
@@ -37,14 +37,14 @@ pub(crate) fn named_networks(
     lookup: Option<&dyn Lookup>,
     filter: impl Fn(&BoundNetwork) -> bool,
 ) -> Result<Vec<BoundNetwork>, Error> {
-    let mut networks = engine.networks_of(Runtime::Docker);
+    let mut networks = engine.bound_networks();
     networks.retain(filter);
     if networks.iter().all(|network| !network.needs_name) {
         return Ok(networks);
     }
     for network in networks.iter().filter(|network| network.needs_name) {
         let Some(name) = network.name.clone().or_else(|| lookup?.network_name(network)) else { continue };
-        match engine.name_network(Runtime::Docker, &network.id, &name) {
+        match engine.name_network(&network.id, &name) {
             Ok(()) => {}
             Err(error) if error.code() == ErrorCode::NetworkMismatch || error.kind() == Kind::Invalid => {
                 return Err(error.into());
@@ -55,7 +55,7 @@ pub(crate) fn named_networks(
             }
         }
     }
-    let mut current = engine.networks_of(Runtime::Docker);
+    let mut current = engine.bound_networks();
     current.retain(|network| networks.iter().any(|earlier| earlier.id == network.id));
     Ok(current)
 }

@@ -6,12 +6,11 @@ use crate::wire::{CreateNetwork, DriverCapabilities, EmptyResponse, IpamData, Re
 use crate::{Error, Lookup, Response, endpoint, parsed, read, response};
 use engine::{Engine, RuntimeNetwork};
 use ipnet::IpNet;
-use model::{DriverKind, NetworkSpec, Runtime};
+use model::{DriverKind, NetworkSpec};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-const DOCKER: Runtime = Runtime::Docker;
 /// Option keys from libnetwork's `netlabel` package.
 const GENERIC: &str = "com.docker.network.generic";
 const INTERNAL: &str = "com.docker.network.internal";
@@ -80,7 +79,7 @@ fn create_network(
 ) -> Result<Response, Error> {
     let mut request = network(kind, read(body)?)?;
     expect_name(engine, lookup, &mut request)?;
-    engine.bind_network(DOCKER, &request)?;
+    engine.bind_network(&request)?;
     if let Some(lookup) = lookup {
         lookup.network_created();
     }
@@ -175,7 +174,7 @@ fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
 
 fn delete_network(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: Reference = read(body)?;
-    engine.unbind_network(DOCKER, &request.network)?;
+    engine.unbind_network(&request.network)?;
     Ok(response(&EmptyResponse {}))
 }
 

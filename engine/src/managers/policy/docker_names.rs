@@ -4,7 +4,7 @@
 //! containers attached before Docker reported it. A policy for that name must cover the network all the same.
 
 use crate::registry::Registry;
-use crate::registry::runtime_networks::{generated_name, label, name_label};
+use crate::registry::runtime_networks::{DOCKER_NAME_LABEL, generated_name, label};
 use model::{Network, Runtime};
 use policy::Policy;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,11 @@ pub(super) struct DockerNames {
 
 /// Returns Docker's name for a network that it created.
 pub(super) fn docker_name(network: &Network) -> Option<&String> {
-    network.labels.get(&name_label(Runtime::Docker))
+    network.labels.get(DOCKER_NAME_LABEL)
 }
 
 fn is_unnamed(network: &Network) -> bool {
-    let is_generated = |id: &String| network.name.as_str() == generated_name(Runtime::Docker, id);
+    let is_generated = |id: &String| network.name.as_str() == generated_name(id);
     docker_name(network).is_none() && network.labels.get(&label(Runtime::Docker)).is_some_and(is_generated)
 }
 
@@ -96,7 +96,7 @@ mod tests {
             let mut registry = host.engine.cx.registry.lock().clone();
             let mut network = crate::schema::tests::network(1, name, "192.168.0.0/24");
             network.labels.insert(label(Runtime::Docker), id.into());
-            network.labels.extend(alias.map(|alias| (name_label(Runtime::Docker), alias.to_owned())));
+            network.labels.extend(alias.map(|alias| (DOCKER_NAME_LABEL.into(), alias.to_owned())));
             registry.networks.insert(network, Phase::Ready);
             registry.networks.insert(crate::schema::tests::network(2, "other", "192.168.0.0/24"), Phase::Ready);
             let header = "apiVersion: trunkline/v1\nkind: NetworkPolicy\nmetadata: {name: p}";

@@ -10,10 +10,10 @@ use crate::managers::policy::enforce::log_failure;
 use crate::managers::policy::identity::{identity, is_isolated};
 use crate::managers::policy::sandboxes::{check_driver, unsealed_firewall};
 use crate::managers::policy::status::problem;
-use crate::registry::runtime_networks::{is_provisional, name_label};
+use crate::registry::runtime_networks::{DOCKER_NAME_LABEL, is_provisional};
 use kernel::KernelEvent;
 use model::view::Finding;
-use model::{Endpoint, ErrorCode, FindingCode, Network, Runtime};
+use model::{Endpoint, ErrorCode, FindingCode, Network};
 use plan::firewall::DOCKER_BRIDGE;
 use plan::{LinkInfo, LinkTag};
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ impl PolicyManager {
 
     /// Fails if Docker has not reported the network's name yet, and that name could decide which policies apply.
     pub(super) fn require_final_name(&self, network: &Network) -> Result<(), Error> {
-        let is_unnamed = is_provisional(network) && !network.labels.contains_key(&name_label(Runtime::Docker));
+        let is_unnamed = is_provisional(network) && !network.labels.contains_key(DOCKER_NAME_LABEL);
         if !is_unnamed || self.source.record().policies.iter().all(|policy| policy.covers(network.name.as_str())) {
             return Ok(());
         }

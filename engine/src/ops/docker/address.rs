@@ -39,7 +39,6 @@ const UPDATE_DELAY: Duration = Duration::from_millis(20);
 pub(super) fn reserve_address(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     network: &NetworkId,
     request: AddressRequest,
     candidates: &[Container],
@@ -70,7 +69,7 @@ pub(super) fn reserve_address(
     let mut preferred = previous_address(cx, managers, &record, request, candidates);
     let mut pool = FullPool::default();
     for _ in 0..MAX_ATTEMPTS {
-        match try_claim(cx, managers, runtime, network, request, preferred.take()) {
+        match try_claim(cx, managers, network, request, preferred.take()) {
             Ok(Some(claimed)) => return Ok(claimed),
             Ok(None) => {}
             Err(error) if error.is_network_full() => pool.make_room(cx, managers, network.as_str(), error)?,
@@ -120,7 +119,6 @@ fn await_final_probe(cx: &Context, managers: &Managers, network: &Network, addre
 fn try_claim(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     network: &NetworkId,
     request: AddressRequest,
     preferred: Option<IpAddr>,
@@ -164,7 +162,7 @@ fn try_claim(
         None => Txn::new().exists(network_key.clone()),
     };
     let txn = txn.absent(key.clone());
-    let outcome = commit_claim(cx, txn, &key, &owner(runtime, &cx.this_host.id, since));
+    let outcome = commit_claim(cx, txn, &key, &owner(Runtime::Docker, &cx.this_host.id, since));
     let outcome = outcome.map_err(Error::store("claim", claimed.address));
     let mut registry = cx.registry.lock();
     match outcome {

@@ -18,20 +18,20 @@ use store::{Entry, Txn};
 
 pub(crate) const PREFIX: &str = "runtime-network/";
 
-fn key(runtime: Runtime, id: &str) -> String {
-    format!("{PREFIX}{runtime}/{id}/")
+fn key(id: &str) -> String {
+    format!("{PREFIX}docker/{id}/")
 }
 
-pub(super) fn find_binding(cx: &Context, runtime: Runtime, id: &str) -> Option<Binding> {
-    cx.registry.lock().runtimes.bindings().get(&(runtime, id.to_owned())).cloned()
+pub(super) fn find_binding(cx: &Context, id: &str) -> Option<Binding> {
+    cx.registry.lock().runtimes.bindings().get(id).cloned()
 }
 
 /// Returns the Trunkline network that the runtime's network `id` maps to.
-pub(super) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
+pub(super) fn bound_network(cx: &Context, id: &str) -> Result<Network, Error> {
     let registry = cx.registry.lock();
-    let found = match registry.runtimes.bindings().get(&(runtime, id.to_owned())) {
+    let found = match registry.runtimes.bindings().get(id) {
         Some(binding) => registry.networks.get(&binding.network).filter(|n| registry.networks.is_ready(&n.id)),
-        None => created_for(&registry, runtime, id),
+        None => created_for(&registry, id),
     };
     let hint = "; hint: the underlying Trunkline network was removed, so remove the Docker network with `docker \
                 network rm` and create it again";
@@ -40,16 +40,16 @@ pub(super) fn bound_network(cx: &Context, runtime: Runtime, id: &str) -> Result<
 
 /// Saves `binding` in the local store and the registry.
 pub(super) fn write_binding(cx: &Context, binding: Binding) -> Result<(), Error> {
-    let txn = Txn::new().put(key(binding.runtime, &binding.id), schema::json(&binding));
+    let txn = Txn::new().put(key(&binding.id), schema::json(&binding));
     commit_to(&*cx.local, "save the Docker mapping of network", binding.network.short(), txn)?;
     cx.registry.lock().runtimes.bind(binding);
     Ok(())
 }
 
 /// Deletes a binding and its hold.
-pub(super) fn delete_binding(cx: &Context, Binding { runtime, id, .. }: &Binding) -> Result<(), Error> {
-    commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(*runtime, id)))?;
-    cx.registry.lock().runtimes.unbind(*runtime, id);
+pub(super) fn delete_binding(cx: &Context, Binding { id, .. }: &Binding) -> Result<(), Error> {
+    commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(id)))?;
+    cx.registry.lock().runtimes.unbind(id);
     publish_holds(cx);
     Ok(())
 }

@@ -64,26 +64,25 @@ pub struct JoinedLink {
     pub allows_runtime_gateway: bool,
 }
 
-fn owner(runtime: Runtime, endpoint: &str) -> Owner {
-    Owner { runtime, container: endpoint.into(), ifname: String::new() }
+fn owner(endpoint: &str) -> Owner {
+    Owner { runtime: Runtime::Docker, container: endpoint.into(), ifname: String::new() }
 }
 
 /// Creates an endpoint without a link, and returns its addresses. `network` and `endpoint` are the runtime's IDs.
 pub(crate) fn create_endpoint(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     network: &str,
     endpoint: &str,
     request: &RuntimeEndpoint,
 ) -> Result<EndpointInterface, Error> {
-    let owner = owner(runtime, endpoint);
+    let owner = owner(endpoint);
     let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
     if let Some(existing) = find_by_owner(cx, &owner) {
         return match_existing(&existing, request);
     }
-    let record = resolved_network(cx, runtime, network)?;
-    let name = Name::new(NameKind::Endpoint, &format!("{runtime}-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
+    let record = resolved_network(cx, network)?;
+    let name = Name::new(NameKind::Endpoint, &format!("docker-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
     let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, ..EndpointInterface::default() };
     let container = if let [container] = &request.candidates[..] { container.clone() } else { Container::default() };
     let workload = Workload {
@@ -117,11 +116,10 @@ pub(crate) fn create_endpoint(
 pub(crate) fn join_endpoint(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     endpoint: &str,
     sandbox: &Path,
 ) -> Result<JoinedLink, Error> {
-    let owner = owner(runtime, endpoint);
+    let owner = owner(endpoint);
     let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
     let missing = || Error::NotFound { object: ObjectKind::Endpoint, name: owner.to_string(), hint: "" };
     let existing = find_by_owner(cx, &owner).ok_or_else(missing)?;
@@ -171,15 +169,15 @@ pub(crate) fn join_endpoint(
 }
 
 /// Configures the sandbox of an endpoint whose link the runtime may have moved. Ignores unknown endpoints.
-pub(crate) fn sync_endpoint(cx: &Context, managers: &Managers, runtime: Runtime, endpoint: &str) {
-    if let Some(endpoint) = find_by_owner(cx, &owner(runtime, endpoint)) {
+pub(crate) fn sync_endpoint(cx: &Context, managers: &Managers, endpoint: &str) {
+    if let Some(endpoint) = find_by_owner(cx, &owner(endpoint)) {
         follow_handoff(cx, managers, &endpoint.id);
     }
 }
 
 /// Records that the runtime is about to move an endpoint's link back to the host. Ignores unknown endpoints.
-pub(crate) fn leave_endpoint(cx: &Context, runtime: Runtime, endpoint: &str) -> Result<(), Error> {
-    let owner = owner(runtime, endpoint);
+pub(crate) fn leave_endpoint(cx: &Context, endpoint: &str) -> Result<(), Error> {
+    let owner = owner(endpoint);
     let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
     let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
@@ -192,13 +190,8 @@ pub(crate) fn leave_endpoint(cx: &Context, runtime: Runtime, endpoint: &str) -> 
 }
 
 /// Deletes a runtime's endpoint and its link, in whichever namespace the link is. Ignores unknown endpoints.
-pub(crate) fn delete_endpoint(
-    cx: &Context,
-    managers: &Managers,
-    runtime: Runtime,
-    endpoint: &str,
-) -> Result<(), Error> {
-    let owner = owner(runtime, endpoint);
+pub(crate) fn delete_endpoint(cx: &Context, managers: &Managers, endpoint: &str) -> Result<(), Error> {
+    let owner = owner(endpoint);
     let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
     let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);

@@ -312,7 +312,6 @@ mod tests {
     use super::*;
     use crate::test_host::TestHost;
     use crate::{RuntimeEndpoint, RuntimeNetwork};
-    use model::Runtime::Docker;
 
     #[test]
     fn old_handoff_is_removed_only_with_evidence_or_on_request() {
@@ -331,8 +330,8 @@ mod tests {
                 options: [("parent".into(), "eth0".into())].into(),
                 ..Default::default()
             };
-            host.engine.bind_network(Docker, &RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
-            host.engine.create_endpoint(Docker, &id, &id, &RuntimeEndpoint::default()).unwrap();
+            host.engine.bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
+            host.engine.create_endpoint(&id, &id, &RuntimeEndpoint::default()).unwrap();
             let mut registry = cx.registry.lock();
             let handoff = registry.runtimes.handoffs().values().next().unwrap().clone();
             if has_rebooted {

@@ -13,8 +13,10 @@ use crate::ops::docker::definition::Definition;
 use crate::ops::docker::network::retry_while_busy;
 use crate::ops::docker::release::release_created;
 use crate::ops::network::define::trust_definition;
-use crate::ops::runtime_names::{can_rename, networks_of};
-use crate::registry::runtime_networks::{Binding, BindingState, DOCKER_PROVISIONAL_LABEL, is_provisional, name_label};
+use crate::ops::runtime_names::{bound_networks, can_rename};
+use crate::registry::runtime_networks::{
+    Binding, BindingState, DOCKER_NAME_LABEL, DOCKER_PROVISIONAL_LABEL, is_provisional,
+};
 use crate::{Error, reference};
 use model::view::Finding;
 use model::{Container, ErrorCode, FindingCode, Name, Network, NetworkSpec, Runtime};
@@ -34,27 +36,21 @@ enum Outcome {
 /// unknown networks. Fails with `NetworkMismatch` if the name and the definition belong to different networks.
 ///
 /// Returns the network if it was renamed. It must then be reconciled, because interface aliases contain its name.
-pub(crate) fn name_network(
-    cx: &Context,
-    managers: &Managers,
-    runtime: Runtime,
-    id: &str,
-    name: &Name,
-) -> Result<Option<Network>, Error> {
-    let _runtime_guard = cx.locks.take([Lock::RuntimeNetwork(runtime, id.to_owned())]);
-    let Ok(before) = bound_network(cx, runtime, id) else { return Ok(None) };
-    retry_while_busy(|| match try_name(cx, managers, runtime, id, name) {
+pub(crate) fn name_network(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<Option<Network>, Error> {
+    let _runtime_guard = cx.locks.take([Lock::DockerNetwork(id.to_owned())]);
+    let Ok(before) = bound_network(cx, id) else { return Ok(None) };
+    retry_while_busy(|| match try_name(cx, managers, id, name) {
         Err(error) if error.conflicting_key().is_some() => Ok(None),
         result => result.map(|is_done| is_done.then_some(())),
     })?;
-    Ok(bound_network(cx, runtime, id).ok().filter(|after| after.id == before.id && after.name != before.name))
+    Ok(bound_network(cx, id).ok().filter(|after| after.id == before.id && after.name != before.name))
 }
 
 /// Makes one attempt to apply `name`. Returns `false` if it must be repeated.
-fn try_name(cx: &Context, managers: &Managers, runtime: Runtime, id: &str, name: &Name) -> Result<bool, Error> {
-    let Ok(network) = bound_network(cx, runtime, id) else { return Ok(true) };
-    let outcome = decide(cx, runtime, id, &network, name);
-    if let Some(known) = find_binding(cx, runtime, id) {
+fn try_name(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<bool, Error> {
+    let Ok(network) = bound_network(cx, id) else { return Ok(true) };
+    let outcome = decide(cx, id, &network, name);
+    if let Some(known) = find_binding(cx, id) {
         let is_confirmed = matches!(outcome, Ok(Outcome::Keep)) && known.state == BindingState::Tentative;
         let state = if is_confirmed { BindingState::Confirmed } else { known.state };
         let binding = Binding { name: Some(name.clone()), state, ..known.clone() };
@@ -64,13 +60,14 @@ fn try_name(cx: &Context, managers: &Managers, runtime: Runtime, id: &str, name:
         return Ok(!matches!(outcome?, Outcome::Wait));
     }
     match outcome {
-        Ok(Outcome::Keep) => rename(cx, managers, runtime, &network, name, None),
-        Ok(Outcome::Rename(to)) => rename(cx, managers, runtime, &network, name, Some(to)),
+        Ok(Outcome::Keep) => rename(cx, managers, &network, name, None),
+        Ok(Outcome::Rename(to)) => rename(cx, managers, &network, name, Some(to)),
         Ok(Outcome::Join(joined)) => {
             let (target, spec) = *joined;
             trust_definition(cx, &target, &spec)?;
             let placeholders = Definition::of_provisional(&network).placeholders(&target);
-            let binding = Binding { name: Some(name.clone()), placeholders, ..Binding::new(runtime, id, &target.id) };
+            let binding =
+                Binding { name: Some(name.clone()), placeholders, ..Binding::new(Runtime::Docker, id, &target.id) };
             let has_joined = join_network(cx, &target, &binding)?;
             if has_joined && let Err(error) = release_created(cx, managers, &network) {
                 tracing::warn!(network = %network.name, %error, "failed to remove a provisional network; will retry");
@@ -79,13 +76,13 @@ fn try_name(cx: &Context, managers: &Managers, runtime: Runtime, id: &str, name:
         }
         Ok(Outcome::Wait) => Ok(false),
         // Record the name, so that `check` can report the conflict.
-        Err(conflict) => rename(cx, managers, runtime, &network, name, None).and(Err(conflict)),
+        Err(conflict) => rename(cx, managers, &network, name, None).and(Err(conflict)),
     }
 }
 
 /// Decides what happens to `network`, which the runtime's network `id` uses so far.
-fn decide(cx: &Context, runtime: Runtime, id: &str, network: &Network, name: &Name) -> Result<Outcome, Error> {
-    if let Some(binding) = find_binding(cx, runtime, id) {
+fn decide(cx: &Context, id: &str, network: &Network, name: &Name) -> Result<Outcome, Error> {
+    if let Some(binding) = find_binding(cx, id) {
         return match binding.state {
             BindingState::Tentative if is_provisional(network) => Ok(Outcome::Wait),
             BindingState::Tentative if network.name != *name => Err(wrong_name(network, name)),
@@ -93,7 +90,7 @@ fn decide(cx: &Context, runtime: Runtime, id: &str, network: &Network, name: &Na
         };
     }
     let registry = cx.registry.lock();
-    if !can_rename(&registry, runtime, id, network) {
+    if !can_rename(&registry, id, network) {
         return Ok(Outcome::Keep);
     }
     let owner = registry.networks.named(name.as_str());
@@ -142,16 +139,9 @@ fn wrong_name(network: &Network, name: &Name) -> Error {
 }
 
 /// Records the runtime's `name` for `network`, and renames the network if `to` is set.
-fn rename(
-    cx: &Context,
-    managers: &Managers,
-    runtime: Runtime,
-    network: &Network,
-    name: &Name,
-    to: Option<Name>,
-) -> Result<bool, Error> {
+fn rename(cx: &Context, managers: &Managers, network: &Network, name: &Name, to: Option<Name>) -> Result<bool, Error> {
     let renamed = rewrite_network(cx, network, |record| {
-        record.labels.insert(name_label(runtime), name.to_string());
+        record.labels.insert(DOCKER_NAME_LABEL.into(), name.to_string());
         if let Some(to) = to {
             record.name = to;
             record.labels.remove(DOCKER_PROVISIONAL_LABEL);
@@ -171,9 +161,9 @@ fn rename(
 
 /// Returns the network on which to create endpoints for the runtime's network `id`. Fails if that could still change,
 /// because the containers would end up on the wrong network.
-pub(super) fn resolved_network(cx: &Context, runtime: Runtime, id: &str) -> Result<Network, Error> {
-    let network = bound_network(cx, runtime, id)?;
-    let is_pending = match find_binding(cx, runtime, id) {
+pub(super) fn resolved_network(cx: &Context, id: &str) -> Result<Network, Error> {
+    let network = bound_network(cx, id)?;
+    let is_pending = match find_binding(cx, id) {
         Some(binding) => binding.state == BindingState::Tentative,
         None => is_provisional(&network) && is_shared_overlay(cx, &network),
     };
@@ -192,9 +182,9 @@ pub(super) fn resolved_network(cx: &Context, runtime: Runtime, id: &str) -> Resu
 /// Reports the Docker networks on which containers cannot start, because they conflict with another network.
 pub(crate) fn check_conflicts(cx: &Context) -> Vec<Finding> {
     let conflict = |id: &str, name: &Name| {
-        let error = decide(cx, Runtime::Docker, id, &bound_network(cx, Runtime::Docker, id).ok()?, name).err()?;
+        let error = decide(cx, id, &bound_network(cx, id).ok()?, name).err()?;
         Some(Finding::new(FindingCode::NetworkDefinitionRejected, "network", name, error))
     };
-    let pending = networks_of(cx, Runtime::Docker).into_iter().filter(|network| network.needs_name);
+    let pending = bound_networks(cx).into_iter().filter(|network| network.needs_name);
     pending.filter_map(|network| conflict(&network.id, network.name.as_ref()?)).collect()
 }

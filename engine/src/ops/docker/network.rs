@@ -21,7 +21,7 @@ use crate::ops::docker::release::finish_removals;
 use crate::ops::network::create::create_network;
 use crate::ops::network::default_subnet::{reject_default_pool, without_parent_subnet};
 use crate::ops::network::define::trust_definition;
-use crate::ops::runtime_names::networks_of;
+use crate::ops::runtime_names::bound_networks;
 use crate::registry::pools::PendingPool;
 use crate::registry::runtime_networks::{
     Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name, label,
@@ -52,7 +52,6 @@ pub struct RuntimeNetwork {
 
 /// A request whose pools have been taken out of IPAM.
 struct Request<'a> {
-    runtime: Runtime,
     id: &'a str,
     definition: Definition,
     pools: &'a [PendingPool],
@@ -62,12 +61,11 @@ struct Request<'a> {
 pub(crate) fn bind_network(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     network: &RuntimeNetwork,
 ) -> Result<NetworkCreated, Error> {
     finish_removals(cx, managers);
-    let _network_guard = cx.locks.take([Lock::RuntimeNetwork(runtime, network.id.clone())]);
-    if let Ok(bound) = bound_network(cx, runtime, &network.id) {
+    let _network_guard = cx.locks.take([Lock::DockerNetwork(network.id.clone())]);
+    if let Ok(bound) = bound_network(cx, &network.id) {
         // An earlier attempt may have been interrupted before these steps.
         delete_network_pool_records(cx, &bound)?;
         publish_holds(cx);
@@ -77,7 +75,7 @@ pub(crate) fn bind_network(
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
     let pools = take_pools(cx, &mut spec)?;
-    let request = Request { runtime, id: &network.id, definition: Definition::new(spec, &pools), pools: &pools };
+    let request = Request { id: &network.id, definition: Definition::new(spec, &pools), pools: &pools };
     let attempt = || match &network.existing {
         Some(name) => select(cx, &request, name),
         None => create_or_join(cx, managers, &request),
@@ -113,7 +111,7 @@ fn select(cx: &Context, request: &Request<'_>, name: &str) -> Attempt {
 
 fn bind(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
     let placeholders = request.definition.placeholders(network);
-    let binding = Binding { placeholders, state, ..Binding::new(request.runtime, request.id, &network.id) };
+    let binding = Binding { placeholders, state, ..Binding::new(Runtime::Docker, request.id, &network.id) };
     Ok(join_network(cx, network, &binding)?.then(|| NetworkCreated { id: network.id.clone(), warnings: Vec::new() }))
 }
 
@@ -164,12 +162,12 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
 
 /// Returns the specification of the network to create. Replaces a default subnet that another host has taken.
 fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
-    let Request { runtime, id, definition, .. } = request;
+    let Request { id, definition, .. } = request;
     let mut spec = definition.spec.clone();
     if spec.name.is_empty() {
-        spec.name = generated_name(*runtime, id);
+        spec.name = generated_name(id);
     }
-    spec.labels.insert(label(*runtime), (*id).to_owned());
+    spec.labels.insert(label(Runtime::Docker), (*id).to_owned());
     if let Some(given) = spec.labels.get_mut(DOCKER_PROVISIONAL_LABEL) {
         let is_given = definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED.key);
         let encrypted = is_given.then(|| ENCRYPTED.key.to_owned());
@@ -229,13 +227,13 @@ fn check_pools_unused(cx: &Context, definition: &Definition) -> Result<(), Error
 
 /// Binds to the network that caused `conflict`, if the runtime's network could turn out to have the same name.
 fn join_tentatively(cx: &Context, request: &Request<'_>, conflict: Error) -> Attempt {
-    let (definition, known) = (&request.definition, networks_of(cx, request.runtime));
+    let (definition, known) = (&request.definition, bound_networks(cx));
     let mut candidates: Vec<Network> = cx.registry.lock().ready_networks().cloned().collect();
     let has_subnet = |n: &Network| definition.given_subnets().any(|own| n.subnets.iter().any(|s| s.prefix == own));
     let is_open = definition.given_subnets().next().is_none();
     // Names are unique within a runtime.
     let is_name_taken = |n: &Network| known.iter().any(|own| own.name.as_ref() == Some(&n.name));
-    let is_own = |n: &Network| known.iter().any(|own| n.labels.get(&label(request.runtime)) == Some(&own.id));
+    let is_own = |n: &Network| known.iter().any(|own| n.labels.get(&label(Runtime::Docker)) == Some(&own.id));
     candidates.retain(|n| (is_open || has_subnet(n)) && !is_name_taken(n) && !is_own(n));
     if let Some(twin) = candidates.iter().find(|network| definition.check_join(cx, network).is_ok()) {
         return join(cx, request, twin, BindingState::Tentative);

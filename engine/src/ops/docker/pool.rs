@@ -12,14 +12,14 @@ use crate::ops::docker::address::reserve_address;
 use crate::ops::docker::pending_pools::{claim_static, drop_pool, network_of_pool, save_pool};
 use crate::ops::endpoint::outbox::OutageRetry;
 use crate::ops::endpoint::reservations::release_reservation;
-use crate::ops::runtime_names::networks_of;
+use crate::ops::runtime_names::bound_networks;
 use crate::registry::pools::{PendingPool, PoolId, ula_prefix};
 use crate::registry::reserved_addresses::AddressRequest;
 use crate::registry::runtime_networks::is_reserved;
 use crate::system::{entropy, now};
 use crate::{Error, schema};
 use ipnet::IpNet;
-use model::{Container, ErrorCode, Network, Runtime};
+use model::{Container, ErrorCode, Network};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -105,7 +105,7 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
 
 /// Returns the subnets that a default pool must avoid, in addition to those of networks and pending pools.
 fn unavailable_subnets(cx: &Context) -> Result<Vec<IpNet>, Error> {
-    let placeholders = networks_of(cx, Runtime::Docker).into_iter().flat_map(|network| network.placeholders);
+    let placeholders = bound_networks(cx).into_iter().flat_map(|network| network.placeholders);
     Ok(host_prefixes(cx)?.into_iter().chain(placeholders.map(|pool| pool.subnet)).collect())
 }
 
@@ -127,7 +127,6 @@ pub(crate) fn release_pool(cx: &Context, id: &PoolId) -> Result<(), Error> {
 pub(crate) fn request_address(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     id: &PoolId,
     address: Option<IpAddr>,
     gateway: bool,
@@ -151,7 +150,7 @@ pub(crate) fn request_address(
                 configured.map_or_else(|| "none".into(), |g| g.to_string())
             ),
         )),
-        address => request_container_address(cx, managers, runtime, id, address, &[]),
+        address => request_container_address(cx, managers, id, address, &[]),
     }
 }
 
@@ -160,7 +159,6 @@ pub(crate) fn request_address(
 pub(crate) fn request_container_address(
     cx: &Context,
     managers: &Managers,
-    runtime: Runtime,
     id: &PoolId,
     address: Option<IpAddr>,
     candidates: &[Container],
@@ -176,7 +174,7 @@ pub(crate) fn request_container_address(
     let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
     let mut outage = OutageRetry::start();
     let reserved = loop {
-        match reserve_address(cx, managers, runtime, &network.id, request, candidates) {
+        match reserve_address(cx, managers, &network.id, request, candidates) {
             Err(error) if error.is_store_outage() && outage.wait(cx) => {}
             result => break result.map_err(|error| cx.records.map_store_error(network.name.as_str(), error))?,
         }

@@ -16,8 +16,8 @@ use model::{EndpointId, ErrorCode, Network, Runtime};
 
 /// Removes the mapping of a runtime's network, and the Trunkline network if Docker created it and it is now unused.
 /// Ignores unknown networks.
-pub(crate) fn unbind_network(cx: &Context, managers: &Managers, runtime: Runtime, id: &str) -> Result<(), Error> {
-    let _network_guard = cx.locks.take([Lock::RuntimeNetwork(runtime, id.to_owned())]);
+pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Result<(), Error> {
+    let _network_guard = cx.locks.take([Lock::DockerNetwork(id.to_owned())]);
     // A runtime only removes empty networks, so any remaining endpoints are stale.
     let stale: Vec<EndpointId> = {
         let registry = cx.registry.lock();
@@ -27,15 +27,15 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, runtime: Runtime
         let _guard = cx.locks.endpoint(&endpoint);
         detach(cx, managers, &endpoint)?;
     }
-    if let Some(binding) = find_binding(cx, runtime, id) {
+    if let Some(binding) = find_binding(cx, id) {
         delete_binding(cx, &binding)?;
         let network = cx.registry.lock().networks.get(&binding.network).cloned();
         network.iter().for_each(|network| collect_network(cx, managers, network));
     }
-    let Some(network) = created_for(&cx.registry.lock(), runtime, id).cloned() else { return Ok(()) };
+    let Some(network) = created_for(&cx.registry.lock(), id).cloned() else { return Ok(()) };
     release_created(cx, managers, &network).or_else(|error| {
         // Docker ignores the error and does not ask again.
-        write_binding(cx, Binding { state: BindingState::Removed, ..Binding::new(runtime, id, &network.id) })?;
+        write_binding(cx, Binding { state: BindingState::Removed, ..Binding::new(Runtime::Docker, id, &network.id) })?;
         Err(error)
     })
 }
@@ -103,14 +103,14 @@ pub(crate) fn finish_removals(cx: &Context, managers: &Managers) {
         return;
     }
     let bindings: Vec<Binding> = cx.registry.lock().runtimes.bindings().values().cloned().collect();
-    for Binding { runtime, id, state, .. } in bindings {
-        let provisional = || created_for(&cx.registry.lock(), runtime, &id).cloned();
+    for Binding { id, state, .. } in bindings {
+        let provisional = || created_for(&cx.registry.lock(), &id).cloned();
         let finished = match state {
-            BindingState::Removed => unbind_network(cx, managers, runtime, &id),
+            BindingState::Removed => unbind_network(cx, managers, &id),
             _ if provisional().is_none() => continue,
             _ => {
-                let _guard = cx.locks.take([Lock::RuntimeNetwork(runtime, id.clone())]);
-                let superseded = provisional().filter(|_| find_binding(cx, runtime, &id).is_some());
+                let _guard = cx.locks.take([Lock::DockerNetwork(id.clone())]);
+                let superseded = provisional().filter(|_| find_binding(cx, &id).is_some());
                 superseded.map_or(Ok(()), |network| release_created(cx, managers, &network))
             }
         };

@@ -96,9 +96,7 @@ impl DockerNames {
             }
             let aliases: Vec<String> = settings.aliases.iter().filter(|alias| !is_short_id(alias)).cloned().collect();
             let labels = Some(&found.config.labels);
-            self.engine
-                .name_endpoint(Docker, &settings.endpoint, &container, &aliases, labels)
-                .map_err(io::Error::other)?;
+            self.engine.name_endpoint(&settings.endpoint, &container, &aliases, labels).map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -126,9 +124,7 @@ impl DockerNames {
         let found = containers.iter().find(|container| container.name() == Some(listed.name.as_str()));
         let id = found.and_then(|found| Container::field(&found.id));
         let container = Container { id, name: Container::field(&listed.name), ..Container::default() };
-        self.engine
-            .name_endpoint(Docker, endpoint, &container, &[], found.map(|found| &found.labels))
-            .map_err(io::Error::other)
+        self.engine.name_endpoint(endpoint, &container, &[], found.map(|found| &found.labels)).map_err(io::Error::other)
     }
 
     /// Runs `lookup` for a plugin request, unless Docker is booting or has stopped responding.
@@ -168,7 +164,7 @@ impl docker::Lookup for DockerNames {
     }
 
     fn name_endpoint(&self, network: &str, endpoint: &str) {
-        let Some(bound) = self.engine.endpoints_of(Docker).remove(endpoint) else { return };
+        let Some(bound) = self.engine.bound_containers().remove(endpoint) else { return };
         if bound.container.name.is_none() || bound.needs_identity {
             self.try_lookup(|| self.name_from_network(network, endpoint, bound.needs_identity));
         }

@@ -9,7 +9,6 @@ use crate::docker::names::{DockerNames, Message};
 use crate::docker::objects::{ContainerSummary, Event, is_stopped};
 use engine::BoundContainer;
 use model::ErrorCode;
-use model::Runtime::Docker;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::Shutdown;
@@ -69,9 +68,9 @@ impl Work {
     fn new(names: Arc<DockerNames>) -> Self {
         // dockerd keeps `docker.pid` next to its socket while it runs.
         let is_running = names.client.socket.with_extension("pid").exists();
-        let should_connect = !names.engine.endpoints_of(Docker).is_empty()
+        let should_connect = !names.engine.bound_containers().is_empty()
             || !names.failed_starts.ids().is_empty()
-            || is_running && !names.engine.networks_of(Docker).is_empty();
+            || is_running && !names.engine.bound_networks().is_empty();
         Self {
             names,
             stream: None,
@@ -126,7 +125,7 @@ impl Work {
         let names = Arc::clone(&self.names);
         if self.stream.is_none() {
             let is_unnamed = |bound: &BoundContainer| bound.container.id.is_none() || !bound.is_identified;
-            let has_unnamed = || names.engine.endpoints_of(Docker).values().any(is_unnamed);
+            let has_unnamed = || names.engine.bound_containers().values().any(is_unnamed);
             if std::mem::take(&mut self.should_connect) {
                 self.subscribe().inspect_err(|_| self.forget_docker())?;
             } else if has_unnamed() {
@@ -152,7 +151,7 @@ impl Work {
 
     /// Queues the containers that have an endpoint or may have failed to get one.
     fn list_containers(&mut self) -> io::Result<()> {
-        let (listed, endpoints) = (self.names.client.containers(true)?, self.names.engine.endpoints_of(Docker));
+        let (listed, endpoints) = (self.names.client.containers(true)?, self.names.engine.bound_containers());
         let is_relevant = |container: &ContainerSummary| {
             container.network_settings.networks.iter().any(|(network, settings)| {
                 let is_built_in = matches!(network.as_str(), "bridge" | "host" | "none");
@@ -198,9 +197,9 @@ impl Work {
             network.is_some_and(|network| network.containers.values().all(|listed| listed.endpoint != *id))
         };
         let unlisted: BTreeSet<String> =
-            engine.endpoints_of(Docker).into_iter().filter(is_unlisted).map(|(id, _)| id).collect();
+            engine.bound_containers().into_iter().filter(is_unlisted).map(|(id, _)| id).collect();
         for endpoint in unlisted.intersection(&self.swept.1) {
-            match engine.delete_endpoint(Docker, endpoint) {
+            match engine.delete_endpoint(endpoint) {
                 Ok(()) => tracing::info!(endpoint, "removed an endpoint that Docker does not have"),
                 Err(error) => tracing::warn!(endpoint, %error, "failed to remove an abandoned endpoint; will retry"),
             }
@@ -211,9 +210,9 @@ impl Work {
     /// Applies the names of new networks. A network that fails does not hold up the others.
     fn name_networks(&self) -> io::Result<()> {
         let mut result = Ok(());
-        for network in self.names.engine.networks_of(Docker).iter().filter(|network| network.needs_name) {
+        for network in self.names.engine.bound_networks().iter().filter(|network| network.needs_name) {
             let Some(name) = self.names.read_network_name(network)? else { continue };
-            match self.names.engine.name_network(Docker, &network.id, &name) {
+            match self.names.engine.name_network(&network.id, &name) {
                 // Retrying does not resolve a conflict. It is reported again whenever a container starts.
                 Err(error) if error.code() == ErrorCode::NetworkMismatch => {
                     if network.name.is_none() {
