@@ -17,8 +17,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use store::{Entry, Txn};
 
-/// How long a Nomad allocation waits for the addresses of the one that it may be replacing.
-const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a Nomad allocation waits for the detach of the one that it may be replacing to begin, and to finish.
+const DETACH_START_TIMEOUT: Duration = Duration::from_secs(5);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The age below which a replica counts as starting together with the new one, instead of being replaced by it.
 const MIN_REPLACED_AGE_MILLIS: u64 = 1000;
@@ -26,25 +27,28 @@ const MIN_REPLACED_AGE_MILLIS: u64 = 1000;
 /// Waits briefly for a local replica of the same Nomad group to release its addresses, unless the group has free ones.
 ///
 /// Nomad attaches a replacement as soon as the old allocation's tasks have exited, concurrently with its detach. It
-/// does not say whether an allocation is a replacement, so an additional replica waits for the whole timeout.
+/// does not say whether an allocation is a replacement, so an additional replica waits for [`DETACH_START_TIMEOUT`].
 pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &EndpointRequest) {
     let (Some(job), Some(_)) = (&request.container.name, &request.container.group) else { return };
     let holder = request.holder();
-    let network = {
+    let (network, replicas) = {
         let registry = cx.registry.lock();
         let Ok(network) = registry.network(network) else { return };
-        let is_replaceable = |replica: &Endpoint| {
+        let is_replaceable = |replica: &&Endpoint| {
             let age = now().0.saturating_sub(replica.created.0);
             replica.network == network.id && age >= MIN_REPLACED_AGE_MILLIS && holder.is_same(&Holder::of(replica))
         };
-        if !registry.endpoints.with(Key::Identity(job.clone())).any(is_replaceable) {
-            return;
-        }
-        network.clone()
+        let replicas = registry.endpoints.with(Key::Identity(job.clone())).filter(is_replaceable);
+        (network.clone(), replicas.map(|replica| replica.id.clone()).collect::<Vec<_>>())
     };
-    let has_free_addresses = || restorable_assignment(&cx.registry.lock(), &network, request).is_some();
     let started = Instant::now();
-    while !has_free_addresses() && started.elapsed() < REPLACEMENT_TIMEOUT {
+    let should_wait = || {
+        let registry = cx.registry.lock();
+        let is_detaching = replicas.iter().any(|id| registry.endpoints.is_changing(id));
+        let timeout = if is_detaching { DETACH_TIMEOUT } else { DETACH_START_TIMEOUT };
+        started.elapsed() < timeout && restorable_assignment(&registry, &network, request).is_none()
+    };
+    while !replicas.is_empty() && should_wait() {
         std::thread::sleep(REPLACEMENT_POLL_INTERVAL);
     }
 }
