@@ -4,6 +4,7 @@ use crate::events::EventLog;
 use crate::gossip::GossipSlot;
 use crate::intent::Intents;
 use crate::locks::Locks;
+use crate::nftables::Nftables;
 use crate::records::Records;
 use crate::registry::Registry;
 use crate::registry::change::ChangeFeed;
@@ -17,6 +18,7 @@ use store::Store;
 /// Handles to the kernel, the stores and the registry. It has no methods, so that logic cannot accumulate here.
 pub(crate) struct Context {
     pub(crate) kernel: Arc<dyn Kernel>,
+    pub(crate) nftables: Nftables,
     /// The store of networks, endpoints and claims. On a single host, this is the same store as `local`.
     pub(crate) store: Arc<dyn Store>,
     /// The embedded store, for records that only this host reads.

@@ -20,6 +20,7 @@ mod intent;
 mod locks;
 mod managers;
 mod netns;
+mod nftables;
 mod ops;
 mod outage;
 mod persist;

@@ -9,6 +9,7 @@ use crate::intent::Intents;
 use crate::managers::Manager;
 use crate::managers::host_access::AddressLayout;
 use crate::managers::set::Managers;
+use crate::nftables::Nftables;
 use crate::ops::cluster::liveness::detect_failures;
 use crate::ops::cluster::maintenance::maintain_store;
 use crate::ops::cluster::registration::keep_registered;
@@ -123,6 +124,7 @@ pub(crate) fn wire(
     };
     let (intents, gossip) = (Intents::open(&config.run_dir)?, GossipSlot::default());
     let cx = Context {
+        nftables: Nftables::new(Arc::clone(&kernel)),
         kernel,
         store,
         local,

@@ -5,7 +5,7 @@
 
 FROM docker.io/library/debian:trixie-slim
 
-# nftables         the firewall rules of overlays
+# nftables         the firewall rules of overlays and network policies
 # iptables         exceptions in the FORWARD chain of a host that drops forwarded packets
 # tcpdump          the filters and text output of `trunkline capture`
 # ca-certificates  TLS connections to a store without `store_ca`

@@ -1,7 +1,7 @@
 //! Firewall policy for container traffic on the egress bridge.
 //!
-//! The policy allows replies, DNS, essential ICMP and external destinations other than the cluster's own services. The
-//! kernel crate translates it into nftables rules that reject all other traffic.
+//! The policy allows replies, DNS, essential ICMP and external destinations other than the cluster's own services.
+//! [`crate::nft::egress`] translates it into nftables rules that reject all other traffic.
 
 use crate::{Neighbor, SysctlFamily};
 use ipnet::IpNet;
@@ -47,12 +47,33 @@ impl EgressRules {
         self.prefixes.iter().any(|prefix| prefix.contains(&address))
     }
 
-    /// Returns whether the host must forward packets of `family`, because a container has such an egress address.
-    pub fn forwards(&self, family: SysctlFamily) -> bool {
+    /// Returns the address families that the host must forward, because a container has such an egress address.
+    pub fn families(&self) -> Vec<SysctlFamily> {
         let has_source = |prefix: &IpNet| {
             let first = Neighbor { address: prefix.network(), mac: MacAddr([0; 6]) };
             self.sources.range(first..).next().is_some_and(|source| prefix.contains(&source.address))
         };
-        self.prefixes.iter().filter(|prefix| prefix.addr().is_ipv4() == (family == SysctlFamily::Ipv4)).any(has_source)
+        let is_used = |family: &SysctlFamily| {
+            self.prefixes.iter().filter(|it| it.addr().is_ipv4() == (*family == SysctlFamily::Ipv4)).any(has_source)
+        };
+        [SysctlFamily::Ipv4, SysctlFamily::Ipv6].into_iter().filter(is_used).collect()
     }
+}
+
+/// The host's forwarding settings, and the roles of its interfaces other than the egress bridge.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostForwarding {
+    /// The address families that the host does not forward.
+    pub disabled: Vec<SysctlFamily>,
+    /// The address families in which other software has enabled forwarding.
+    pub enabled_by_others: Vec<SysctlFamily>,
+    /// The interfaces between which traffic is blocked while forwarding is enabled only for egress.
+    pub uplinks: BTreeSet<String>,
+    /// The bridges that lead to a LAN or to virtual machines. All others are assumed to belong to a container runtime,
+    /// so that one created while the daemon is not running is isolated too.
+    pub open_bridges: BTreeSet<String>,
+    /// The uplinks on which other software has enabled IPv4 forwarding individually.
+    pub routed: BTreeSet<String>,
+    /// The interfaces that are down and have no address, like a container's veth until it joins its bridge.
+    pub unconfigured: BTreeSet<String>,
 }

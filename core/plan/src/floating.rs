@@ -12,23 +12,6 @@ use std::net::IpAddr;
 /// EtherType of IEEE 802 (RFC 9542 section 3).
 pub const TUNNELED_ARP: u16 = 0x88b5;
 
-/// The floating IPs that an overlay's packet filter allows.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FloatingIps {
-    /// The addresses, in ascending order. If there are none, the filter has no rules for them.
-    pub addresses: Vec<IpAddr>,
-    /// Whether the VXLAN device has a proxy, which would consume ARP and neighbor solicitations for the addresses.
-    pub has_proxy: bool,
-}
-
-impl FloatingIps {
-    /// Returns the floating IPs of an overlay.
-    pub fn of(network: &Network) -> Self {
-        let addresses = network.settings.floating_ips.clone();
-        Self { has_proxy: !addresses.is_empty() && network.settings.driver.has_stored_peers(), addresses }
-    }
-}
-
 /// Returns on-link routes to an overlay's floating IPs, for an interface whose addresses `local` are in other subnets.
 ///
 /// The gateway cannot resolve a floating IP that is on another host, because it has the same MAC address there.

@@ -12,7 +12,6 @@ use crate::object::{
 };
 use ipnet::{IpNet, Ipv6Net};
 use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution};
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
@@ -186,12 +185,6 @@ pub fn neighbors(endpoint: &Endpoint) -> impl Iterator<Item = Neighbor> {
 /// Returns the EUI-64 link-local address of an interface.
 pub fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> IpAddr {
     IpAddr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
-}
-
-/// Returns the MAC addresses of the endpoints that may send packets from any IP address (`-o routers`).
-pub fn routers(network: &Network, endpoints: &[&Endpoint]) -> BTreeSet<MacAddr> {
-    let is_router = |entry: &Neighbor| network.settings.routers.iter().any(|range| range.contains(&entry.address));
-    endpoints.iter().flat_map(|endpoint| neighbors(endpoint)).filter(is_router).map(|entry| entry.mac).collect()
 }
 
 pub(crate) fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {

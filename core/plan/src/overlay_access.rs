@@ -1,4 +1,4 @@
-//! Link plans and firewall policy for a host's access to an overlay.
+//! Link plans for a host's access to an overlay.
 //!
 //! The host joins the overlay like an endpoint: through a veth pair whose bridge port is locked to one MAC address and
 //! one IP address per family. It is not a gateway, so containers need no additional routes.
@@ -10,8 +10,7 @@ use crate::object::{
 use crate::overlay::{BRIDGE, NetnsRef, link_local, port_plan};
 use crate::{LinkInfo, host_access_mac, host_access_name, host_access_tag};
 use ipnet::IpNet;
-use model::{LinkName, Network};
-use std::collections::{BTreeMap, BTreeSet};
+use model::Network;
 use std::net::IpAddr;
 
 /// The name of the host's port on an overlay's bridge.
@@ -92,24 +91,4 @@ fn sysctls(ipv6: bool) -> Vec<Sysctl> {
     all.extend(v6.map(|setting| set(SysctlFamily::Ipv6, setting)));
     all.extend(ipv6_sysctls(ipv6, false));
     all
-}
-
-/// The inputs to the firewall rules for the host's interfaces on overlays. Without interfaces, there are no rules.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AccessRules {
-    /// The host's interfaces, by name.
-    pub links: BTreeMap<LinkName, AccessLink>,
-    /// The host's TCP and UDP ports that containers must not reach.
-    pub closed_ports: BTreeSet<u16>,
-}
-
-/// The host's interface on one overlay.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AccessLink {
-    /// The host's addresses on the overlay, at most one of each family.
-    pub addresses: Vec<IpAddr>,
-    /// The overlay's subnets.
-    pub subnets: Vec<IpNet>,
-    /// Whether the overlay is internal, in which case the host forwards nothing from or to it.
-    pub internal: bool,
 }

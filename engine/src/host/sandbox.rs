@@ -6,7 +6,7 @@ use crate::netns::netns_of;
 use ipnet::IpNet;
 use kernel::{Netns, SandboxPath};
 use model::{Endpoint, Handoff};
-use plan::firewall::DOCKER_BRIDGE;
+use plan::nft::policy::elements::DOCKER_BRIDGE;
 use plan::{LinkInfo, LinkTag, ObservedKind, ObservedLink};
 
 /// The interfaces in an endpoint's sandbox.

@@ -213,8 +213,9 @@ mod tests {
         host.engine.connect(network, &request).map(|view| view.id)
     }
 
-    fn published(host: &TestHost) -> Vec<plan::egress::Publication> {
-        host.kernel.masquerades().into_values().flat_map(|rules| rules.published).collect()
+    fn published(host: &TestHost) -> Vec<String> {
+        let rules = host.kernel.host_rules("trunkline-egress").unwrap_or_default();
+        rules.lines().filter(|rule| rule.contains(" dnat ip")).map(str::to_owned).collect()
     }
 
     /// A running container keeps its overlay, egress and published ports until it exits.

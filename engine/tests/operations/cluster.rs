@@ -91,16 +91,14 @@ fn egress_exists_only_while_non_internal_overlay_has_endpoints() {
     closed.internal = true;
     a.engine().create_network(&closed).unwrap();
     a.attach("closed", "c1").unwrap();
-    assert_eq!((a.links_in("c1").len(), a.kernel.masquerades().len()), (1, 0));
+    assert_eq!((a.links_in("c1").len(), a.kernel.host_rules("trunkline-egress")), (1, None));
     a.attach("open", "c0").unwrap();
     a.attach("open", "c2").unwrap();
     assert_eq!(a.links_in("c0"), ["eth0", "eth1"]);
     assert_eq!(a.host_links(), ["eth0", "lo", "tl-gw0", "tl-gw1", "trunkline-gw"]);
-    let masquerades = a.kernel.masquerades();
-    assert_eq!(masquerades.len(), 1);
+    let rules = a.kernel.host_rules("trunkline-egress").unwrap();
     // All well-known store ports are blocked, not only the one that this host uses.
-    let closed = &masquerades.values().next().unwrap().closed_servers;
-    assert!([2379, 2380, 8500].iter().all(|port| closed.contains(&([172, 31, 5, 5], *port).into())), "{closed:?}");
+    assert!([2379, 2380, 8500].iter().all(|port| rules.contains(&format!("172.31.5.5 . {port}"))), "{rules}");
     assert_eq!(a.findings(), [""; 0]);
     // A manually deleted egress bridge is re-created with its ports.
     a.kernel.remove_host_link("trunkline-gw");
@@ -114,15 +112,13 @@ fn egress_exists_only_while_non_internal_overlay_has_endpoints() {
     until("the bridge port is reattached", || a.findings().is_empty());
     a.kernel.change_host_link("trunkline-gw", |link| link.up = false);
     until("the bridge is up again", || a.findings().is_empty());
-    let rules = a.kernel.masquerades().into_values().next().unwrap();
+    assert!(rules.contains("dport { 4789,"), "{rules}");
+    let bridge = a.kernel.host_link(&"trunkline-gw".parse().unwrap()).unwrap().unwrap();
     let store_ip: std::net::IpAddr = [172, 31, 5, 5].into();
-    assert!(
-        !rules.prefixes.iter().any(|prefix| prefix.contains(&store_ip)),
-        "egress must not shadow the store address"
-    );
-    assert!(rules.closed_ports.contains(&4789) && rules.closed_servers.iter().any(|server| server.ip() == store_ip));
+    let addresses = a.kernel.host_addresses(Some(bridge.index)).unwrap();
+    assert!(!addresses.iter().any(|it| it.address.contains(&store_ip)), "egress must not shadow the store address");
     a.detach("open", "c0").unwrap();
-    assert_eq!(a.kernel.masquerades().len(), 1);
+    assert!(a.kernel.host_rules("trunkline-egress").is_some());
     a.detach("open", "c2").unwrap();
     a.detach("closed", "c1").unwrap();
     for name in ["open", "closed"] {
@@ -139,13 +135,13 @@ fn flushed_rules_are_restored_and_blocked_egress_is_reported() {
     a.attach("open", "c0").unwrap();
     for _ in 0..10 {
         a.kernel.flush_rules();
-        until("the rules are restored", || a.kernel.masquerades().len() == 1);
+        until("the rules are restored", || a.kernel.host_rules("trunkline-egress").is_some());
     }
     let degraded = || a.engine().status().degraded.iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));
     a.kernel.block_forwarding(&["dropped by a foreign chain"]);
     until("status reports blocked egress", || degraded() == [FindingCode::EgressBlocked]);
-    assert_eq!(a.findings(), ["egress trunkline-gw: dropped by a foreign chain [egress_blocked]"]);
+    assert_eq!(a.findings(), [format!("host {}: dropped by a foreign chain [egress_blocked]", a.name)]);
     a.kernel.block_forwarding(&[]);
     until("status is no longer degraded", || degraded().is_empty());
     a.detach("open", "c0").unwrap();

@@ -163,7 +163,9 @@ fn overlay_access_survives_restarts_outages_and_lost_records() {
     c.engine().remove_network("lan").unwrap();
     b.start();
     cluster.assert_no_leaks();
-    until("the rules are removed", || cluster.hosts.iter().all(|host| host.kernel.access_rules().links.is_empty()));
+    until("the rules are removed", || {
+        cluster.hosts.iter().all(|host| host.kernel.host_rules("trunkline-host-access").is_none())
+    });
 }
 
 #[test]

@@ -4,7 +4,6 @@
 
 use crate::fixture::cluster::Cluster;
 use crate::fixture::{TestEngine, spec};
-use kernel::VxlanSenders;
 use model::request::EndpointSpec;
 use policy::view::ApplyPolicies;
 use std::collections::BTreeSet;
@@ -173,13 +172,16 @@ fn crowded_host_announces_to_its_own_endpoints_once() {
 fn vxlan_allowlist_follows_cluster_members() {
     let (cluster, _) = Cluster::with_two_endpoints();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    let policy = a.kernel.vxlan_policy();
-    assert_eq!(policy.members, BTreeSet::from([a.vtep, b.vtep]));
-    assert_eq!(Vec::from_iter(policy.overlays.into_values()), [VxlanSenders::Members]);
+    let members = || {
+        let keys = a.kernel.host_keys("trunkline-vxlan", "members4").into_iter();
+        BTreeSet::from_iter(keys.map(|key| std::net::IpAddr::from(<[u8; 4]>::try_from(key).unwrap())))
+    };
+    assert_eq!(members(), BTreeSet::from([a.vtep, b.vtep]));
+    assert!(a.kernel.host_rules("trunkline-vxlan").unwrap().contains("udp dport 4789 counter drop"));
     b.stop();
     until!(a.engine().force_remove_host(&b.name).is_ok());
-    until!(a.kernel.vxlan_policy().members == BTreeSet::from([a.vtep]));
+    until!(members() == BTreeSet::from([a.vtep]));
     // A host is allowed as soon as it registers, before it has an endpoint that could send.
     b.start();
-    until!(a.kernel.vxlan_policy().members.contains(&b.vtep));
+    until!(members().contains(&b.vtep));
 }

@@ -275,9 +275,9 @@ fn forged_records_cannot_block_well_known_ports() {
         "underlay_mtu": 1500, "version": "1", "registered": 0});
     write(&cluster, &[(format!("host/{id}/"), host)]);
     write(&cluster, &forged);
-    let closed = || a.kernel.masquerades().into_values().next().unwrap().closed_ports;
-    until("the egress rules are updated", || closed().contains(&5000));
-    assert_eq!(closed().into_iter().collect::<Vec<_>>(), [4789, 5000, 7946]);
+    let rules = || a.kernel.host_rules("trunkline-egress").unwrap();
+    until("the egress rules are updated", || rules().contains("5000"));
+    assert!(rules().contains("dport { 4789, 5000, 7946 } reject"), "{}", rules());
 }
 
 /// Root authorizes host access either by creating the network on that host or by giving the host an address in the

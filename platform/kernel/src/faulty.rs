@@ -5,15 +5,16 @@
 //! a crash, earlier changes persist and further calls fail until [`FaultyKernel::revive`].
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, Filter, Firewall, HostAddress, HostRoute, HostSettings, Kernel,
-    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe,
+    Announcement, Error, Events, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
+    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe, flows::Flow,
 };
+use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedLink, Op, PeerEntry, PeerOp,
-    egress::EgressRules,
-    firewall::{Drops, Element},
+    Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, SysctlFamily,
+    egress::HostForwarding,
+    nft::{Observed, SetChange, Table},
     wireguard,
 };
 use std::{
@@ -367,81 +368,62 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.reserve_port(at, protocol)
     }
 
-    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
-        self.step(&format!("configure NAT for {bridge}"), || self.inner.masquerade(bridge, rules))
-    }
-
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error> {
+    fn read_table(&self, netns: &Netns, table: &Table) -> Result<Option<Observed>, Error> {
         self.alive()?;
-        self.inner.update_egress_sources(bridge, add, remove)
+        self.inner.read_table(netns, table)
     }
 
-    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error> {
+    fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
         self.alive()?;
-        self.inner.update_host_clients(bridge, add, remove)
+        self.inner.load_table(netns, table)
     }
 
-    fn restrict_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<(), Error> {
-        self.step("restrict host access", || self.inner.restrict_host_access(rules))
-    }
-
-    fn inspect_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<EgressStatus, Error> {
+    fn delete_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
         self.alive()?;
-        self.inner.inspect_host_access(rules)
+        self.inner.delete_table(netns, table)
     }
 
-    fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    fn update_sets(&self, netns: &Netns, table: &Table, changes: &[SetChange]) -> Result<(), Error> {
         self.alive()?;
-        self.inner.delete_stale_flows(rules, active)
+        self.inner.update_sets(netns, table, changes)
     }
 
-    fn install_filter(&self, filter: &Filter) -> Result<(), Error> {
+    fn table_counters(&self, netns: &Netns, name: &str) -> Result<BTreeMap<String, u64>, Error> {
         self.alive()?;
-        self.inner.install_filter(filter)
+        self.inner.table_counters(netns, name)
     }
 
-    fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
+    fn delete_flows(&self, netns: &Netns, is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error> {
         self.alive()?;
-        self.inner.has_filter(filter)
+        self.inner.delete_flows(netns, is_stale)
     }
 
-    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
+    fn forwarding(&self) -> Result<HostForwarding, Error> {
         self.alive()?;
-        self.inner.install_firewall(firewall, elements)
+        self.inner.forwarding()
     }
 
-    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
+    fn set_forwarding(&self, families: &[SysctlFamily]) -> Result<(), Error> {
         self.alive()?;
-        self.inner.update_firewall(firewall, remove, add)
+        self.inner.set_forwarding(families)
     }
 
-    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error> {
-        self.alive()?;
-        self.inner.has_firewall(firewall, elements)
+    fn allow_forwarding(&self, link: &LinkName, subnets: &[IpNet]) -> Result<(), Error> {
+        self.step(&format!("allow forwarding for {link}"), || self.inner.allow_forwarding(link, subnets))
     }
 
-    fn firewall_drops(&self, firewall: &Firewall) -> Result<Drops, Error> {
+    fn inspect_forwarding(&self, link: &LinkName, subnets: &[IpNet]) -> Result<ForwardingStatus, Error> {
         self.alive()?;
-        self.inner.firewall_drops(firewall)
+        self.inner.inspect_forwarding(link, subnets)
     }
 
-    fn delete_flows(&self, netns: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
-        self.alive()?;
-        self.inner.delete_flows(netns, addresses)
+    fn revoke_forwarding(&self, link: &LinkName) -> Result<(), Error> {
+        self.step(&format!("revoke forwarding for {link}"), || self.inner.revoke_forwarding(link))
     }
 
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
         self.alive()?;
         self.inner.ports_needing_tracking(ports)
-    }
-
-    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
-        self.alive()?;
-        self.inner.inspect_egress(bridge, rules)
-    }
-
-    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
-        self.step(&format!("remove NAT for {bridge}"), || self.inner.unmasquerade(bridge))
     }
 }
 
@@ -450,7 +432,7 @@ mod tests {
     use super::FaultyKernel;
     use crate::{Error, Kernel, fake::FakeKernel};
     use model::MacvlanMode;
-    use plan::{Link, LinkKind, LinkNameSpec, LinkTag, Op, egress::EgressRules};
+    use plan::{Link, LinkKind, LinkNameSpec, LinkTag, Op};
     use std::path::Path;
 
     fn ops() -> Vec<Op> {
@@ -522,9 +504,9 @@ mod tests {
         let overlay = crate::SandboxPath { path: path.to_owned(), id };
         kernel.watch_overlay(&overlay).unwrap();
         kernel.program(&overlay, &[]).unwrap();
-        kernel.masquerade(&bridge, &EgressRules::default()).unwrap();
-        kernel.inspect_egress(&bridge, &EgressRules::default()).unwrap();
-        kernel.unmasquerade(&bridge).unwrap();
+        kernel.allow_forwarding(&bridge, &[]).unwrap();
+        kernel.inspect_forwarding(&bridge, &[]).unwrap();
+        kernel.revoke_forwarding(&bridge).unwrap();
         kernel.remove_namespace(path).unwrap();
         assert_eq!(kernel.steps(), 8);
         // Queries do not count as steps.

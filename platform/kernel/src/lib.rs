@@ -1,5 +1,5 @@
-//! Reads and changes links, addresses and routes over rtnetlink, in the host namespace and in sandboxes. This crate
-//! contains most of the project's `unsafe` code; `cargo xtask deps` restricts where else it may appear.
+//! Reads and changes links, addresses, routes and nftables tables over netlink, in the host namespace and in sandboxes.
+//! This crate contains most of the project's `unsafe` code; `cargo xtask deps` restricts where else it may appear.
 //!
 //! [`Rtnl`] implements [`Kernel`] for the running kernel. For tests, the `fake` feature adds the in-memory
 //! `fake::FakeKernel` and the fault-injecting wrapper `faulty::FaultyKernel`.
@@ -11,13 +11,15 @@ mod event;
 pub mod fake;
 #[cfg(any(test, feature = "fake"))]
 pub mod faulty;
+pub mod flows;
+mod forwarding;
 mod hardware;
 mod limits;
 mod multicast;
 mod namespace;
-mod nat;
 mod netns;
 mod ports;
+mod program;
 mod rtnl;
 mod stream;
 pub mod sys;
@@ -38,8 +40,8 @@ pub use rtnl::Rtnl;
 pub use rtnl::fuzzing;
 pub use stream::{CloseGuard, Events};
 pub use traits::{
-    AddressOwner, Announcement, CountedLink, EgressStatus, Filter, Firewall, HostAddress, HostRoute, HostSettings,
-    Kernel, LanInterface, LanProber, LanSocket, LinkRef, RouteTo, VxlanPolicy, VxlanSenders, WireguardLink,
+    AddressOwner, Announcement, CountedLink, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel,
+    LanInterface, LanProber, LanSocket, LinkRef, RouteTo, WireguardLink,
 };
 
 /// Low-level rtnetlink access, for test networks, baseline benchmarks and `trunkline explain`.

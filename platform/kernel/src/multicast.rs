@@ -1,7 +1,7 @@
 //! The interface to the kernel state of overlays that carry broadcast and multicast.
 
 use crate::{Error, SandboxPath};
-use model::{NamespaceId, view::MulticastMode};
+use model::NamespaceId;
 use plan::multicast::{Entry, EntryOp};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,15 +25,9 @@ pub trait Multicast: Send + Sync {
     /// Applies `ops` in order. Continues after a failure, and returns the first error.
     fn update_entries(&self, overlay: &SandboxPath, ops: &[EntryOp]) -> Result<(), Error>;
 
-    /// Installs the nftables rules for `mode`, or removes them if it is `None`. Returns whether they differed.
-    fn install_rules(&self, overlay: &SandboxPath, mode: Option<MulticastMode>) -> Result<bool, Error>;
-
-    /// Returns whether the kernel has exactly the rules for `mode`.
-    fn has_rules(&self, overlay: &SandboxPath, mode: MulticastMode) -> Result<bool, Error>;
-
     /// Makes all groups bypass the MDB, so that they are flooded.
     ///
-    /// The rules for [`MulticastMode::Mdb`] start in this state, and do the same to each group that a remote endpoint
+    /// The rules of [`plan::nft::multicast`] start in this state, and do the same to each group that a remote endpoint
     /// joins. A new member therefore receives its traffic even if no process updates the MDB.
     fn bypass_mdb(&self, overlay: &SandboxPath) -> Result<(), Error>;
 

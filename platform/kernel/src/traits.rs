@@ -1,13 +1,12 @@
 //! The interface between the engine and the kernel.
 
-use crate::{Error, Events, Multicast, Netns, PortReservation, SandboxPath};
+use crate::{Error, Events, Multicast, Netns, PortReservation, SandboxPath, flows::Flow};
 use ipnet::IpNet;
-use model::{LinkName, MacAddr, NamespaceId, PortProtocol, Vni};
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedLink, Op, PeerEntry, PeerOp, Route,
-    egress::EgressRules,
-    firewall::{self, Drops, Element},
-    overlay_access::AccessRules,
+    Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, Route, SysctlFamily,
+    egress::HostForwarding,
+    nft::{Observed, SetChange, Table},
     wireguard,
 };
 use std::{
@@ -167,12 +166,12 @@ pub struct HostSettings {
     pub backlog_limit: Option<u32>,
 }
 
-/// The problems that prevent egress from a masqueraded bridge.
+/// The problems that keep the host's other firewalls from forwarding an interface's traffic.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct EgressStatus {
-    /// Descriptions of the tables, accept rules and sysctls that [`Kernel::masquerade`] would restore.
+pub struct ForwardingStatus {
+    /// Descriptions of the accept rules that [`Kernel::allow_forwarding`] would restore.
     pub missing: Vec<String>,
-    /// Descriptions of foreign rules that block egress and cannot be changed automatically, each with a hint.
+    /// Descriptions of foreign rules that block the traffic and cannot be changed automatically, each with a hint.
     pub blocked: Vec<String>,
 }
 
@@ -185,56 +184,6 @@ pub struct WireguardLink {
     pub name: LinkName,
     /// Whether wireguard-go serves the interface.
     pub userspace: bool,
-}
-
-/// A packet filter that protects overlays.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Filter {
-    /// Lets each port of an overlay's bridge use only the addresses in the bridge's permanent neighbor entries.
-    /// [`Kernel::apply`] updates the filter whenever it changes these entries.
-    OverlaySources {
-        /// The overlay's namespace.
-        overlay: SandboxPath,
-        /// The endpoints that may send IP packets from any address.
-        routers: BTreeSet<MacAddr>,
-        /// The addresses that every endpoint may use.
-        floating: plan::floating::FloatingIps,
-    },
-    /// Protects the host's VXLAN ports. A policy without ports removes the filter.
-    Vxlan(VxlanPolicy),
-}
-
-/// A firewall that enforces network policies.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Firewall {
-    /// The namespace that contains the rules.
-    pub netns: Netns,
-    /// The path whose packets are filtered.
-    pub site: firewall::Site,
-}
-
-/// The rules for the VXLAN packets of this host's overlays. Packets with other VNIs are left alone.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct VxlanPolicy {
-    /// The UDP ports that containers behind other software's NAT must not send from or to.
-    pub ports: BTreeSet<u16>,
-    /// The overlays that use the underlay directly, by UDP port and VNI.
-    pub overlays: BTreeMap<(u16, Vni), VxlanSenders>,
-    /// The underlay addresses of the cluster's hosts.
-    pub members: BTreeSet<IpAddr>,
-    /// The ports whose packets are not exempt from connection tracking. See [`Kernel::ports_needing_tracking`].
-    pub tracked: BTreeSet<u16>,
-}
-
-/// The source addresses from which an overlay accepts VXLAN packets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VxlanSenders {
-    /// The addresses in [`VxlanPolicy::members`].
-    Members,
-    /// The members and one configured peer.
-    MembersAnd(IpAddr),
-    /// Any address, because the VTEPs in a multicast group are not known in advance.
-    Any,
 }
 
 /// Access to a real or fake kernel's links, addresses and routes.
@@ -362,31 +311,44 @@ pub trait Kernel: Send + Sync {
     /// Returns the functions for overlays that carry broadcast and multicast.
     fn multicast(&self) -> &dyn Multicast;
 
-    /// Installs `filter`, atomically replacing an earlier or modified version. Idempotent.
-    fn install_filter(&self, filter: &Filter) -> Result<(), Error>;
+    /// Returns the kernel's state of `table`, or `None` if it does not exist. Reads all elements.
+    fn read_table(&self, netns: &Netns, table: &Table) -> Result<Option<Observed>, Error>;
 
-    /// Returns whether the kernel has exactly the rules of `filter`.
-    fn has_filter(&self, filter: &Filter) -> Result<bool, Error>;
+    /// Creates or replaces `table` and its elements in one transaction. Runs `nft`. Elements with an interface name
+    /// that nft cannot read are left out.
+    fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error>;
+
+    /// Deletes `table`. Idempotent.
+    fn delete_table(&self, netns: &Netns, table: &Table) -> Result<(), Error>;
+
+    /// Applies `changes` to the sets of `table` in one transaction.
+    fn update_sets(&self, netns: &Netns, table: &Table, changes: &[SetChange]) -> Result<(), Error>;
+
+    /// Returns the number of packets that each chain of a table has counted since it was loaded.
+    fn table_counters(&self, netns: &Netns, name: &str) -> Result<BTreeMap<String, u64>, Error>;
+
+    /// Deletes the connection tracking entries for which `is_stale` returns `true`. Reads the whole table.
+    fn delete_flows(&self, netns: &Netns, is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error>;
+
+    /// Reads the host's forwarding settings. Lists all of its links, addresses and routes.
+    fn forwarding(&self) -> Result<HostForwarding, Error>;
+
+    /// Enables IP forwarding for `families`, and disables it for the others unless other software has also enabled it.
+    fn set_forwarding(&self, families: &[SysctlFamily]) -> Result<(), Error>;
+
+    /// Adds accept rules to other firewalls, such as Docker's or firewalld's, that would drop the traffic between
+    /// `link` and other interfaces. Idempotent. Runs `nft` and `iptables`.
+    fn allow_forwarding(&self, link: &LinkName, subnets: &[IpNet]) -> Result<(), Error>;
+
+    /// Reports the missing rules of [`Kernel::allow_forwarding`], and foreign rules that it cannot override.
+    fn inspect_forwarding(&self, link: &LinkName, subnets: &[IpNet]) -> Result<ForwardingStatus, Error>;
+
+    /// Reverts [`Kernel::allow_forwarding`]. Idempotent.
+    fn revoke_forwarding(&self, link: &LinkName) -> Result<(), Error>;
 
     /// Returns those of the UDP `ports` on which the host's firewall may reject untracked packets, for example because
     /// it accepts only `ct state new`. Runs `nft` and `iptables`.
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error>;
-
-    /// Makes `elements` the only contents of `firewall` in one transaction, and restores its rules if they are missing.
-    /// Removes the firewall if there are no elements. Reads all installed elements.
-    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error>;
-
-    /// Changes the elements of an installed firewall in one transaction. Fails if an element to remove is missing.
-    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error>;
-
-    /// Returns whether [`Kernel::install_firewall`] would change nothing.
-    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error>;
-
-    /// Reads the counters of `firewall`, which are zero if it is not installed.
-    fn firewall_drops(&self, firewall: &Firewall) -> Result<Drops, Error>;
-
-    /// Deletes the connection tracking entries in `netns` that involve one of `addresses`. Reads the whole table.
-    fn delete_flows(&self, netns: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error>;
 
     /// Looks up the host's route to `address`. Returns `None` if it is unreachable.
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error>;
@@ -429,36 +391,4 @@ pub trait Kernel: Send + Sync {
     /// Binds the DNS server's UDP and TCP sockets in the host or an overlay namespace. Do not pass a sandbox, because
     /// the sockets would keep it alive.
     fn listen(&self, netns: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)>;
-
-    /// Configures egress NAT for `bridge`, replacing any earlier configuration. Idempotent.
-    ///
-    /// Masquerades traffic from the bridge's prefixes, admits replies and published ports, and blocks what `rules`
-    /// forbids. If IP forwarding is off, enables it for the bridge only. Adds accept rules to other firewalls, such as
-    /// Docker's or firewalld's, that would drop the traffic.
-    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error>;
-
-    /// Changes [`EgressRules::sources`] in the installed rules, which is much faster than replacing them. Fails if the
-    /// rules or a source to remove are missing.
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error>;
-
-    /// Works like [`Kernel::update_egress_sources`], but changes [`EgressRules::host_clients`].
-    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error>;
-
-    /// Installs the rules for the host's interfaces on overlays, replacing any earlier ones. Idempotent.
-    ///
-    /// Also adds accept rules to other firewalls, as [`Kernel::masquerade`] does. Runs `nft` and `iptables`.
-    fn restrict_host_access(&self, rules: &AccessRules) -> Result<(), Error>;
-
-    /// Reports missing [`Kernel::restrict_host_access`] rules and foreign rules that block forwarding. Changes nothing.
-    fn inspect_host_access(&self, rules: &AccessRules) -> Result<EgressStatus, Error>;
-
-    /// Deletes the connection tracking entries that contradict the published ports in `rules`, and those of all
-    /// containers on the bridge whose address is not in `active`. Reads the host's whole table.
-    fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error>;
-
-    /// Reports missing [`Kernel::masquerade`] configuration and foreign rules that block egress. Changes nothing.
-    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error>;
-
-    /// Reverts [`Kernel::masquerade`] for `bridge`. Idempotent. Forwarding stays on if other software has enabled it.
-    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error>;
 }

@@ -63,10 +63,12 @@ fn loopback_ports_are_reachable_only_from_the_host() {
 }
 
 #[test]
-fn uplinks_are_guarded_when_names_are_reserved_in_nft_json() {
+fn uplinks_are_guarded_when_names_are_special_in_nft() {
     nat::with_nat_fixture(|fixture| {
         fixture.run("ip link add esp type veth peer name @lan\nip link add ip type veth peer name 123");
+        fixture.run("ip link add a\"}; type veth peer name b*");
         fixture.masquerade();
-        assert_eq!(fixture.missing(), [""; 0]);
+        let uplinks = fixture.host.netns.run_ok("nft list set inet trunkline-egress uplinks");
+        assert!(["esp", "@lan", "ip", "123", "a\"};", "b\\*"].iter().all(|name| uplinks.contains(name)), "{uplinks}");
     });
 }

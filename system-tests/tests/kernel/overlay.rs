@@ -435,8 +435,14 @@ fn icmp_probe_succeeds_only_for_reachable_addresses() {
 #[test]
 fn own_rule_changes_are_not_reported() {
     with_two_hosts(UNDERLAY, |one, _| {
+        let mut policy = plan::nft::vxlan::VxlanPolicy { ports: [4789].into(), ..Default::default() };
+        one.install(&Netns::Host, &policy.table());
         let events = one.kernel.events().unwrap();
-        one.install(&kernel::Filter::Vxlan(kernel::VxlanPolicy { ports: [4789].into(), ..Default::default() }));
+        policy.members.insert(one.vtep);
+        let table = policy.table();
+        let changes = table.delta(&one.kernel.read_table(&Netns::Host, &table).unwrap().unwrap());
+        assert!(!changes.is_empty());
+        one.kernel.update_sets(&Netns::Host, &table, &changes).unwrap();
         // The second of these events is sent after the watcher has read the earlier notifications.
         for last in [1, 2] {
             one.netns.ip(&format!("address add 10.77.0.{last}/32 dev eth0"));

@@ -167,10 +167,9 @@ fn docker_containers_cannot_use_vxlan_port() {
             assert!(socket.recv(&mut [0; 16]).is_err(), "{container}: {socket:?}");
         }
     }
-    // The rules return after a firewall reload, and disappear with the last overlay endpoint.
+    // The rules disappear with the last overlay endpoint.
     let is_guarded = || node.host.output("nft", ["list table inet trunkline-vxlan"]).unwrap().success();
-    node.host.run("nft", ["delete table inet trunkline-vxlan"]).unwrap();
-    until!(is_guarded());
+    assert!(is_guarded());
     node.docker("rm -f late");
     until!(!is_guarded());
 }

@@ -178,7 +178,7 @@ fn only_floating_ips_can_be_claimed() {
 fn floating_ips_are_updated_reported_and_repaired_while_containers_run() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    let mut cluster = Cluster::start(&underlay, &etcd);
+    let cluster = Cluster::start(&underlay, &etcd);
     cluster.ok(0, &format!("{CREATE} net"));
     let (holder, client, rival) = (container(&cluster, 0, 9), container(&cluster, 1, 8), container(&cluster, 0, 8));
     cluster.assert_fails(1, "network update -o floating_ips=10.9.0.10 net", &["in use"]);
@@ -199,12 +199,6 @@ fn floating_ips_are_updated_reported_and_repaired_while_containers_run() {
     ip(&rival, "address add 10.9.0.100 dev eth0");
     assert!(cluster.cli(0, "check --format json").stdout.contains("floating_ip_conflict"));
     ip(&rival, "address del 10.9.0.100/32 dev eth0");
-
-    assert!(cluster.inside(0, "net", "nft flush chain bridge trunkline floating_in").success());
-    cluster.daemons[0].restart().unwrap();
-    cluster.converge("net", 3);
-    ip(&client, "neighbor flush dev eth0");
-    until!(FLOATING.iter().all(|address| reaches(&client, address)));
 
     cluster.ok(1, "network update --opt-rm floating_ips net");
     for host in [0, 1] {

@@ -43,6 +43,7 @@ mod listings;
 mod matrix;
 mod multicast;
 mod netavark;
+mod nftables;
 mod overlay;
 mod overlay_document;
 mod overlay_faults;

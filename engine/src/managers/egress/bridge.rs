@@ -6,12 +6,13 @@ use crate::locks::{Lock, LockGuard};
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::published_ports::publications;
 use crate::managers::egress::update::{self, delete_stale_flows};
+use crate::nftables::Owner;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 use ipnet::IpNet;
 use kernel::Netns;
-use model::{Endpoint, LinkName};
-use plan::egress::EgressRules;
+use model::Endpoint;
+use plan::egress::{EgressRules, HostForwarding};
 use plan::{ObservedLink, Route};
 use std::collections::BTreeSet;
 
@@ -77,8 +78,10 @@ impl EgressManager {
         let failed = || Error::kernel("remove", "the egress bridge");
         let result = cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]);
         result.map_err(failed())?;
-        let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-        cx.kernel.unmasquerade(&bridge).map_err(failed())?;
+        // Disable forwarding before removing the rules that restrict it.
+        cx.kernel.set_forwarding(&[]).map_err(failed())?;
+        let table = plan::nft::egress::table(&EgressRules::default(), &HostForwarding::default());
+        cx.nftables.set(&Owner::Host, &Netns::Host, table.unneeded()).map_err(failed())?;
         if existed {
             delete_stale_flows(cx, &EgressRules { prefixes, ..EgressRules::default() }, &BTreeSet::new());
         }

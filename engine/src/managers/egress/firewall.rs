@@ -1,4 +1,4 @@
-//! Verifies the egress firewall rules and restores those that another program removed.
+//! Keeps the egress rules in line with the host's interfaces and forwarding settings, which other programs change.
 
 use crate::Error;
 use crate::context::Context;
@@ -6,12 +6,9 @@ use crate::findings::AUTO_REPAIR_HINT;
 use crate::host::addresses::needed_addresses;
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::bridge::{is_egress_needed, lock_egress_bridge};
-use kernel::EgressStatus;
+use crate::managers::egress::update::{delete_stale_flows, install};
+use model::FindingCode;
 use model::view::Finding;
-use model::{FindingCode, LinkName};
-
-/// Maximum consecutive attempts to restore deleted rules before leaving them to the next audit.
-const MAX_RESTORE_ATTEMPTS: u32 = 5;
 
 impl EgressManager {
     /// Returns a message for each address that the host needs to reach but the egress subnet shadows.
@@ -30,56 +27,51 @@ impl EgressManager {
         hidden.map(problem).collect()
     }
 
-    /// Checks the firewall for missing egress rules and blocking third-party rules. Returns `None` if egress is unused.
-    fn inspect_firewall(&self, cx: &Context) -> Result<Option<EgressStatus>, Error> {
+    /// Updates the rules after the host's firewall or interfaces changed. Failures are logged.
+    pub(super) fn follow_host(&self, cx: &Context) {
         if !is_egress_needed(cx) {
-            return Ok(None);
-        }
-        // Without the lock, an update in progress would look like a change by another program.
-        let _guard = lock_egress_bridge(cx);
-        let rules = self.firewall.lock().rules.clone();
-        let Some(rules) = rules else { return Ok(None) };
-        let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-        let observed = cx.kernel.inspect_egress(&bridge, &rules);
-        let observed = observed.map_err(Error::kernel("read the egress rules for", &bridge))?;
-        let mut firewall = self.firewall.lock();
-        for reason in observed.blocked.iter().filter(|reason| !firewall.blocking_rules.contains(reason)) {
-            tracing::warn!(reason, "host firewall may be blocking overlay egress");
-        }
-        firewall.blocking_rules.clone_from(&observed.blocked);
-        Ok(Some(observed))
-    }
-
-    /// Restores missing egress rules after the host's firewall or interfaces changed.
-    pub(super) fn restore_missing_rules(&self, cx: &Context) {
-        let missing_rules = || match self.inspect_firewall(cx) {
-            Ok(observed) => observed.map(|observed| observed.missing).unwrap_or_default(),
-            Err(error) => {
-                tracing::warn!(%error, "failed to verify egress rules");
-                Vec::new()
-            }
-        };
-        let missing = missing_rules();
-        // Restoring rules triggers another notification, so limit the attempts to avoid an endless loop.
-        if missing.is_empty() || self.firewall.lock().restore_attempts >= MAX_RESTORE_ATTEMPTS {
-            self.firewall.lock().restore_attempts = 0;
             return;
         }
-        tracing::info!(rules = missing.join(", "), "adding missing egress rules");
-        self.reconcile_bridge(cx);
-        let restored = missing_rules().is_empty();
-        let mut firewall = self.firewall.lock();
-        firewall.restore_attempts = if restored { 0 } else { firewall.restore_attempts + 1 };
+        let _guard = lock_egress_bridge(cx);
+        let firewall = &mut *self.firewall.lock();
+        let Some(rules) = &firewall.rules else { return };
+        match install(cx, rules, &mut firewall.host) {
+            // Flows that started in the meantime bypass the published ports.
+            Ok(true) => delete_stale_flows(cx, rules, &firewall.active),
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%error, "failed to update egress rules"),
+        }
     }
 
-    /// Reports missing egress rules, blocking third-party rules and subnet conflicts.
+    /// Describes what [`Self::follow_host`] would add.
+    fn missing_settings(&self, cx: &Context) -> Result<Vec<String>, Error> {
+        if !is_egress_needed(cx) {
+            return Ok(Vec::new());
+        }
+        let firewall = self.firewall.lock();
+        let Some(rules) = &firewall.rules else { return Ok(Vec::new()) };
+        let (now, known) =
+            (cx.kernel.forwarding().map_err(Error::kernel("read", "the forwarding settings"))?, &firewall.host);
+        let mut missing = Vec::new();
+        for family in rules.families() {
+            if now.disabled.contains(&family) {
+                missing.push(format!("IP forwarding setting (sysctl net.{family})"));
+            } else if now.enabled_by_others.contains(&family) != known.enabled_by_others.contains(&family) {
+                missing.push(format!("rules for the changed IP forwarding setting (sysctl net.{family})"));
+            }
+        }
+        let new = [&now.uplinks - &known.uplinks, &now.open_bridges - &known.open_bridges, &now.routed - &known.routed];
+        let link = new.iter().flatten().find(|link| !now.unconfigured.contains(*link));
+        missing.extend(link.map(|link| format!("entry for interface {link} in the egress rules")));
+        Ok(missing)
+    }
+
+    /// Reports host settings that the rules do not reflect yet, and subnet conflicts.
     pub(super) fn check_firewall(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        let observed = self.inspect_firewall(cx)?.unwrap_or_default();
-        let missing = observed.missing.iter().map(|rule| format!("missing {rule}; hint: {AUTO_REPAIR_HINT}"));
-        let mut findings: Vec<_> = missing.map(egress_finding(FindingCode::EgressRuleMissing)).collect();
-        findings.extend(observed.blocked.into_iter().map(egress_finding(FindingCode::EgressBlocked)));
-        findings.extend(self.subnet_conflicts(cx).into_iter().map(egress_finding(FindingCode::EgressSubnetConflict)));
-        Ok(findings)
+        let missing =
+            self.missing_settings(cx)?.into_iter().map(|it| format!("missing {it}; hint: {AUTO_REPAIR_HINT}"));
+        let conflicts = self.subnet_conflicts(cx).into_iter().map(egress_finding(FindingCode::EgressSubnetConflict));
+        Ok(missing.map(egress_finding(FindingCode::EgressRuleMissing)).chain(conflicts).collect())
     }
 }
 

@@ -49,15 +49,15 @@ impl Manager for EgressManager {
             KernelEvent::AddressesChanged => {
                 self.reconcile_if_drifted(cx);
                 // The rules depend on which interfaces have an address, because the host could forward from those.
-                self.restore_missing_rules(cx);
+                self.follow_host(cx);
             }
-            KernelEvent::RulesChanged => self.restore_missing_rules(cx),
+            KernelEvent::RulesChanged => self.follow_host(cx),
             KernelEvent::LinkChanged(link) if link.has_tag(plan::overlay::GATEWAY_TAG) && !link.up => {
                 self.reconcile_if_drifted(cx)
             }
             // A NIC or tap interface turns a bridge into one that containers may reach.
             KernelEvent::LinkChanged(link) if link.master.is_some() && link.kind != plan::ObservedKind::Veth => {
-                self.restore_missing_rules(cx)
+                self.follow_host(cx)
             }
             KernelEvent::LinkChanged(link) if link.group != 0 && (!link.up || link.master.is_none()) => {
                 let registry = cx.registry.lock();
@@ -180,10 +180,10 @@ mod tests {
         });
         assert_ne!(endpoints[0].egress, endpoints[1].egress);
         for endpoint in &endpoints {
-            assert_eq!(fixture.kernel.masquerades().len(), 1);
+            assert!(fixture.kernel.host_rules("trunkline-egress").is_some());
             fixture.unregister(endpoint);
             manager.teardown(cx, &network, endpoint).unwrap();
         }
-        assert!(fixture.kernel.masquerades().is_empty());
+        assert!(fixture.kernel.host_rules("trunkline-egress").is_none());
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::registry::mirror::EndpointMirror;
 use model::{Endpoint, NamespaceId};
-use plan::egress::EgressRules;
+use plan::egress::{EgressRules, HostForwarding};
 use plan::overlay::{gateway_neighbors, gateway_routes};
 use plan::{Neighbor, Route};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +14,10 @@ pub(super) type SourcesByContainer = BTreeMap<NamespaceId, BTreeSet<Neighbor>>;
 /// The last known state of the egress firewall rules.
 #[derive(Debug, Default)]
 pub(super) struct FirewallState {
-    /// Descriptions of the third-party rules that block egress.
-    pub(super) blocking_rules: Vec<String>,
-    /// Number of consecutive failed attempts to restore missing rules.
-    pub(super) restore_attempts: u32,
     /// The most recently installed rules, or `None` if the bridge is not set up.
     pub(super) rules: Option<EgressRules>,
+    /// The state of the host when `rules` was installed.
+    pub(super) host: HostForwarding,
     /// The endpoints that `rules` was computed for.
     pub(super) users: EndpointMirror<User>,
     /// The number of orphaned interfaces that `rules` was computed for. They only ever disappear.

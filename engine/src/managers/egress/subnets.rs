@@ -164,11 +164,11 @@ mod tests {
         let host = TestHost::new();
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");
-        assert_eq!((host.created_links().len(), host.kernel.masquerades().len()), (2, 1));
+        assert_eq!((host.created_links().len(), host.kernel.host_rules("trunkline-egress").is_some()), (2, true));
         host.detach(&endpoint);
         for force in [false, true] {
             host.engine.managers.egress.ensure_bridge(&host.engine.cx, force).unwrap();
-            assert_eq!((host.created_links(), host.kernel.masquerades().len()), (vec![], 0), "{force}");
+            assert_eq!((host.created_links(), host.kernel.host_rules("trunkline-egress")), (vec![], None), "{force}");
         }
     }
 

@@ -8,15 +8,17 @@ use crate::context::Context;
 use crate::managers::egress::published_ports::save_published_ports;
 use crate::managers::egress::rules::{closed_ports, desired_rules, host_clients, sources};
 use crate::managers::egress::state::{FirewallState, User};
+use crate::nftables::Owner;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 use crate::registry::mirror::Difference;
 use ipnet::IpNet;
-use kernel::Netns;
-use model::{Endpoint, LinkName, MacAddr};
+use kernel::{Netns, flows};
+use model::{Endpoint, MacAddr};
 use parking_lot::MutexGuard;
-use plan::egress::EgressRules;
-use plan::{Neighbor, Op, SysctlFamily};
+use plan::egress::{EgressRules, HostForwarding};
+use plan::nft::egress;
+use plan::{Neighbor, Op};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -86,18 +88,16 @@ fn update_sources(
     let before: BTreeSet<Neighbor> = desired.keys().filter_map(|id| firewall.sources.remove(id)).flatten().collect();
     let after: BTreeSet<Neighbor> = desired.values().flatten().copied().collect();
     firewall.sources.extend(desired.into_iter().filter(|(_, sources)| !sources.is_empty()));
-    let (added, removed): (Vec<_>, Vec<_>) =
-        (after.difference(&before).copied().collect(), before.difference(&after).copied().collect());
-
-    let families = |rules: &EgressRules| [SysctlFamily::Ipv4, SysctlFamily::Ipv6].map(|family| rules.forwards(family));
-    let forwarded = families(rules);
-    removed.iter().for_each(|source| _ = rules.sources.remove(source));
-    rules.sources.extend(&added);
+    let former_clients = before.iter().map(|source| source.mac).filter(|mac| rules.host_clients.remove(mac));
+    let former_clients: BTreeSet<MacAddr> = former_clients.collect();
+    rules.host_clients.extend(&clients);
+    let families = rules.families();
+    before.iter().for_each(|source| _ = rules.sources.remove(source));
+    rules.sources.extend(&after);
     remove_entries(cx, changes)?;
-    let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-    let is_updated = forwarded == families(rules)
-        && (before == after || cx.kernel.update_egress_sources(&bridge, &added, &removed).is_ok())
-        && update_host_clients(cx, &bridge, rules, &before, &clients);
+    let (remove, add) = (egress::elements(&before, &former_clients), egress::elements(&after, &clients));
+    let is_updated =
+        families == rules.families() && cx.nftables.update(&Owner::Host, egress::NAME, remove, add) == Some(Ok(()));
     if !changes.removed.is_empty() {
         addresses_of(changes.removed.values()).for_each(|address| _ = firewall.active.remove(&address));
         delete_stale_flows(cx, rules, &firewall.active);
@@ -106,19 +106,17 @@ fn update_sources(
     Ok(is_updated)
 }
 
-/// Lets only `clients` reach the host, among the containers that had the sources `before` or are new. Returns `false`
-/// if the rules must be replaced instead.
-fn update_host_clients(
-    cx: &Context,
-    bridge: &LinkName,
-    rules: &mut EgressRules,
-    before: &BTreeSet<Neighbor>,
-    clients: &BTreeSet<MacAddr>,
-) -> bool {
-    let former = before.iter().map(|source| source.mac).filter(|mac| !clients.contains(mac));
-    let removed: Vec<MacAddr> = former.filter(|mac| rules.host_clients.remove(mac)).collect();
-    let added: Vec<MacAddr> = clients.iter().copied().filter(|mac| rules.host_clients.insert(*mac)).collect();
-    added.is_empty() && removed.is_empty() || cx.kernel.update_host_clients(bridge, &added, &removed).is_ok()
+/// Installs `rules`, enables forwarding and updates `host`. Returns whether the rules had been missing.
+pub(super) fn install(cx: &Context, rules: &EgressRules, host: &mut HostForwarding) -> Result<bool, Error> {
+    let mut install = || {
+        let (families, now) = (rules.families(), cx.kernel.forwarding()?);
+        // Forwarding must be enabled only while the rules that restrict it are loaded.
+        cx.kernel.set_forwarding(&Vec::from_iter(families.iter().copied().filter(|it| !now.disabled.contains(it))))?;
+        let was_missing = cx.nftables.set(&Owner::Host, &Netns::Host, egress::table(rules, &now))?;
+        *host = now;
+        cx.kernel.set_forwarding(&families).map(|()| was_missing)
+    };
+    install().map_err(Error::kernel("install the egress rules for", plan::overlay::GATEWAY_BRIDGE))
 }
 
 /// Installs `rules`. `released` says whether an egress address may have lost its endpoint.
@@ -138,8 +136,8 @@ fn replace_rules(
     if !trusted.is_some_and(same_bridge) {
         repair_bridge()?;
     }
-    let bridge: LinkName = plan::overlay::GATEWAY_BRIDGE.parse()?;
-    cx.kernel.masquerade(&bridge, &rules).map_err(Error::kernel("install the egress rules for", &bridge))?;
+    let was_missing = install(cx, &rules, &mut firewall.host)?;
+    let trusted = trusted.filter(|_| !was_missing);
     if installed.is_none_or(|installed| installed.published != rules.published) {
         save_published_ports(cx, &rules.published);
     }
@@ -170,7 +168,11 @@ fn remove_entries(cx: &Context, changes: &Difference<User>) -> Result<(), Error>
 
 /// Deletes stale flows. A failure is only logged, so that containers can start on a kernel without ctnetlink.
 pub(super) fn delete_stale_flows(cx: &Context, rules: &EgressRules, active: &BTreeSet<IpAddr>) {
-    if let Err(error) = cx.kernel.delete_stale_flows(rules, active) {
+    let deleted = cx.kernel.host_addresses(None).and_then(|local| {
+        let local = local.iter().map(|local| local.address.addr()).collect();
+        cx.kernel.delete_flows(&Netns::Host, &|flow| flows::is_stale(flow, rules, active, &local))
+    });
+    if let Err(error) = deleted {
         tracing::warn!(%error, "failed to delete stale NAT flows; existing UDP flows may reach the wrong container");
     }
 }

@@ -11,7 +11,6 @@ use crate::context::Context;
 use crate::managers::overlay::OverlayManager;
 use kernel::SandboxPath;
 use model::NetworkId;
-use model::view::MulticastMode;
 use parking_lot::Mutex;
 use plan::multicast::{Entry, Snooper};
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,12 +79,5 @@ impl MulticastManager {
             groups: groups.values().flatten().sum(),
             reports: self.reports.load(Ordering::Relaxed),
         }
-    }
-}
-
-impl Segment {
-    /// Returns the mode that the nftables rules are for.
-    fn rules(&self) -> MulticastMode {
-        if self.snooping.is_some() { MulticastMode::Mdb } else { MulticastMode::Flood }
     }
 }

@@ -4,10 +4,12 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::AUTO_REPAIR_HINT;
 use crate::managers::multicast::{MulticastManager, Segment, Snooping};
-use kernel::Multicast;
+use crate::nftables::Owner;
+use kernel::{Multicast, Netns};
 use model::view::{Finding, MulticastMode};
 use model::{FindingCode, Network, NetworkId};
 use plan::multicast::{Entry, EntryOp, Snooper, delta};
+use plan::nft;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -44,7 +46,7 @@ impl MulticastManager {
             Scope::Hosts => {
                 kernel.update_entries(&segment.namespace, &delta(&flood(&segment.hosts), &flood(&previous)))
             }
-            Scope::Everything => self.repair_segment(cx, segment),
+            Scope::Everything => self.repair_segment(cx, network, segment),
         };
         match &mut segment.snooping {
             Some(snooping) => {
@@ -62,10 +64,10 @@ impl MulticastManager {
         self.groups.lock().remove(network);
     }
 
-    fn repair_segment(&self, cx: &Context, segment: &mut Segment) -> Result<(), kernel::Error> {
+    fn repair_segment(&self, cx: &Context, network: &NetworkId, segment: &mut Segment) -> Result<(), kernel::Error> {
         let kernel = cx.kernel.multicast();
         // Flooding needs neither rules nor a socket, so it is the fallback if they fail.
-        let prepared = self.prepare_snooping(cx, segment);
+        let prepared = self.prepare_snooping(cx, network, segment);
         if prepared.is_err() {
             segment.snooping = None;
             kernel.stop_snooping(&segment.namespace.id);
@@ -74,12 +76,13 @@ impl MulticastManager {
     }
 
     /// Installs the rules, and starts snooping if the kernel has an MDB.
-    fn prepare_snooping(&self, cx: &Context, segment: &mut Segment) -> Result<(), kernel::Error> {
+    fn prepare_snooping(&self, cx: &Context, network: &NetworkId, segment: &mut Segment) -> Result<(), kernel::Error> {
         let (kernel, namespace, now) = (cx.kernel.multicast(), &segment.namespace, self.epoch.elapsed());
+        let (owner, netns) = (Owner::Overlay(network.clone()), Netns::Overlay(namespace.clone()));
         if !kernel.has_mdb(namespace)? {
-            return kernel.install_rules(namespace, Some(MulticastMode::Flood)).map(drop);
+            return cx.nftables.set(&owner, &netns, nft::multicast::table(MulticastMode::Flood)).map(drop);
         }
-        let lacked_rules = kernel.install_rules(namespace, Some(MulticastMode::Mdb))?;
+        let lacked_rules = cx.nftables.set(&owner, &netns, nft::multicast::table(MulticastMode::Mdb))?;
         if segment.snooping.as_ref().is_some_and(|snooping| !snooping.snooper.is_listening(now)) {
             return Ok(());
         }
@@ -101,12 +104,13 @@ impl MulticastManager {
         let clear = || {
             let namespace = &overlay.namespace;
             kernel.update_entries(namespace, &delta(&BTreeSet::new(), &kernel.entries(namespace)?))?;
-            kernel.install_rules(namespace, None).map(drop)
+            let table = nft::multicast::table(MulticastMode::Flood).unneeded();
+            cx.nftables.set(&Owner::Overlay(network.id.clone()), &overlay.netns(), table).map(drop)
         };
         clear().map_err(Error::kernel("turn off multicast on overlay", &network.name))
     }
 
-    /// Reports missing rules, wrong entries and an overload.
+    /// Reports wrong entries and an overload.
     pub(super) fn check_segment(&self, cx: &Context, network: &Network) -> Result<Vec<Finding>, Error> {
         let (kernel, segments) = (cx.kernel.multicast(), self.segments.lock());
         let Some(segment) = segments.get(&network.id) else { return Ok(Vec::new()) };
@@ -125,9 +129,6 @@ impl MulticastManager {
             EntryOp::Delete(entry) => finding(FindingCode::PeerEntryStale, &format!("stale {entry}"), AUTO_REPAIR_HINT),
         };
         let mut findings: Vec<Finding> = ops.into_iter().map(describe).collect();
-        if !kernel.has_rules(&segment.namespace, segment.rules()).unwrap_or_default() {
-            findings.push(finding(FindingCode::OverlayFilterMissing, "missing multicast rules", AUTO_REPAIR_HINT));
-        }
         if segment.snooping.as_ref().is_some_and(|snooping| snooping.snooper.is_overloaded()) {
             let problem = "all multicast is flooded, because there are too many groups or membership reports";
             let hint = "look for a container that joins and leaves many groups";

@@ -3,8 +3,8 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::multicast::{MulticastManager, Segment, Snooping};
+use crate::nftables::Owner;
 use kernel::SandboxPath;
-use model::view::MulticastMode;
 use model::{MacAddr, NamespaceId, NetworkId};
 use packet::membership::{Message, Query};
 use plan::multicast::{Audience, QUERY_INTERVAL, delta};
@@ -114,8 +114,8 @@ impl Pass<'_> {
         self.state.may_bypass = false;
         self.state.mdb = self.state.snooper.entries(self.now, |_| None);
         // The cause may be that the rules were deleted. If this fails too, the next audit repairs the overlay.
-        let installed = kernel.install_rules(self.namespace, Some(MulticastMode::Mdb));
-        let _ = installed.and_then(|_| kernel.bypass_mdb(self.namespace));
+        self.cx.nftables.repair(&Owner::Overlay(self.network.clone()));
+        let _ = kernel.bypass_mdb(self.namespace);
     }
 
     /// Passes the queued messages to the snooper, and returns whether there were any.

@@ -4,7 +4,6 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::{AUTO_REPAIR_HINT, changes};
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::filters::check_source_filter;
 use crate::managers::overlay::namespace::namespace_exists;
 use crate::managers::overlay::peers::peer_drift;
 use crate::netns::netns_of;
@@ -35,7 +34,7 @@ impl OverlayManager {
         let Some(overlay_ns) = self.namespace(&network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns)) else {
             return Ok(vec![finding(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
         };
-        let mut findings = Vec::from_iter(check_source_filter(cx, network, &overlay_ns));
+        let mut findings = Vec::new();
         for plan in self.segment_plans(cx, network, overlay_ns.mtu)? {
             let title = plan.link.alias.clone();
             findings.extend(

@@ -4,7 +4,6 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::with_gc_hint;
 use crate::host::namespaces::orphaned_namespaces;
-use crate::locks::Lock;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::gossip::broadcast_endpoint;
 use crate::managers::overlay::limits::{backlog_findings, mtu_findings};
@@ -21,11 +20,9 @@ impl Manager for OverlayManager {
         self.peer_queries.close();
     }
 
-    fn setup(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
-        if !network.settings.routers.is_empty() {
-            let _guard = cx.locks.take([Lock::overlay_namespace(network)]);
-            // A namespace that does not exist yet gets its filter when it is created.
-            self.namespace(&network.id).iter().for_each(|overlay| self.filter_sources(cx, network, overlay));
+    fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.driver.is_overlay() {
+            self.update_sources(cx, network, endpoint, false);
         }
         Ok(())
     }
@@ -69,7 +66,7 @@ impl Manager for OverlayManager {
                 self.repair_peer_entries(cx, namespace, &[entry.to_key()], Some(entry))
             }
             KernelEvent::Miss { namespace, target, .. } => self.resolve_miss(cx, namespace, target),
-            KernelEvent::RulesChanged => self.repair_vxlan_guard(cx),
+            KernelEvent::RulesChanged => self.refresh_vxlan_guard(cx),
             KernelEvent::OverlayOverrun(namespace) => self.resync_after_overrun(cx, namespace),
             KernelEvent::OverlayPortChanged { tag, .. } => {
                 let registry = cx.registry.lock();
@@ -93,7 +90,7 @@ impl Manager for OverlayManager {
     fn reconcile(&self, cx: &Context) {
         self.expire_idle_peers(cx);
         self.drop_stray_namespaces(cx);
-        self.repair_vxlan_guard(cx);
+        self.refresh_vxlan_guard(cx);
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, parent_ready: bool) -> Result<(), Error> {
@@ -108,7 +105,6 @@ impl Manager for OverlayManager {
         let mut findings = mtu_findings(cx);
         findings.extend(self.neighbor_findings(cx));
         findings.extend(backlog_findings(cx));
-        findings.extend(self.check_vxlan_guard(cx));
         findings.extend(orphaned_namespaces(cx)?.iter().map(|path| with_gc_hint(unused_namespace(path))));
         Ok(findings)
     }

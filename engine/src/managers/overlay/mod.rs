@@ -26,10 +26,11 @@ use crate::managers::overlay::observer::PeerObserver;
 use crate::managers::overlay::peer_queries::PeerQueries;
 use crate::managers::overlay::tables::PeerTables;
 use crate::managers::overlay::underlay::Underlay;
-use kernel::{Netns, SandboxPath, VxlanPolicy};
+use kernel::{Netns, SandboxPath};
 use model::NetworkId;
 use parking_lot::Mutex;
 use plan::PeerTable;
+use plan::nft::vxlan::VxlanPolicy;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
@@ -82,8 +83,6 @@ impl OverlayManager {
 struct VxlanGuard {
     /// The most recently computed rules.
     policy: VxlanPolicy,
-    /// Whether the kernel accepted them.
-    is_installed: bool,
     /// Whether an address is allowed only because an endpoint's record names it.
     has_unregistered_members: bool,
 }

@@ -7,6 +7,7 @@ use crate::host::namespaces::{has_ports, namespace_path, orphaned_namespaces};
 use crate::locks::Lock;
 use crate::managers::overlay::conflicts::{port_in_use_error, vni_in_use_error};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
+use crate::nftables::Owner;
 use kernel::SandboxPath;
 use model::{Endpoint, Network};
 use plan::{LinkPlan, Neighbor, Op};
@@ -51,7 +52,11 @@ impl OverlayManager {
         // Fail on an invalid configuration before creating anything.
         self.segment_plans(cx, network, mtu)?;
         // A failed lookup does not prove that the namespace of running containers is gone.
-        let existed = cx.kernel.namespace(&path).is_ok() || !cx.registry.lock().ready_endpoints(&network.id).is_empty();
+        let is_found = cx.kernel.namespace(&path).is_ok();
+        let existed = is_found || !cx.registry.lock().ready_endpoints(&network.id).is_empty();
+        if !is_found {
+            cx.nftables.forget(&Owner::Overlay(network.id.clone()));
+        }
         let id = cx.kernel.create_namespace(&path, true).map_err(failed())?;
         let overlay_ns = OverlayNamespace { namespace: SandboxPath { path, id }, mtu };
         self.guard_vxlan_ports(cx);
@@ -69,6 +74,7 @@ impl OverlayManager {
                 return Err(error);
             }
             // The new namespace has no endpoints, so remove it and let the next attach start over.
+            cx.nftables.forget(&Owner::Overlay(network.id.clone()));
             if let Err(undo) = cx.kernel.remove_namespace(&overlay_ns.namespace.path) {
                 tracing::error!(
                     network = %network.name, error = %undo,
@@ -116,6 +122,7 @@ impl OverlayManager {
         let Some(overlay_ns) = self.namespace(&network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns)) else {
             return Ok(());
         };
+        self.update_sources(cx, network, endpoint, true);
         let apply = |ops: Vec<Op>| match ops.is_empty() {
             true => Ok(()),
             false => cx.kernel.apply(&overlay_ns.netns(), plan::overlay::bridge_tag(network), &ops).map(drop),
@@ -131,9 +138,6 @@ impl OverlayManager {
             .and_then(|()| apply(reused().into_iter().map(Op::PutNeighbor).collect()))
             .map_err(Error::kernel("update the bridge of overlay", &network.name))?;
         endpoint.ep_iface.mac.into_iter().for_each(|mac| self.restore_shadowed_peer(cx, network, &overlay_ns, mac));
-        if !network.settings.routers.is_empty() {
-            self.filter_sources(cx, network, &overlay_ns);
-        }
         Ok(())
     }
 
@@ -161,6 +165,7 @@ impl OverlayManager {
         }
         self.tables.lock().lazy.remove_network(&network.id);
         self.notify_observers(cx, &network.id);
+        cx.nftables.forget(&Owner::Overlay(network.id.clone()));
         let failed = Error::kernel("remove the namespace of overlay", &network.name);
         cx.kernel.remove_namespace(&namespace_path(cx, network)).map_err(failed)?;
         if network.settings.driver.is_overlay() {

@@ -4,12 +4,12 @@
 
 use crate::context::Context;
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay::filters::filter_problem;
+use crate::nftables::Owner;
 use crate::registry::Registry;
 use crate::registry::change::Change;
-use kernel::{Filter, VxlanPolicy, VxlanSenders};
-use model::view::Finding;
-use model::{Driver, FindingCode, Network, Resolution};
+use kernel::{Netns, flows};
+use model::{Driver, Network, Resolution};
+use plan::nft::vxlan::{VxlanPolicy, VxlanSenders};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -19,8 +19,8 @@ impl OverlayManager {
         self.update_vxlan_guard(cx, false);
     }
 
-    /// Restores the rules, without touching nftables on a host that has no overlays.
-    pub(super) fn repair_vxlan_guard(&self, cx: &Context) {
+    /// Updates the rules after the host's firewall may have changed, unless the host has no overlays.
+    pub(super) fn refresh_vxlan_guard(&self, cx: &Context) {
         if !self.namespaces.lock().is_empty() {
             self.update_vxlan_guard(cx, true);
         }
@@ -42,15 +42,7 @@ impl OverlayManager {
         }
     }
 
-    /// Reports if the rules are missing or were modified.
-    pub(super) fn check_vxlan_guard(&self, cx: &Context) -> Option<Finding> {
-        let guard = self.vxlan_guard.lock();
-        let filter = (!guard.policy.ports.is_empty()).then(|| Filter::Vxlan(guard.policy.clone()))?;
-        let problem = filter_problem(cx, "rules for the VXLAN port", &filter)?;
-        Some(Finding::new(FindingCode::OverlayFilterMissing, "host", &cx.this_host.name, problem))
-    }
-
-    /// Installs the rules if they have changed. With `verify`, also rereads the kernel's rules and the host's firewall.
+    /// Installs the rules if they have changed. With `verify`, also rereads the host's firewall and all endpoints.
     fn update_vxlan_guard(&self, cx: &Context, verify: bool) {
         let mut guard = self.vxlan_guard.lock();
         let mut policy = {
@@ -64,7 +56,7 @@ impl OverlayManager {
             let registered = policy.members.len();
             // A store that loses a host's record must not interrupt its traffic, so keep the hosts of all known
             // endpoints.
-            if verify || !guard.is_installed || !guard.policy.members.is_subset(&policy.members) {
+            if verify || guard.policy.ports.is_empty() || !guard.policy.members.is_subset(&policy.members) {
                 policy.members.extend(registry.remote.values().filter_map(|endpoint| registry.vtep_of(endpoint)));
             }
             guard.has_unregistered_members = policy.members.len() > registered;
@@ -75,10 +67,15 @@ impl OverlayManager {
             true => tracked_ports(cx, &vxlan_ports(&policy), &guard.policy.tracked),
             false => guard.policy.tracked.clone(),
         };
-        if verify || !guard.is_installed || policy != guard.policy {
-            guard.is_installed = self.install_filter(cx, &Filter::Vxlan(policy.clone()));
-            guard.policy = policy;
+        match cx.nftables.set(&Owner::Host, &Netns::Host, policy.table()) {
+            // A container may have taken a port before the rules existed.
+            Ok(was_missing) if !policy.ports.is_empty() && (was_missing || policy.ports != guard.policy.ports) => {
+                let deleted = cx.kernel.delete_flows(&Netns::Host, &|it| flows::is_masqueraded_from(it, &policy.ports));
+                self.log_filter_error(deleted.err());
+            }
+            result => self.log_filter_error(result.err()),
         }
+        guard.policy = policy;
     }
 
     /// Returns a policy with the overlays that have a namespace or are about to get one.

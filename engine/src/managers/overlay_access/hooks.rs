@@ -12,7 +12,8 @@ use crate::registry::change::Change;
 use crate::schema::host_addresses;
 use kernel::KernelEvent;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Driver, Endpoint, FindingCode, Network};
+use plan::nft::host_access::AccessRules;
 use plan::overlay_access::{is_enabled, is_host_link};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,7 +27,7 @@ impl Manager for OverlayAccessManager {
         // The interface's network may have been lost, and its rules must not outlive it.
         let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
         if links.iter().any(is_host_link) {
-            self.firewall.lock().mark_dirty();
+            *self.rules.lock() = Some(AccessRules::default());
         }
         Ok(())
     }
@@ -38,11 +39,10 @@ impl Manager for OverlayAccessManager {
 
     fn setup(&self, cx: &Context, network: &Network, _endpoint: &Endpoint) -> Result<(), Error> {
         // A new overlay may open another VXLAN port on this host.
-        if network.settings.driver.is_overlay()
-            && self.firewall.lock().lacks_port_of(network)
-            && let Err(error) = self.update_rules(cx, None)
-        {
-            tracing::warn!(%error, "failed to update the host access rules; will retry");
+        let Driver::Overlay { port, .. } = network.settings.driver else { return Ok(()) };
+        let is_open = self.rules.lock().as_ref().is_some_and(|rules| !rules.closed_ports.contains(&port));
+        if is_open && !network.settings.encrypted {
+            self.refresh_rules(cx);
         }
         Ok(())
     }
@@ -103,7 +103,6 @@ impl Manager for OverlayAccessManager {
             _ => self.has_drift(cx, network),
         };
         match event {
-            KernelEvent::RulesChanged => self.repair_rules(cx, false),
             KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. } | KernelEvent::AddressesChanged => {
                 let enabled: Vec<Network> =
                     cx.registry.lock().ready_networks().filter(|n| is_enabled(n)).cloned().collect();
@@ -115,7 +114,7 @@ impl Manager for OverlayAccessManager {
     }
 
     fn reconcile(&self, cx: &Context) {
-        self.repair_rules(cx, true);
+        self.refresh_rules(cx);
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, parent_ready: bool) -> Result<(), Error> {
@@ -124,10 +123,6 @@ impl Manager for OverlayAccessManager {
             drop(self.converge(cx, network));
         }
         Ok(())
-    }
-
-    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        Ok(self.check_rules(cx))
     }
 
     fn check_network(&self, cx: &Context, network: &Network, _endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {

@@ -99,6 +99,8 @@ impl OverlayAccessManager {
         let Some(overlay) = self.overlay.segment_of(network) else { return Ok(()) };
         let guard = lock_host_access(cx, &network.id);
         for (netns, Drift { plan, ops }) in link_drift(cx, network, &overlay)? {
+            // The host's addresses may have changed.
+            self.overlay.filter_sources(cx, network, &overlay);
             let failed = Error::kernel("set up host access to network", &network.name);
             cx.kernel.apply(&netns, plan.link.tag, &ops).map_err(failed)?;
         }

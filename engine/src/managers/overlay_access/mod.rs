@@ -8,15 +8,14 @@ mod firewall;
 mod hooks;
 mod link;
 pub(crate) mod participation;
-mod state;
 
 use crate::managers::egress::EgressManager;
 use crate::managers::host_access::HostAccessManager;
 use crate::managers::overlay::OverlayManager;
-use crate::managers::overlay_access::state::Firewall;
 use crate::managers::wireguard::WireguardManager;
 use model::NetworkId;
 use parking_lot::Mutex;
+use plan::nft::host_access::AccessRules;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -31,7 +30,7 @@ pub(crate) struct OverlayAccessManager {
     /// taken after a network's lock but before all other object locks.
     joined: Mutex<BTreeSet<NetworkId>>,
     /// Held while the rules are computed and installed. Taken before the registry lock.
-    firewall: Mutex<Firewall>,
+    rules: Mutex<Option<AccessRules>>,
     /// Why the latest attempt to join each overlay failed.
     failures: Mutex<BTreeMap<NetworkId, String>>,
     /// Whether the store may have gained an overlay, or lost one of this host's records.
@@ -53,7 +52,7 @@ impl OverlayAccessManager {
             wireguard: Arc::clone(wireguard),
             overlay: Arc::clone(overlay),
             joined: Mutex::default(),
-            firewall: Mutex::default(),
+            rules: Mutex::default(),
             failures: Mutex::default(),
             is_outdated: AtomicBool::default(),
             is_recovered: AtomicBool::default(),

@@ -8,18 +8,19 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::sandbox::{candidate_sandboxes, docker_bridge, find_docker_egress};
 use crate::managers::policy::identity::{identity, is_isolated};
-use crate::managers::policy::ruleset::Ruleset;
+use crate::managers::policy::ruleset::{Firewall, Ruleset};
 use crate::persist::find_handoff;
-use kernel::{Firewall, KernelEvent, Netns};
+use kernel::{KernelEvent, Netns};
 use model::{EndpointId, MacAddr, Stage};
-use plan::firewall::{Element, Site, Subject};
+use plan::nft::policy::elements::{Subject, guarded_port, hold, known_port};
+use plan::nft::{Element, policy::Site};
 use plan::{LinkInfo, ObservedKind};
 use policy::{Compiled, Identity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const PORTS: Firewall = Firewall { netns: Netns::Host, site: Site::DockerPorts };
+const PORTS: Firewall = Firewall::on_host(Site::DockerPorts);
 
 /// The isolated overlay endpoints of Docker's containers, and the rules for their egress.
 pub(super) struct DockerFirewalls {
@@ -48,7 +49,7 @@ struct Port {
 
 impl Default for DockerFirewalls {
     fn default() -> Self {
-        let ruleset = Ruleset::new(Firewall { netns: Netns::Host, site: Site::DockerEgress }, Arc::default());
+        let ruleset = Ruleset::new(Firewall::on_host(Site::DockerEgress), Arc::default());
         let (containers, guarded, ports) = Default::default();
         Self { ruleset, containers, guarded, ports, is_stale: false }
     }
@@ -99,8 +100,7 @@ impl DockerFirewalls {
     pub(super) fn observe(&mut self, event: &KernelEvent) -> bool {
         self.is_stale |= match event {
             KernelEvent::LinkChanged(link) if link.kind == ObservedKind::Veth && link.master.is_some() => {
-                let is_held =
-                    self.ports.contains(&Element::Hold) && !self.ports.contains(&Element::KnownPort(link.name.clone()));
+                let is_held = self.ports.contains(&hold()) && !self.ports.contains(&known_port(&link.name));
                 is_held && link.lower_elsewhere
                     || self.guarded.get(&link.index).is_some_and(|port| port.addresses.is_empty())
             }
@@ -110,11 +110,9 @@ impl DockerFirewalls {
         self.is_stale
     }
 
-    /// Works like [`Self::commit`], but makes no assumptions about the kernel's state.
-    pub(super) fn repair(&mut self, cx: &Context) -> Result<(), Error> {
+    /// Makes the next commit look for the ports again.
+    pub(super) fn invalidate(&mut self) {
         self.is_stale |= self.is_needed();
-        self.commit(cx)?;
-        if self.ruleset.is_needed() { self.ruleset.repair(cx) } else { Ok(()) }
     }
 
     /// Finds the containers' ports, and updates the kernel.
@@ -136,23 +134,15 @@ impl DockerFirewalls {
         let enforced = self.ruleset.commit(cx);
         let mut ports = BTreeSet::new();
         for Port { name, addresses, mac } in self.guarded.values() {
-            ports.insert(Element::GuardedPort(name.clone()));
-            ports.extend(mac.map(|mac| Element::PortMac { port: name.clone(), mac }));
             // A guarded port without addresses is cut off.
-            let usable = addresses.iter().filter(|_| enforced.is_ok());
-            ports.extend(usable.map(|&address| Element::PortAddress { port: name.clone(), address }));
+            ports.extend(guarded_port(name, *mac, if enforced.is_ok() { addresses } else { &[] }));
         }
         if self.is_needed() {
-            ports.extend(moved.into_values().map(Element::KnownPort).chain([Element::Hold]));
+            ports.extend(moved.values().map(|name| known_port(name)).chain([hold()]));
         }
-        cx.kernel.install_firewall(&PORTS, &ports).map_err(Error::kernel("enforce", "the network policies"))?;
+        PORTS.install(cx, ports.clone())?;
         (self.ports, self.is_stale) = (ports, enforced.is_err());
         enforced
-    }
-
-    /// Returns whether the kernel has the port rules of the last commit.
-    pub(super) fn has_port_rules(&self, cx: &Context) -> bool {
-        !self.is_needed() || matches!(cx.kernel.has_firewall(&PORTS, &self.ports), Ok(true))
     }
 
     /// Assigns ports to the containers, and returns the names of all ports whose peers have left the host.

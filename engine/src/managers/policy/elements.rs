@@ -3,7 +3,8 @@
 //! The compiler describes ports and addresses as ranges. Searching ranges of several fields costs more with every rule,
 //! so ports are split into parts that can be hashed, and all address ranges are merged into one partition.
 
-use plan::firewall::{AddressRange, Element, FIRST_ID, Ports, UNRESTRICTED};
+use plan::nft::Element;
+use plan::nft::policy::elements::{self as element, FIRST_ID, UNRESTRICTED};
 use policy::{Block, ClassId, ProfileId, Services, Update};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -78,7 +79,7 @@ impl Elements {
             match update {
                 Update::Bind { .. } | Update::Unbind { .. } => continue,
                 Update::AddPeer { address, class } => {
-                    let element = Element::Peer { address, class: self.id(class.0) };
+                    let element = element::peer(address, self.id(class.0));
                     self.peers.insert(address, element.clone());
                     self.insert(element);
                     continue;
@@ -126,14 +127,14 @@ impl Elements {
     fn derive_grants(&mut self) -> BTreeSet<Element> {
         let (profiles, previous) = (std::mem::take(&mut self.profiles), std::mem::take(&mut self.ids));
         let partition = partition(profiles.values().flat_map(|profile| &profile.blocks));
-        let (mut ranges, mut elements) = (BTreeMap::new(), BTreeSet::new());
+        let mut elements = BTreeSet::new();
         for (profile, Profile { blocks, classes }) in &profiles {
             let mut allowed: BTreeMap<u32, Vec<&Services>> =
                 classes.iter().map(|(class, services)| (self.id(class.0), services.iter().collect())).collect();
             for block in blocks {
                 for (&first, &last) in partition.range(block.addresses.clone()) {
                     let class = self.intern(Name::Range(first), &previous);
-                    ranges.insert(first, AddressRange { first, last, class });
+                    elements.insert(element::range(first, last, class));
                     allowed.entry(class).or_default().push(&block.services);
                 }
             }
@@ -142,17 +143,15 @@ impl Elements {
                     true => UNRESTRICTED,
                     false => self.intern(Name::Services(service_list(&services)), &previous),
                 };
-                elements.insert(Element::Grant { profile: self.id(profile.0), class, services });
+                elements.insert(element::grant(self.id(profile.0), class, services));
             }
         }
         for (name, &services) in &self.ids {
             let Name::Services(list) = name else { continue };
             for &(protocol, first, last) in list {
-                let parts = Ports::split(&(first..=last)).into_iter();
-                elements.extend(parts.map(|ports| Element::Service { services, protocol, ports }));
+                elements.extend(element::service(services, protocol, &(first..=last)));
             }
         }
-        elements.extend((!ranges.is_empty()).then(|| Element::Ranges(ranges.into_values().collect())));
         self.profiles = profiles;
         elements
     }

@@ -1,4 +1,4 @@
-//! Decides when the firewalls of overlays are updated, repaired and removed.
+//! Decides when the firewalls of overlays are updated and removed.
 //!
 //! Every entry point first reads the registry's feed of changes itself. Managers receive local changes late, and a
 //! removed endpoint must lose its access before another one gets its address.
@@ -8,8 +8,8 @@ use crate::context::Context;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::firewalls::{Firewalls, overlay_firewall};
 use crate::managers::policy::identity::{identity, is_isolated};
+use crate::managers::policy::ruleset::Firewall;
 use crate::registry::change::Change;
-use kernel::Firewall;
 use model::{Endpoint, EndpointId, Network};
 use parking_lot::MutexGuard;
 use std::collections::BTreeSet;
@@ -110,7 +110,7 @@ impl PolicyManager {
         self.sync(cx)
     }
 
-    /// Starts enforcement, and repairs the firewall of the egress bridge.
+    /// Starts enforcement, and catches up with changes that come without notice.
     pub(super) fn start_enforcement(&self, cx: &Context) {
         {
             let mut state = self.enforcement.lock();
@@ -119,8 +119,9 @@ impl PolicyManager {
             if state.firewalls.has_orphans || !cx.registry.lock().orphans.links().is_empty() {
                 state.cursor = None;
             }
+            state.firewalls.docker.invalidate();
         }
-        self.repair_egress(cx);
+        self.sync_or_log(cx);
         let mut state = self.enforcement.lock();
         // Without the store and without a cached snapshot, the policies are unknown rather than absent.
         if !state.is_swept && !cx.registry.lock().sync.first_pending() {
@@ -130,25 +131,13 @@ impl PolicyManager {
         }
     }
 
-    /// Restores the firewalls of the egress bridge and Docker's, which a reload of the host's firewall may have
-    /// removed.
-    pub(super) fn repair_egress(&self, cx: &Context) {
-        let firewalls = &mut self.advance(cx).firewalls;
-        if firewalls.egress.is_needed() {
-            log_failure(firewalls.egress.repair(cx));
-        }
-        log_failure(firewalls.docker.repair(cx));
-        log_failure(firewalls.commit(cx));
-    }
-
-    /// Restores the firewall of an overlay.
-    pub(super) fn repair_overlay(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+    /// Installs the firewall of an overlay whose namespace may be new.
+    pub(super) fn enforce_overlay(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         let firewalls = &mut self.advance(cx).firewalls;
         firewalls.follow_namespace(cx, network);
-        let overlay = firewalls.overlays.get_mut(&network.id).filter(|overlay| overlay.ruleset.is_needed());
-        let repaired = overlay.map_or(Ok(()), |overlay| overlay.ruleset.repair(cx));
+        let enforced = firewalls.overlays.get_mut(&network.id).map_or(Ok(()), |overlay| overlay.ruleset.commit(cx));
         log_failure(firewalls.commit(cx));
-        repaired
+        enforced
     }
 }
 
@@ -168,11 +157,7 @@ fn sweep(firewalls: &Firewalls, cx: &Context, had_policies: bool) -> Result<(), 
     if had_policies {
         unneeded.extend([firewalls.sandboxes.unneeded(cx), firewalls.docker.unneeded()].concat());
     }
-    let none = BTreeSet::new();
-    // A kernel that cannot list nftables rules has none.
-    unneeded.retain(|firewall| matches!(cx.kernel.has_firewall(firewall, &none), Ok(false)));
-    let removed = unneeded.iter().try_for_each(|firewall| cx.kernel.install_firewall(firewall, &none));
-    removed.map_err(Error::kernel("remove", "unused network policy rules"))
+    unneeded.iter().try_for_each(|firewall| firewall.install(cx, BTreeSet::new()))
 }
 
 pub(super) fn log_failure(result: Result<(), Error>) {

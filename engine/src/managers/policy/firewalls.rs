@@ -5,11 +5,13 @@ use crate::context::Context;
 use crate::host::namespaces::namespace_path;
 use crate::managers::policy::docker_egress::DockerFirewalls;
 use crate::managers::policy::members::Member;
-use crate::managers::policy::ruleset::Ruleset;
+use crate::managers::policy::ruleset::{Drops, Firewall, Ruleset};
 use crate::managers::policy::sandboxes::SandboxFirewalls;
-use kernel::{Firewall, Netns, SandboxPath};
+use crate::nftables::Owner;
+use kernel::flows::Flow;
+use kernel::{Netns, SandboxPath};
 use model::{EndpointId, Network, NetworkId};
-use plan::firewall::{Drops, Site};
+use plan::nft::policy::Site;
 use policy::Compiled;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -40,7 +42,7 @@ pub(super) struct Overlay {
 
 impl Default for Firewalls {
     fn default() -> Self {
-        let egress = Ruleset::new(Firewall { netns: Netns::Host, site: Site::Egress }, Arc::default());
+        let egress = Ruleset::new(Firewall::on_host(Site::Egress), Arc::default());
         let (docker, sandboxes) = Default::default();
         Self { overlays: BTreeMap::new(), egress, docker, sandboxes, has_orphans: false, drops: Drops::default() }
     }
@@ -50,7 +52,11 @@ impl Default for Firewalls {
 pub(super) fn overlay_firewall(cx: &Context, network: &Network) -> Option<Firewall> {
     let path = Some(network).filter(|it| it.settings.driver.is_overlay()).map(|it| namespace_path(cx, it))?;
     let id = cx.kernel.namespace(&path).ok()?;
-    Some(Firewall { netns: Netns::Overlay(SandboxPath { path, id }), site: Site::Overlay })
+    Some(Firewall {
+        owner: Owner::Overlay(network.id.clone()),
+        netns: Netns::Overlay(SandboxPath { path, id }),
+        site: Site::Overlay,
+    })
 }
 
 impl Firewalls {
@@ -153,7 +159,7 @@ impl Firewalls {
     /// Commits every ruleset, even after a failure, and returns the first error.
     pub(super) fn commit(&mut self, cx: &Context) -> Result<(), Error> {
         let results: Vec<_> = self.overlays.values_mut().map(|overlay| overlay.commit(cx)).collect();
-        let is_obsolete = |overlay: &Overlay| !overlay.is_covered && overlay.ruleset.problem().is_none();
+        let is_obsolete = |overlay: &Overlay| !overlay.is_covered && overlay.ruleset.is_removed();
         let obsolete: Vec<_> =
             self.overlays.iter().filter(|(_, it)| is_obsolete(it)).map(|(id, _)| id.clone()).collect();
         obsolete.iter().for_each(|network| self.forget(cx, network));
@@ -185,7 +191,8 @@ impl Overlay {
         // The entries outlive the firewall, and would be valid again if it returned.
         self.has_flows |= self.ruleset.is_needed();
         if self.has_flows && !self.released.is_empty() {
-            match cx.kernel.delete_flows(&self.ruleset.firewall().netns, &self.released) {
+            let is_stale = |flow: &Flow| flow.ends().iter().any(|address| self.released.contains(address));
+            match cx.kernel.delete_flows(&self.ruleset.firewall().netns, &is_stale) {
                 Err(error) if error.is_namespace_gone() => {}
                 deleted => deleted.map_err(Error::kernel("delete the connections of", "a removed endpoint"))?,
             }

@@ -84,9 +84,6 @@ impl Manager for PolicyManager {
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
-        if *event == KernelEvent::RulesChanged {
-            self.repair_egress(cx);
-        }
         self.on_link_event(cx, event);
         Vec::new()
     }
@@ -98,21 +95,16 @@ impl Manager for PolicyManager {
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
-        self.repair_overlay(cx, network)
+        self.enforce_overlay(cx, network)
     }
 
     fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.enforce_endpoint(cx, network, endpoint)
     }
 
-    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        Ok(self.check_egress(cx).into_iter().chain(self.check_docker(cx)).collect())
-    }
-
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let mut findings = self.check_identities(cx, network, endpoints);
         findings.extend(self.check_network_name(network));
-        findings.extend(self.check_overlay(cx, network));
         findings.extend(self.check_endpoints(cx, network, endpoints));
         Ok(findings)
     }

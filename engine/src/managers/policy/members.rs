@@ -5,7 +5,7 @@ use crate::registry::Registry;
 use crate::registry::orphans::OrphanedLink;
 use model::{Endpoint, EndpointId, Network, NetworkId};
 use plan::LinkTag;
-use plan::firewall::Subject;
+use plan::nft::policy::elements::Subject;
 use policy::Identity;
 use std::net::IpAddr;
 

@@ -22,11 +22,11 @@ mod status;
 
 use crate::context::Context;
 use crate::managers::overlay::OverlayManager;
+use crate::managers::policy::ruleset::Drops;
 use enforce::Enforcement;
 use model::EndpointId;
 use model::view::EndpointPolicy;
 use parking_lot::Mutex;
-use plan::firewall::Drops;
 use source::PolicySource;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,13 +3,53 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::elements::Elements;
-use kernel::Firewall;
+use crate::nftables::Owner;
+use kernel::Netns;
 use model::EndpointId;
-use plan::firewall::{Drops, Element, Subject, UNRESTRICTED};
+use plan::nft::policy::elements::{self as element, Subject, UNRESTRICTED};
+use plan::nft::policy::{self as rules, Site};
+use plan::nft::{Element, SetChange};
 use policy::{Compiled, Direction, Identity, Tables};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::AddAssign;
 use std::sync::Arc;
+
+/// The place where policies are enforced on one path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Firewall {
+    pub(super) owner: Owner,
+    pub(super) netns: Netns,
+    pub(super) site: Site,
+}
+
+impl Firewall {
+    pub(super) const fn on_host(site: Site) -> Self {
+        Self { owner: Owner::Host, netns: Netns::Host, site }
+    }
+
+    /// Makes `elements` the firewall's only contents, or removes it if there are none.
+    pub(super) fn install(&self, cx: &Context, elements: BTreeSet<Element>) -> Result<(), Error> {
+        let result = cx.nftables.set(&self.owner, &self.netns, rules::table(&self.site, elements));
+        result.map(drop).map_err(Error::kernel("enforce", "the network policies"))
+    }
+}
+
+/// The numbers of packets that firewalls have dropped.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Drops {
+    /// Packets that no ingress rule allowed.
+    pub(crate) ingress: u64,
+    /// Packets that no egress rule allowed.
+    pub(crate) egress: u64,
+}
+
+impl AddAssign for Drops {
+    fn add_assign(&mut self, other: Self) {
+        self.ingress += other.ingress;
+        self.egress += other.egress;
+    }
+}
 
 /// The desired and the installed state of a firewall, which exists only while one of its subjects is isolated.
 pub(super) struct Ruleset {
@@ -18,12 +58,10 @@ pub(super) struct Ruleset {
     elements: Elements,
     /// The keys of each isolated endpoint.
     subjects: BTreeMap<EndpointId, Vec<Subject>>,
-    /// The endpoint that claimed each key last, and the element for its profiles.
-    owners: BTreeMap<Subject, (EndpointId, Element)>,
+    /// The endpoint that claimed each key last, and its elements.
+    owners: BTreeMap<Subject, (EndpointId, [Element; 3])>,
     resolvers: Vec<IpAddr>,
     installed: Installed,
-    /// The reason why the last commit failed.
-    problem: Option<String>,
     /// The kernel's counters when they were last read, and the drops since [`Self::take_drops`].
     counters: Drops,
     new_drops: Drops,
@@ -38,11 +76,11 @@ enum Installed {
 }
 
 impl Ruleset {
-    /// Creates a ruleset without endpoints. Only [`Self::repair`] removes a firewall that an earlier process installed.
+    /// Creates a ruleset without endpoints. Only [`Self::install`] removes a firewall of an earlier process.
     pub(super) fn new(firewall: Firewall, compiled: Arc<Compiled>) -> Self {
-        let (subjects, owners, resolvers, problem, counters, new_drops) = Default::default();
+        let (subjects, owners, resolvers, counters, new_drops) = Default::default();
         let (tables, elements, installed) = (Tables::new(compiled), Elements::new(), Installed::Nothing);
-        Self { firewall, tables, elements, subjects, owners, resolvers, installed, problem, counters, new_drops }
+        Self { firewall, tables, elements, subjects, owners, resolvers, installed, counters, new_drops }
     }
 
     pub(super) fn firewall(&self) -> &Firewall {
@@ -58,9 +96,9 @@ impl Ruleset {
         self.tables.has_subjects()
     }
 
-    /// Returns the reason why the last commit failed.
-    pub(super) fn problem(&self) -> Option<&str> {
-        self.problem.as_deref()
+    /// Returns whether the last commit left no firewall.
+    pub(super) fn is_removed(&self) -> bool {
+        self.installed == Installed::Nothing
     }
 
     /// Switches to other policies, and removes all endpoints and resolvers. The kernel changes at the next commit.
@@ -82,10 +120,9 @@ impl Ruleset {
             return;
         }
         for &subject in &keys {
-            let profile = Element::Profile { subject, ingress, egress };
-            self.elements.insert(Element::Guarded(subject));
-            self.elements.insert(profile.clone());
-            self.owners.insert(subject, (id.clone(), profile));
+            let elements = element::guarded(subject, ingress, egress);
+            elements.iter().for_each(|element| self.elements.insert(element.clone()));
+            self.owners.insert(subject, (id.clone(), elements));
         }
         self.subjects.insert(id.clone(), keys);
     }
@@ -104,50 +141,52 @@ impl Ruleset {
 
     /// Sets the addresses to which every subject may send DNS queries.
     pub(super) fn set_resolvers(&mut self, addresses: Vec<IpAddr>) {
-        self.resolvers.iter().for_each(|address| self.elements.remove(&Element::Resolver(*address)));
-        addresses.iter().for_each(|address| self.elements.insert(Element::Resolver(*address)));
+        self.resolvers.iter().for_each(|address| self.elements.remove(&element::resolver(*address)));
+        addresses.iter().for_each(|address| self.elements.insert(element::resolver(*address)));
         self.resolvers = addresses;
     }
 
     /// Sends the changes since the last commit to the kernel, in one transaction.
     pub(super) fn commit(&mut self, cx: &Context) -> Result<(), Error> {
         let (removed, added) = self.elements.take_changes();
-        let is_current = match self.installed {
-            Installed::Nothing => !self.is_needed(),
-            Installed::Elements if !self.is_needed() => false,
-            Installed::Elements if removed.is_empty() && added.is_empty() => true,
-            // The update fails if another program has changed the firewall.
-            Installed::Elements => cx.kernel.update_firewall(&self.firewall, &removed, &added).is_ok(),
-            Installed::Unknown => false,
+        let updated = match (self.installed, self.is_needed()) {
+            (Installed::Nothing, false) => Some(Ok(())),
+            (Installed::Elements, true) => {
+                let Firewall { owner, site, .. } = &self.firewall;
+                cx.nftables.update(owner, rules::name(site).as_str(), removed, added)
+            }
+            _ => None,
         };
-        if is_current { Ok(()) } else { self.repair(cx) }
+        updated
+            .map_or_else(|| self.install(cx), |result| result.map_err(Error::kernel("enforce", "the network policies")))
     }
 
-    /// Works like [`Self::commit`], but makes no assumptions about the kernel's state.
-    pub(super) fn repair(&mut self, cx: &Context) -> Result<(), Error> {
+    /// Works like [`Self::commit`], but makes no assumptions about earlier commits.
+    pub(super) fn install(&mut self, cx: &Context) -> Result<(), Error> {
         self.elements.take_changes();
         self.count_drops(cx);
-        let result = match cx.kernel.install_firewall(&self.firewall, self.desired()) {
-            Err(error) if error.is_namespace_gone() && !self.is_needed() => Ok(()),
-            result => result.map_err(Error::kernel("enforce", "the network policies")),
-        };
-        self.installed = match result {
-            Ok(()) if self.is_needed() => Installed::Elements,
-            Ok(()) => Installed::Nothing,
-            Err(_) => Installed::Unknown,
-        };
-        if self.installed == Installed::Nothing {
-            self.counters = Drops::default();
+        let precedes_traffic = self.is_removed() && self.firewall.site == Site::Overlay && !self.has_ports(cx);
+        self.installed = Installed::Unknown;
+        self.firewall.install(cx, if self.is_needed() { self.elements.all().clone() } else { BTreeSet::new() })?;
+        if !self.is_needed() {
+            (self.installed, self.counters) = (Installed::Nothing, Drops::default());
+            return Ok(());
         }
-        self.problem = result.as_ref().err().map(ToString::to_string);
-        result
+        self.installed = Installed::Elements;
+        if precedes_traffic {
+            // No guarded connection is older than the rules, so there is no need to guess any direction.
+            let flushes = rules::ADOPTING.map(|set| SetChange::Flush(set.into()));
+            let flushed =
+                cx.kernel.update_sets(&self.firewall.netns, &rules::table(&Site::Overlay, BTreeSet::new()), &flushes);
+            flushed.map_err(Error::kernel("enforce", "the network policies"))?;
+        }
+        Ok(())
     }
 
-    /// Returns whether the kernel has the state of the last commit.
-    pub(super) fn is_installed(&self, cx: &Context) -> Result<bool, Error> {
-        cx.kernel
-            .has_firewall(&self.firewall, self.desired())
-            .map_err(Error::kernel("read", "the network policy rules"))
+    /// Returns whether a guarded port of an overlay may exist.
+    fn has_ports(&self, cx: &Context) -> bool {
+        let tags = self.owners.keys().filter_map(|key| if let Subject::Link(tag) = key { Some(*tag) } else { None });
+        !cx.kernel.observe(&self.firewall.netns, Some(&Vec::from_iter(tags))).is_ok_and(|ports| ports.is_empty())
     }
 
     /// Returns the numbers of packets that were dropped since the last call.
@@ -160,17 +199,15 @@ impl Ruleset {
         if self.installed == Installed::Nothing {
             return;
         }
-        let Ok(now) = cx.kernel.firewall_drops(&self.firewall) else { return };
+        let name = rules::name(&self.firewall.site);
+        let Ok(counters) = cx.kernel.table_counters(&self.firewall.netns, name.as_str()) else { return };
+        let [ingress, egress] = rules::DROP_CHAINS.map(|chain| counters.get(chain).copied().unwrap_or_default());
+        let now = Drops { ingress, egress };
         // The counters restart when the rules are restored.
         let increase = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
         self.new_drops.ingress += increase(now.ingress, self.counters.ingress);
         self.new_drops.egress += increase(now.egress, self.counters.egress);
         self.counters = now;
-    }
-
-    fn desired(&self) -> &BTreeSet<Element> {
-        static NONE: BTreeSet<Element> = BTreeSet::new();
-        if self.is_needed() { self.elements.all() } else { &NONE }
     }
 
     fn release_keys(&mut self, id: &EndpointId) {
@@ -182,9 +219,6 @@ impl Ruleset {
     }
 
     fn release_key(&mut self, key: Subject) {
-        if let Some((_, profile)) = self.owners.remove(&key) {
-            self.elements.remove(&Element::Guarded(key));
-            self.elements.remove(&profile);
-        }
+        self.owners.remove(&key).iter().flat_map(|(_, all)| all).for_each(|element| self.elements.remove(element));
     }
 }

@@ -2,19 +2,17 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::AUTO_REPAIR_HINT;
 use crate::host::sandbox::{SandboxLinks, docker_bridge, observe_sandbox};
 use crate::managers::SandboxNeed;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::enforce::log_failure;
 use crate::managers::policy::identity::{identity, is_isolated};
 use crate::managers::policy::sandboxes::{check_driver, unsealed_firewall};
-use crate::managers::policy::status::problem;
+use crate::nftables::Owner;
 use crate::registry::runtime_networks::{DOCKER_NAME_LABEL, is_provisional};
 use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, ErrorCode, FindingCode, Network};
-use plan::firewall::DOCKER_BRIDGE;
 use plan::{LinkInfo, LinkTag};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +54,7 @@ impl PolicyManager {
         self.enforce_endpoint(cx, network, endpoint)?;
         match self.need(cx, network, endpoint) {
             SandboxNeed::None => Ok(()),
-            _ => check_driver(network).and_then(|()| self.repair_sandbox(cx, network, endpoint, false)),
+            _ => check_driver(network).and_then(|()| self.enforce_sandbox(cx, network, endpoint, false)),
         }
     }
 
@@ -67,17 +65,17 @@ impl PolicyManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<(), Error> {
-        self.repair_sandbox(cx, network, endpoint, !links.link.up)?;
+        self.enforce_sandbox(cx, network, endpoint, !links.link.up)?;
         self.record_unprotected(cx, endpoint, links);
         Ok(())
     }
 
-    fn repair_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint, is_new: bool) -> Result<(), Error> {
+    fn enforce_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint, is_new: bool) -> Result<(), Error> {
         let mut state = self.advance(cx);
         let firewalls = &mut state.firewalls;
         let compiled = Arc::clone(firewalls.compiled());
         if !network.settings.driver.is_overlay() {
-            return firewalls.sandboxes.repair(cx, &compiled, &endpoint.id, is_new);
+            return firewalls.sandboxes.enforce(cx, &compiled, &endpoint.id, is_new);
         }
         // The feed does not report the stages of a handoff.
         if !firewalls.docker.contains(&endpoint.id) {
@@ -90,7 +88,7 @@ impl PolicyManager {
     pub(super) fn protect_if_unguarded(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         if self.need(cx, network, endpoint) == SandboxNeed::Hold {
             let is_guarded = self.enforcement.lock().firewalls.sandboxes.get(&endpoint.id).is_some();
-            log_failure(if is_guarded { Ok(()) } else { self.repair_sandbox(cx, network, endpoint, false) });
+            log_failure(if is_guarded { Ok(()) } else { self.enforce_sandbox(cx, network, endpoint, false) });
         }
     }
 
@@ -99,11 +97,11 @@ impl PolicyManager {
         self.unprotected.lock().remove(&endpoint.id);
         if self.need(cx, network, endpoint) == SandboxNeed::Hold
             && let Some(firewall) = unsealed_firewall(endpoint)
-            && let Err(error) = cx.kernel.install_firewall(&firewall, &BTreeSet::new())
-            && !error.is_namespace_gone()
+            && let Err(error) = firewall.install(cx, BTreeSet::new())
         {
             tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to remove the network policy rules");
         }
+        cx.nftables.forget(&Owner::Endpoint(endpoint.id.clone()));
     }
 
     /// Follows the ports of Docker's bridge.
@@ -116,15 +114,6 @@ impl PolicyManager {
         }
     }
 
-    /// Reports if the firewalls of Docker's bridge differ from the policies.
-    pub(super) fn check_docker(&self, cx: &Context) -> Option<Finding> {
-        let docker = &self.enforcement.lock().firewalls.docker;
-        let missing =
-            || format!("the rules for the bridge's ports are missing or were modified; hint: {AUTO_REPAIR_HINT}");
-        let problem = problem(cx, &docker.ruleset).or_else(|| (!docker.has_port_rules(cx)).then(missing))?;
-        Some(Finding::new(FindingCode::PolicyNotEnforced, "egress", DOCKER_BRIDGE, problem))
-    }
-
     /// Reports the isolated ones of `endpoints` whose rules are not in force or do not cover all interfaces.
     pub(super) fn check_endpoints(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Vec<Finding> {
         let mut findings = Vec::new();
@@ -135,10 +124,6 @@ impl PolicyManager {
                 |code, message: String| findings.push(Finding::new(code, "endpoint", endpoint.display_name(), message));
             if let Err(error) = check_driver(network) {
                 report(FindingCode::PolicyNotEnforced, error.to_string());
-            }
-            let broken = self.enforcement.lock().firewalls.sandboxes.get(&endpoint.id).and_then(|it| problem(cx, it));
-            if let Some(message) = broken {
-                report(FindingCode::PolicyNotEnforced, message);
             }
             for name in self.record_unprotected(cx, endpoint, &links) {
                 let message = format!(

@@ -5,14 +5,16 @@ use crate::context::Context;
 use crate::host::links::staged_link_name;
 use crate::host::sandbox::{candidate_sandboxes, observe_sandbox};
 use crate::managers::policy::identity::{identity, is_isolated};
-use crate::managers::policy::ruleset::Ruleset;
+use crate::managers::policy::ruleset::{Drops, Firewall, Ruleset};
 use crate::netns::netns_of;
+use crate::nftables::Owner;
 use crate::persist::find_handoff;
 use crate::registry::Registry;
-use kernel::{Firewall, Netns};
+use kernel::Netns;
 use model::{Driver, Endpoint, EndpointId, ErrorCode, IpvlanMode, MacvlanMode, Network, NetworkId, Stage};
 use plan::LinkTag;
-use plan::firewall::{Drops, Seal, Site, Subject};
+use plan::nft::InterfaceName;
+use plan::nft::policy::{Seal, Site, elements::Subject};
 use policy::{Compiled, Direction, Identity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -45,8 +47,12 @@ fn lan_of<'a>(registry: &'a Registry, endpoint: &Endpoint) -> Option<&'a Network
 
 /// Returns the firewall of an endpoint's sandbox, as far as that is needed to remove it.
 pub(super) fn unsealed_firewall(endpoint: &Endpoint) -> Option<Firewall> {
-    let site = Site::Sandbox { tag: LinkTag::of(endpoint.id.as_str()), seal: None };
-    Some(Firewall { netns: netns_of(&endpoint.attachment), site }).filter(|firewall| firewall.netns != Netns::Host)
+    Some(netns_of(&endpoint.attachment)).filter(|netns| *netns != Netns::Host).map(|it| firewall(endpoint, it, None))
+}
+
+fn firewall(endpoint: &Endpoint, netns: Netns, seal: Option<Seal>) -> Firewall {
+    let site = Site::Sandbox { tag: LinkTag::of(endpoint.id.as_str()), seal };
+    Firewall { owner: Owner::Endpoint(endpoint.id.clone()), netns, site }
 }
 
 /// Fails if the kernel does not pass the network's incoming packets to a firewall in the sandbox. In L3S mode, they
@@ -99,9 +105,9 @@ impl SandboxFirewalls {
         }
     }
 
-    /// Puts an endpoint's rules in force, and restores them if they were changed. `is_new` is set if its interface is
-    /// down, because the netdev chain of an earlier interface with the same name may no longer have a hook.
-    pub(super) fn repair(
+    /// Puts an endpoint's rules in force. `is_new` is set if its interface is down, because the netdev chain of an
+    /// earlier interface with the same name may no longer have a hook.
+    pub(super) fn enforce(
         &mut self,
         cx: &Context,
         compiled: &Arc<Compiled>,
@@ -112,7 +118,7 @@ impl SandboxFirewalls {
             self.remove(cx, id)?;
         }
         self.load(cx, compiled, id)?;
-        self.guarded.get_mut(id).map_or(Ok(()), |(_, ruleset)| ruleset.repair(cx))
+        self.guarded.get_mut(id).map_or(Ok(()), |(_, ruleset)| ruleset.commit(cx))
     }
 
     /// Commits every ruleset, even after a failure, and returns the first error.
@@ -177,28 +183,34 @@ impl SandboxFirewalls {
         network: &Network,
         endpoint: &Endpoint,
     ) -> Result<Option<Firewall>, Error> {
-        let tag = LinkTag::of(endpoint.id.as_str());
         let Some(links) = observe_sandbox(cx, endpoint)? else {
             // The rules match the tag, so they can precede an interface that cannot be handed over blocked.
             let is_held = matches!(network.settings.driver, Driver::Macvlan { mode } if mode != MacvlanMode::Passthru);
             let staged = find_handoff(cx, &endpoint.id).filter(|(_, _, it)| it.stage == Stage::Staged && !is_held);
             let sandbox = staged.and_then(|(_, _, handoff)| candidate_sandboxes(cx, &handoff).pop());
-            return Ok(
-                sandbox.map(|at| Firewall { netns: Netns::Sandbox(at), site: Site::Sandbox { tag, seal: None } })
-            );
+            return Ok(sandbox.map(|at| firewall(endpoint, Netns::Sandbox(at), None)));
         };
         let has_final_name = links.link.name != staged_link_name(&endpoint.id);
-        let seal = (has_final_name && compiled.isolates(&identity(network, endpoint), Direction::Egress)).then(|| {
-            let secret = self.secrets.hash_one(endpoint.id.as_str());
-            Seal { interface: links.link.name, mark: (secret >> 32) as u32, priority: secret as u32 }
-        });
-        Ok(Some(Firewall { netns: links.netns, site: Site::Sandbox { tag, seal } }))
+        if !has_final_name || !compiled.isolates(&identity(network, endpoint), Direction::Egress) {
+            return Ok(Some(firewall(endpoint, links.netns, None)));
+        }
+        let Some(interface) = InterfaceName::new(&links.link.name) else {
+            let message = format!(
+                "cannot enforce network policy on interface {:?}, because nftables cannot refer to it; hint: use a \
+                 name without special characters",
+                links.link.name
+            );
+            return Err(Error::Conflict(ErrorCode::Unsupported, message));
+        };
+        let secret = self.secrets.hash_one(endpoint.id.as_str());
+        let seal = Seal { interface, mark: (secret >> 32) as u32, priority: secret as u32 };
+        Ok(Some(firewall(endpoint, links.netns, Some(seal))))
     }
 
     fn remove(&mut self, cx: &Context, id: &EndpointId) -> Result<(), Error> {
         let Some((_, ruleset)) = self.guarded.get_mut(id) else { return Ok(()) };
         ruleset.remove(id);
-        ruleset.repair(cx)?;
+        ruleset.install(cx)?;
         self.drops += ruleset.take_drops(cx);
         self.guarded.remove(id);
         Ok(())

@@ -1,10 +1,8 @@
-//! Reports which endpoints are isolated, and whether their rules are in force.
+//! Reports which endpoints are isolated, and those that policies cannot identify.
 
 use crate::context::Context;
-use crate::findings::AUTO_REPAIR_HINT;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::identity::identity;
-use crate::managers::policy::ruleset::Ruleset;
 use model::view::{EndpointPolicy, Finding};
 use model::{Endpoint, EndpointId, FindingCode, Network};
 use policy::{Compiled, Direction, Identity};
@@ -29,18 +27,6 @@ impl PolicyManager {
             None => views.clear(),
         }
         views.extend(new);
-    }
-
-    /// Reports if the firewall of the egress bridge differs from the policies.
-    pub(super) fn check_egress(&self, cx: &Context) -> Option<Finding> {
-        let problem = problem(cx, &self.enforcement.lock().firewalls.egress)?;
-        Some(Finding::new(FindingCode::PolicyNotEnforced, "egress", plan::overlay::GATEWAY_BRIDGE, problem))
-    }
-
-    /// Reports if an overlay's firewall differs from the policies.
-    pub(super) fn check_overlay(&self, cx: &Context, network: &Network) -> Option<Finding> {
-        let problem = problem(cx, &self.enforcement.lock().firewalls.overlays.get(&network.id)?.ruleset)?;
-        Some(Finding::new(FindingCode::PolicyNotEnforced, "overlay", &network.name, problem))
     }
 
     /// Reports a network that is isolated because a policy might refer to it by its name in Docker.
@@ -71,16 +57,4 @@ fn describe(compiled: &Compiled, identity: &Identity) -> Option<EndpointPolicy> 
     let selecting = compiled.policies().iter().filter(|policy| policy.selects(identity));
     let policies = selecting.map(|policy| policy.name.to_string()).collect();
     (ingress || egress).then_some(EndpointPolicy { policies, ingress, egress, unprotected: Vec::new() })
-}
-
-/// Returns a message with a hint unless the kernel enforces `ruleset`.
-pub(super) fn problem(cx: &Context, ruleset: &Ruleset) -> Option<String> {
-    if let Some(error) = ruleset.problem() {
-        return Some(format!("{error}; hint: check that the kernel has nftables and connection tracking"));
-    }
-    match ruleset.is_needed().then(|| ruleset.is_installed(cx))? {
-        Ok(true) => None,
-        Ok(false) => Some(format!("the network policy rules are missing or were modified; hint: {AUTO_REPAIR_HINT}")),
-        Err(error) => Some(error.to_string()),
-    }
 }

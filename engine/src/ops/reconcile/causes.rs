@@ -34,6 +34,9 @@ pub(super) fn keep_causes(cx: &Context, networks: &[Network], found: &mut Vec<Fi
             found.push(cause);
         }
     }
+    // The rules in a sandbox lose their hook along with the interface.
+    let unlinked: Vec<_> = found.iter().filter(|f| f.code == Code::InterfaceMissing).map(|f| f.name.clone()).collect();
+    found.retain(|f| f.code != Code::PolicyNotEnforced || f.object != "endpoint" || !unlinked.contains(&f.name));
     // A lost WireGuard session is noticed both by inspection and by the background check.
     let mut hosts = BTreeSet::new();
     let is_about_session = |f: &Finding| matches!(f.code, Code::WireguardPeerUnreachable | Code::WireguardKeyMissing);

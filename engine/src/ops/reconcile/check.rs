@@ -6,6 +6,7 @@ use crate::failed_starts::FailedStarts;
 use crate::findings::{container_drift_problem, host_drift_problem, with_gc_hint};
 use crate::host::drift::host_drift;
 use crate::managers::set::Managers;
+use crate::nftables::Owner;
 use crate::ops::docker::binding::check_plugin;
 use crate::ops::docker::link::check_handoff;
 use crate::ops::docker::naming::check_conflicts;
@@ -72,7 +73,10 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     for network in &networks {
         let endpoints = cx.registry.lock().ready_endpoints(&network.id);
         found.extend(managers.findings(|manager| manager.check_network(cx, network, &endpoints))?);
+        found.extend(table_findings(cx, &Owner::Overlay(network.id.clone()), "overlay", network.name.as_str()));
         for endpoint in endpoints {
+            let owner = Owner::Endpoint(endpoint.id.clone());
+            found.extend(table_findings(cx, &owner, "endpoint", &endpoint.display_name()));
             if let Some(stage) = handoff_stage(cx, &endpoint.id) {
                 found.extend(check_handoff(cx, network, &endpoint, stage));
                 continue;
@@ -105,6 +109,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     }));
     found.extend(check_late_hosts(cx));
     found.extend(duplicate_findings(&cx.registry.lock(), None));
+    found.extend(table_findings(cx, &Owner::Host, "host", cx.this_host.name.as_str()));
     found.extend(managers.findings(|manager| manager.check(cx))?);
     found.extend(check_claims(cx, managers, claims)?);
     found.extend(unknown_links(cx)?);
@@ -113,6 +118,10 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(stale_intents(cx)?.iter().map(interrupted_operation).map(with_gc_hint));
     keep_causes(cx, &networks, &mut found);
     Ok(found)
+}
+
+fn table_findings(cx: &Context, owner: &Owner, object: &'static str, name: &str) -> Vec<Finding> {
+    cx.nftables.check(owner).into_iter().map(|problem| problem.into_finding(object, name)).collect()
 }
 
 /// Reports host interfaces that have a Trunkline alias but no record. They are never removed automatically, because an

@@ -10,6 +10,7 @@ use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::routes::restore_namespace_routes;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
+use crate::nftables::Owner;
 use crate::ops::docker::link::reconcile_handoff;
 use crate::ops::docker::restore::lost_interface;
 use crate::ops::endpoint::detach::detach;
@@ -48,6 +49,7 @@ pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl
     repair_parents(cx);
     track_parents(cx);
     apply_pending_updates(cx, managers);
+    cx.nftables.repair(&Owner::Host);
     managers.iter().for_each(|manager| manager.reconcile(cx));
     let networks = select(&cx.registry.lock());
     for network in networks {
@@ -70,6 +72,7 @@ pub(crate) fn ready_networks(cx: &Context) -> Vec<Network> {
 pub(crate) fn reconcile_network(cx: &Context, managers: &Managers, network: &Network) {
     let mut reason = dependency_problem(cx, network);
     if unsupported(network).is_none() {
+        cx.nftables.repair(&Owner::Overlay(network.id.clone()));
         let result = managers.run_all(|manager| manager.reconcile_network(cx, network, reason.is_none()));
         reason = reason.or(result.err().map(repair_failed));
     }
@@ -154,6 +157,7 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
     if !cx.registry.lock().endpoints.contains_key(&endpoint.id) {
         return;
     }
+    cx.nftables.repair(&Owner::Endpoint(endpoint.id.clone()));
     if handoff_stage(cx, &endpoint.id).is_some() {
         return update_endpoint_health(cx, endpoint, repair_handoff(cx, managers, network, &endpoint.id));
     }

@@ -5,6 +5,7 @@ use crate::host::addresses::refresh_host_addresses;
 use crate::host::links::staged_link_name;
 use crate::managers::Repair;
 use crate::managers::set::Managers;
+use crate::nftables::Owner;
 use crate::ops::docker::link::{follow_docker_port, follow_handoff};
 use crate::ops::docker::restore::unrecorded_interfaces;
 use crate::ops::reconcile::audit::audit;
@@ -132,6 +133,7 @@ fn handle_event(cx: &Context, managers: &Managers, event: KernelEvent) {
             }
             reconcile_host(cx, managers);
         }
+        KernelEvent::RulesChanged => cx.nftables.repair(&Owner::Host),
         KernelEvent::SandboxLinkGone { namespace, .. } => reconcile_sandbox(cx, managers, namespace),
         KernelEvent::NamespaceGone(namespace) => namespace_gone(cx, managers, namespace),
 

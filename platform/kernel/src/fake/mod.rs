@@ -8,23 +8,24 @@ mod network;
 mod overlay;
 mod rules;
 mod shaping;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod wireguard;
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, Filter, Firewall, HostAddress, HostRoute, HostSettings, Kernel,
-    KernelEvent, LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath,
-    VxlanPolicy, WireguardLink, stream::Publisher,
+    Announcement, Error, Events, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink,
+    flows::Flow, stream::Publisher,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use network::{FakeLink, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route,
-    egress::EgressRules,
-    firewall::{Drops, Element},
+    Hardware, LinkInfo, LinkPlan, LinkTag, ObservedKind, ObservedLink, Op, PeerEntry, PeerOp, Route, SysctlFamily,
+    egress::HostForwarding,
+    nft::{Observed, SetChange, Table},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,12 +51,9 @@ struct State {
     routes: BTreeMap<IpAddr, RouteTo>,
     answering: BTreeSet<IpAddr>,
     alternative_names: BTreeMap<String, LinkName>,
-    masquerades: BTreeMap<LinkName, EgressRules>,
-    access_rules: plan::overlay_access::AccessRules,
-    firewalls: BTreeMap<Firewall, BTreeSet<Element>>,
-    vxlan_policy: VxlanPolicy,
-    /// The anti-spoofing filter of each overlay namespace that has one.
-    source_filters: BTreeMap<u64, Filter>,
+    /// The nftables tables, by namespace and name.
+    tables: BTreeMap<(u64, String), tables::Loaded>,
+    forwarded: Vec<SysctlFamily>,
     /// The simulated devices that reply to address probes.
     neighbors: neighbors::Neighbors,
     machines: lan::Machines,
@@ -467,111 +465,58 @@ impl Kernel for FakeKernel {
         Ok(PortReservation::FAKE)
     }
 
-    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
+    fn read_table(&self, netns: &Netns, table: &Table) -> Result<Option<Observed>, Error> {
+        self.state().read_table(netns, table)
+    }
+
+    fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
+        self.state().load_table(netns, table)
+    }
+
+    fn delete_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
+        let mut state = self.state();
+        let key = state.table_key(netns, table)?;
+        state.tables.remove(&key);
+        Ok(())
+    }
+
+    fn update_sets(&self, netns: &Netns, table: &Table, changes: &[SetChange]) -> Result<(), Error> {
+        self.state().update_sets(netns, table, changes)
+    }
+
+    fn table_counters(&self, _netns: &Netns, _name: &str) -> Result<BTreeMap<String, u64>, Error> {
+        Ok(BTreeMap::new())
+    }
+
+    fn delete_flows(&self, _netns: &Netns, _is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn forwarding(&self) -> Result<HostForwarding, Error> {
         let mut state = self.state();
         state.count_listing(HOST);
-        state.masquerades.insert(bridge.clone(), rules.clone());
+        let disabled = [SysctlFamily::Ipv4, SysctlFamily::Ipv6].into_iter().filter(|it| !state.forwarded.contains(it));
+        Ok(HostForwarding { disabled: disabled.collect(), ..HostForwarding::default() })
+    }
+
+    fn set_forwarding(&self, families: &[SysctlFamily]) -> Result<(), Error> {
+        self.state().forwarded = families.to_vec();
         Ok(())
     }
 
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error> {
-        let mut state = self.state();
-        let rules = state.masquerades.get_mut(bridge).ok_or_else(|| Error::refused("update sources", libc::ENOENT))?;
-        rules.sources.retain(|source| !remove.contains(source));
-        rules.sources.extend(add);
+    fn allow_forwarding(&self, _link: &LinkName, _subnets: &[IpNet]) -> Result<(), Error> {
         Ok(())
     }
 
-    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error> {
-        let mut state = self.state();
-        let rules = state.masquerades.get_mut(bridge).ok_or_else(|| Error::refused("update clients", libc::ENOENT))?;
-        rules.host_clients.retain(|mac| !remove.contains(mac));
-        rules.host_clients.extend(add);
-        Ok(())
+    fn inspect_forwarding(&self, _link: &LinkName, _subnets: &[IpNet]) -> Result<ForwardingStatus, Error> {
+        Ok(ForwardingStatus { missing: Vec::new(), blocked: self.state().refused.clone() })
     }
 
-    fn restrict_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<(), Error> {
-        self.state().access_rules.clone_from(rules);
-        Ok(())
-    }
-
-    fn inspect_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<EgressStatus, Error> {
-        let missing = (self.state().access_rules != *rules).then(|| "host access rules".to_owned());
-        Ok(EgressStatus { missing: Vec::from_iter(missing), blocked: Vec::new() })
-    }
-
-    fn delete_stale_flows(&self, _rules: &EgressRules, _active: &BTreeSet<IpAddr>) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn install_filter(&self, filter: &Filter) -> Result<(), Error> {
-        let mut state = self.state();
-        match filter {
-            Filter::OverlaySources { overlay, .. } => {
-                let key = state.sandbox(overlay)?;
-                state.source_filters.insert(key, filter.clone());
-            }
-            Filter::Vxlan(policy) => state.vxlan_policy.clone_from(policy),
-        }
-        Ok(())
-    }
-
-    fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
-        let state = self.state();
-        Ok(match filter {
-            Filter::OverlaySources { overlay, .. } => {
-                state.source_filters.get(&state.sandbox(overlay)?) == Some(filter)
-            }
-            Filter::Vxlan(policy) => state.vxlan_policy == *policy,
-        })
-    }
-
-    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
-        let mut state = self.state();
-        state.netns(&firewall.netns)?;
-        state.counts.objects += elements.len() as u64;
-        state.firewalls.insert(firewall.clone(), elements.clone());
-        Ok(())
-    }
-
-    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
-        let mut state = self.state();
-        state.netns(&firewall.netns)?;
-        state.counts.objects += (remove.len() + add.len()) as u64;
-        let installed = state.firewalls.get_mut(firewall).filter(|installed| !installed.is_empty());
-        let installed = installed.filter(|installed| remove.iter().all(|element| installed.contains(element)));
-        let installed = installed.ok_or_else(|| Error::refused("update network policy rules", libc::ENOENT))?;
-        installed.retain(|element| !remove.contains(element));
-        installed.extend(add.iter().cloned());
-        Ok(())
-    }
-
-    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error> {
-        Ok(self.state().firewalls.get(firewall).map_or(elements.is_empty(), |installed| installed == elements))
-    }
-
-    fn firewall_drops(&self, _firewall: &Firewall) -> Result<Drops, Error> {
-        Ok(Drops::default())
-    }
-
-    fn delete_flows(&self, _netns: &Netns, _addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    fn revoke_forwarding(&self, _link: &LinkName) -> Result<(), Error> {
         Ok(())
     }
 
     fn ports_needing_tracking(&self, _ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
         Ok(BTreeSet::new())
-    }
-
-    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
-        let mut state = self.state();
-        state.count_listing(HOST);
-        let installed = state.masquerades.get(bridge).is_some_and(|there| there == rules);
-        let missing = (!installed).then(|| format!("masquerade rule for {bridge}")).into_iter().collect();
-        Ok(EgressStatus { missing, blocked: state.refused.clone() })
-    }
-
-    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
-        self.state().masquerades.remove(bridge);
-        Ok(())
     }
 }

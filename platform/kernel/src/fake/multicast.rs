@@ -2,7 +2,7 @@
 
 use super::FakeKernel;
 use crate::{Error, Multicast, SandboxPath, Snooped};
-use model::{NamespaceId, view::MulticastMode};
+use model::NamespaceId;
 use plan::multicast::{Entry, EntryOp};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,7 +10,6 @@ use std::{collections::BTreeSet, time::Duration};
 #[derive(Default)]
 pub(super) struct Overlay {
     entries: BTreeSet<Entry>,
-    rules: Option<MulticastMode>,
 }
 
 fn in_overlay<T>(kernel: &FakeKernel, overlay: &SandboxPath, work: impl FnOnce(&mut Overlay) -> T) -> Result<T, Error> {
@@ -38,14 +37,6 @@ impl Multicast for FakeKernel {
             EntryOp::Add(entry) => in_overlay(self, overlay, |overlay| _ = overlay.entries.insert(*entry)),
             EntryOp::Delete(entry) => in_overlay(self, overlay, |overlay| _ = overlay.entries.remove(entry)),
         })
-    }
-
-    fn install_rules(&self, overlay: &SandboxPath, mode: Option<MulticastMode>) -> Result<bool, Error> {
-        in_overlay(self, overlay, |overlay| std::mem::replace(&mut overlay.rules, mode) != mode)
-    }
-
-    fn has_rules(&self, overlay: &SandboxPath, mode: MulticastMode) -> Result<bool, Error> {
-        in_overlay(self, overlay, |overlay| overlay.rules == Some(mode))
     }
 
     fn bypass_mdb(&self, _overlay: &SandboxPath) -> Result<(), Error> {

@@ -8,11 +8,8 @@ use super::{
 use crate::{Error, KernelEvent, MissTarget, RouteTo, SandboxPath, describe};
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId};
-use plan::{
-    Link, LinkKind, LinkNameSpec, ObservedKind, ObservedPort, PeerEntry, PeerKey, PeerOp, Port, VethPeer,
-    egress::EgressRules,
-};
-use std::{collections::BTreeMap, net::IpAddr, path::Path};
+use plan::{Link, LinkKind, LinkNameSpec, ObservedKind, ObservedPort, PeerEntry, PeerKey, PeerOp, Port, VethPeer};
+use std::{net::IpAddr, path::Path};
 
 /// Returns the VXLAN device that `key` belongs to.
 pub(super) fn link_of(key: &PeerKey) -> &LinkName {
@@ -69,28 +66,6 @@ impl FakeKernel {
         let mut state = self.state();
         state.refused = messages.iter().map(|message| (*message).to_owned()).collect();
         state.publish(&KernelEvent::RulesChanged);
-    }
-
-    /// Simulates a firewall flush that removes the NAT rules of all bridges.
-    pub fn flush_rules(&self) {
-        let mut state = self.state();
-        state.masquerades.clear();
-        state.publish(&KernelEvent::RulesChanged);
-    }
-
-    /// Returns the installed rules for VXLAN packets.
-    pub fn vxlan_policy(&self) -> crate::VxlanPolicy {
-        self.state().vxlan_policy.clone()
-    }
-
-    /// Returns the installed rules for the host's interfaces on overlays.
-    pub fn access_rules(&self) -> plan::overlay_access::AccessRules {
-        self.state().access_rules.clone()
-    }
-
-    /// Returns the egress rules installed for each bridge.
-    pub fn masquerades(&self) -> BTreeMap<LinkName, EgressRules> {
-        self.state().masquerades.clone()
     }
 }
 

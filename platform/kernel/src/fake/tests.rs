@@ -1,7 +1,6 @@
 use super::FakeKernel;
 use crate::{Error, Kernel, KernelEvent, LinkRef, MissTarget, Netns, RouteTo, SandboxPath};
 use model::{IpvlanFlag, IpvlanMode, LinkName, MacAddr, MacvlanMode, VlanProtocol, VlanTag};
-use plan::egress::EgressRules;
 use plan::{Link, LinkKind, LinkNameSpec, LinkTag, ObservedKind, Op, PeerEntry, PeerOp, Route, VethPeer, Vxlan};
 use std::path::Path;
 
@@ -261,9 +260,4 @@ fn route_probe_and_nat_results_are_configurable() {
     assert!(!probe());
     kernel.set_answering(peer, true);
     assert!(probe());
-    let bridge: LinkName = "gw".parse().unwrap();
-    kernel.masquerade(&bridge, &EgressRules::default()).unwrap();
-    assert_eq!(kernel.masquerades().keys().collect::<Vec<_>>(), [&bridge]);
-    kernel.unmasquerade(&bridge).unwrap();
-    assert!(kernel.masquerades().is_empty());
 }

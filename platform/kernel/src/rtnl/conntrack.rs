@@ -4,7 +4,7 @@ use super::{
     nfnetlink::{self, Attributes, Message},
     socket::NetlinkError,
 };
-use crate::nat::flows::{Flow, Tuple};
+use crate::flows::{Flow, Tuple};
 use crate::sys::netlink::{find, fixed};
 use model::PortProtocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
@@ -37,10 +37,12 @@ pub(super) fn delete(is_stale: impl Fn(&Flow) -> bool) -> Result<(), NetlinkErro
     let socket = nfnetlink::open()?;
     let message = |kind, flags, family, attributes| Message { kind, flags, family, resource: 0, attributes };
     let mut deletions = Vec::new();
-    nfnetlink::request(&socket, &message(GET, NLM_F_DUMP, 0, Attributes::default()), |family, entry| {
+    let listed = nfnetlink::request(&socket, &message(GET, NLM_F_DUMP, 0, Attributes::default()), |family, entry| {
         let key = read(entry).filter(&is_stale).and_then(|_| key(entry));
         deletions.extend(key.map(|key| message(DELETE, NLM_F_ACK, family, key)));
-    })?;
+    });
+    // EINVAL means that the kernel has no connection tracking.
+    listed.or_else(|error| if error.errno == libc::EINVAL { Ok(()) } else { Err(error) })?;
     deletions.iter().try_for_each(|deletion| match nfnetlink::request(&socket, deletion, |_, _| ()) {
         // The entry has expired since the dump.
         Err(error) if error.errno == libc::ENOENT => Ok(()),

@@ -3,8 +3,8 @@
 mod creation;
 
 use super::{
-    OpContext, addresses, anti_spoof, delete, host, links, neighbors::Change, observe, peers, ports, routes,
-    socket::NetlinkError, socket::Socket, wireguard_go,
+    OpContext, addresses, delete, host, links, neighbors::Change, observe, peers, ports, routes, socket::NetlinkError,
+    socket::Socket, wireguard_go,
 };
 use crate::{
     Error, LinkRef, Netns, describe,
@@ -15,7 +15,7 @@ use model::{LinkName, MacvlanMode, NamespaceId};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage;
 use plan::{LinkInfo, LinkKind, LinkTag, Neighbor, ObservedKind, Op};
-use std::sync::{Once, atomic::AtomicBool};
+use std::sync::atomic::AtomicBool;
 
 /// The index of the first link in a fresh namespace, after `lo`.
 const FIRST_INDEX: u32 = 2;
@@ -139,17 +139,18 @@ impl<'a> LinkEditor<'a> {
             Op::SetPort(port) => {
                 let bridge = self.bridge(&port.bridge, op, &link.name)?;
                 let set = ports::set(self.socket()?, index, bridge, port);
-                set.map_err(|error| error.with_op(describe::op(op, &link.name)))?;
-                return self.update_anti_spoof(|| anti_spoof::allow(&port.neighbors().collect::<Vec<_>>()));
+                return set.map_err(|error| error.with_op(describe::op(op, &link.name)));
             }
-            Op::PutNeighbor(neighbor @ Neighbor { address, mac }) => {
-                self.neighbor(Change::PutNeighbor { link: index, address: *address, mac: *mac }, op, &link.name)?;
-                return self.update_anti_spoof(|| anti_spoof::allow(&[*neighbor]));
+            Op::PutNeighbor(Neighbor { address, mac }) => {
+                return self.neighbor(
+                    Change::PutNeighbor { link: index, address: *address, mac: *mac },
+                    op,
+                    &link.name,
+                );
             }
             Op::DelNeighbor(neighbor) => {
                 let change = Change::DeleteNeighbor { link: index, address: neighbor.address };
-                self.neighbor(change, op, &link.name)?;
-                return self.update_anti_spoof(|| anti_spoof::forbid(*neighbor));
+                return self.neighbor(change, op, &link.name);
             }
             Op::SetAlias(alias) => (links::set_alias(index, alias), 0),
             Op::Hold | Op::Release(_) => {
@@ -183,20 +184,6 @@ impl<'a> LinkEditor<'a> {
             }
             Err(error) => Err(error.with_op(describe::op(op, &link.name))),
         }
-    }
-
-    /// Updates the anti-spoofing rules if the link is in an overlay. Logs once and continues if the kernel rejects
-    /// them.
-    fn update_anti_spoof(&mut self, change: impl FnOnce() -> Result<(), NetlinkError>) -> Result<(), Error> {
-        static WARNED: Once = Once::new();
-        if self.namespace.is_some() && !self.in_sandbox {
-            self.enter()?;
-            if let Err(error) = change() {
-                let error = error.with_op("configure nftables bridge rules");
-                WARNED.call_once(|| tracing::warn!(%error, "failed to update the anti-spoofing rules of an overlay"));
-            }
-        }
-        Ok(())
     }
 
     fn neighbor(&mut self, change: Change, op: &Op, name: &str) -> Result<(), Error> {

@@ -42,10 +42,10 @@ pub fn reply(v4: bool, packet: &[u8]) {
 
 /// Parses `iptables -S` output for a bridge named `gw`.
 pub fn listing(text: &str) {
-    let _ = black_box("gw".parse().map(|bridge| crate::nat::iptables::read(text, &bridge)));
+    let _ = black_box("gw".parse().map(|bridge| crate::forwarding::iptables::read(text, &bridge)));
 }
 
 /// Parses `nft -j list ruleset` output for a bridge named `gw`.
 pub fn ruleset(text: &str) {
-    let _ = black_box("gw".parse().map(|bridge| crate::nat::foreign::read(text, &bridge)));
+    let _ = black_box("gw".parse().map(|bridge| crate::forwarding::foreign::read(text, &bridge)));
 }

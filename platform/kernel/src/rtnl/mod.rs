@@ -6,16 +6,12 @@
 
 pub(crate) mod addresses;
 mod announce;
-mod anti_spoof;
 mod apply;
 mod bridge_fdb;
 mod conntrack;
 mod counters;
 mod delete;
 mod editor;
-mod filters;
-mod firewall;
-mod floating;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod host;
@@ -28,8 +24,6 @@ pub(crate) mod multicast;
 pub(crate) mod neighbors;
 mod nfnetlink;
 mod nft;
-mod nft_rule;
-mod nft_set;
 mod notifications;
 mod observe;
 mod overlays;
@@ -45,7 +39,6 @@ mod temp_link;
 #[cfg(test)]
 mod tests;
 mod unreachable;
-mod vxlan_guard;
 mod watch;
 mod watch_overlay;
 mod watch_overlays;
@@ -55,22 +48,24 @@ mod wireguard;
 mod wireguard_go;
 
 use crate::{
-    Announcement, EgressStatus, Error, Events, Filter, Firewall, HostAddress, HostRoute, HostSettings, Kernel,
-    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, hardware,
+    Announcement, Error, Events, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
+    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink,
+    flows::Flow,
+    forwarding, hardware,
     namespace::{self, Namespace},
-    nat,
     workers::Workers,
 };
 use announce::Announcer;
 use host::HostSockets;
+use ipnet::IpNet;
 use lan_socket::Traffic;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
 use parking_lot::Mutex;
 use peers::OverlaySockets;
 use plan::{
-    Hardware, LinkInfo, LinkPlan, LinkTag, Neighbor, ObservedLink, Op, PeerEntry, PeerOp,
-    egress::EgressRules,
-    firewall::{Drops, Element},
+    Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, SysctlFamily,
+    egress::HostForwarding,
+    nft::{Observed, SetChange, Table},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -171,15 +166,15 @@ impl Rtnl {
         }
     }
 
-    fn nat_links(&self) -> Result<nat::HostLinks, Error> {
-        let (links, addresses) = (self.host_links()?, self.host_addresses(None)?);
-        Ok(nat::HostLinks { links, addresses, routes: self.host_routes(None)? })
+    /// Runs `work` on this thread in `netns`.
+    fn within<T>(&self, netns: &Netns, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        let namespace = netns.namespace().map(|path| self.context.sandbox(path)).transpose()?;
+        let _guard = namespace.as_ref().unwrap_or(&self.context.host).enter()?;
+        work()
     }
 
     fn in_namespace_of<T>(&self, link: &WireguardLink, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-        let namespace = self.context.sandbox(&link.namespace)?;
-        let _guard = namespace.enter()?;
-        work()
+        self.within(&Netns::Overlay(link.namespace.clone()), work)
     }
 
     /// Runs `work` with a socket in `netns`.
@@ -371,37 +366,60 @@ impl Kernel for Rtnl {
         self
     }
 
-    fn install_filter(&self, filter: &Filter) -> Result<(), Error> {
-        filters::install(self, filter)
+    fn read_table(&self, netns: &Netns, table: &Table) -> Result<Option<Observed>, Error> {
+        self.within(netns, || {
+            nft::read(table).map_err(|error| error.with_op(format!("read nftables table {}", table.name)))
+        })
     }
 
-    fn has_filter(&self, filter: &Filter) -> Result<bool, Error> {
-        filters::is_installed(self, filter)
+    fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
+        self.within(netns, || nft::load(table))
+    }
+
+    fn delete_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
+        self.within(netns, || {
+            nft::delete(table).map_err(|error| error.with_op(format!("delete nftables table {}", table.name)))
+        })
+    }
+
+    fn update_sets(&self, netns: &Netns, table: &Table, changes: &[SetChange]) -> Result<(), Error> {
+        self.within(netns, || {
+            nft::update(table, changes).map_err(|error| error.with_op(format!("update nftables table {}", table.name)))
+        })
+    }
+
+    fn table_counters(&self, netns: &Netns, name: &str) -> Result<BTreeMap<String, u64>, Error> {
+        self.within(netns, || nft::counters(name).map_err(|error| error.with_op("read nftables counters")))
+    }
+
+    fn delete_flows(&self, netns: &Netns, is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error> {
+        self.within(netns, || conntrack::delete(is_stale).map_err(|e| e.with_op("delete connection tracking entries")))
+    }
+
+    fn forwarding(&self) -> Result<HostForwarding, Error> {
+        let (links, addresses) = (self.host_links()?, self.host_addresses(None)?);
+        let host = forwarding::HostLinks { links, addresses, routes: self.host_routes(None)? };
+        self.within(&Netns::Host, || Ok(host.forwarding()))
+    }
+
+    fn set_forwarding(&self, families: &[SysctlFamily]) -> Result<(), Error> {
+        self.within(&Netns::Host, || forwarding::sysctls::set(families))
+    }
+
+    fn allow_forwarding(&self, link: &LinkName, subnets: &[IpNet]) -> Result<(), Error> {
+        self.within(&Netns::Host, || forwarding::allow(link, subnets))
+    }
+
+    fn inspect_forwarding(&self, link: &LinkName, subnets: &[IpNet]) -> Result<ForwardingStatus, Error> {
+        self.within(&Netns::Host, || forwarding::inspect(link, subnets))
+    }
+
+    fn revoke_forwarding(&self, link: &LinkName) -> Result<(), Error> {
+        self.within(&Netns::Host, || forwarding::revoke(link))
     }
 
     fn ports_needing_tracking(&self, ports: &BTreeSet<u16>) -> Result<BTreeSet<u16>, Error> {
-        let _guard = self.context.host.enter()?;
-        nat::tracking::ports_needing_tracking(ports)
-    }
-
-    fn install_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<(), Error> {
-        firewall::install(self, firewall, elements)
-    }
-
-    fn update_firewall(&self, firewall: &Firewall, remove: &[Element], add: &[Element]) -> Result<(), Error> {
-        firewall::update(self, firewall, remove, add)
-    }
-
-    fn has_firewall(&self, firewall: &Firewall, elements: &BTreeSet<Element>) -> Result<bool, Error> {
-        firewall::is_installed(self, firewall, elements)
-    }
-
-    fn firewall_drops(&self, firewall: &Firewall) -> Result<Drops, Error> {
-        firewall::drops(self, firewall)
-    }
-
-    fn delete_flows(&self, netns: &Netns, addresses: &BTreeSet<IpAddr>) -> Result<(), Error> {
-        firewall::delete_flows(self, netns, addresses)
+        self.within(&Netns::Host, || forwarding::tracking::ports_needing_tracking(ports))
     }
 
     fn route_to(&self, address: IpAddr) -> Result<Option<RouteTo>, Error> {
@@ -470,58 +488,5 @@ impl Kernel for Rtnl {
         // The default buffer holds about 250 queries. In a user namespace, the call fails and the default remains.
         let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, 1 << 20);
         Ok((udp, TcpListener::bind(at)?))
-    }
-
-    fn masquerade(&self, bridge: &LinkName, rules: &EgressRules) -> Result<(), Error> {
-        let links = self.nat_links()?;
-        let _guard = self.context.host.enter()?;
-        nat::masquerade(bridge, rules, &links)
-    }
-
-    fn update_egress_sources(&self, bridge: &LinkName, add: &[Neighbor], remove: &[Neighbor]) -> Result<(), Error> {
-        let _guard = self.context.host.enter()?;
-        let changes = |message_type, pairs| anti_spoof::pair_changes(message_type, &nat::table(bridge), pairs);
-        let changes = [changes(nft::MessageType::DeleteElement, remove), changes(nft::MessageType::NewElement, add)];
-        let result = nft::commit(nft::Family::Inet, &changes.concat());
-        result.map_err(|error| error.with_op(format!("update the source addresses of {bridge}")))
-    }
-
-    fn update_host_clients(&self, bridge: &LinkName, add: &[MacAddr], remove: &[MacAddr]) -> Result<(), Error> {
-        let _guard = self.context.host.enter()?;
-        let changes = |message_type, macs: &[MacAddr]| {
-            let keys: Vec<_> = macs.iter().map(|mac| mac.0.to_vec()).collect();
-            nft::set_elements(message_type, &nat::table(bridge), nat::HOST_CLIENTS, &keys)
-        };
-        let changes = [changes(nft::MessageType::DeleteElement, remove), changes(nft::MessageType::NewElement, add)];
-        let result = nft::commit(nft::Family::Inet, &changes.concat());
-        result.map_err(|error| error.with_op(format!("update the containers on {bridge} that may reach the host")))
-    }
-
-    fn restrict_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<(), Error> {
-        let _guard = self.context.host.enter()?;
-        nat::host_access::install(rules)
-    }
-
-    fn inspect_host_access(&self, rules: &plan::overlay_access::AccessRules) -> Result<EgressStatus, Error> {
-        let _guard = self.context.host.enter()?;
-        nat::host_access::examine(rules)
-    }
-
-    fn delete_stale_flows(&self, rules: &EgressRules, active: &BTreeSet<IpAddr>) -> Result<(), Error> {
-        let local = self.host_addresses(None)?.iter().map(|local| local.address.addr()).collect();
-        let _guard = self.context.host.enter()?;
-        let result = conntrack::delete(|flow| nat::flows::is_stale(flow, rules, active, &local));
-        result.map_err(|error| error.with_op("delete connection tracking entries"))
-    }
-
-    fn inspect_egress(&self, bridge: &LinkName, rules: &EgressRules) -> Result<EgressStatus, Error> {
-        let links = self.nat_links()?;
-        let _guard = self.context.host.enter()?;
-        nat::examine(bridge, rules, &links)
-    }
-
-    fn unmasquerade(&self, bridge: &LinkName) -> Result<(), Error> {
-        let _guard = self.context.host.enter()?;
-        nat::unmasquerade(bridge)
     }
 }

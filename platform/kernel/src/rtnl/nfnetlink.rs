@@ -12,7 +12,7 @@ const HEADER_LEN: usize = 20;
 const MAX_DATAGRAM_BYTES: usize = 32 * 1024;
 
 /// A sequence of encoded netlink attributes.
-#[derive(Debug, Clone, Default, Hash)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Attributes(Vec<u8>);
 
 impl Attributes {

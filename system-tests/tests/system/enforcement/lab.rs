@@ -14,7 +14,7 @@ const SUBNETS: &str = "--subnet 10.9.0.0/24 --subnet 10.8.0.0/24 --subnet fd09::
 
 pub(crate) struct Lab<'h> {
     cluster: Cluster<'h>,
-    pub(super) underlay: &'h Underlay,
+    pub(crate) underlay: &'h Underlay,
 }
 
 impl<'h> Deref for Lab<'h> {
@@ -79,7 +79,7 @@ impl Lab<'_> {
     pub(crate) fn policy_tables(&self, host: usize) -> Vec<String> {
         let on_host = self.underlay.hosts[host].run("nft", ["list", "tables"]).unwrap().stdout;
         let all = on_host + &self.inside(host, "net", "nft list tables").stdout;
-        all.lines().filter(|line| line.contains("-policy") || line.contains("-tracking")).map(str::to_owned).collect()
+        all.lines().filter(|line| line.contains("-policy")).map(str::to_owned).collect()
     }
 }
 

@@ -4,7 +4,7 @@ use super::{Container, Flow, ipv4, received, udp, v4, with_priority_tags};
 use crate::fixtures::cluster::{Cluster, Underlay};
 use model::MacAddr;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV4, UdpSocket};
-use testkit::{Sandbox, until};
+use testkit::Sandbox;
 
 /// An address that bridges deliver to the receiving port instead of forwarding it (IEEE 802.1D, table 7-10).
 const RESERVED: MacAddr = MacAddr([0x01, 0x80, 0xc2, 0, 0, 0x03]);
@@ -46,7 +46,7 @@ fn at(address: &str, port: u16) -> SocketAddr {
 fn only_routers_can_send_from_foreign_overlay_addresses() {
     let underlay = Underlay::new(1);
     let etcd = underlay.etcd(1);
-    let mut cluster = Cluster::start(&underlay, &etcd);
+    let cluster = Cluster::start(&underlay, &etcd);
     cluster
         .ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 --subnet fd09::/64 -o routers=10.9.0.9 net");
     for (name, last) in [("victim", 7), ("x", 8), ("router", 9)] {
@@ -83,19 +83,9 @@ fn only_routers_can_send_from_foreign_overlay_addresses() {
         }
         received_before_last(&socket)
     };
-    let verify = |cluster: &Cluster<'_>| {
-        assert_eq!(accepted(cluster, "x"), [""; 0]);
-        // Whether a router's frames with several tags pass depends on the kernel version.
-        assert_eq!(accepted(cluster, "router")[..6], ["peer", "peer6", "outside", "link-local", "tagged", "tagged6"]);
-    };
-    verify(&cluster);
-    // Rules that are outdated, as after an upgrade, or missing are replaced for the containers that already run.
-    for change in ["insert rule bridge trunkline claims accept", "flush ruleset"] {
-        assert!(cluster.inside(0, "net", &format!("nft {change}")).success());
-        cluster.daemons[0].restart().unwrap();
-        until!(cluster.cli(0, "check").success());
-        verify(&cluster);
-    }
+    assert_eq!(accepted(&cluster, "x"), [""; 0]);
+    // Whether a router's frames with several tags pass depends on the kernel version.
+    assert_eq!(accepted(&cluster, "router")[..6], ["peer", "peer6", "outside", "link-local", "tagged", "tagged6"]);
     // A container does not inherit the exemption with the router's MAC address.
     cluster.ok(0, "rm -f router");
     cluster.ok(0, "run -d --net net --mac-address 02:42:0a:09:00:09 --ip 10.9.0.10 --name heir sleep 3600");

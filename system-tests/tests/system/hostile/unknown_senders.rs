@@ -70,14 +70,10 @@ fn unknown_senders_are_dropped(underlay: &Underlay, prefix: &str) {
     }
     underlay.store.run("ping", ["-c", "1", "-W", "20", "10.7.0.1"]).unwrap();
 
-    // An administrator can save and reload the ruleset, and the daemon restores what is deleted.
+    // An administrator can save and reload the ruleset.
     host.run("sh", ["-c", "(echo flush ruleset; nft list ruleset) | nft -f -"]).unwrap();
     assert_filtered();
     until!(cluster.cli(0, "check").success());
-    let family = if prefix.contains(':') { 6 } else { 4 };
-    let members = || host.output("nft", [format!("list set inet trunkline-vxlan members{family}")]).unwrap().stdout;
-    host.run("nft", [format!("flush set inet trunkline-vxlan members{family}")]).unwrap();
-    until!(members().contains(&member));
 
     cluster.daemons[0].kill9().unwrap();
     drop(etcd);

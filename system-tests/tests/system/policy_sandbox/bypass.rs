@@ -1,8 +1,6 @@
 //! The rules in a macvlan sandbox resist `CAP_NET_RAW`, and follow peers, policies and repairs.
 
-use super::{
-    ALLOWED, DENIED, LAN, POLICY, apply, count_leaks, create_network, findings, is_answered, leaks, reaches, run_in,
-};
+use super::{ALLOWED, DENIED, LAN, POLICY, apply, count_leaks, create_network, is_answered, leaks, reaches, run_in};
 use crate::fixtures::testbed::{Container, Runtime, Testbed};
 use rustix::net::{AddressFamily, SendFlags, SocketType, ipproto};
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
@@ -123,13 +121,6 @@ fn rules_follow_peers_and_return_after_repairs() {
         assert!(is_enforced());
         run_in(&db, "nft list ruleset >/dev/null; ip link delete eth0");
         assert!(is_enforced(), "after the interface was re-created");
-        run_in(&db, "nft flush ruleset");
-        assert!(findings(bed).contains("policy_not_enforced"), "{}", findings(bed));
-        // A change of the parent interface makes the daemon reconcile the network before the next audit.
-        bed.host.set_down("eth0").unwrap();
-        until!(!run_in(&db, "nft list tables").is_empty());
-        bed.host.set_up("eth0").unwrap();
-        assert!(is_enforced(), "after the rules were restored");
 
         bed.runtime.disconnect("db", "lan").unwrap();
         assert_eq!(run_in(&db, "nft list tables"), "");

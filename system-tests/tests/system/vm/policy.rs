@@ -9,7 +9,7 @@ fn connections_last_as_long_as_their_rule() {
         assert_rules_are_stateful(lab, 0);
         let _cache = lab.container(0, "cache", (9, 20));
         lab.apply("cache", "policyTypes: [Ingress]");
-        let tables = lab.policy_tables(0);
-        assert!(tables.contains(&"table bridge trunkline-tracking".to_owned()), "{tables:?}");
+        let tracking = lab.inside(0, "net", "nft list chain bridge trunkline-policy tracking").stdout;
+        assert!(tracking.contains("ct direction reply"), "{tracking}");
     });
 }

@@ -1,17 +1,21 @@
 //! Implements [`Multicast`] for the running kernel.
 
 mod entries;
-mod rules;
 mod sockets;
 
 pub(super) use sockets::SnoopSockets;
 
-use super::Rtnl;
+use super::nft::{TableRef, commit};
 use super::socket::{NetlinkError, Socket};
-use crate::{Error, Multicast, SandboxPath, Snooped};
-use model::{NamespaceId, view::MulticastMode};
+use super::{Rtnl, nfnetlink};
+use crate::{Error, Multicast, Netns, SandboxPath, Snooped};
+use model::NamespaceId;
 use plan::multicast::{Entry, EntryOp, OTHER_GROUPS, is_flooded};
+use plan::nft::multicast::{BYPASS, NAME, bypass};
+use plan::nft::{Family, SetChange};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+
+const TABLE: TableRef<'static> = TableRef(Family::Bridge, NAME);
 
 /// Returns the entries by which the overlay in the calling thread's namespace copies a packet to a broadcast or
 /// multicast address (`vxlan_mdb_entry_skb_get` in drivers/net/vxlan/vxlan_mdb.c).
@@ -21,10 +25,17 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 pub fn entries_for(destination: IpAddr) -> Result<Vec<Entry>, NetlinkError> {
     let groups = [destination, OTHER_GROUPS[usize::from(destination.is_ipv6())]];
     // The daemon updates the MDB before it ends a bypass, so reading in this order misses no member.
-    let uses_mdb = destination.is_multicast() && !is_flooded(destination) && !rules::bypasses_any(groups);
+    let uses_mdb = destination.is_multicast() && !is_flooded(destination) && !groups.into_iter().any(is_bypassed);
     let all = entries::list(&mut Socket::open()?)?;
     let key = groups.into_iter().find(|group| uses_mdb && all.iter().any(|entry| entry.group == Some(*group)));
     Ok(all.into_iter().filter(|entry| entry.group == key).collect())
+}
+
+/// Returns whether `group` bypasses the MDB. A host that always floods may have no table.
+fn is_bypassed(group: IpAddr) -> bool {
+    let (set, entry) = bypass(group);
+    let entries = nfnetlink::open().and_then(|socket| TABLE.entries(&socket, set));
+    matches!(entries, Ok(Some(entries)) if entries.contains(&entry))
 }
 
 /// Runs `work`, which `op` describes, on a thread that is in the overlay's namespace.
@@ -34,9 +45,7 @@ fn inside<T>(
     op: &str,
     work: impl FnOnce() -> Result<T, NetlinkError>,
 ) -> Result<T, Error> {
-    let namespace = rtnl.context.sandbox(overlay)?;
-    let _guard = namespace.enter()?;
-    work().map_err(|error| error.with_op(op))
+    rtnl.within(&Netns::Overlay(overlay.clone()), || work().map_err(|error| error.with_op(op)))
 }
 
 impl Multicast for Rtnl {
@@ -55,20 +64,25 @@ impl Multicast for Rtnl {
         self.in_overlay(overlay, |socket| entries::update(socket, ops))
     }
 
-    fn install_rules(&self, overlay: &SandboxPath, mode: Option<MulticastMode>) -> Result<bool, Error> {
-        inside(self, overlay, "install multicast rules", || rules::install(mode))
-    }
-
-    fn has_rules(&self, overlay: &SandboxPath, mode: MulticastMode) -> Result<bool, Error> {
-        inside(self, overlay, "list nftables rules", || rules::table(Some(mode)).is_installed())
-    }
-
     fn bypass_mdb(&self, overlay: &SandboxPath) -> Result<(), Error> {
-        inside(self, overlay, "bypass the MDB", rules::bypass_all)
+        inside(self, overlay, "bypass the MDB", || {
+            let add = |(set, entry): (&str, _)| TABLE.change(&SetChange::Add(set.into(), vec![entry]));
+            commit(OTHER_GROUPS.into_iter().map(bypass).flat_map(add).collect())
+        })
     }
 
     fn resume_mdb(&self, overlay: &SandboxPath) -> Result<bool, Error> {
-        inside(self, overlay, "resume using the MDB", rules::bypass_none)
+        inside(self, overlay, "resume using the MDB", || {
+            let (socket, mut flushes) = (nfnetlink::open()?, Vec::new());
+            for set in BYPASS {
+                // Reading is much cheaper than a transaction.
+                if !TABLE.entries(&socket, set)?.ok_or(NetlinkError::of(libc::ENOENT))?.is_empty() {
+                    flushes.extend(TABLE.change(&SetChange::Flush(set.into())));
+                }
+            }
+            let was_bypassed = !flushes.is_empty();
+            commit(flushes).map(|()| was_bypassed)
+        })
     }
 
     fn start_snooping(&self, overlay: &SandboxPath) -> Result<bool, Error> {

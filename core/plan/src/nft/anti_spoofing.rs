@@ -1,0 +1,49 @@
+//! The table that keeps the endpoints of an overlay from using each other's addresses.
+
+use super::element::{Field, octets};
+use super::text::Raw;
+use super::{Element, Table, Text};
+use crate::Neighbor;
+use crate::floating::TUNNELED_ARP;
+use model::{FindingCode, Settings};
+use std::net::IpAddr;
+
+/// The table's name.
+pub const NAME: &str = "trunkline";
+
+/// The type and length of NDP's target link-layer address option (RFC 4861 section 4.6.1).
+const TARGET_OPTION: [u8; 2] = [2, 1];
+
+/// Builds the table for an overlay's namespace, whose local ports have the address pairs `neighbors`.
+pub fn table(settings: &Settings, neighbors: impl Iterator<Item = Neighbor>) -> Table {
+    let floating = &settings.floating_ips;
+    let (floating4, floating6): (Vec<IpAddr>, Vec<IpAddr>) = floating.iter().partition(|address| address.is_ipv4());
+    let raw = |addresses: &[IpAddr]| Vec::from_iter(addresses.iter().map(|address| Raw(octets(*address))));
+    let has_proxy = !floating.is_empty() && settings.driver.has_stored_peers();
+    let rules = Text::new(include_str!("anti_spoofing.nft"))
+        .with("floating", has_proxy.then(|| Text::new(include_str!("floating.nft"))))
+        .with("vxlan", crate::overlay::VXLAN)
+        .with("tunneled_arp", TUNNELED_ARP)
+        .with("raw_floating4", raw(&floating4))
+        .with("raw_floating6", raw(&floating6))
+        .with("floating4", floating4)
+        .with("floating6", floating6);
+    let elements = elements(settings, neighbors).into_iter().collect();
+    Table { elements, ..Table::new(Text::new(NAME), FindingCode::OverlayFilterMissing, rules) }
+}
+
+/// Returns the elements that allow the address pairs `neighbors`, and any address for those that are `-o routers`.
+pub fn elements(settings: &Settings, neighbors: impl Iterator<Item = Neighbor>) -> Vec<Element> {
+    let mut elements = Vec::new();
+    for pair @ Neighbor { address, mac } in neighbors {
+        elements.push(Element::pair(pair));
+        if address.is_ipv6() {
+            let message = [&octets(address)[..], &TARGET_OPTION, &mac.0].concat();
+            elements.push(Element::new("advertisements", [Field::Raw(message)]));
+        }
+        if settings.routers.iter().any(|range| range.contains(&address)) {
+            elements.push(Element::new("routers", [Field::Mac(mac)]));
+        }
+    }
+    elements
+}

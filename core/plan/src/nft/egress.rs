@@ -1,0 +1,123 @@
+//! The table for the egress bridge: source checks, filtering, masquerading and published ports.
+
+use super::element::{Field, for_family};
+use super::text::by_family;
+use super::{Element, Table, Text};
+use crate::egress::{EgressRules, HostForwarding, Publication};
+use crate::overlay::{GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
+use crate::{Neighbor, SysctlFamily};
+use model::{FindingCode, MacAddr, PortProtocol};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+
+/// The table's name.
+pub const NAME: &str = "trunkline-egress";
+
+/// The default ephemeral port range (net.ipv4.ip_local_port_range).
+const EPHEMERAL: RangeInclusive<u16> = 32768..=60999;
+
+/// The number of source ports below which masquerading also considers the ports that services usually listen on.
+const MIN_SOURCE_PORTS: usize = 1024;
+
+/// Builds the table.
+pub fn table(egress: &EgressRules, host: &HostForwarding) -> Table {
+    let (subnets4, subnets6) = by_family(egress.prefixes.iter().copied());
+    let (servers4, servers6): (Vec<SocketAddr>, Vec<_>) = egress.closed_servers.iter().partition(|at| at.is_ipv4());
+    let is_guarded = |family| egress.families().contains(&family) && !host.enabled_by_others.contains(&family);
+    let free_ports = |protocol| {
+        let published = egress.published.iter().filter(|published| published.ports.protocol == protocol);
+        let taken = published.flat_map(|published| published.ports.host_ports());
+        source_ports(&taken.chain(egress.closed_ports.iter().copied()).collect())
+    };
+    let rules = Text::new(include_str!("egress.nft"))
+        .with("bridge", GATEWAY_BRIDGE)
+        .with("port_prefix", GATEWAY_PORT_PREFIX)
+        .with("subnets4", subnets4)
+        .with("subnets6", subnets6)
+        .with("closed_ports", Vec::from_iter(egress.closed_ports.iter().copied()))
+        .with("closed_host_ports", Vec::from_iter(&egress.closed_ports | &egress.closed_host_ports))
+        .with("closed_servers4", servers4)
+        .with("closed_servers6", servers6)
+        .when("if_guarded4", is_guarded(SysctlFamily::Ipv4))
+        .when("if_guarded6", is_guarded(SysctlFamily::Ipv6))
+        .with("tcp_ports", free_ports(PortProtocol::Tcp))
+        .with("udp_ports", free_ports(PortProtocol::Udp))
+        .with("sctp_ports", free_ports(PortProtocol::Sctp))
+        .when("if_published", !egress.published.is_empty())
+        .with("published", Text::from_iter(egress.published.iter().flat_map(destination_nat)));
+    let mut table = Table::rejecting(NAME, FindingCode::EgressRuleMissing, rules);
+    table.elements.extend(elements(&egress.sources, &egress.host_clients));
+    for (set, names) in [("uplinks", &host.uplinks), ("open_bridges", &host.open_bridges), ("routed", &host.routed)] {
+        table.elements.extend(names.iter().map(|name| Element::new(set, [Field::Name(name.clone())])));
+    }
+    table.forwarded.extend(GATEWAY_BRIDGE.parse().map(|bridge| (bridge, egress.prefixes.clone())));
+    table
+}
+
+/// Returns the elements for some of [`EgressRules::sources`] and [`EgressRules::host_clients`].
+pub fn elements(sources: &BTreeSet<Neighbor>, host_clients: &BTreeSet<MacAddr>) -> Vec<Element> {
+    let clients = host_clients.iter().map(|mac| Element::new("host_clients", [Field::Mac(*mac)]));
+    sources.iter().copied().map(Element::pair).chain(clients).collect()
+}
+
+/// Builds the rules for one mapping of published ports.
+fn destination_nat(Publication { ports, to }: &Publication) -> Vec<Text> {
+    let mut rules = Vec::new();
+    for &to in to.iter().filter(|to| ports.address.is_none_or(|address| address.is_ipv4() == to.is_ipv4())) {
+        let destination = match ports.address {
+            Some(address) => Text::new("${ip} daddr ${address}").with("address", address),
+            None => Text::new(for_family(["meta nfproto ipv4", "meta nfproto ipv6"], to)),
+        };
+        let rule = Text::new("${destination} ${protocol} dport ${ports} dnat ${ip} to ${target}")
+            .with("destination", destination)
+            .with("protocol", ports.protocol)
+            .with("ip", for_family(["ip", "ip6"], to));
+        if ports.host == ports.endpoint {
+            // DNAT without a port preserves the destination port, so one rule covers the range.
+            rules.push(rule.with("ports", ports.host_ports()).with("target", to));
+            continue;
+        }
+        let target = for_family(["${address}:${port}", "[${address}]:${port}"], to);
+        let rule = rule.with("target", target).with("address", to);
+        let mapped = ports.host_ports().zip(ports.endpoint..=u16::MAX);
+        rules.extend(mapped.map(|(host, endpoint)| rule.clone().with("ports", host).with("port", endpoint)));
+    }
+    rules
+}
+
+/// Returns the longest run of ports that are not `taken`, preferably within or above the ephemeral range.
+fn source_ports(taken: &BTreeSet<u16>) -> RangeInclusive<u16> {
+    let longest = |ranges: &[RangeInclusive<u16>]| {
+        ranges.iter().flat_map(|range| free_runs(range.clone(), taken)).max_by_key(ExactSizeIterator::len)
+    };
+    let high = longest(&[EPHEMERAL, 61000..=u16::MAX]).filter(|run| run.len() >= MIN_SOURCE_PORTS);
+    high.or_else(|| longest(&[1024..=u16::MAX])).unwrap_or(EPHEMERAL)
+}
+
+/// Splits `range` at the `taken` ports.
+fn free_runs(range: RangeInclusive<u16>, taken: &BTreeSet<u16>) -> Vec<RangeInclusive<u16>> {
+    let inside = || taken.range(range.clone());
+    let starts = [Some(*range.start())].into_iter().chain(inside().map(|port| port.checked_add(1)));
+    let ends = inside().map(|port| port.saturating_sub(1)).chain([*range.end()]);
+    starts.zip(ends).filter_map(|(start, end)| Some(start?..=end)).filter(|run| !run.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn source_ports_avoid_taken_ports() {
+        for (taken, expected) in [
+            (vec![4789..=4789, 7946..=7946], 32768..=60999),
+            (vec![32768..=32768, 60999..=60999], 32769..=60998),
+            (vec![40000..=40001], 40002..=60999),
+            (vec![49152..=65535], 32768..=49151),
+            (vec![32768..=60000], 61000..=65535),
+            (vec![4789..=4789, 10000..=65535], 4790..=9999),
+        ] {
+            assert_eq!(source_ports(&taken.into_iter().flatten().collect()), expected);
+        }
+    }
+}

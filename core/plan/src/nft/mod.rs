@@ -1,0 +1,152 @@
+//! The nftables tables of all features, as rule text plus set elements.
+//!
+//! Each feature has a template in the syntax of nft(8), next to the function that fills it in. Loading rules takes an
+//! `nft` process, so whatever changes with an ordinary attach is an [`Element`] of a set, which netlink can change.
+
+pub mod anti_spoofing;
+pub mod egress;
+mod element;
+pub mod host_access;
+pub mod multicast;
+pub mod policy;
+mod text;
+pub mod vxlan;
+
+pub use element::{Element, Entry};
+pub use text::{Family, InterfaceName, Set, Text};
+
+use ipnet::IpNet;
+use model::{FindingCode, LinkName};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The set that names the interfaces in [`Table::forwarded`], so that a later process can undo their accept rules.
+const LINKS: &str = "links";
+
+/// The desired state of the tables with one name. There may be one per family, and they are replaced together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Table {
+    /// The name.
+    pub name: Text,
+    /// The code with which `check` reports that the kernel's table differs.
+    pub code: FindingCode,
+    /// Whether the table should exist.
+    pub is_needed: bool,
+    /// The definitions of the sets and chains.
+    pub rules: Text,
+    /// The rules for a kernel that rejects `rules`. They have the same sets.
+    pub fallback: Option<Text>,
+    /// Whether `fallback` works only if br_netfilter passes bridged packets to the inet family.
+    pub uses_br_netfilter: bool,
+    /// The sets and maps in `rules`, by name.
+    pub sets: BTreeMap<String, Set>,
+    /// The contents of the sets.
+    pub elements: BTreeSet<Element>,
+    /// The interfaces whose forwarded traffic the host's other firewalls must accept, with their subnets.
+    pub forwarded: BTreeMap<LinkName, Vec<IpNet>>,
+}
+
+/// The kernel's state of a [`Table`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// Whether the table was loaded from the desired rules, and only its elements have changed since.
+    pub has_rules: bool,
+    /// The contents of the sets that exist and are not dynamic.
+    pub sets: BTreeMap<String, BTreeSet<Entry>>,
+}
+
+/// A change to the named set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SetChange {
+    /// Deletes all entries.
+    Flush(String),
+    /// Deletes entries, which must exist.
+    Delete(String, Vec<Entry>),
+    /// Adds entries, which may exist.
+    Add(String, Vec<Entry>),
+}
+
+impl Table {
+    fn new(name: Text, code: FindingCode, rules: Text) -> Self {
+        let (rules, (fallback, elements, forwarded)) = (rules.with("table", &name), Default::default());
+        let sets = rules.sets();
+        Self { name, code, is_needed: true, rules, fallback, uses_br_netfilter: false, sets, elements, forwarded }
+    }
+
+    /// Creates a table whose `${deny}` lets the sender fail at once, or drops if the kernel lacks `nft_reject_inet`.
+    fn rejecting(name: &'static str, code: FindingCode, rules: Text) -> Self {
+        let table = Self::new(Text::new(name), code, rules);
+        let fallback = Some(table.rules.clone().with("deny", "drop"));
+        Self { rules: table.rules.with("deny", "reject with icmpx type admin-prohibited"), fallback, ..table }
+    }
+
+    /// Returns the same table as one that must not exist.
+    pub fn unneeded(self) -> Self {
+        Self { is_needed: false, ..self }
+    }
+
+    /// Returns the commands that fill the sets, except with the elements that are not safe to write as text.
+    pub fn element_commands(&self) -> String {
+        let command = |(name, set): (&String, &Set)| {
+            let elements: Vec<String> = self.elements_of(name).filter_map(Element::literal).collect();
+            let (family, table) = (set.family, &self.name);
+            (!elements.is_empty())
+                .then(|| format!("add element {family} {table} {name} {{ {} }}\n", elements.join(",")))
+        };
+        self.sets.iter().filter_map(command).collect()
+    }
+
+    /// Returns the changes that give the `observed` sets the desired elements.
+    pub fn delta(&self, observed: &Observed) -> Vec<SetChange> {
+        let changes = |(name, observed): (&String, &BTreeSet<Entry>)| {
+            let desired: BTreeSet<Entry> = self.elements_of(name).flat_map(Element::entries).collect();
+            self.changes(name, observed.difference(&desired).cloned(), desired.difference(observed).cloned())
+        };
+        observed.sets.iter().flat_map(changes).collect()
+    }
+
+    /// Removes and then adds elements, and returns the changes that do the same to an up-to-date kernel. The cost does
+    /// not depend on the other elements.
+    pub fn update(&mut self, mut remove: Vec<Element>, mut add: Vec<Element>) -> Vec<SetChange> {
+        let kept: BTreeSet<&Element> = add.iter().collect();
+        remove.retain(|element| !kept.contains(element) && self.elements.remove(element));
+        add.retain(|element| self.elements.insert(element.clone()));
+        let entries = |all: &[Element], set: &str| -> Vec<Entry> {
+            all.iter().filter(|element| element.set == set).flat_map(Element::entries).collect()
+        };
+        let sets: BTreeSet<&str> = remove.iter().chain(&add).map(|element| element.set).collect();
+        sets.into_iter().flat_map(|set| self.changes(set, entries(&remove, set), entries(&add, set))).collect()
+    }
+
+    fn changes(
+        &self,
+        set: &str,
+        stale: impl IntoIterator<Item = Entry>,
+        missing: impl IntoIterator<Item = Entry>,
+    ) -> Vec<SetChange> {
+        let (stale, missing) = (Vec::from_iter(stale), Vec::from_iter(missing));
+        if stale.is_empty() && missing.is_empty() {
+            return Vec::new();
+        }
+        if self.sets.get(set).is_some_and(|set| set.has_ranges) {
+            // The start and the end of a range are separate entries, which the kernel accepts only in order.
+            let all = self.elements_of(set).flat_map(Element::entries).collect();
+            return vec![SetChange::Flush(set.into()), SetChange::Add(set.into(), all)];
+        }
+        vec![SetChange::Delete(set.into(), stale), SetChange::Add(set.into(), missing)]
+    }
+
+    fn elements_of(&self, set: &str) -> impl Iterator<Item = &Element> {
+        self.elements.iter().skip_while(move |element| element.set != set).take_while(move |element| element.set == set)
+    }
+}
+
+impl Observed {
+    /// Returns the interfaces that were in [`Table::forwarded`] when the table was last updated.
+    pub fn forwarded(&self) -> impl Iterator<Item = LinkName> {
+        let name = |entry: &Entry| str::from_utf8(&entry.key).ok()?.trim_end_matches('\0').parse().ok();
+        self.sets.get(LINKS).into_iter().flatten().filter_map(name)
+    }
+}
+
+#[cfg(test)]
+mod tests;

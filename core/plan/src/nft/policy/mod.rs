@@ -1,0 +1,169 @@
+//! The tables that enforce network policies.
+
+pub mod elements;
+
+use super::element::Field;
+use super::{Element, Family, InterfaceName, Table, Text};
+use crate::{LinkTag, overlay::GATEWAY_BRIDGE};
+use elements::{DOCKER_BRIDGE, UNRESTRICTED};
+use model::FindingCode;
+use std::collections::BTreeSet;
+
+/// The chains whose counters have the packets that no ingress rule and no egress rule allowed.
+pub const DROP_CHAINS: [&str; 2] = ["drop_ingress", "drop_egress"];
+
+/// The sets of an overlay's table that make it guess the direction of connections for ten minutes after it was loaded.
+pub const ADOPTING: [&str; 2] = ["adopting", "adopting_bridged"];
+
+/// A mark that other software is unlikely to use.
+const MARK: u32 = u32::from_be_bytes(*b"trnk");
+
+/// Accepts IGMP (RFC 9776) and MLD (RFC 9777), which are never routed.
+const GROUP_MANAGEMENT: &str = "
+    ${is_ipv4} meta l4proto igmp ip daddr 224.0.0.0/4 accept
+    ${is_ipv6} icmpv6 type { 130, 131, 132, 143 } ip6 daddr ff00::/8 accept";
+
+/// Matches neighbor discovery without redirects (RFC 4861 sections 6.1 and 7.1).
+const NEIGHBOR_DISCOVERY: &str = "${is_ipv6} icmpv6 type 133-136 ip6 hoplimit 255";
+
+/// Matches a packet from a server's port to one in the ephemeral range.
+///
+/// Conntrack takes the sender of the first packet that it sees for the client. For a connection that was open before
+/// the first policy, that may be the server, so go by the ports instead.
+const LOOKS_LIKE_REPLY: &str = "tcp flags & syn == 0 tcp sport & 0x8000 == 0 tcp dport & 0x8000 != 0";
+
+/// The path on which a firewall filters packets.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Site {
+    /// The ports of an overlay's bridge, which are identified by their tags.
+    Overlay,
+    /// The host's egress bridge, whose containers are identified by their addresses.
+    Egress,
+    /// A macvlan or ipvlan interface in its sandbox.
+    Sandbox {
+        /// The interface's tag.
+        tag: LinkTag,
+        /// The protection against raw and packet sockets, if the interface's egress is isolated.
+        seal: Option<Seal>,
+    },
+    /// The traffic of [`DOCKER_BRIDGE`], whose containers are identified by their addresses.
+    DockerEgress,
+    /// The ports of [`DOCKER_BRIDGE`].
+    DockerPorts,
+}
+
+/// Lets an interface transmit only ARP, announcements, DHCP requests and the packets that its firewall has allowed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Seal {
+    /// The interface's name.
+    pub interface: InterfaceName,
+    /// The first half of a secret that identifies allowed packets.
+    pub mark: u32,
+    /// The second half of the secret.
+    pub priority: u32,
+}
+
+/// Returns the name of a site's table.
+pub fn name(site: &Site) -> Text {
+    match site {
+        Site::Overlay | Site::Egress => Text::new("trunkline-policy"),
+        Site::Sandbox { tag, .. } => Text::new("trunkline-policy-${tag}").with("tag", *tag),
+        Site::DockerEgress => Text::new("trunkline-policy-docker"),
+        Site::DockerPorts => Text::new("trunkline-docker-ports"),
+    }
+}
+
+/// Builds a site's table, which is needed only if it has `elements`.
+pub fn table(site: &Site, elements: BTreeSet<Element>) -> Table {
+    let empty = Table::new(name(site), FindingCode::PolicyNotEnforced, rules(site));
+    let mut table = Table { is_needed: !elements.is_empty(), elements, ..empty };
+    match site {
+        Site::Overlay => {
+            table.fallback = Some(table.rules.clone().with("bridged_tracking", ""));
+            table.rules = table.rules.with("bridged_tracking", tracking(ADOPTING[1]));
+            table.uses_br_netfilter = true;
+        }
+        Site::Sandbox { tag, seal: Some(seal) } => table.elements.extend(stamps(*tag, seal)),
+        _ => {}
+    }
+    table
+}
+
+fn rules(site: &Site) -> Text {
+    let host = |bridge, is_docker: bool| {
+        let rules = Text::new(include_str!("host.nft")).with("bridge", bridge);
+        rules.when("if_docker", is_docker).when("if_own", !is_docker)
+    };
+    let (family, rules) = match site {
+        Site::Overlay => (Family::Bridge, Text::new(include_str!("overlay.nft"))),
+        Site::Egress => (Family::Inet, host(GATEWAY_BRIDGE, false)),
+        Site::DockerEgress => (Family::Inet, host(DOCKER_BRIDGE, true)),
+        Site::DockerPorts => (Family::Bridge, Text::new(include_str!("docker_ports.nft"))),
+        Site::Sandbox { tag, seal } => {
+            let sealed = seal.as_ref().map(|it| Text::new(include_str!("seal.nft")).with("interface", &it.interface));
+            let rules = Text::new(include_str!("sandbox.nft")).with("seal", sealed).with("tag", tag.0);
+            (Family::Inet, rules.when("if_sealed", seal.is_some()).when("if_unsealed", seal.is_none()))
+        }
+    };
+    let is_bridge = family == Family::Bridge;
+    rules
+        .with("decide", decide(site))
+        .with("tracking", tracking(ADOPTING[0]))
+        .with("group_management", Text::new(GROUP_MANAGEMENT))
+        .with("neighbor_discovery", NEIGHBOR_DISCOVERY)
+        .with("looks_like_reply", LOOKS_LIKE_REPLY)
+        .with("is_ipv4", if is_bridge { "meta protocol ip" } else { "meta nfproto ipv4" })
+        .with("is_ipv6", if is_bridge { "meta protocol ip6" } else { "meta nfproto ipv6" })
+        .with("mark", MARK)
+}
+
+fn tracking(adopting: &'static str) -> Text {
+    Text::new(include_str!("tracking.nft")).with("adopting", adopting).with("looks_like_reply", LOOKS_LIKE_REPLY)
+}
+
+/// Builds the sets, and the chains `ingress_request`, `ingress_reply`, `egress_request` and `egress_reply`.
+fn decide(site: &Site) -> Text {
+    let (is_overlay, is_host) = (*site == Site::Overlay, matches!(site, Site::Egress | Site::DockerEgress));
+    let for_kind = |template, is_reply: bool| {
+        Text::new(template)
+            .with("kind", if is_reply { "reply" } else { "request" })
+            .with("service_port", if is_reply { "sport" } else { "dport" })
+            // A reply passes an overlay's table twice, so it must keep its mark.
+            .with("final_mark", u32::from(is_reply && is_overlay))
+    };
+    let check = |(is_egress, is_reply): (bool, bool)| {
+        let is_sent = is_egress != is_reply;
+        // On the host, NAT may have changed the packet, so take the peer's address from connection tracking.
+        let peer = |ip| match is_host {
+            true => {
+                Text::new(if is_egress { "ct original ${ip} daddr" } else { "ct original ${ip} saddr" }).with("ip", ip)
+            }
+            false => Text::new(if is_sent { "${ip} daddr" } else { "${ip} saddr" }).with("ip", ip),
+        };
+        for_kind(include_str!("check.nft"), is_reply)
+            .with("direction", if is_egress { "egress" } else { "ingress" })
+            .when("if_egress", is_egress)
+            // A bridge receives what the container sends.
+            .with("group", if is_sent == is_overlay { "iifgroup" } else { "oifgroup" })
+            .with("own", if is_sent { "saddr" } else { "daddr" })
+            .with("peer4", peer("ip"))
+            .with("peer6", peer("ip6"))
+            .with("grant", "meta mark set meta priority . meta mark map @grants")
+    };
+    Text::new(include_str!("decide.nft"))
+        .with(
+            "services",
+            Text::from_iter([false, true].map(|is_reply| for_kind(include_str!("services.nft"), is_reply))),
+        )
+        .with("checks", Text::from_iter([(false, false), (false, true), (true, false), (true, true)].map(check)))
+        .with("unrestricted", UNRESTRICTED)
+        .when("by_link", !is_host)
+        .when("by_address", is_host)
+}
+
+/// Returns the elements with a seal's secret. Each process has other secrets, so they are not part of the rules.
+fn stamps(tag: LinkTag, seal: &Seal) -> [Element; 4] {
+    let stamp = |set| Element::new(set, [seal.mark, seal.priority].map(Field::Number));
+    let half = |set, value| Element::new(set, [Field::Number(tag.0)]).to(value);
+    [stamp("stamps"), stamp("looped_stamps"), half("stamp_marks", seal.mark), half("stamp_priorities", seal.priority)]
+}

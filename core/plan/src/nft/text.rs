@@ -1,0 +1,190 @@
+//! Fills in templates of nftables rules.
+//!
+//! Only string literals and typed values can become [`Text`], so no input can change the structure of a script.
+
+use ipnet::IpNet;
+use model::{LinkName, PortProtocol};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+
+/// Part of a script for `nft -f`, with one rule or one declaration of a set per line.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Text(String);
+
+/// A table's protocol family (NFPROTO_*).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Family {
+    /// IPv4 and IPv6 packets.
+    Inet = 1,
+    /// The frames of one interface.
+    Netdev = 5,
+    /// Bridged frames.
+    Bridge = 7,
+}
+
+/// The declaration of a set or map.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Set {
+    /// The family of its table.
+    pub family: Family,
+    /// Whether the kernel adds or expires elements, in which case there is no desired state.
+    pub is_dynamic: bool,
+    /// Whether the keys are ranges.
+    pub has_ranges: bool,
+}
+
+/// An interface name that is safe between quotes. nft has no way to escape the other names.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct InterfaceName(pub(super) LinkName);
+
+impl InterfaceName {
+    /// Validates `name`.
+    pub fn new(name: &str) -> Option<Self> {
+        name.parse().ok().filter(|_| !name.contains(['"', '\\', '*', '$'])).map(Self)
+    }
+}
+
+impl Family {
+    /// All families in which Trunkline has tables.
+    pub const ALL: [Self; 3] = [Self::Inet, Self::Netdev, Self::Bridge];
+}
+
+impl fmt::Display for Family {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Inet => "inet",
+            Self::Netdev => "netdev",
+            Self::Bridge => "bridge",
+        })
+    }
+}
+
+impl Text {
+    /// Reads a template, without its comments and indentation.
+    pub(super) fn new(template: &'static str) -> Self {
+        let lines = template.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        Self(lines.collect::<Vec<_>>().join("\n").replace("\\\n", ""))
+    }
+
+    /// Replaces `${name}` with `value`. If that is `None` or an empty set, omits the lines that have the placeholder.
+    pub(super) fn with(self, name: &'static str, value: impl Literal) -> Self {
+        let placeholder = format!("${{{name}}}");
+        Self(match value.literal() {
+            Some(value) => self.0.replace(&placeholder, &value),
+            None => self.0.lines().filter(|line| !line.contains(&placeholder)).collect::<Vec<_>>().join("\n"),
+        })
+    }
+
+    /// Keeps the lines that are marked with `${name}` only if `condition` holds.
+    pub(super) fn when(self, name: &'static str, condition: bool) -> Self {
+        self.with(name, condition.then_some(""))
+    }
+
+    /// Returns the text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the number of rules in all chains.
+    pub fn rule_count(&self) -> usize {
+        let mut is_in_chain = false;
+        let is_rule = |line: &&str| {
+            let is_rule = is_in_chain && !line.is_empty() && *line != "}" && !line.starts_with("type ");
+            is_in_chain = line.starts_with("chain ") || is_in_chain && *line != "}";
+            is_rule
+        };
+        self.0.lines().map(str::trim).filter(is_rule).count()
+    }
+
+    /// Returns the declared sets and maps, whose names are unique across families.
+    pub(super) fn sets(&self) -> BTreeMap<String, Set> {
+        let (mut sets, mut family) = (BTreeMap::new(), Family::Inet);
+        for line in self.0.lines() {
+            let mut words = line.split_ascii_whitespace();
+            match (words.next(), words.next()) {
+                (Some("table"), Some(name)) => {
+                    family = Family::ALL.into_iter().find(|family| family.to_string() == name).unwrap_or(family);
+                }
+                (Some("set" | "map"), Some(name)) => {
+                    let is_dynamic = line.contains("flags dynamic") || line.contains("flags timeout");
+                    sets.insert(name.into(), Set { family, is_dynamic, has_ranges: line.contains("flags interval") });
+                }
+                _ => {}
+            }
+        }
+        sets
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Joins texts as consecutive lines.
+impl FromIterator<Self> for Text {
+    fn from_iter<T: IntoIterator<Item = Self>>(texts: T) -> Self {
+        Self(texts.into_iter().map(|text| text.0).collect::<Vec<_>>().join("\n"))
+    }
+}
+
+/// A value that can be written into rules. `String` is deliberately not one.
+pub(super) trait Literal {
+    /// Returns the value in the syntax of nft(8), or `None` if rules that need it should be omitted.
+    fn literal(&self) -> Option<String>;
+}
+
+/// Bytes in network order, for a header field that has no name in some version of nft.
+pub(super) struct Raw(pub(super) Vec<u8>);
+
+macro_rules! literals {
+    ($($type:ty: |$value:ident| $text:expr;)*) => {$(
+        impl Literal for $type {
+            fn literal(&self) -> Option<String> {
+                let $value = self;
+                Some($text)
+            }
+        }
+    )*};
+}
+
+literals! {
+    &'static str: |text| text.to_string();
+    Text: |text| text.to_string();
+    &Text: |text| text.to_string();
+    u16: |number| number.to_string();
+    u32: |number| number.to_string();
+    IpAddr: |address| address.to_string();
+    IpNet: |prefix| prefix.trunc().to_string();
+    PortProtocol: |protocol| protocol.to_string();
+    SocketAddr: |at| format!("{} . {}", at.ip(), at.port());
+    RangeInclusive<u16>: |ports| match ports.len() {
+        1 => ports.start().to_string(),
+        _ => format!("{}-{}", ports.start(), ports.end()),
+    };
+    &InterfaceName: |name| format!("\"{}\"", name.0);
+    crate::LinkTag: |tag| format!("{:08x}", tag.0);
+    Raw: |raw| raw.0.iter().fold("0x".into(), |text: String, byte| text + &format!("{byte:02x}"));
+}
+
+impl<T: Literal> Literal for Option<T> {
+    fn literal(&self) -> Option<String> {
+        self.as_ref()?.literal()
+    }
+}
+
+/// An anonymous set, which nft does not allow to be empty.
+impl<T: Literal> Literal for Vec<T> {
+    fn literal(&self) -> Option<String> {
+        let elements: Vec<String> = self.iter().filter_map(T::literal).collect();
+        (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
+    }
+}
+
+/// Returns the IPv4 and the IPv6 prefixes.
+pub(super) fn by_family(prefixes: impl IntoIterator<Item = IpNet>) -> (Vec<IpNet>, Vec<IpNet>) {
+    prefixes.into_iter().partition(|prefix| prefix.addr().is_ipv4())
+}

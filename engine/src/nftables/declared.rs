@@ -1,0 +1,167 @@
+//! Keeps one table, and its accept rules in the host's other firewalls, in line with its declaration.
+
+use crate::findings::AUTO_REPAIR_HINT;
+use ipnet::IpNet;
+use kernel::{Error, ForwardingStatus, Kernel, Netns};
+use model::{FindingCode, LinkName, Problem};
+use plan::nft::{Element, Observed, Table};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum consecutive attempts to restore accept rules before leaving them to the next audit.
+const MAX_RESTORE_ATTEMPTS: u32 = 5;
+
+/// A table's desired state, and what is known about the kernel's.
+pub(super) struct Declared {
+    pub(super) netns: Netns,
+    pub(super) table: Table,
+    /// The reason why the kernel could not be brought up to date.
+    error: Option<Error>,
+    /// Whether the rules were found missing since the table was last declared.
+    was_missing: bool,
+    /// The interfaces that have accept rules in other firewalls.
+    allowed: BTreeMap<LinkName, Vec<IpNet>>,
+    restore_attempts: u32,
+    /// The foreign rules that block forwarding and have been logged.
+    blocked: Vec<String>,
+}
+
+impl Declared {
+    pub(super) fn new(netns: Netns, table: Table) -> Self {
+        let (error, was_missing, allowed, restore_attempts, blocked) = Default::default();
+        Self { netns, table, error, was_missing, allowed, restore_attempts, blocked }
+    }
+
+    /// Returns whether there is nothing left to maintain.
+    pub(super) fn is_finished(&self) -> bool {
+        self.error.as_ref().map_or(!self.table.is_needed, Error::is_namespace_gone)
+    }
+
+    /// Compares and updates the kernel, and returns whether the rules were missing.
+    pub(super) fn install(&mut self, kernel: &dyn Kernel) -> Result<bool, Error> {
+        self.sync(kernel).map(|()| std::mem::take(&mut self.was_missing))
+    }
+
+    /// Works like [`Self::install`] with another version of the table, but trusts the kernel to have the current one.
+    pub(super) fn replace(&mut self, kernel: &dyn Kernel, table: Table) -> Result<bool, Error> {
+        if table.is_needed && self.table.is_needed && table.rules == self.table.rules {
+            let remove = self.table.elements.difference(&table.elements).cloned().collect();
+            let add = table.elements.difference(&self.table.elements).cloned().collect();
+            return self.update(kernel, remove, add).map(|()| std::mem::take(&mut self.was_missing));
+        }
+        let was_missing = self.was_missing || self.error.is_some();
+        self.table = table;
+        self.install(kernel).map(|_| was_missing)
+    }
+
+    pub(super) fn update(&mut self, kernel: &dyn Kernel, remove: Vec<Element>, add: Vec<Element>) -> Result<(), Error> {
+        let changes = self.table.update(remove, add);
+        // The transaction fails if another program has deleted what it refers to.
+        let send = || changes.is_empty() || kernel.update_sets(&self.netns, &self.table, &changes).is_ok();
+        if self.error.is_none() && send() { Ok(()) } else { self.sync(kernel) }
+    }
+
+    pub(super) fn repair(&mut self, kernel: &dyn Kernel) {
+        let previous = self.error.clone();
+        match self.sync(kernel).and_then(|()| self.restore_accept_rules(kernel)) {
+            Err(error) if !error.is_namespace_gone() && previous.as_ref() != Some(&error) => {
+                tracing::warn!(table = %self.table.name, %error, "failed to repair nftables table; will retry");
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn check(&self, kernel: &dyn Kernel) -> Vec<Problem> {
+        let Table { name, code, .. } = &self.table;
+        let repairable = |problem| Problem::new(*code, format!("{problem}; hint: {AUTO_REPAIR_HINT}"));
+        if let Some(error) = self.error.as_ref().map(Error::to_string) {
+            let hint = "; hint: check that the kernel has nftables and connection tracking";
+            return vec![Problem::new(*code, if error.contains("; hint: ") { error } else { error + hint })];
+        }
+        let inspect = || {
+            let observed = kernel.read_table(&self.netns, &self.table)?;
+            let is_intact = observed.is_some_and(|it| it.has_rules && self.table.delta(&it).is_empty());
+            let damage = (!is_intact).then(|| format!("nftables table {name} is missing or was modified"));
+            let ForwardingStatus { missing, blocked } = self.inspect_accept_rules(kernel)?;
+            let missing = damage.into_iter().chain(missing.iter().map(|rule| format!("missing {rule}")));
+            let blocked = blocked.iter().map(|reason| Problem::new(FindingCode::EgressBlocked, reason));
+            Ok(missing.map(repairable).chain(blocked).collect())
+        };
+        // Other checks report a namespace that is gone.
+        inspect().unwrap_or_else(|error: Error| {
+            Vec::from_iter((!error.is_namespace_gone()).then(|| Problem::new(FindingCode::InspectionFailed, error)))
+        })
+    }
+
+    /// Brings the kernel up to date, without assumptions about its table.
+    fn sync(&mut self, kernel: &dyn Kernel) -> Result<(), Error> {
+        let result = self.converge(kernel);
+        self.error = result.clone().err();
+        result.or_else(|error| if error.is_namespace_gone() && !self.table.is_needed { Ok(()) } else { Err(error) })
+    }
+
+    fn converge(&mut self, kernel: &dyn Kernel) -> Result<(), Error> {
+        let mut observed = kernel.read_table(&self.netns, &self.table)?;
+        if !self.table.is_needed {
+            self.revoke_accept_rules(kernel, observed.as_ref())?;
+            return observed.map_or(Ok(()), |_| kernel.delete_table(&self.netns, &self.table));
+        }
+        if observed.as_ref().is_none_or(|observed| !observed.has_rules) {
+            tracing::debug!(table = %self.table.name, "loading nftables table");
+            self.revoke_accept_rules(kernel, observed.as_ref())?;
+            self.was_missing = true;
+            kernel.load_table(&self.netns, &self.table)?;
+            observed = kernel.read_table(&self.netns, &self.table)?;
+        }
+        if let Some(changes) = observed.map(|it| self.table.delta(&it)).filter(|changes| !changes.is_empty()) {
+            kernel.update_sets(&self.netns, &self.table, &changes)?;
+        }
+        for (link, subnets) in &self.table.forwarded {
+            if self.allowed.get(link) != Some(subnets) {
+                kernel.allow_forwarding(link, subnets)?;
+                self.allowed.insert(link.clone(), subnets.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the accept rules that are no longer needed, including those that an earlier process added.
+    fn revoke_accept_rules(&mut self, kernel: &dyn Kernel, observed: Option<&Observed>) -> Result<(), Error> {
+        let known = self.allowed.keys().chain(self.table.forwarded.keys()).cloned();
+        let links: BTreeSet<LinkName> = known.chain(observed.into_iter().flat_map(Observed::forwarded)).collect();
+        for link in links.iter().filter(|link| !self.table.is_needed || !self.table.forwarded.contains_key(link)) {
+            kernel.revoke_forwarding(link)?;
+            self.allowed.remove(link);
+        }
+        Ok(())
+    }
+
+    fn inspect_accept_rules(&self, kernel: &dyn Kernel) -> Result<ForwardingStatus, Error> {
+        let mut all = ForwardingStatus::default();
+        for (link, subnets) in &self.allowed {
+            let status = kernel.inspect_forwarding(link, subnets)?;
+            all.missing.extend(status.missing);
+            all.blocked.extend(status.blocked);
+        }
+        Ok(all)
+    }
+
+    fn restore_accept_rules(&mut self, kernel: &dyn Kernel) -> Result<(), Error> {
+        let ForwardingStatus { missing, blocked } = self.inspect_accept_rules(kernel)?;
+        for reason in blocked.iter().filter(|reason| !self.blocked.contains(reason)) {
+            tracing::warn!(reason, "host firewall may be blocking overlay traffic");
+        }
+        self.blocked = blocked;
+        // Restoring rules triggers another notification, so limit the attempts to avoid an endless loop.
+        let attempts = std::mem::take(&mut self.restore_attempts);
+        if missing.is_empty() || attempts >= MAX_RESTORE_ATTEMPTS {
+            return Ok(());
+        }
+        tracing::info!(rules = missing.join(", "), "adding missing firewall rules");
+        self.restore_attempts = attempts + 1;
+        self.allowed.iter().try_for_each(|(link, subnets)| kernel.allow_forwarding(link, subnets))?;
+        if self.inspect_accept_rules(kernel)?.missing.is_empty() {
+            self.restore_attempts = 0;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! The desired state of all nftables tables, and the only code that installs, compares, repairs and reports them.
+//!
+//! A feature declares a table with [`Nftables::set`], and changes its elements with [`Nftables::update`]. Both assume
+//! that the kernel still has what they last sent. Audits and `check` compare the two.
+
+mod declared;
+
+use crate::nftables::declared::Declared;
+use kernel::{Error, Kernel, Netns};
+use model::{EndpointId, NetworkId, Problem};
+use parking_lot::Mutex;
+use plan::nft::{Element, Table};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The object with which a table is audited and reported.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Owner {
+    Host,
+    Overlay(NetworkId),
+    Endpoint(EndpointId),
+}
+
+/// The state of one table, which is locked while the kernel is called. Taken after the managers' locks, and before the
+/// registry lock.
+type Slot = Arc<Mutex<Option<Declared>>>;
+
+/// The declared tables, by owner and name.
+pub(crate) struct Nftables {
+    kernel: Arc<dyn Kernel>,
+    slots: Mutex<BTreeMap<(Owner, String), Slot>>,
+}
+
+impl Nftables {
+    pub(crate) fn new(kernel: Arc<dyn Kernel>) -> Self {
+        Self { kernel, slots: Mutex::default() }
+    }
+
+    /// Makes the kernel's table match `table`, and keeps it that way. Runs `nft` only if the rules differ. After an
+    /// error, the table is still declared, so `check` reports it and every later call retries.
+    ///
+    /// Returns whether the rules were missing at some time since the previous call.
+    pub(crate) fn set(&self, owner: &Owner, netns: &Netns, table: Table) -> Result<bool, Error> {
+        self.set_with(owner, netns, &table.name.to_string(), || table)
+    }
+
+    /// Works like [`Self::set`], but no concurrent update can be lost while `build` computes the table.
+    pub(crate) fn set_with(
+        &self,
+        owner: &Owner,
+        netns: &Netns,
+        name: &str,
+        build: impl FnOnce() -> Table,
+    ) -> Result<bool, Error> {
+        self.with_slot(owner, name, |slot| match slot.as_mut().filter(|declared| declared.netns == *netns) {
+            Some(declared) => declared.replace(&*self.kernel, build()),
+            None => slot.insert(Declared::new(netns.clone(), build())).install(&*self.kernel),
+        })
+    }
+
+    /// Removes and adds elements in one transaction, at a cost that does not depend on the other elements. Returns
+    /// `None` if the table is not declared.
+    pub(crate) fn update(
+        &self,
+        owner: &Owner,
+        name: &str,
+        remove: Vec<Element>,
+        add: Vec<Element>,
+    ) -> Option<Result<(), Error>> {
+        self.with_slot(owner, name, |slot| Some(slot.as_mut()?.update(&*self.kernel, remove, add)))
+    }
+
+    /// Restores the tables of `owner` that another program has changed. Failures are logged.
+    pub(crate) fn repair(&self, owner: &Owner) {
+        let names = self.names(owner);
+        // Restore the tables that only restrict traffic before those that open a path for it.
+        for forwards in [false, true] {
+            for name in &names {
+                self.with_slot(owner, name, |slot| {
+                    let due = slot.as_mut().filter(|declared| declared.table.forwarded.is_empty() != forwards);
+                    due.into_iter().for_each(|declared| declared.repair(&*self.kernel));
+                });
+            }
+        }
+    }
+
+    /// Reports the tables of `owner` that differ from the kernel's.
+    pub(crate) fn check(&self, owner: &Owner) -> Vec<Problem> {
+        let check = |name: &String| self.with_slot(owner, name, |slot| Some(slot.as_ref()?.check(&*self.kernel)));
+        self.names(owner).iter().filter_map(check).flatten().collect()
+    }
+
+    /// Drops the tables of `owner` without changing the kernel, because their namespace is gone. A later namespace can
+    /// have the same ID.
+    pub(crate) fn forget(&self, owner: &Owner) {
+        self.names(owner).iter().for_each(|name| self.with_slot(owner, name, |slot| *slot = None));
+    }
+
+    fn names(&self, owner: &Owner) -> Vec<String> {
+        let slots = self.slots.lock();
+        let keys = slots.range((owner.clone(), String::new())..).map(|(key, _)| key);
+        keys.take_while(|(other, _)| other == owner).map(|(_, name)| name.clone()).collect()
+    }
+
+    fn with_slot<T>(&self, owner: &Owner, name: &str, work: impl FnOnce(&mut Option<Declared>) -> T) -> T {
+        let key = (owner.clone(), name.to_owned());
+        let slot = Arc::clone(self.slots.lock().entry(key.clone()).or_default());
+        let result = {
+            let mut declared = slot.lock();
+            let result = work(&mut declared);
+            declared.take_if(|declared| declared.is_finished());
+            result
+        };
+        drop(slot);
+        // A slot that no other thread refers to cannot be locked.
+        let mut slots = self.slots.lock();
+        if slots.get(&key).is_some_and(|slot| Arc::strong_count(slot) == 1 && slot.lock().is_none()) {
+            slots.remove(&key);
+        }
+        result
+    }
+}

@@ -1,0 +1,99 @@
+//! Classifies the host's interfaces for the forwarding rules.
+
+use super::sysctls;
+use crate::{HostAddress, HostRoute};
+use plan::{LinkInfo, ObservedKind, egress::HostForwarding, overlay::GATEWAY_BRIDGE, overlay_access::is_host_link};
+
+/// The host's interfaces, addresses and routes.
+#[derive(Debug, Default)]
+pub(crate) struct HostLinks {
+    pub(crate) links: Vec<LinkInfo>,
+    pub(crate) addresses: Vec<HostAddress>,
+    pub(crate) routes: Vec<HostRoute>,
+}
+
+impl HostLinks {
+    /// Classifies the interfaces, and reads the forwarding settings of the calling thread's namespace.
+    pub(crate) fn forwarding(&self) -> HostForwarding {
+        let select = |is_member: &dyn Fn(&LinkInfo) -> bool| {
+            let members = self.links.iter().filter(|link| link.name != GATEWAY_BRIDGE && is_member(link));
+            members.map(|link| link.name.clone()).collect()
+        };
+        let (disabled, enabled_by_others) = sysctls::families();
+        HostForwarding {
+            disabled,
+            enabled_by_others,
+            uplinks: select(&|link| self.is_uplink(link)),
+            open_bridges: select(&|link| self.is_bridge_with(link, |port| port.kind != ObservedKind::Veth)),
+            routed: select(&|link| self.is_uplink(link) && sysctls::is_enabled_individually(&link.name)),
+            unconfigured: select(&|link| !link.up && !self.addresses.iter().any(|address| address.link == link.index)),
+        }
+    }
+
+    /// Returns whether `link` is an uplink. Excludes bridge ports, and container and VM bridges, whose runtime may
+    /// start while the daemon is not running to update the rules.
+    fn is_uplink(&self, link: &LinkInfo) -> bool {
+        let is_bridge =
+            |index| self.links.iter().any(|other| other.index == index && other.kind == ObservedKind::Bridge);
+        match link.kind {
+            ObservedKind::Loopback => false,
+            // These devices come and go with bandwidth limits, and packets are never routed from or to them.
+            ObservedKind::Other(_) if link.is_ifb() => false,
+            // An interface on an overlay has its own forwarding rules.
+            ObservedKind::Veth if is_host_link(link) => false,
+            ObservedKind::Bridge => self.is_bridge_with(link, |port| !port.is_virtual()),
+            _ => !link.master.is_some_and(is_bridge),
+        }
+    }
+
+    /// Returns whether `link` is a bridge that has a default route, or a port for which `matches` returns `true`.
+    fn is_bridge_with(&self, link: &LinkInfo, matches: impl Fn(&LinkInfo) -> bool) -> bool {
+        let is_default = |route: &HostRoute| route.link == link.index && route.route.destination.prefix_len() == 0;
+        link.kind == ObservedKind::Bridge
+            && (self.routes.iter().any(is_default)
+                || self.links.iter().any(|port| port.master == Some(link.index) && matches(port)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bridges_are_classified_by_their_ports_and_routes() {
+        let link = |index, name: &str, kind, master| LinkInfo {
+            index,
+            name: name.into(),
+            kind,
+            lower: None,
+            lower_elsewhere: false,
+            master,
+            mac: None,
+            mtu: 1500,
+            up: true,
+            carrier: true,
+            group: 0,
+            alias: None,
+        };
+        let links = vec![
+            link(1, "lo", ObservedKind::Loopback, None),
+            link(2, "eth0", ObservedKind::Physical, None),
+            link(3, "eth1", ObservedKind::Physical, Some(4)),
+            link(4, "br-lan", ObservedKind::Bridge, None),
+            link(5, "docker0", ObservedKind::Bridge, None),
+            link(6, "veth7", ObservedKind::Veth, Some(5)),
+            link(7, "virbr0", ObservedKind::Bridge, None),
+            link(8, "vnet0", ObservedKind::Other("tun".into()), Some(7)),
+            link(9, GATEWAY_BRIDGE, ObservedKind::Bridge, None),
+            link(10, "wg0", ObservedKind::Other("wireguard".into()), None),
+            link(11, "br-nested", ObservedKind::Bridge, None),
+            link(12, "eth2", ObservedKind::Veth, Some(11)),
+            link(13, "tlrx-0123456789", ObservedKind::Other("ifb".into()), None),
+        ];
+        let route = plan::Route::new("0.0.0.0/0".parse().unwrap(), None);
+        let host = HostLinks { links, addresses: Vec::new(), routes: vec![HostRoute { route, link: 11 }] };
+        let HostForwarding { uplinks, open_bridges, .. } = host.forwarding();
+        assert_eq!(Vec::from_iter(uplinks), ["br-lan", "br-nested", "eth0", "wg0"]);
+        assert_eq!(Vec::from_iter(open_bridges), ["br-lan", "br-nested", "virbr0"]);
+    }
+}

@@ -1,0 +1,81 @@
+//! Runs the firewall commands.
+
+use crate::Error;
+use std::{
+    io::{self, Write},
+    process::{Command, Output, Stdio},
+};
+
+/// Runs `program` in the calling thread's namespace with `input` on stdin, and returns its stdout.
+pub(crate) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> Result<String, Error> {
+    let failed = |reason: String| Error::Program { op: op.into(), program: program.into(), reason };
+    let missing = |error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => {
+            failed(format!("command not found; hint: install it with `apt install {}`", package(program)))
+        }
+        _ => match error.raw_os_error().and_then(|errno| crate::explain_limit(op, errno)) {
+            Some(limit) => failed(limit.to_owned()),
+            None => failed(error.to_string()),
+        },
+    };
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    // Callers parse the output, so it must not be localized.
+    let mut child = command.env("LC_ALL", "C").spawn().map_err(missing)?;
+    if let Some(mut stdin) = child.stdin.take() {
+        match stdin.write_all(input.as_bytes()) {
+            // The child has already exited; its stderr explains why.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
+            written => written.map_err(|error| failed(error.to_string()))?,
+        }
+    }
+    let output = child.wait_with_output().map_err(|error| failed(error.to_string()))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(failed(failure_reason(&output))),
+    }
+}
+
+/// Returns the first nonempty line of stderr, or else the exit status.
+fn failure_reason(output: &Output) -> String {
+    let message = String::from_utf8_lossy(&output.stderr);
+    match message.lines().map(str::trim).find(|line| !line.is_empty()) {
+        Some(line) => line.to_owned(),
+        None => output.status.to_string(),
+    }
+}
+
+fn package(program: &str) -> &str {
+    match program {
+        "nft" => "nftables",
+        "firewall-cmd" => "firewalld",
+        _ => "iptables",
+    }
+}
+
+/// Returns whether `program` can be executed.
+pub(crate) fn exists(program: &str) -> bool {
+    let mut command = Command::new(program);
+    command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.status().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_errors_include_stderr_or_install_hint() {
+        let message = |program: &str, arguments: &[&str]| run(program, arguments, "input", "masquerade").unwrap_err();
+        let missing = message("trunkline-nosuch", &[]).to_string();
+        assert_eq!(
+            missing,
+            "masquerade: trunkline-nosuch: command not found; hint: install it with `apt install iptables`"
+        );
+        let failed = message("sh", &["-c", "echo; echo '  no such chain' >&2; exit 1"]).to_string();
+        assert_eq!(failed, "masquerade: sh: no such chain");
+        assert_eq!(message("sh", &["-c", "exit 4"]).to_string(), "masquerade: sh: exit status: 4");
+        assert_eq!(run("cat", &[], "input", "masquerade").unwrap(), "input");
+        assert!(exists("sh") && !exists("trunkline-nosuch"));
+    }
+}

@@ -1,0 +1,125 @@
+//! The nftables netlink messages that read tables and change set elements (linux/netfilter/nf_tables.h).
+
+use crate::rtnl::{
+    nfnetlink::{self, Attributes, Message},
+    socket::{Messages, NetlinkError, acknowledgment},
+};
+use crate::sys::netlink::{each, find};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLMSG_ERROR};
+use netlink_sys::Socket;
+use plan::nft::{Entry, Family, SetChange};
+use std::collections::BTreeSet;
+
+const SUBSYSTEM: u16 = 10;
+const BATCH_BEGIN: u16 = 0x10;
+const BATCH_END: u16 = 0x11;
+
+// Message types (`nf_tables_msg_types`).
+pub(super) const GET_TABLE: u16 = 1;
+pub(super) const DELETE_TABLE: u16 = 2;
+pub(super) const GET_CHAIN: u16 = 4;
+pub(super) const GET_RULE: u16 = 7;
+const NEW_ELEMENTS: u16 = 12;
+const GET_ELEMENTS: u16 = 13;
+const DELETE_ELEMENTS: u16 = 14;
+
+/// The sequence number of every message in a batch. The kernel copies that of the first change into its notification,
+/// which lets the watcher ignore Trunkline's own changes (nf_tables_api.c, `nf_tables_gen_notify`).
+pub(in crate::rtnl) const BATCH_SEQUENCE: u32 = u32::from_be_bytes(*b"trnk");
+
+/// The number of set elements per message, which keeps their list below the 64 KiB limit of an attribute.
+const MAX_ELEMENTS: usize = 1024;
+
+/// The name of a table in one family.
+#[derive(Clone, Copy)]
+pub(in crate::rtnl) struct TableRef<'a>(pub(in crate::rtnl) Family, pub(in crate::rtnl) &'a str);
+
+impl TableRef<'_> {
+    /// Builds a request about the table, whose name is the first attribute in all messages.
+    pub(super) fn message(self, kind: u16, flags: u16) -> Message {
+        let attributes = Attributes::default().text(1, self.1);
+        Message { kind: SUBSYSTEM << 8 | kind, flags, family: self.0 as u8, resource: 0, attributes }
+    }
+
+    fn set_message(self, kind: u16, flags: u16, set: &str) -> Message {
+        let message = self.message(kind, flags);
+        Message { attributes: message.attributes.text(2, set), ..message }
+    }
+
+    /// Calls `visit` with the attributes of the table's objects of one kind.
+    pub(super) fn dump(self, socket: &Socket, kind: u16, mut visit: impl FnMut(&[u8])) -> Result<(), NetlinkError> {
+        // The kernel filters only some dumps by table.
+        nfnetlink::request(socket, &self.message(kind, NLM_F_DUMP), |_, object| {
+            if find(object, 1).and_then(|name| name.strip_suffix(&[0])) == Some(self.1.as_bytes()) {
+                visit(object);
+            }
+        })
+    }
+
+    /// Returns the entries of `set`, or `None` if it does not exist.
+    pub(in crate::rtnl) fn entries(self, socket: &Socket, set: &str) -> Result<Option<BTreeSet<Entry>>, NetlinkError> {
+        let mut entries = BTreeSet::new();
+        let listed = nfnetlink::request(socket, &self.set_message(GET_ELEMENTS, NLM_F_DUMP, set), |_, list| {
+            entries.extend(each(find(list, 3).unwrap_or_default()).filter_map(|(_, element)| decode(element)));
+        });
+        match listed {
+            Err(error) if error.errno == libc::ENOENT => Ok(None),
+            listed => listed.map(|()| Some(entries)),
+        }
+    }
+
+    /// Builds the messages for a change to one of the table's sets.
+    pub(in crate::rtnl) fn change(self, change: &SetChange) -> Vec<Message> {
+        let (kind, flags, set, entries) = match change {
+            SetChange::Flush(set) => return vec![self.set_message(DELETE_ELEMENTS, 0, set)],
+            SetChange::Delete(set, entries) => (DELETE_ELEMENTS, 0, set, entries),
+            SetChange::Add(set, entries) => (NEW_ELEMENTS, NLM_F_CREATE, set, entries),
+        };
+        let message = |entries: &[Entry]| {
+            let append = |list: Attributes, entry| list.nest(1, encode(entry, kind == NEW_ELEMENTS));
+            let (message, list) =
+                (self.set_message(kind, flags, set), entries.iter().fold(Attributes::default(), append));
+            Message { attributes: message.attributes.nest(3, list), ..message }
+        };
+        entries.chunks(MAX_ELEMENTS).map(message).collect()
+    }
+}
+
+/// Encodes an element (`nft_set_elem_attributes`). A deletion needs no value.
+fn encode(entry: &Entry, with_value: bool) -> Attributes {
+    let data = |bytes: &[u8]| Attributes::default().bytes(1, bytes);
+    let attributes = Attributes::default().nest(1, data(&entry.key));
+    match entry.value {
+        Some(value) if with_value => attributes.nest(2, data(&value.to_ne_bytes())),
+        // NFT_SET_ELEM_INTERVAL_END is 1.
+        _ if entry.ends_range => attributes.number(3, 1),
+        _ => attributes,
+    }
+}
+
+fn decode(element: &[u8]) -> Option<Entry> {
+    let data = |kind| find(find(element, kind)?, 1);
+    let (key, value) = (data(1)?.to_vec(), data(2).and_then(|value| value.try_into().ok()).map(u32::from_ne_bytes));
+    let ends_range = find(element, 3).and_then(<[u8]>::last).is_some_and(|flags| flags & 1 != 0);
+    // nft starts a set of ranges with an end at zero, which has no effect.
+    (!ends_range || key.iter().any(|byte| *byte != 0)).then_some(Entry { key, value, ends_range })
+}
+
+/// Applies `changes` in one transaction in the calling thread's namespace.
+pub(in crate::rtnl) fn commit(mut changes: Vec<Message>) -> Result<(), NetlinkError> {
+    let Some(last) = changes.last_mut() else { return Ok(()) };
+    last.flags |= NLM_F_ACK;
+    let marker = |kind| Message { kind, flags: 0, family: 0, resource: SUBSYSTEM, attributes: Attributes::default() };
+    let mut bytes = Vec::new();
+    for message in [marker(BATCH_BEGIN)].into_iter().chain(changes).chain([marker(BATCH_END)]) {
+        message.write(BATCH_SEQUENCE, &mut bytes);
+    }
+    let socket = nfnetlink::open()?;
+    // A batch must fit into one datagram. If this fails, the default size still fits thousands of elements.
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(&socket, bytes.len());
+    nfnetlink::send(&socket, &bytes)?;
+    // Errors, including one for the whole batch, arrive before the acknowledgment of the last message.
+    let response = nfnetlink::receive(&socket)?;
+    let first = Messages(&response).find(|message| message.message_type() == NLMSG_ERROR);
+    first.map_or(Err(NetlinkError::of(libc::EBADMSG)), |first| acknowledgment(&first))
+}

@@ -1,0 +1,174 @@
+//! Loads, reads and deletes nftables tables in the calling thread's namespace. Only loading runs `nft`.
+//!
+//! The kernel does not keep the text of rules. After loading a table, this module therefore hashes the text together
+//! with the kernel's version of it, and stores the result in the table's `fingerprint` set. Any later process can then
+//! tell whether the table was loaded from the same text, and whether a chain or a rule has changed since.
+
+mod message;
+
+pub(super) use message::{BATCH_SEQUENCE, TableRef, commit};
+
+use super::{nfnetlink, socket::NetlinkError};
+use crate::{
+    Error, program,
+    sys::netlink::{each, find, fixed, text},
+};
+use message::{DELETE_TABLE, GET_CHAIN, GET_RULE, GET_TABLE};
+use netlink_sys::Socket;
+use plan::nft::{Entry, Family, Observed, SetChange, Table, Text};
+use std::{
+    collections::BTreeMap,
+    fs,
+    hash::{DefaultHasher, Hash, Hasher},
+    io,
+};
+
+const FINGERPRINT: &str = "fingerprint";
+
+const BR_NETFILTER: [&str; 2] =
+    ["/proc/sys/net/bridge/bridge-nf-call-iptables", "/proc/sys/net/bridge/bridge-nf-call-ip6tables"];
+
+const NFTA_TABLE_FLAGS: u16 = 2;
+/// The name, hook, policy and type of a chain (`nft_chain_attributes`).
+const CHAIN_DEFINITION: [u16; 4] = [3, 4, 5, 7];
+const NFTA_RULE_CHAIN: u16 = 2;
+const NFTA_RULE_EXPRESSIONS: u16 = 4;
+
+/// Returns the state of `table`, or `None` if it does not exist.
+pub(super) fn read(table: &Table) -> Result<Option<Observed>, NetlinkError> {
+    let parts = existing(table.name.as_str())?;
+    if parts.is_empty() {
+        return Ok(None);
+    }
+    let socket = nfnetlink::open()?;
+    let stored = fingerprint_table(table).entries(&socket, FINGERPRINT)?;
+    let has_fingerprint = stored == Some([fingerprint(&socket, table, &parts)?.0].into());
+    let mut observed = Observed { has_rules: has_fingerprint, sets: BTreeMap::new() };
+    for (name, set) in table.sets.iter().filter(|(_, set)| !set.is_dynamic) {
+        match TableRef(set.family, table.name.as_str()).entries(&socket, name)? {
+            Some(entries) => _ = observed.sets.insert(name.clone(), entries),
+            None => observed.has_rules = false,
+        }
+    }
+    Ok(Some(observed))
+}
+
+/// Creates or replaces `table` with its elements in one transaction.
+pub(super) fn load(table: &Table) -> Result<(), Error> {
+    let (name, op) = (&table.name, &format!("load nftables table {}", table.name));
+    let failed = |error: NetlinkError| error.with_op(op);
+    // A needless deletion would wait for an RCU grace period. Adding the table first keeps it from failing.
+    let delete =
+        |TableRef(family, _): &TableRef<'_>| format!("add table {family} {name}\ndelete table {family} {name}\n");
+    let deletions: String = existing(name.as_str()).map_err(failed)?.iter().map(delete).collect();
+    let (family, elements) = (fingerprint_table(table).0, table.element_commands());
+    let run = |rules: &Text| {
+        let fingerprint = format!("add set {family} {name} {FINGERPRINT} {{ type mark . mark; }}");
+        program::run("nft", &["-f", "-"], &format!("{deletions}{rules}\n{fingerprint}\n{elements}"), op)
+    };
+    let rules = match (run(&table.rules), &table.fallback) {
+        (Ok(_), _) => &table.rules,
+        (Err(error), None) => return Err(error),
+        (Err(_), Some(fallback)) => {
+            run(fallback)?;
+            // If this fails, the rules stay in force. Without tracking, every packet needs its own rule.
+            let op = "track connections without nf_conntrack_bridge or br_netfilter";
+            set_br_netfilter(table, "1").map_err(|error| Error::io(op, &error))?;
+            fallback
+        }
+    };
+    record_fingerprint(table, rules).map_err(failed)
+}
+
+fn record_fingerprint(table: &Table, loaded: &Text) -> Result<(), NetlinkError> {
+    let (entry, rule_count) = fingerprint(&nfnetlink::open()?, table, &existing(table.name.as_str())?)?;
+    if rule_count != loaded.rule_count() {
+        // Another program has already changed the table.
+        return Err(NetlinkError::of(libc::EAGAIN));
+    }
+    commit(fingerprint_table(table).change(&SetChange::Add(FINGERPRINT.into(), vec![entry])))
+}
+
+/// Deletes `table` if it exists.
+pub(super) fn delete(table: &Table) -> Result<(), NetlinkError> {
+    commit(existing(table.name.as_str())?.iter().map(|part| part.message(DELETE_TABLE, 0)).collect())?;
+    match set_br_netfilter(table, "0") {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Applies `changes` to the sets of `table` in one transaction.
+pub(super) fn update(table: &Table, changes: &[SetChange]) -> Result<(), NetlinkError> {
+    let mut messages = Vec::new();
+    for change @ (SetChange::Flush(set) | SetChange::Delete(set, _) | SetChange::Add(set, _)) in changes {
+        let set = table.sets.get(set).ok_or(NetlinkError::of(libc::ENOENT))?;
+        messages.extend(TableRef(set.family, table.name.as_str()).change(change));
+    }
+    commit(messages)
+}
+
+/// Returns the number of packets that the rules of each chain have counted.
+pub(super) fn counters(name: &str) -> Result<BTreeMap<String, u64>, NetlinkError> {
+    let (socket, mut packets) = (nfnetlink::open()?, BTreeMap::new());
+    for family in Family::ALL {
+        TableRef(family, name).dump(&socket, GET_RULE, |rule| {
+            for count in expressions(rule).filter_map(counted_packets) {
+                *packets.entry(text(find(rule, NFTA_RULE_CHAIN).unwrap_or_default())).or_default() += count;
+            }
+        })?;
+    }
+    Ok(packets)
+}
+
+/// Returns the tables of all families that have `name`.
+fn existing(name: &str) -> Result<Vec<TableRef<'_>>, NetlinkError> {
+    let mut found = Vec::new();
+    let listed = nfnetlink::open().and_then(|socket| {
+        let parts = Family::ALL.map(|family| TableRef(family, name));
+        parts.into_iter().try_for_each(|part| part.dump(&socket, GET_TABLE, |_| found.push(part)))
+    });
+    match listed {
+        // The kernel has no nfnetlink or no nftables.
+        Err(error) if [libc::EPROTONOSUPPORT, libc::EINVAL].contains(&error.errno) => Ok(Vec::new()),
+        listed => listed.map(|()| found),
+    }
+}
+
+/// Returns the table that has the fingerprint of all families.
+fn fingerprint_table(table: &Table) -> TableRef<'_> {
+    TableRef(table.sets.values().next().map_or(Family::Inet, |set| set.family), table.name.as_str())
+}
+
+/// Hashes the text of `table` and the kernel's `parts` without their counters. Also returns the number of rules.
+fn fingerprint(socket: &Socket, table: &Table, parts: &[TableRef<'_>]) -> Result<(Entry, usize), NetlinkError> {
+    let (mut hasher, mut rule_count) = (DefaultHasher::new(), 0);
+    table.rules.hash(&mut hasher);
+    for part in parts {
+        part.dump(socket, GET_TABLE, |it| (part.0, find(it, NFTA_TABLE_FLAGS)).hash(&mut hasher))?;
+        part.dump(socket, GET_CHAIN, |chain| CHAIN_DEFINITION.map(|kind| find(chain, kind)).hash(&mut hasher))?;
+        part.dump(socket, GET_RULE, |rule| {
+            rule_count += 1;
+            find(rule, NFTA_RULE_CHAIN).hash(&mut hasher);
+            expressions(rule).for_each(|it| counted_packets(it).is_none().then_some(it).hash(&mut hasher));
+        })?;
+    }
+    if table.uses_br_netfilter {
+        BR_NETFILTER.map(|file| fs::read(file).ok()).hash(&mut hasher);
+    }
+    Ok((Entry::new(hasher.finish().to_ne_bytes().into()), rule_count))
+}
+
+fn expressions(rule: &[u8]) -> impl Iterator<Item = &[u8]> {
+    each(find(rule, NFTA_RULE_EXPRESSIONS).unwrap_or_default()).map(|(_, expression)| expression)
+}
+
+/// Returns the number of packets if `expression` is a counter.
+fn counted_packets(expression: &[u8]) -> Option<u64> {
+    let counter = find(expression, 2).filter(|_| find(expression, 1) == Some(&b"counter\0"[..]))?;
+    fixed(counter, 2).map(u64::from_be_bytes)
+}
+
+fn set_br_netfilter(table: &Table, value: &str) -> io::Result<()> {
+    BR_NETFILTER.iter().filter(|_| table.uses_br_netfilter).try_for_each(|file| fs::write(file, value))
+}
