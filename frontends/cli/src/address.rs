@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::filter::{self, Filtered};
 use crate::listing::{Listing, Row};
+use crate::output::{self, list};
 use crate::session::Session;
 use api::call;
 use model::Timestamp;
@@ -62,8 +63,7 @@ impl Row for Address {
     const HEADERS: &'static [&'static str] = &["ADDRESS", "NETWORK", "KIND", "HOST", "NAME"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        let or_none = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".into());
-        vec![self.address.clone(), self.network.clone(), self.kind.into(), or_none(&self.host), or_none(&self.name)]
+        vec![self.address.clone(), self.network.clone(), self.kind.into(), list(&self.host), list(&self.name)]
     }
 
     fn key(&self) -> &str {
@@ -110,7 +110,7 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
     let topology = session.daemon()?.send(&call::topology())?;
     listing.print(&addresses(&topology))?;
     if topology.partial || topology.redacted && topology.clustered {
-        crate::output::warn("not all hosts were queried, so some of their addresses may be missing");
+        output::warn("not all hosts were queried, so some of their addresses may be missing");
     }
     Ok(0)
 }

@@ -9,15 +9,13 @@ use api::call;
 use model::Timestamp;
 use model::view::{Finding, PeerCheck};
 
-/// The limits of the check. They follow the table, because "no problems" is easily mistaken for "it works".
+/// The limits of the check, which `--verbose` prints.
 const NOT_TESTED: &str = "
 Not tested:
   connections to or from containers   trunkline explain SOURCE DESTINATION
   ports and transfers between hosts   trunkline check --peers
-  problems on other hosts             trunkline status";
+  problems on other hosts             trunkline status
 
-/// Follows [`NOT_TESTED`] if nothing was found.
-const BACKGROUND_DELAY: &str = "
 Tunnels, switch ports, and DHCP and DNS servers are checked in the background
 while containers use them. A new fault can take a minute or two to appear.";
 
@@ -31,6 +29,9 @@ pub(crate) struct Args {
     /// Test connectivity to every other host: gossip and VXLAN ports, path MTU and TCP through the tunnel
     #[arg(long)]
     peers: bool,
+    /// Also list what this command does not test
+    #[arg(short, long)]
+    verbose: bool,
     #[command(flatten)]
     listing: Listing,
 }
@@ -40,7 +41,7 @@ impl Filtered for Finding {
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
-            "object" => self.object == value,
+            "object" => self.object == value || output::object_name(&self.object) == value,
             "code" => self.code.as_str() == value,
             _ => self.name.contains(value),
         }
@@ -53,7 +54,7 @@ impl Row for Finding {
     const EMPTY_MESSAGE: &'static str = "No findings match the filter.";
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        vec![self.object.clone(), self.name.clone(), self.code.to_string(), self.problem.clone()]
+        vec![output::object_name(&self.object).into(), self.name.clone(), self.code.to_string(), self.problem.clone()]
     }
 
     fn key(&self) -> &str {
@@ -100,7 +101,7 @@ impl Row for PeerCheck {
 fn peers(args: &Args, session: &Session) -> Result<u8, Error> {
     let checks = session.daemon()?.send(&call::check_peers())?;
     args.listing.print(&checks)?;
-    if args.listing.is_table() {
+    if args.verbose && args.listing.is_table() {
         output::line(PEERS_NOT_TESTED)?;
     }
     match checks.iter().filter(|check| !check.ok).count() {
@@ -119,11 +120,8 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     }
     let empty_message = if findings.is_empty() { "No problems found on this host." } else { Finding::EMPTY_MESSAGE };
     args.listing.print_or(empty_message, &findings)?;
-    if args.listing.is_table() {
+    if args.verbose && args.listing.is_table() {
         output::line(NOT_TESTED)?;
-        if findings.is_empty() {
-            output::line(BACKGROUND_DELAY)?;
-        }
     }
     if findings.is_empty() { Ok(0) } else { Err(Error::Problems(findings.len())) }
 }

@@ -54,37 +54,36 @@ enum Command {
     Policy(crate::policy::Command),
     /// Run a command in a new network namespace
     ///
-    /// The command and its namespace are called a sandbox. The command is a program on this host, not a container
-    /// image, and it uses the host's file system. It keeps running when the daemon restarts, but is not restarted after
-    /// a reboot.
+    /// This starts a minimal container without an image: the command is a program on this host, and it uses the host's
+    /// file system. It keeps running when the daemon restarts, but is not restarted after a reboot.
     Run(run::Args),
-    /// List sandboxes (commands started with `trunkline run`)
+    /// List the containers that `trunkline run` started
     ///
     /// To see Docker, Podman and CNI containers as well, use `trunkline endpoint ls`.
     Ps(ps::Args),
-    /// Run a command in a running sandbox
+    /// Run a command in a container that `trunkline run` started
     ///
     /// For a Docker or Podman container, use `docker exec` or `podman exec` instead.
     Exec(exec::Args),
-    /// Show the output of a detached sandbox
+    /// Show the output of `trunkline run --detach`
     Logs(logs::Args),
-    /// Stop one or more sandboxes
+    /// Stop containers that `trunkline run` started
     Stop(stop::Args),
-    /// Remove one or more stopped sandboxes
+    /// Remove stopped containers that `trunkline run` started
     Rm(rm::Args),
     /// Show parent interfaces
     #[command(subcommand, arg_required_else_help = true)]
     Parent(parent::Command),
-    /// Manage endpoints (connections between containers and networks)
+    /// List the containers of all runtimes, or mark them as ready
     #[command(subcommand, arg_required_else_help = true)]
     Endpoint(endpoint::Command),
     /// Show which container or host has an IP address
     #[command(subcommand, arg_required_else_help = true)]
     Address(address::Command),
-    /// List the remote endpoints of an overlay network
+    /// List an overlay network's containers on other hosts
     ///
-    /// Each endpoint in the store is compared with the kernel's neighbor table and forwarding database (FDB). The DRIFT
-    /// column shows any difference.
+    /// Each container in the store is compared with the kernel's neighbor table and forwarding database (FDB). The
+    /// DRIFT column shows any difference.
     Peers(peers::Args),
     /// Create and manage a cluster of hosts
     ///
@@ -97,8 +96,8 @@ enum Command {
     Host(host::Command),
     /// Back up, restore or migrate the store
     ///
-    /// The store holds networks, endpoints and IP address allocations. It is either embedded (a file on this host) or
-    /// shared between hosts (etcd or Consul).
+    /// The store holds networks, container records and IP address allocations. It is either embedded (a file on this
+    /// host) or shared between hosts (etcd or Consul).
     #[command(subcommand, arg_required_else_help = true)]
     Store(store::Command),
     /// Show live traffic statistics for containers and networks
@@ -110,10 +109,10 @@ enum Command {
     Stats(stats::Args),
     /// Stream events from the daemon
     Events(events::Args),
-    /// Show hosts, interfaces, networks and containers as a tree, with their problems
+    /// Show the health of hosts, networks and containers as a tree
     ///
-    /// The tree follows a summary of this host's daemon and the store. In a large tree, healthy entries are folded, but
-    /// problems are always shown. A host that does not respond is marked as partial. Set `NO_COLOR` to turn off colors.
+    /// In a large tree, healthy entries are folded, but problems are always shown. A host that does not respond is
+    /// marked as partial. Set `NO_COLOR` to turn off colors.
     #[command(alias = "info")]
     Status(status::Args),
     /// Serve a live map of the cluster to your browser
@@ -124,14 +123,14 @@ enum Command {
     Web(crate::web::Args),
     /// Show the client and daemon versions
     Version,
-    /// Diagnose configuration problems or test connectivity between hosts
+    /// Diagnose problems on this host or between hosts
     ///
     /// By default, this command compares the state of this host with the store and reports each problem with a code. It
     /// also reports what the daemon's background checks have found: broken tunnels, unresponsive DHCP and DNS servers,
     /// and switches that drop container MAC addresses. It does not test connectivity between containers. For that,
     /// use `trunkline explain`.
     Check(check::Args),
-    /// Explain why a container or host can or cannot reach a destination
+    /// Explain why a connection works or fails
     ///
     /// This command sends a probe from the source, follows it through every interface on both hosts, and shows the path
     /// step by step. If the probe fails, it marks the failing step, and shows the evidence and a fix.
@@ -147,7 +146,7 @@ enum Command {
     /// is captured, on all hosts. This command requires root, and other hosts must be configured with `remote_capture =
     /// true`. Filters and the one-line summaries require tcpdump on this host.
     Capture(crate::capture::Args),
-    /// Remove orphaned endpoints and other leftover resources
+    /// Remove leftover interfaces, IP addresses and records
     ///
     /// This cleans up after containers that no longer exist and after interrupted operations.
     Gc(gc::Args),
@@ -162,6 +161,7 @@ enum Command {
     /// Generate a shell completion script
     Completions(document::CompletionArgs),
     /// Generate the man pages
+    #[command(hide = true)]
     Man(document::ManArgs),
 }
 

@@ -12,11 +12,12 @@ use model::view::{EndpointView, Health};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// List the endpoints of all networks, with their IP and MAC addresses
+    /// List the containers on all networks, with their IP and MAC addresses
     ///
-    /// Host access addresses and gateways are not endpoints. To find those, use `trunkline address ls`.
+    /// Each row is an endpoint: the connection of one container to one network. To find host access addresses and
+    /// gateways, use `trunkline address ls`.
     #[command(visible_alias = "list")]
-    Ls(Args),
+    Ls(Listing),
     /// Mark a container on this host as ready or not ready
     ///
     /// When several containers share a name, DNS returns only those that are ready, unless none is. Containers are
@@ -30,14 +31,8 @@ pub(crate) struct UpdateArgs {
     #[arg(long, required = true, value_name = "BOOL", action = clap::ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     ready: bool,
-    /// Name or ID of the container, or ID of one endpoint
+    /// Container name or ID. To change it on only one network, use NAME.NETWORK
     container: String,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    listing: Listing,
 }
 
 impl Filtered for EndpointView {
@@ -58,8 +53,8 @@ impl Filtered for EndpointView {
 
 impl Row for EndpointView {
     const HEADERS: &'static [&'static str] =
-        &["ENDPOINT ID", "NAME", "NETWORK", "ADDRESSES", "MAC ADDRESS", "HOST", "LINK", "NAMESPACE", "STATUS"];
-    const OPTIONAL: &'static [&'static str] = &["NAMESPACE", "LINK", "ENDPOINT ID", "MAC ADDRESS"];
+        &["ID", "NAME", "NETWORK", "ADDRESSES", "MAC ADDRESS", "HOST", "LINK", "NAMESPACE", "STATUS"];
+    const OPTIONAL: &'static [&'static str] = &["NAMESPACE", "LINK", "ID", "MAC ADDRESS"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
         let addresses: Vec<String> = self.addresses.iter().chain(&self.advertised).map(ToString::to_string).collect();
@@ -100,7 +95,7 @@ pub(crate) fn health(health: &Health) -> String {
 
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
     match command {
-        Command::Ls(args) => args.listing.print(&session.daemon()?.send(&call::endpoints())?)?,
+        Command::Ls(listing) => listing.print(&session.daemon()?.send(&call::endpoints())?)?,
         Command::Update(UpdateArgs { ready, container }) => {
             session.daemon()?.send(&call::update_endpoint(container, &EndpointUpdate { ready: *ready }))?;
             output::line(container)?;

@@ -56,7 +56,7 @@ pub(crate) enum Error {
     #[error("failed to run {command}: {reason}")]
     CommandNotExecutable { command: String, reason: String },
     /// The sandbox's process is not running.
-    #[error("sandbox {name} is not running; hint: {hint}")]
+    #[error("container {name} is not running; hint: {hint}")]
     NotRunning { name: String, hint: &'static str },
     /// An argument of `stats` matches nothing.
     #[error("container or network {name} not found; hint: list them with `trunkline endpoint ls`")]
@@ -74,10 +74,10 @@ pub(crate) enum Error {
     )]
     NotInForce { failed: usize, all: usize },
     /// The sandbox has no log file.
-    #[error("sandbox {name} has no log because it was started without --detach")]
+    #[error("container {name} has no log because it was started without --detach")]
     NoLog { name: String },
     /// The sandbox's process did not exit after SIGKILL.
-    #[error("sandbox {name} did not exit within {seconds}s of SIGKILL: process {pid} is blocked in the kernel")]
+    #[error("container {name} did not exit within {seconds}s of SIGKILL: process {pid} is blocked in the kernel")]
     KillTimeout { name: String, pid: u32, seconds: u64 },
     /// A summary of multiple errors that have already been printed.
     #[error("{failed} of {all} operations failed")]
@@ -117,7 +117,7 @@ pub(crate) enum Error {
     #[error("recovery was not confirmed; hint: power off the old voters, then answer yes or pass --yes")]
     NotConfirmed,
     /// `check` found this number of problems.
-    #[error("check found {0} problem{plural}", plural = if *.0 == 1 { "" } else { "s" })]
+    #[error("check found {}", crate::output::count(*.0, "problem"))]
     Problems(usize),
 }
 

@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::filter::{Filtered, Filters};
+use crate::output::{TableOrJson, object_name};
 use crate::session::Session;
 use crate::{clock, output};
 use api::call;
@@ -25,13 +26,7 @@ pub(crate) struct Args {
     filter: Vec<String>,
     /// Output format; both formats print one event per line
     #[arg(long, default_value = "table")]
-    format: Style,
-}
-
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Style {
-    Table,
-    Json,
+    format: TableOrJson,
 }
 
 impl Filtered for Event {
@@ -40,7 +35,7 @@ impl Filtered for Event {
     fn matches(&self, key: &str, value: &str) -> bool {
         let attribute = |key: &str| self.attributes.get(key).is_some_and(|v| v == value);
         match key {
-            "object" => self.object == value,
+            "object" => self.object == value || object_name(&self.object) == value,
             "action" => self.action == value,
             "id" => self.id.starts_with(value),
             "name" => self.name == value,
@@ -63,29 +58,33 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let mut outcome = Ok(());
     session.daemon()?.lines(&call::events(since, follow), limit, |event: Event| {
         if until.is_none_or(|until| event.time <= until) && filters.pass(&event) {
-            outcome = print(&event, args.format);
+            outcome = match args.format {
+                TableOrJson::Table => output::line(&text(&event)),
+                TableOrJson::Json => output::json_line(&event),
+            };
         }
         outcome.is_ok()
     })?;
     outcome.map(|()| 0)
 }
 
-fn print(event: &Event, style: Style) -> Result<(), Error> {
-    output::line(&match style {
-        Style::Table => text(event),
-        Style::Json => {
-            serde_json::to_string(event).map(output::sanitize_json).map_err(|error| Error::Output(error.into()))?
-        }
-    })
-}
-
 /// Formats an event in the style of `docker events`.
 fn text(event: &Event) -> String {
     let name = std::iter::once(("name", event.name.as_str())).filter(|(_, name)| !name.is_empty());
-    let attributes = event.attributes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let attributes = event.attributes.iter().map(|(key, value)| (attribute_name(key), value.as_str()));
     let all: Vec<String> = attributes.chain(name).map(|(key, value)| format!("{key}={value}")).collect();
     let Event { time, object, action, id, .. } = event;
-    format!("{time} {object} {action} {id} ({})", all.join(", "))
+    format!("{time} {} {action} {id} ({})", object_name(object), all.join(", "))
+}
+
+/// Translates the API's name for an attribute into the word that users know.
+fn attribute_name(key: &str) -> &str {
+    match key {
+        "endpoints" => "containers",
+        "sandbox" => "netns",
+        "vtep" => "address",
+        _ => key,
+    }
 }
 
 #[cfg(test)]
@@ -102,8 +101,8 @@ mod tests {
             name: "web".into(),
             attributes: [("network".to_owned(), "mcv".to_owned())].into(),
         };
-        assert_eq!(text(&event), "1970-01-01T00:00:00.000Z endpoint connect abc (network=mcv, name=web)");
+        assert_eq!(text(&event), "1970-01-01T00:00:00.000Z container connect abc (network=mcv, name=web)");
         assert!(event.matches("network", "mcv") && !event.matches("network", "web"));
-        assert!(event.matches("object", "endpoint"));
+        assert!(event.matches("object", "endpoint") && event.matches("object", "container"));
     }
 }

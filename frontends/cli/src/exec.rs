@@ -31,8 +31,8 @@ pub(crate) struct Args {
     /// Ignored; accepted for compatibility with `docker exec`
     #[arg(short, long)]
     tty: bool,
-    /// Sandbox name or ID
-    #[arg(value_name = "SANDBOX", add = crate::complete::running_sandboxes())]
+    /// Container name or ID
+    #[arg(value_name = "CONTAINER", add = crate::complete::running_sandboxes())]
     sandbox: String,
     /// Command to run, followed by its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
@@ -47,7 +47,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     })?;
     let directory = std::env::current_dir().ok();
     let failed =
-        |source| Error::Process { operation: format!("enter the namespaces of sandbox {}", sandbox.name), source };
+        |source| Error::Process { operation: format!("enter the namespaces of container {}", sandbox.name), source };
     let namespaces = Namespaces::of(&sandbox).map_err(failed)?;
     // The namespaces were opened by PID. If the process is still running, the PID cannot have been reused.
     if process.has_exited() {
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     }
     if namespaces.mounts.is_none() {
         let name = &sandbox.name;
-        output::warn(&format!("sandbox {name} has an untrusted mount namespace; using the host's file system"));
+        output::warn(&format!("container {name} has an untrusted mount namespace; using the host's file system"));
     }
     namespaces.enter().map_err(failed)?;
     // Entering a mount namespace resets the working directory to `/`.

@@ -1,7 +1,7 @@
 //! `trunkline gc`.
 
 use crate::error::Error;
-use crate::listing::{Format, Listing};
+use crate::listing::Listing;
 use crate::output;
 use crate::session::Session;
 use api::call;
@@ -20,14 +20,12 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let collected = session.daemon()?.send(&call::gc(args.dry_run))?;
     if collected.is_empty() {
-        args.listing.print_or("Nothing to clean up.", &collected)?;
-        return Ok(0);
+        return args.listing.print_or("Nothing to clean up.", &collected).map(|()| 0);
     }
     args.listing.print(&collected)?;
-    if matches!(args.listing.format, Format::Table) && !args.listing.quiet {
+    if args.listing.is_table() {
         let action = if args.dry_run { "Would clean up" } else { "Cleaned up" };
-        let noun = if collected.len() == 1 { "resource" } else { "resources" };
-        output::line(&format!("{action} {} {noun}.", collected.len()))?;
+        output::line(&format!("{action} {}.", output::count(collected.len(), "resource")))?;
     }
     Ok(0)
 }

@@ -14,18 +14,13 @@ pub(crate) enum Command {
     /// List the hosts in the cluster
     ///
     /// An asterisk marks this host. The status is `alive` if the host's daemon is connected to the store, `unknown` if
-    /// it is not, and `failed` if the host itself has also stopped responding.
+    /// it is not, and `failed` if the host itself has also stopped responding. A container counts once for each of its
+    /// networks.
     #[command(visible_alias = "list")]
-    Ls(ListArgs),
+    Ls(Listing),
     /// Another name for `trunkline cluster remove`
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    listing: Listing,
 }
 
 impl Filtered for HostView {
@@ -42,7 +37,7 @@ impl Filtered for HostView {
 }
 
 impl Row for HostView {
-    const HEADERS: &'static [&'static str] = &["NAME", "ID", "STATUS", "VTEP", "ENDPOINTS", "VERSION"];
+    const HEADERS: &'static [&'static str] = &["NAME", "ID", "STATUS", "ADDRESS", "CONTAINERS", "VERSION"];
     const OPTIONAL: &'static [&'static str] = &["ID", "VERSION"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
@@ -71,7 +66,7 @@ pub(crate) fn state_name(state: HostState) -> &'static str {
 
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
     match command {
-        Command::Ls(args) => args.listing.print(&session.daemon()?.send(&call::hosts())?).map(|()| 0),
+        Command::Ls(listing) => listing.print(&session.daemon()?.send(&call::hosts())?).map(|()| 0),
         Command::Rm(args) => cluster::remove(args, session),
     }
 }

@@ -97,7 +97,7 @@ impl Listing {
             return output::text(&keys);
         }
         match &self.format {
-            Format::Json => output::line(&json(&rows)?),
+            Format::Json => output::json(&rows),
             Format::Template(template) => rows.iter().try_for_each(|row| output::line(&template.render(row)?)),
             Format::Columns(template) => {
                 let rows: Vec<String> = rows.iter().map(|row| template.render(row)).collect::<Result<_, _>>()?;
@@ -144,9 +144,4 @@ pub(crate) fn table<T: Row>(rows: &[&T], cells: Vec<Vec<String>>, width: Option<
         lines.extend(wrap("", Tone::Dim, format!("Use --no-trunc to also show {}.", hidden.join(", "))));
     }
     Ok(lines)
-}
-
-/// Serializes `value` as indented JSON that is safe to print to a terminal.
-pub(crate) fn json(value: &impl Serialize) -> Result<String, Error> {
-    serde_json::to_string_pretty(value).map(output::sanitize_json).map_err(|error| Error::Output(error.into()))
 }

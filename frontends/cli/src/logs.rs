@@ -18,8 +18,8 @@ pub(crate) struct Args {
     /// Number of lines to show from the end of the log
     #[arg(short = 'n', long, value_name = "LINES")]
     tail: Option<usize>,
-    /// Sandbox name or ID
-    #[arg(value_name = "SANDBOX", add = crate::complete::sandboxes())]
+    /// Container name or ID
+    #[arg(value_name = "CONTAINER", add = crate::complete::sandboxes())]
     sandbox: String,
 }
 

@@ -4,9 +4,24 @@
 //! escaped before printing (see [`sanitize`]).
 
 use crate::error::Error;
+use serde::Serialize;
 use std::borrow::Cow;
 use std::io::{self, Write};
 use tabwriter::TabWriter;
+
+/// The `--format` of a command that prints a table by default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum TableOrJson {
+    Table,
+    Json,
+}
+
+/// The `--format` of a command that prints prose by default.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum TextOrJson {
+    Text,
+    Json,
+}
 
 /// Escapes control characters other than tabs and newlines.
 ///
@@ -89,12 +104,19 @@ pub(crate) fn sanitize_json(text: String) -> String {
     text.chars().map(escape).collect()
 }
 
+/// Prints `value` as indented JSON.
+pub(crate) fn json(value: &impl Serialize) -> Result<(), Error> {
+    line(&sanitize_json(serde_json::to_string_pretty(value).map_err(io::Error::from)?))
+}
+
+/// Prints `value` as JSON on a single line.
+pub(crate) fn json_line(value: &impl Serialize) -> Result<(), Error> {
+    line(&sanitize_json(serde_json::to_string(value).map_err(io::Error::from)?))
+}
+
 /// Prints sanitized text followed by a newline.
-pub(crate) fn line(text: &str) -> Result<(), Error> {
-    let mut out = io::stdout().lock();
-    writeln!(out, "{}", sanitize(text))?;
-    out.flush()?;
-    Ok(())
+pub(crate) fn line(line: &str) -> Result<(), Error> {
+    text(&format!("{line}\n"))
 }
 
 /// Prints sanitized text without appending a newline.
@@ -132,6 +154,22 @@ pub(crate) fn one_line(text: &str) -> String {
         line.replace_range(start..=start + length, "");
     }
     line
+}
+
+/// Formats a number with its noun, such as `1 host` or `2 hosts`.
+pub(crate) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Formats a table cell as a comma-separated list, or as `-` if there are no items.
+pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let text = items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",");
+    if text.is_empty() { "-".into() } else { text }
+}
+
+/// Translates the API's name for a kind of object into the word that users know.
+pub(crate) fn object_name(object: &str) -> &str {
+    if matches!(object, "endpoint" | "sandbox") { "container" } else { object }
 }
 
 /// Formats each entry as a single newline-terminated line.

@@ -13,13 +13,7 @@ use model::view::ParentView;
 pub(crate) enum Command {
     /// List the host interfaces that can be used with `-o parent`
     #[command(visible_alias = "list")]
-    Ls(Args),
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    listing: Listing,
+    Ls(Listing),
 }
 
 impl Filtered for ParentView {
@@ -41,12 +35,10 @@ impl Row for ParentView {
     const OPTIONAL: &'static [&'static str] = &["NOTES", "GATEWAYS", "KIND", "MTU"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        let list = |items: Vec<String>| if items.is_empty() { "-".to_owned() } else { items.join(",") };
         let notes = match (self.provisioned, self.warnings.len()) {
             (true, 0) => "created by trunkline".into(),
             (false, 0) => "-".into(),
-            (_, 1) => "1 warning".into(),
-            (_, n) => format!("{n} warnings"),
+            (_, warnings) => output::count(warnings, "warning"),
         };
         vec![
             self.name.clone(),
@@ -58,9 +50,9 @@ impl Row for ParentView {
             }
             .into(),
             self.mtu.to_string(),
-            list(self.subnets.iter().map(ToString::to_string).collect()),
-            list(self.gateways.iter().map(ToString::to_string).collect()),
-            list(self.networks.clone()),
+            output::list(&self.subnets),
+            output::list(&self.gateways),
+            output::list(&self.networks),
             notes,
         ]
     }
@@ -71,10 +63,10 @@ impl Row for ParentView {
 }
 
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
-    let Command::Ls(args) = command;
+    let Command::Ls(listing) = command;
     let parents = session.daemon()?.send(&call::parents())?;
-    args.listing.print(&parents)?;
-    if args.listing.is_table() {
+    listing.print(&parents)?;
+    if listing.is_table() {
         for parent in &parents {
             parent.warnings.iter().for_each(|warning| output::warn(&format!("{}: {warning}", parent.name)));
         }

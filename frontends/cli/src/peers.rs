@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::filter::{self, Filtered};
 use crate::listing::{Listing, Row};
+use crate::output::list;
 use crate::session::Session;
 use api::call;
 use model::Timestamp;
@@ -38,21 +39,18 @@ impl Filtered for PeerView {
 
 impl Row for PeerView {
     const HEADERS: &'static [&'static str] =
-        &["ENDPOINT", "HOST", "ADDRESS", "MAC ADDRESS", "VTEP", "NEIGHBOR", "FDB", "DRIFT"];
-    const OPTIONAL: &'static [&'static str] = &["NEIGHBOR", "FDB", "MAC ADDRESS", "VTEP"];
+        &["CONTAINER", "HOST", "ADDRESS", "MAC ADDRESS", "HOST ADDRESS", "NEIGHBOR", "FDB", "DRIFT"];
+    const OPTIONAL: &'static [&'static str] = &["NEIGHBOR", "FDB", "MAC ADDRESS", "HOST ADDRESS"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        fn text(value: Option<impl ToString>) -> String {
-            value.map_or_else(|| "-".into(), |value| value.to_string())
-        }
         vec![
-            text(self.endpoint.as_ref()),
-            text(self.host.as_ref()),
-            text(self.address),
+            list(self.endpoint.as_ref()),
+            list(self.host.as_ref()),
+            list(self.address),
             self.mac.to_string(),
-            text(self.vtep),
-            text(self.neighbor),
-            text(self.fdb),
+            list(self.vtep),
+            list(self.neighbor),
+            list(self.fdb),
             self.drift.clone().unwrap_or_default(),
         ]
     }

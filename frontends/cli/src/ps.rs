@@ -1,18 +1,18 @@
 //! `trunkline ps`.
 
-use crate::clock;
 use crate::endpoint::has_ip;
 use crate::error::Error;
 use crate::filter::Filtered;
 use crate::listing::{Listing, Row};
 use crate::session::Session;
+use crate::{clock, output};
 use api::call;
 use model::view::SandboxView;
 use model::{SandboxStatus, Timestamp};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Include sandboxes that have exited
+    /// Include containers that have exited
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
@@ -35,13 +35,10 @@ impl Filtered for SandboxView {
 
 impl Row for SandboxView {
     const HEADERS: &'static [&'static str] =
-        &["SANDBOX ID", "COMMAND", "CREATED", "STATUS", "PID", "ADDRESSES", "PORTS", "NAMES"];
-    const OPTIONAL: &'static [&'static str] = &["CREATED", "PID", "SANDBOX ID", "COMMAND"];
+        &["CONTAINER ID", "COMMAND", "CREATED", "STATUS", "PID", "ADDRESSES", "PORTS", "NAMES"];
+    const OPTIONAL: &'static [&'static str] = &["CREATED", "PID", "CONTAINER ID", "COMMAND"];
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
-        let addresses: Vec<String> =
-            self.endpoints.iter().flat_map(|e| e.addresses.iter().map(|a| a.addr().to_string())).collect();
-        let ports: Vec<String> = self.endpoints.iter().flat_map(|e| &e.published).map(ToString::to_string).collect();
         let (status, pid) = match &self.status {
             SandboxStatus::Running => (format!("Up {}", clock::span(self.created, now)), self.pid.to_string()),
             SandboxStatus::Exited { code, at } => {
@@ -55,8 +52,8 @@ impl Row for SandboxView {
             format!("{} ago", clock::span(self.created, now)),
             status,
             pid,
-            if addresses.is_empty() { "-".into() } else { addresses.join(",") },
-            if ports.is_empty() { "-".into() } else { ports.join(",") },
+            output::list(self.endpoints.iter().flat_map(|e| &e.addresses).map(|address| address.addr())),
+            output::list(self.endpoints.iter().flat_map(|e| &e.published)),
             self.name.clone(),
         ]
     }

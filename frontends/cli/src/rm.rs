@@ -12,11 +12,11 @@ use std::time::Instant;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Kill the sandbox first if it is running
+    /// Kill the container first if it is running
     #[arg(short, long)]
     force: bool,
-    /// Sandbox names or IDs
-    #[arg(required = true, value_name = "SANDBOX", add = crate::complete::sandboxes())]
+    /// Container names or IDs
+    #[arg(required = true, value_name = "CONTAINER", add = crate::complete::sandboxes())]
     sandboxes: Vec<String>,
 }
 

@@ -15,8 +15,8 @@ pub(crate) struct Args {
     /// Seconds to wait after SIGTERM before sending SIGKILL
     #[arg(short, long = "timeout", visible_alias = "time", default_value_t = 10, value_name = "SECONDS")]
     timeout: u32,
-    /// Sandbox names or IDs
-    #[arg(required = true, value_name = "SANDBOX", add = crate::complete::running_sandboxes())]
+    /// Container names or IDs
+    #[arg(required = true, value_name = "CONTAINER", add = crate::complete::running_sandboxes())]
     sandboxes: Vec<String>,
 }
 

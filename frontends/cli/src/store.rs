@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Export networks, endpoints and IP address allocations as JSON Lines
+    /// Export networks, container records and IP address allocations as JSON Lines
     ///
     /// The data comes from the running daemon unless you pass `--store`, which reads that store directly.
     Export(ExportArgs),
@@ -26,13 +26,7 @@ pub(crate) enum Command {
     ///
     /// Hosts refuse a store that another copy has replaced. This command starts a new epoch in the store, so that they
     /// accept it, rewrite their records to it, and refuse all other copies. Stop the other copies first.
-    Promote(PromoteArgs),
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct PromoteArgs {
-    #[command(flatten)]
-    store: StoreFlags,
+    Promote(StoreFlags),
 }
 
 #[derive(Debug, clap::Args)]
@@ -51,8 +45,7 @@ pub(crate) struct ImportArgs {
     /// Add the records to a store that is not empty
     #[arg(long, conflicts_with = "replace")]
     merge: bool,
-    /// Delete networks, endpoints and allocations that are not in the file. All daemons that use the store must be
-    /// stopped
+    /// Delete the records that are not in the file. All daemons that use the store must be stopped
     #[arg(long)]
     replace: bool,
     /// Input file [default: standard input]
@@ -68,12 +61,12 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
     match command {
         Command::Export(args) => export(args, session),
         Command::Import(args) => import(args),
-        Command::Promote(args) => promote(args),
+        Command::Promote(flags) => promote(flags),
     }
 }
 
-fn promote(args: &PromoteArgs) -> Result<u8, Error> {
-    let config = config(&args.store)?.filter(|config| config.path().is_none()).ok_or(Error::NoSharedStore)?;
+fn promote(flags: &StoreFlags) -> Result<u8, Error> {
+    let config = config(flags)?.filter(|config| config.path().is_none()).ok_or(Error::NoSharedStore)?;
     ::daemon::promote_store(config.open()?.as_ref())?;
     output::line("store promoted; hosts start a new epoch when they connect to it")?;
     Ok(0)

@@ -6,10 +6,12 @@ mod summary;
 mod tcpdump;
 
 use crate::error::Error;
+use crate::output::count;
 use crate::session::Session;
 use crate::{clock, complete, output};
 use api::{ClientError, call};
 use capture::{CaptureMessage, CaptureRequest, CapturedInterface, CapturedPacket, Ending, MAX_SNAP_LENGTH};
+use clap::builder::RangedU64ValueParser;
 use names::Names;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -40,8 +42,8 @@ pub(crate) struct Args {
     #[arg(long, add = complete::hosts())]
     host: Option<String>,
     /// Stop after this number of packets
-    #[arg(short, long, value_name = "PACKETS", value_parser = clap::value_parser!(u64).range(1..))]
-    count: Option<u64>,
+    #[arg(short, long, value_name = "PACKETS", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    count: Option<usize>,
     /// Stop after this time, such as `30s` or `5m`
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     duration: Option<u64>,
@@ -124,7 +126,7 @@ struct Capture<'a> {
     output: Option<Box<dyn Output>>,
     interfaces: Vec<CapturedInterface>,
     dropped: Vec<u64>,
-    packets: u64,
+    packets: usize,
     /// The number of hosts whose packets are missing.
     missing: usize,
     flushed: Instant,
@@ -215,9 +217,9 @@ impl<'a> Capture<'a> {
         let mut hosts: Vec<&str> = self.interfaces.iter().map(|interface| interface.host.as_str()).collect();
         hosts.sort_unstable();
         hosts.dedup();
-        let place = if hosts.len() == 1 { first.host.clone() } else { plural(hosts.len() as u64, "host") };
+        let place = if hosts.len() == 1 { first.host.clone() } else { count(hosts.len(), "host") };
         if self.interfaces.iter().any(|interface| interface.container != first.container) {
-            return format!("{} ({} on {place})", first.network, plural(self.interfaces.len() as u64, "container"));
+            return format!("{} ({} on {place})", first.network, count(self.interfaces.len(), "container"));
         }
         let names: Vec<&str> = self.interfaces.iter().map(|interface| interface.name.as_str()).collect();
         format!("{} ({} on {place})", first.container, names.join(", "))
@@ -227,11 +229,10 @@ impl<'a> Capture<'a> {
         let Some(output) = self.output else { return Ok(()) };
         let finished = output.finish(&self.dropped);
         let dropped = self.dropped.iter().copied().fold(0, u64::saturating_add);
-        let partial =
-            (self.missing > 0).then(|| format!(" (incomplete: {} failed)", plural(self.missing as u64, "host")));
+        let partial = (self.missing > 0).then(|| format!(" (incomplete: {} failed)", count(self.missing, "host")));
         report(&format!(
             "{} captured, {dropped} dropped{}",
-            plural(self.packets, "packet"),
+            count(self.packets, "packet"),
             partial.unwrap_or_default()
         ));
         if dropped > 0 {
@@ -241,10 +242,6 @@ impl<'a> Capture<'a> {
         }
         Ok(finished?)
     }
-}
-
-fn plural(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Prints progress on standard error, because standard output may carry the packets.

@@ -2,9 +2,8 @@
 
 use crate::error::Error;
 use crate::host::state_name;
+use crate::output::{self, TableOrJson};
 use crate::session::Session;
-use crate::status::Style;
-use crate::{listing, output};
 use api::call;
 use model::FindingCode;
 use model::cluster::{ClusterHost, ClusterMode, ClusterView};
@@ -16,14 +15,14 @@ const WIDTH: usize = 100;
 pub(crate) struct Args {
     /// Output format
     #[arg(long, default_value = "table")]
-    format: Style,
+    format: TableOrJson,
 }
 
 pub(super) fn run(args: &Args, session: &Session) -> Result<(), Error> {
     let mut daemon = session.daemon()?;
     let view = super::wait::with_progress("Contacting the store", || daemon.send(&call::cluster()))?;
-    if matches!(args.format, Style::Json) {
-        return output::line(&listing::json(&view)?);
+    if matches!(args.format, TableOrJson::Json) {
+        return output::json(&view);
     }
     if view.switching {
         return output::line("The daemon is applying a cluster command.");

@@ -1,9 +1,9 @@
 //! `trunkline cluster token`, which creates, lists and revokes join tokens.
 
+use crate::clock;
 use crate::error::Error;
+use crate::output::{self, TableOrJson};
 use crate::session::{Session, for_all};
-use crate::status::Style;
-use crate::{clock, listing, output};
 use api::call;
 use model::cluster::{JoinToken, TokenRequest, TokenView};
 
@@ -32,7 +32,7 @@ enum Command {
         quiet: bool,
         /// Output format
         #[arg(long, default_value = "table")]
-        format: Style,
+        format: TableOrJson,
     },
     /// Revoke unused tokens
     #[command(visible_alias = "remove")]
@@ -50,7 +50,7 @@ pub(crate) struct TokenOutput {
     quiet: bool,
     /// Output format
     #[arg(long, default_value = "table")]
-    format: Style,
+    format: TableOrJson,
 }
 
 pub(super) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
@@ -64,8 +64,8 @@ pub(super) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
             let tokens = daemon.send(&call::tokens())?;
             match format {
                 _ if *quiet => tokens.iter().try_for_each(|token| output::line(&token.id)),
-                Style::Json => output::line(&listing::json(&tokens)?),
-                Style::Table => {
+                TableOrJson::Json => output::json(&tokens),
+                TableOrJson::Table => {
                     let rows: Vec<_> = tokens.iter().map(row).collect();
                     output::text(&output::table(&["ID", "EXPIRES", "ROLE"], &rows)?)
                 }
@@ -85,8 +85,8 @@ impl TokenOutput {
         let JoinToken { id, token: text, expires } = token;
         match self.format {
             _ if self.quiet => output::line(text),
-            Style::Json => output::line(&listing::json(token)?),
-            Style::Table => output::text(&format!(
+            TableOrJson::Json => output::json(token),
+            TableOrJson::Table => output::text(&format!(
                 "{heading}To add a host, run this command on it:\n\n    trunkline cluster join {text}\n\n\
                  The token works once and expires at {expires}. Its ID is {id}.\n\
                  For each further host, run `trunkline cluster token`.\n"

@@ -2,10 +2,11 @@
 
 mod text;
 
+use crate::cluster;
 use crate::error::Error;
+use crate::output::{self, TextOrJson};
 use crate::session::Session;
 use crate::style::{DEFAULT_WIDTH, Terminal};
-use crate::{cluster, listing, output};
 use api::call;
 use explain::{Family, Request, Verdict};
 
@@ -32,13 +33,7 @@ pub(crate) struct Args {
     dns: bool,
     /// Output format
     #[arg(long, default_value = "text")]
-    format: Format,
-}
-
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Format {
-    Text,
-    Json,
+    format: TextOrJson,
 }
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
@@ -52,8 +47,8 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let report = cluster::with_progress("Probing the path", || daemon.send(&call::explain(&request)))?;
     let terminal = Terminal::stdout();
     let printed = match args.format {
-        Format::Json => output::line(&listing::json(&report)?),
-        Format::Text => terminal.print(&text::render(&report, terminal.width.unwrap_or(DEFAULT_WIDTH))),
+        TextOrJson::Json => output::json(&report),
+        TextOrJson::Text => terminal.print(&text::render(&report, terminal.width.unwrap_or(DEFAULT_WIDTH))),
     };
     // A closed pipe must not turn the verdict into a success.
     printed.or_else(|error| if error.code() == 0 { Ok(()) } else { Err(error) })?;

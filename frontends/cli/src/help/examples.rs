@@ -189,7 +189,7 @@ trunkline network ls --format 'table {{.Name}}\t{{.Parent}}'",
     (
         "network inspect",
         r"
-# Show a network and its endpoints
+# Show a network and its containers
 trunkline network inspect lan
 
 # Print only the subnets
@@ -216,7 +216,7 @@ trunkline network update --aux-address nas=192.168.1.200 \
     (
         "network connect",
         r"
-# Add a second network to the sandbox named web
+# Add a second network to the container named web
 trunkline network connect backend web
 
 # Connect a network namespace with a static IP address
@@ -227,24 +227,24 @@ trunkline network connect --ip 10.5.0.10 backend /run/netns/blue",
     (
         "run",
         r"
-# Ping the router from a temporary sandbox
+# Ping the router from a temporary container
 trunkline run --rm --network lan ping -c 3 192.168.1.1
 
 # Serve a directory in the background as an unprivileged user
 trunkline run -d --name web --network lan --user nobody \
     --workdir /var/www python3 -m http.server 8000
 
-# Publish an overlay sandbox's port 8000 as port 8080 on this host
+# Publish an overlay container's port 8000 as port 8080 on this host
 trunkline run -d --network backend -p 8080:8000 --user nobody \
     --workdir /var/www python3 -m http.server 8000",
     ),
     (
         "ps",
         r"
-# List running and exited sandboxes
+# List running and exited containers
 trunkline ps --all
 
-# Print the IDs of the sandboxes on a network
+# Print the IDs of the containers on a network
 trunkline ps --quiet --filter network=lan",
     ),
     ("exec", "trunkline exec web ip route"),
@@ -258,10 +258,10 @@ trunkline ps --quiet --filter network=lan",
 # See which container has which IP address
 trunkline endpoint ls --format 'table {{.Name}}\t{{.Addresses}}'
 
-# List the endpoints of one network on one host
+# List the containers of one network on one host
 trunkline endpoint ls --filter network=backend --filter host=host2
 
-# Find the endpoints in a subnet
+# Find the containers in a subnet
 trunkline endpoint ls --filter ip=192.168.1.224/27",
     ),
     (
@@ -351,6 +351,9 @@ trunkline status
 # Expand one network on one host
 trunkline status --host host2 --network backend
 
+# Also show the store, the kernel modules and other details
+trunkline status --verbose
+
 # Print the summary and this host's problems for a script
 trunkline status --format json",
     ),
@@ -390,10 +393,4 @@ trunkline install --cni
 trunkline install --podman --uninstall",
     ),
     ("completions", "trunkline completions bash > /etc/bash_completion.d/trunkline"),
-    (
-        "man",
-        r"
-trunkline man pages
-man pages/trunkline.toml.5",
-    ),
 ];

@@ -14,6 +14,18 @@ use crate::command::Cli;
 use clap::builder::Styles;
 use clap::{Arg, Command, CommandFactory};
 
+/// The headings of `trunkline --help` with their commands, everyday ones first.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Everyday commands", &["status", "check", "explain", "network", "policy", "stats", "web"]),
+    ("Cluster commands", &["cluster", "host"]),
+    ("Inspection commands", &["endpoint", "address", "parent", "peers", "capture", "events"]),
+    ("Containers without a runtime", &["run", "ps", "exec", "logs", "stop", "rm"]),
+    ("Setup and maintenance", &["install", "daemon", "dns", "store", "gc", "completions", "version"]),
+];
+
+/// Clap cannot put subcommands under headings, so the root command passes its own list as `before-help`.
+const ROOT_TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{options}{after-help}";
+
 /// A titled part of a document.
 pub(crate) struct Section {
     pub(crate) title: &'static str,
@@ -91,11 +103,12 @@ pub(crate) fn text(paragraph: &str) -> Block {
 /// Returns the topics and examples for a command path, such as `trunkline network ls`.
 pub(crate) fn sections(path: &str) -> Vec<Section> {
     let name = path.trim_start_matches("trunkline ");
-    let mut sections = topics::for_command(name);
-    if let Some((_, script)) = examples::EXAMPLES.iter().find(|(command, _)| *command == name) {
-        sections.push(Section { title: "Examples", blocks: vec![Block::Code("sh", script.trim())] });
-    }
-    sections
+    topics::for_command(name).into_iter().chain(examples(name)).collect()
+}
+
+fn examples(name: &str) -> Option<Section> {
+    let (_, script) = examples::EXAMPLES.iter().find(|(command, _)| *command == name)?;
+    Some(Section { title: "Examples", blocks: vec![Block::Code("sh", script.trim())] })
 }
 
 /// Returns every visible command with its path, parents first.
@@ -113,19 +126,36 @@ pub(crate) fn all_commands() -> Vec<(String, Command)> {
 
 /// Builds the command-line parser, with topics and examples appended to each command's `--help`.
 pub(crate) fn command() -> Command {
-    with_sections(Cli::command().max_term_width(120), "trunkline")
+    let root = with_sections(Cli::command().max_term_width(120), "trunkline");
+    let groups = GROUPS.iter().map(|(title, names)| {
+        let commands = names.iter().filter_map(|name| root.find_subcommand(name));
+        let entries =
+            commands.map(|child| Entry::new(child.get_name(), child.get_about().unwrap_or_default().to_string()));
+        Section { title, blocks: vec![Block::List(entries.collect())] }
+    });
+    let list = render(&groups.collect::<Vec<_>>());
+    // The short `--help` of `network create` has only the common options. `--help-all` is its long help.
+    let common = render(&Vec::from_iter([topics::common_options()].into_iter().chain(examples("network create"))));
+    let header = *Styles::default().get_header();
+    root.help_template(ROOT_TEMPLATE.replace("{options}", &format!("{header}Options:{header:#}\n{{options}}")))
+        .before_help(list)
+        .mut_subcommand("network", |network| network.mut_subcommand("create", |create| create.after_help(common)))
 }
 
 fn with_sections(command: Command, path: &str) -> Command {
-    let rendered: Vec<String> = sections(path).iter().map(render_section).collect();
-    let command = if rendered.is_empty() { command } else { command.after_long_help(rendered.join("\n\n")) };
+    let rendered = render(&sections(path));
+    let command = if rendered.is_empty() { command } else { command.after_long_help(rendered) };
     command.mut_subcommands(|child| {
         let path = format!("{path} {}", child.get_name());
         with_sections(child, &path)
     })
 }
 
-/// Renders a section for the terminal. Line wrapping is left to clap.
+/// Renders sections for the terminal. Line wrapping is left to clap.
+fn render(sections: &[Section]) -> String {
+    sections.iter().map(render_section).collect::<Vec<_>>().join("\n\n")
+}
+
 fn render_section(section: &Section) -> String {
     let render_block = |block: &Block| match block {
         Block::Text(paragraph) => paragraph.clone(),
@@ -140,7 +170,7 @@ fn render_section(section: &Section) -> String {
 fn render_entry(entry: &Entry) -> String {
     let Entry { term, description, details } = entry;
     if details.is_empty() {
-        format!("{term:<10}{description}")
+        format!("{term:<12} {description}")
     } else {
         format!("{term}\n        {description}.\n        {}", entry.details_text().replace('`', ""))
     }

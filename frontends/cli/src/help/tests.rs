@@ -28,10 +28,53 @@ fn every_command_and_argument_has_help() {
     }
 }
 
+fn help(line: &str) -> String {
+    command().try_get_matches_from(line.split(' ')).unwrap_err().to_string()
+}
+
+#[test]
+fn root_help_lists_each_command_in_one_group() {
+    let root = Cli::command();
+    let mut defined: Vec<_> = root.get_subcommands().map(Command::get_name).filter(|name| *name != "man").collect();
+    let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+    defined.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, defined);
+    for help in ["trunkline", "trunkline -h", "trunkline --help", "trunkline help"].map(help) {
+        assert!(defined.iter().all(|name| help.contains(&format!("\n  {name} "))), "{help}");
+        assert!(help.contains("Everyday commands:\n  status ") && !help.contains("\n  man "), "{help}");
+    }
+}
+
+#[test]
+fn network_create_help_has_common_options_and_points_to_all() {
+    let (short, all) = (help("trunkline network create --help"), help("trunkline network create --help-all"));
+    let listed = |help: &str| -> BTreeSet<_> {
+        model::option::TABLE
+            .iter()
+            .map(|option| option.key)
+            .filter(|key| help.contains(&format!("\n  {key}=")))
+            .collect()
+    };
+    assert_eq!(listed(&short), topics::COMMON_OPTIONS.into());
+    assert_eq!(listed(&all).len(), model::option::TABLE.len());
+    assert!(short.contains("`trunkline network create --help-all`"), "{short}");
+}
+
+#[test]
+fn command_summaries_and_arguments_avoid_internal_terms() {
+    for (path, command) in all_commands().into_iter().filter(|(path, _)| path != "trunkline daemon") {
+        for text in command.get_arguments().filter_map(Arg::get_help).chain(command.get_about()) {
+            let text = text.to_string().to_lowercase();
+            assert!(["endpoint", "sandbox", "vtep"].iter().all(|term| !text.contains(term)), "{path}: {text}");
+        }
+    }
+}
+
 #[test]
 fn every_command_shows_examples_in_long_help() {
     for (path, _) in all_commands().iter().filter(|(_, command)| !command.has_subcommands()) {
-        let help = command().try_get_matches_from(path.split(' ').chain(["--help"])).unwrap_err().to_string();
+        let help = help(&format!("{path} --help"));
         assert!(help.split_once("Examples:").is_some_and(|(_, examples)| examples.contains(path)), "{help}");
     }
 }

@@ -67,20 +67,34 @@ fn exit_status(codes: &[(&str, &str)]) -> Section {
     Section { title: "Exit status", blocks: vec![Block::List(entries)] }
 }
 
+/// The keys of the network options that most users need.
+pub(super) const COMMON_OPTIONS: [&str; 5] = ["parent", "dhcp", "dns", "host_access", "encrypted"];
+
+fn option_entry(option: &DriverOption) -> Entry {
+    Entry::new(format!("{}={}", option.key, option.values), option.help)
+        .detail("Drivers", Some(option.drivers.join(", ")))
+        .detail("Default", option.default.or(option.default_note).map(literal))
+        .detail("Update", Some(update_rule(option.update).to_owned()))
+        .detail("Alias", option.alias.map(literal))
+}
+
+/// Describes the common network options, and where to find the others.
+pub(super) fn common_options() -> Section {
+    let options = COMMON_OPTIONS.iter().filter_map(|key| TABLE.iter().find(|option| option.key == *key));
+    let others = text("For all options, run `trunkline network create --help-all`.");
+    Section { title: "Common network options", blocks: vec![Block::List(options.map(option_entry).collect()), others] }
+}
+
 /// Describes the options of the network drivers.
 pub(crate) fn network_options() -> Section {
-    let entry = |option: &DriverOption| {
-        Entry::new(format!("{}={}", option.key, option.values), option.help)
-            .detail("Drivers", Some(option.drivers.join(", ")))
-            .detail("Default", option.default.or(option.default_note).map(literal))
-            .detail("Update", Some(update_rule(option.update).to_owned()))
-            .detail("Alias", option.alias.map(literal))
-    };
     let introduction = text(
         "Set options with `-o KEY=VALUE`. For a boolean option, `-o KEY` means `true`. Options for a different driver \
          are ignored with a warning, and unknown options are an error.",
     );
-    Section { title: "Driver options", blocks: vec![introduction, Block::List(TABLE.iter().map(entry).collect())] }
+    Section {
+        title: "Driver options",
+        blocks: vec![introduction, Block::List(TABLE.iter().map(option_entry).collect())],
+    }
 }
 
 fn update_rule(update: Update) -> &'static str {

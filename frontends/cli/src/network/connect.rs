@@ -25,7 +25,7 @@ pub(crate) struct ConnectArgs {
     /// Network name or ID
     #[arg(add = crate::complete::networks())]
     network: String,
-    /// Sandbox name, `ip netns` name, process ID or path to a network namespace
+    /// Container name, `ip netns` name, process ID or path to a network namespace
     #[arg(add = crate::complete::running_sandboxes())]
     target: String,
 }
@@ -35,7 +35,7 @@ pub(crate) struct DisconnectArgs {
     /// Network name or ID
     #[arg(add = crate::complete::networks())]
     network: String,
-    /// Sandbox name, `ip netns` name, process ID, path to a network namespace or endpoint ID
+    /// Container name or ID, `ip netns` name, process ID or path to a network namespace
     #[arg(add = crate::complete::running_sandboxes())]
     target: String,
 }
@@ -97,7 +97,7 @@ fn update_resolv_conf(endpoint: &EndpointView, session: &Session) {
     let Some(name) = endpoint.sandbox.as_ref().filter(|_| !endpoint.resolver.is_empty()) else { return };
     let update = || {
         let sandbox = session.daemon()?.send(&call::sandbox(name))?;
-        let operation = format!("update /etc/resolv.conf in sandbox {name}");
+        let operation = format!("update /etc/resolv.conf in container {name}");
         resolv_conf::update(&session.run_dir()?, &sandbox).map_err(|source| Error::Process { operation, source })
     };
     if let Err(error) = update() {

@@ -8,6 +8,7 @@ use api::call;
 use model::NetworkSpec;
 
 #[derive(Debug, clap::Args)]
+#[command(disable_help_flag = true)]
 pub(crate) struct Args {
     /// Network driver: macvlan, ipvlan or overlay
     #[arg(short, long, default_value = "macvlan")]
@@ -39,7 +40,7 @@ pub(crate) struct Args {
     /// Set a label on the network
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Set a network option (see "Driver options" in `--help`)
+    /// Set a network option, such as `parent=eth0`
     #[arg(short, long = "opt", value_name = "KEY=VALUE", value_parser = DriverOptionParser,
         hide_possible_values = true)]
     opt: Vec<String>,
@@ -49,6 +50,12 @@ pub(crate) struct Args {
     /// Not supported; use `-o parent=INTERFACE`
     #[arg(long, hide = true)]
     parent: Option<String>,
+    /// Print help with the common network options
+    #[arg(short, long, action = clap::ArgAction::HelpShort)]
+    help: Option<bool>,
+    /// Print help with all network options
+    #[arg(long, action = clap::ArgAction::HelpLong)]
+    help_all: Option<bool>,
     /// Network name
     name: String,
 }

@@ -1,7 +1,7 @@
 //! `trunkline network inspect`: prints networks as a JSON array or with a template.
 
 use crate::error::Error;
-use crate::listing::{self, Format};
+use crate::listing::Format;
 use crate::output;
 use crate::session::{self, Session};
 use api::call;
@@ -36,7 +36,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         Format::Template(template) => {
             found.iter().try_for_each(|network| output::line(&template.render(network)?))?;
         }
-        _ => output::line(&listing::json(&found)?)?,
+        _ => output::json(&found)?,
     }
     session::report_errors(errors, args.networks.len())
 }

@@ -1,18 +1,10 @@
 //! `trunkline network ls`.
 
-use crate::error::Error;
 use crate::filter::{self, Filtered};
-use crate::listing::{Listing, Row};
-use crate::session::Session;
-use api::call;
+use crate::listing::Row;
+use crate::output;
 use model::Timestamp;
 use model::view::NetworkView;
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    listing: Listing,
-}
 
 impl Filtered for NetworkView {
     const KEYS: &'static [&'static str] = &["name", "id", "ip", "driver", "label", "parent", "scope"];
@@ -35,24 +27,17 @@ impl Row for NetworkView {
     const OPTIONAL: &'static [&'static str] = &["SCOPE", "NETWORK ID"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        let subnets: Vec<String> = self.subnets.iter().map(|usage| usage.subnet.prefix.to_string()).collect();
-        let or_none = |text: String| if text.is_empty() { "-".to_owned() } else { text };
         vec![
             self.id.short().into(),
             self.name.clone(),
             format!("{}{}", self.driver, if self.settings.encrypted { " (encrypted)" } else { "" }),
             self.scope.clone(),
-            or_none(self.parent.clone()),
-            or_none(subnets.join(",")),
+            output::list([&self.parent]),
+            output::list(self.subnets.iter().map(|usage| usage.subnet.prefix)),
         ]
     }
 
     fn key(&self) -> &str {
         self.id.short()
     }
-}
-
-pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    args.listing.print(&session.daemon()?.send(&call::networks())?)?;
-    Ok(0)
 }

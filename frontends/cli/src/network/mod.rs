@@ -9,7 +9,9 @@ mod rm;
 mod update;
 
 use crate::error::Error;
+use crate::listing::Listing;
 use crate::session::Session;
+use api::call;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -17,7 +19,7 @@ pub(crate) enum Command {
     Create(create::Args),
     /// List networks
     #[command(visible_alias = "list")]
-    Ls(ls::Args),
+    Ls(Listing),
     /// Show detailed information about one or more networks
     Inspect(inspect::Args),
     /// Change the settings of a network while its containers run
@@ -30,22 +32,22 @@ pub(crate) enum Command {
     Rm(rm::Args),
     /// Remove all unused networks
     ///
-    /// A network is unused if it has no endpoints and no Docker or Podman network refers to it.
+    /// A network is unused if it has no containers and no Docker or Podman network refers to it.
     Prune(prune::Args),
-    /// Connect a sandbox or network namespace to a network
+    /// Connect a container or network namespace to a network
     ///
-    /// This adds an interface to the target. It updates `/etc/resolv.conf` only in a sandbox that `trunkline run`
+    /// This adds an interface to the target. It updates `/etc/resolv.conf` only in a container that `trunkline run`
     /// started without `--dns`. For a Docker or Podman container, use `docker network connect` or `podman network
     /// connect` instead.
     Connect(connect::ConnectArgs),
-    /// Disconnect a sandbox or network namespace from a network
+    /// Disconnect a container or network namespace from a network
     Disconnect(connect::DisconnectArgs),
 }
 
 pub(crate) fn dispatch(command: Command, session: &Session) -> Result<u8, Error> {
     match command {
         Command::Create(args) => create::run(&args, session),
-        Command::Ls(args) => ls::run(&args, session),
+        Command::Ls(listing) => listing.print(&session.daemon()?.send(&call::networks())?).map(|()| 0),
         Command::Inspect(args) => inspect::run(&args, session),
         Command::Update(args) => update::run(&args, session),
         Command::Rm(args) => rm::run(&args, session),

@@ -40,7 +40,7 @@ struct Changes {
     /// Remove a label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Set a network option, such as `mtu`, `dns` or `host_access` (see `trunkline network create --help`)
+    /// Set a network option, such as `mtu`, `dns` or `host_access` (see `trunkline network create --help-all`)
     #[arg(short, long = "opt", value_name = "KEY=VALUE", value_parser = DriverOptionParser,
         hide_possible_values = true)]
     opt: Vec<String>,

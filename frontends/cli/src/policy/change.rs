@@ -1,9 +1,9 @@
 //! `trunkline policy apply` and `trunkline policy rm`.
 
-use super::count;
+use crate::cluster;
 use crate::error::Error;
+use crate::output::{self, TextOrJson, count};
 use crate::session::Session;
-use crate::{cluster, listing, output};
 use api::call::{self, Call};
 use policy::view::{AffectedEndpoint, ApplyPolicies, PoliciesChanged, PolicyAction, RemovePolicies};
 use policy::{MAX_FILE_BYTES, ParseError};
@@ -36,13 +36,7 @@ struct Common {
     dry_run: bool,
     /// Output format
     #[arg(long, value_enum, default_value = "text")]
-    format: Format,
-}
-
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Format {
-    Text,
-    Json,
+    format: TextOrJson,
 }
 
 pub(super) fn apply(args: &ApplyArgs, session: &Session) -> Result<u8, Error> {
@@ -79,8 +73,8 @@ fn send(call: &Call<PoliciesChanged>, common: &Common, session: &Session) -> Res
     let changed = cluster::with_progress("Waiting for the hosts", || daemon.send(call))?;
     changed.warnings.iter().for_each(|warning| output::warn(warning));
     let printed = match common.format {
-        Format::Json => output::line(&listing::json(&changed)?),
-        Format::Text => output::text(&render(&changed, common.dry_run)?),
+        TextOrJson::Json => output::json(&changed),
+        TextOrJson::Text => output::text(&render(&changed, common.dry_run)?),
     };
     let problems = changed.hosts.iter().filter_map(|host| Some(format!("{}: {}", host.host, host.problem.as_ref()?)));
     match problems.inspect(|problem| output::warn(problem)).count() {
@@ -104,14 +98,13 @@ fn render(changed: &PoliciesChanged, dry_run: bool) -> Result<String, Error> {
             lines.extend(change.added.iter().map(|line| format!("  + {line}")));
         }
     }
-    let mut subjects: Vec<_> = changed.endpoints.iter().map(|endpoint| &endpoint.subject).collect();
-    subjects.dedup();
-    let affected = format!("{} affected", count(subjects.len(), "endpoint"));
+    let containers = super::count_containers(changed.endpoints.iter().map(|endpoint| &endpoint.subject));
+    let affected = format!("{} affected", count(containers, "container"));
     if !dry_run {
         let confirmed = changed.hosts.iter().filter(|host| host.problem.is_none()).count();
         let part = if confirmed < changed.hosts.len() { format!("{confirmed} of ") } else { String::new() };
         lines.push(format!("in force on {part}{}, {affected}", count(changed.hosts.len(), "host")));
-    } else if subjects.is_empty() {
+    } else if containers == 0 {
         lines.push("no running container is affected".to_owned());
     } else {
         let rows: Vec<_> = changed.endpoints.iter().map(cells).collect();

@@ -7,6 +7,8 @@ use crate::error::Error;
 use crate::listing::Listing;
 use crate::session::Session;
 use api::call;
+use policy::view::PolicySubject;
+use std::collections::BTreeSet;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -19,7 +21,7 @@ pub(crate) enum Command {
     ///
     /// INGRESS and EGRESS show the number of rules, or `-` if the policy does not restrict that direction.
     #[command(visible_alias = "list")]
-    Ls(ListArgs),
+    Ls(Listing),
     /// Show policies as they were applied
     Inspect(show::InspectArgs),
     /// Remove one or more policies
@@ -29,21 +31,16 @@ pub(crate) enum Command {
     Rm(change::RemoveArgs),
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    listing: Listing,
-}
-
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
     match command {
         Command::Apply(args) => change::apply(args, session),
-        Command::Ls(args) => args.listing.print(&session.daemon()?.send(&call::policies())?).map(|()| 0),
+        Command::Ls(listing) => listing.print(&session.daemon()?.send(&call::policies())?).map(|()| 0),
         Command::Inspect(args) => show::inspect(args, session),
         Command::Rm(args) => change::remove(args, session),
     }
 }
 
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+/// Counts a container once, even if it is on several networks.
+fn count_containers<'a>(subjects: impl Iterator<Item = &'a PolicySubject>) -> usize {
+    subjects.map(|subject| (&subject.host, &subject.container)).collect::<BTreeSet<_>>().len()
 }

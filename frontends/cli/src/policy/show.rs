@@ -1,10 +1,9 @@
 //! `trunkline policy ls` and `trunkline policy inspect`.
 
-use super::count;
 use crate::error::Error;
 use crate::filter::Filtered;
-use crate::listing::{self, Format, Row};
-use crate::output;
+use crate::listing::{Format, Row};
+use crate::output::{self, count};
 use crate::session::Session;
 use api::call;
 use model::Timestamp;
@@ -36,7 +35,7 @@ pub(super) fn inspect(args: &InspectArgs, session: &Session) -> Result<u8, Error
     };
     let found = args.policies.iter().map(find).collect::<Result<Vec<_>, _>>()?;
     match &args.format {
-        Format::Json => output::line(&listing::json(&found)?)?,
+        Format::Json => output::json(&found)?,
         Format::Template(template) => found.iter().try_for_each(|policy| output::line(&template.render(policy)?))?,
         _ => output::text(&found.iter().map(|policy| policy.source.as_str()).collect::<Vec<_>>().join("---\n"))?,
     }
@@ -56,7 +55,7 @@ impl Filtered for PolicyView {
 }
 
 impl Row for PolicyView {
-    const HEADERS: &'static [&'static str] = &["NAME", "NETWORKS", "SELECTOR", "INGRESS", "EGRESS", "ENDPOINTS"];
+    const HEADERS: &'static [&'static str] = &["NAME", "NETWORKS", "SELECTOR", "INGRESS", "EGRESS", "CONTAINERS"];
     const OPTIONAL: &'static [&'static str] = &["SELECTOR"];
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
@@ -71,7 +70,7 @@ impl Row for PolicyView {
             self.selector.clone(),
             rules(&self.ingress),
             rules(&self.egress),
-            self.endpoints.len().to_string(),
+            super::count_containers(self.endpoints.iter()).to_string(),
         ]
     }
 

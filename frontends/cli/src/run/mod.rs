@@ -37,10 +37,10 @@ pub(crate) struct Args {
     /// Allocate a pseudo-terminal when detached (a foreground command uses your terminal)
     #[arg(short, long)]
     tty: bool,
-    /// Run in the background and print the sandbox ID
+    /// Run in the background and print the container ID
     #[arg(short, long)]
     detach: bool,
-    /// Remove the sandbox when the command exits
+    /// Remove the container when the command exits
     #[arg(long)]
     rm: bool,
     /// Network to connect to. Repeat to add more interfaces (eth0, eth1 and so on). Address, alias and port flags apply
@@ -49,13 +49,13 @@ pub(crate) struct Args {
     network: Vec<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
-    /// Sandbox name (generated if omitted)
+    /// Container name (generated if omitted)
     #[arg(long)]
     name: Option<String>,
     /// Additional DNS name (requires a network with `-o dns=true`)
     #[arg(long, value_name = "NAME")]
     network_alias: Vec<String>,
-    /// DNS server to list in the sandbox's `/etc/resolv.conf`
+    /// DNS server to list in the container's `/etc/resolv.conf`
     #[arg(long, value_name = "IP")]
     dns: Vec<std::net::IpAddr>,
     /// Set an environment variable, or pass on its current value if you give only the name

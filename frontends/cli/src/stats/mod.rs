@@ -5,6 +5,7 @@ mod rows;
 mod select;
 
 use crate::error::Error;
+use crate::output::TableOrJson;
 use crate::session::Session;
 use crate::style::Terminal;
 use crate::{clock, complete, output};
@@ -42,20 +43,15 @@ pub(crate) struct Args {
     interval: u64,
     /// Output format; `json` prints one line per update
     #[arg(long, default_value = "table")]
-    format: Style,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Style {
-    Table,
-    Json,
+    format: TableOrJson,
 }
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let mut daemon = session.daemon()?;
     let (selection, mut stats) = Selection::resolve(args, &mut daemon)?;
     let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
-    let is_live = Terminal::stdout().width.is_some() && !is_dumb && !args.no_stream && args.format == Style::Table;
+    let is_live =
+        Terminal::stdout().width.is_some() && !is_dumb && !args.no_stream && args.format == TableOrJson::Table;
     let mut history = History::new(args.by, args.sort, selection.targets);
     let first = history.update(stats, clock::now());
     // Other outputs skip the first frame, which has no rates.
@@ -92,9 +88,8 @@ fn redraw(frame: &Frame, prefix: &str) -> Result<(), Error> {
 }
 
 fn print(frame: &Frame, args: &Args) -> Result<(), Error> {
-    if args.format == Style::Json {
-        let json = serde_json::to_string(frame).map_err(|error| Error::Output(error.into()))?;
-        return output::line(&output::sanitize_json(json));
+    if args.format == TableOrJson::Json {
+        return output::json_line(frame);
     }
     let terminal = Terminal::stdout();
     terminal.print(&render::table(frame, Size { width: terminal.width, height: None }))?;

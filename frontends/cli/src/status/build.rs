@@ -2,6 +2,7 @@
 
 use super::tree::{Kind, Node, Problem};
 use super::{features, pool};
+use crate::output::object_name;
 use crate::style::{Line, Tone};
 use model::view::{self, HostState, MemberView};
 use model::{FindingCode, HostId, NetworkId};
@@ -41,7 +42,7 @@ pub(super) fn build(topology: &Topology, members: &[MemberView]) -> Vec<Node> {
 /// Lists this host's problems when there is no topology to place them in.
 pub(super) fn unplaced(findings: &[view::Finding]) -> Vec<Node> {
     let problem = |view::Finding { code, object, name, problem, hint }: &view::Finding| Problem {
-        text: format!("{object} {name}: {problem} [{code}]"),
+        text: format!("{} {name}: {problem} [{code}]", object_name(object)),
         hint: hint.clone(),
     };
     let node = Node { problems: findings.iter().map(problem).collect(), ..Node::new(Kind::Section, "This host") };
@@ -198,7 +199,8 @@ impl<'a> Builder<'a> {
         let is_about_host = |host: &Host| host.name == *name || host.interfaces.iter().any(|own| own.name == *name);
         let is_obvious =
             host.map_or(is_placed, is_about_host) || !self.topology.redacted && problem.contains(name.as_str());
-        let subject = if is_obvious || name.is_empty() { String::new() } else { format!("{object} {name}: ") };
+        let subject =
+            if is_obvious || name.is_empty() { String::new() } else { format!("{} {name}: ", object_name(object)) };
         let others = reported_by.iter().filter(|id| host.is_some_and(|host| host.id != **id));
         let others: Vec<&str> = others.filter_map(|id| self.names.get(id).copied()).collect();
         let source = match others.len() {

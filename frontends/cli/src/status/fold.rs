@@ -1,7 +1,7 @@
 //! Shortens a large tree by replacing healthy entries with counts. Problems, and the paths to them, always stay.
 
-use super::count;
 use super::tree::{Kind, Node};
+use crate::output::count;
 use crate::style::Tone;
 
 /// A tree with more entries than this is folded.

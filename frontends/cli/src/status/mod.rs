@@ -1,4 +1,4 @@
-//! `trunkline status`: a summary of the daemon, followed by a tree of hosts, interfaces, networks and containers.
+//! `trunkline status`: the overall health, followed by a tree of hosts, interfaces, networks and containers.
 //!
 //! [`render`] is a pure function. It [builds](build) a tree from the topology, [folds](fold) it if it is large, and
 //! [draws](tree) it below the [`summary`].
@@ -14,9 +14,9 @@ mod tree;
 
 use crate::cluster::with_progress;
 use crate::error::Error;
+use crate::output::{self, TableOrJson};
 use crate::session::Session;
 use crate::style::{self, DEFAULT_WIDTH, Line, Terminal, Tone};
-use crate::{listing, output};
 use api::call;
 use model::view::Status;
 use topology::Topology;
@@ -31,9 +31,12 @@ const MIN_WIDTH: usize = 60;
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
+    /// Also show the version, the store, this host's ID, encryption and kernel modules
+    #[arg(short, long)]
+    verbose: bool,
     /// Output format; `json` prints the summary and this host's problems, without the tree
     #[arg(long, default_value = "table")]
-    format: Style,
+    format: TableOrJson,
 }
 
 /// The part of the tree to show.
@@ -50,14 +53,8 @@ struct Selection {
     network: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-pub(crate) enum Style {
-    Table,
-    Json,
-}
-
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    let is_json = matches!(args.format, Style::Json);
+    let is_json = matches!(args.format, TableOrJson::Json);
     if is_json && args.selection != Selection::default() {
         let expected = "--all, --host and --network apply only to the table format".into();
         return Err(Error::Value { what: "format", text: "json".into(), expected });
@@ -65,7 +62,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let mut daemon = session.daemon()?;
     let status = daemon.send(&call::status())?;
     if is_json {
-        return output::line(&listing::json(&status)?).map(|()| 0);
+        return output::json(&status).map(|()| 0);
     }
     let topology = match with_progress("Waiting for other hosts", || daemon.send(&call::topology())) {
         Ok(topology) => Some(args.selection.validate(&topology).map(|()| topology)?),
@@ -77,7 +74,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     };
     let terminal = Terminal::stdout();
     let width = terminal.width.unwrap_or(DEFAULT_WIDTH).clamp(MIN_WIDTH, MAX_WIDTH);
-    terminal.print(&render(&status, topology.as_ref(), &args.selection, width)).map(|()| 0)
+    terminal.print(&render(&status, topology.as_ref(), &args.selection, args.verbose, width)).map(|()| 0)
 }
 
 impl Selection {
@@ -95,14 +92,19 @@ impl Selection {
 }
 
 /// Formats the status in lines of at most `width` columns. Only a single word can make a line longer.
-fn render(status: &Status, topology: Option<&Topology>, selection: &Selection, width: usize) -> Vec<Line> {
+fn render(
+    status: &Status,
+    topology: Option<&Topology>,
+    selection: &Selection,
+    verbose: bool,
+    width: usize,
+) -> Vec<Line> {
     let mut roots = match topology {
         Some(topology) => build::build(topology, &status.members),
         None => build::unplaced(&status.degraded),
     };
     let problems = roots.iter().map(Node::count_problems).sum();
-    let silent = topology.iter().flat_map(|topology| &topology.hosts).filter(|host| host.unavailable.is_some()).count();
-    let mut lines = summary::summary(status, problems, silent, width);
+    let mut lines = summary::summary(status, topology, problems, verbose, width);
     if let Some(name) = &selection.host {
         roots.retain(|root| root.kind == Kind::Host && root.name == *name);
     }
@@ -121,9 +123,4 @@ fn render(status: &Status, topology: Option<&Topology>, selection: &Selection, w
     lines.extend(notes.first().map(|_| Line::default()));
     lines.extend(notes.iter().map(|note| Line::new(Tone::Dim, note)));
     lines
-}
-
-/// Formats a number with its noun, such as `1 host` or `2 hosts`.
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

@@ -1,71 +1,118 @@
-//! The lines above the tree: the facts about this host's daemon and its store.
+//! The lines above the tree: the overall health, followed by the details that are wrong or were requested.
 
-use super::count;
+use crate::output::count;
 use crate::style::{self, Line, Tone};
-use model::FindingCode;
 use model::encryption::EncryptionView;
 use model::view::{Health, Status, StoreEpoch, StoreState};
+use model::{DriverKind, FindingCode};
+use topology::{Network, Topology};
 
 /// Width of the labels, in columns.
 const LABEL_WIDTH: usize = 13;
 
-/// Formats the summary. `problems` counts those in the tree, and `silent` the hosts that did not respond.
-pub(super) fn summary(status: &Status, problems: usize, silent: usize, width: usize) -> Vec<Line> {
-    let mut fields = vec![("Version:", Tone::Plain, status.version.clone())];
+/// A label, which is empty for a continuation, with its value.
+type Field = (&'static str, Tone, String);
+
+/// Formats the summary. `problems` counts those in the tree.
+pub(super) fn summary(
+    status: &Status,
+    topology: Option<&Topology>,
+    problems: usize,
+    verbose: bool,
+    width: usize,
+) -> Vec<Line> {
+    let mut fields = vec![health(status, topology, problems)];
     let is_reachable = matches!(status.store_state, StoreState::Reachable { .. });
-    let (tone, state) = (if is_reachable { Tone::Plain } else { Tone::Bad }, store(&status.store_state));
-    let one_line = format!("{} ({state})", status.store);
-    if LABEL_WIDTH + style::width(&one_line) <= width {
-        fields.push(("Store:", tone, one_line));
-    } else {
-        // Starting a new line keeps a phrase such as "unreachable since" together for `grep`.
-        fields.extend([("Store:", tone, status.store.clone()), ("", tone, format!("({state})"))]);
+    if verbose || !is_reachable {
+        let (tone, state) = (if is_reachable { Tone::Plain } else { Tone::Bad }, store(&status.store_state));
+        let one_line = format!("{} ({state})", status.store);
+        if LABEL_WIDTH + style::width(&one_line) <= width {
+            fields.push(("Store:", tone, one_line));
+        } else {
+            // Starting a new line keeps a phrase such as "unreachable since" together for `grep`.
+            fields.extend([("Store:", tone, status.store.clone()), ("", tone, format!("({state})"))]);
+        }
     }
-    if let Some(StoreEpoch { number, restored: Some(restored), .. }) = &status.store_epoch {
-        fields.push(("Restored:", Tone::Plain, format!("{restored} (epoch {number})")));
+    if verbose {
+        fields.extend(details(status).into_iter().map(|(label, text)| (label, Tone::Plain, text)));
     }
-    if let Some(host) = &status.host {
-        let vtep = host.vtep.map(|vtep| format!(", VTEP {vtep}")).unwrap_or_default();
-        fields.push(("Host:", Tone::Plain, format!("{} ({}){vtep}", host.name, host.id.short())));
-    }
-    fields.extend([
-        ("Networks:", Tone::Plain, status.networks.to_string()),
-        ("Endpoints:", Tone::Plain, status.endpoints.to_string()),
-        ("Sandboxes:", Tone::Plain, format!("{} running", status.sandboxes_running)),
-        ("Encryption:", Tone::Plain, encryption(&status.encryption)),
-    ]);
-    fields.extend(kernel(status));
-    let partial = if silent > 0 { format!(" (partial: {} did not respond)", count(silent, "host")) } else { "".into() };
-    fields.push(match problems {
-        0 => ("Degraded:", if silent > 0 { Tone::Warning } else { Tone::Good }, format!("none{partial}")),
-        _ => ("Degraded:", Tone::Bad, format!("{}{partial}", count(problems, "problem"))),
-    });
-    let field = |(label, tone, text): (&'static str, Tone, String)| {
+    // Without the topology, it is unknown which modules are needed.
+    let is_needed = |module: &str| topology.is_none_or(|known| known.networks.iter().any(|it| needs(it, module)));
+    fields.extend(kernel(status, verbose, is_needed));
+    let field = |(label, tone, text): Field| {
         let label = move |n| Line::new(Tone::Dim, if n == 0 { label } else { "" }).pad(LABEL_WIDTH);
         style::wrap(&text, width - LABEL_WIDTH).into_iter().enumerate().map(move |(n, text)| label(n).add(tone, text))
     };
     fields.into_iter().flat_map(field).collect()
 }
 
-/// Lists the kernel modules that are ready, then those that are not.
-fn kernel(status: &Status) -> Vec<(&'static str, Tone, String)> {
+fn health(status: &Status, topology: Option<&Topology>, problems: usize) -> Field {
+    let silent = topology.iter().flat_map(|topology| &topology.hosts).filter(|host| host.unavailable.is_some()).count();
+    let partial = match topology {
+        None => " (partial: only this host was checked)".into(),
+        Some(_) if silent > 0 => format!(" (partial: {} did not respond)", count(silent, "host")),
+        Some(known) if known.redacted && known.hosts.len() > 1 => " (partial: only this host was checked)".into(),
+        Some(_) => String::new(),
+    };
+    let (tone, text) = match (problems, &status.store_state) {
+        (0, StoreState::Reachable { .. }) if partial.is_empty() => (Tone::Good, "OK".into()),
+        (0, StoreState::Reachable { .. }) => (Tone::Warning, "no known problems".into()),
+        (0, state) => (Tone::Bad, format!("the store is {}", state.name())),
+        _ => (Tone::Bad, count(problems, "problem")),
+    };
+    ("Health:", tone, text + &partial)
+}
+
+fn details(status: &Status) -> Vec<(&'static str, String)> {
+    let mut details = Vec::new();
+    if let Some(StoreEpoch { number, restored: Some(restored), .. }) = &status.store_epoch {
+        details.push(("Restored:", format!("{restored} (epoch {number})")));
+    }
+    details.push(("Version:", status.version.clone()));
+    if let Some(host) = &status.host {
+        let vtep = host.vtep.map(|vtep| format!(", VTEP {vtep}")).unwrap_or_default();
+        details.push(("Host:", format!("{} ({}){vtep}", host.name, host.id.short())));
+    }
+    details.extend([
+        ("Networks:", status.networks.to_string()),
+        ("Endpoints:", status.endpoints.to_string()),
+        ("Sandboxes:", format!("{} running", status.sandboxes_running)),
+        ("Encryption:", encryption(&status.encryption)),
+    ]);
+    details
+}
+
+/// Returns whether `network` uses the kernel module `module`.
+fn needs(network: &Network, module: &str) -> bool {
+    match module {
+        "vxlan" | "bridge" | "veth" => network.driver == DriverKind::Overlay,
+        "8021q" => network.parent.as_ref().is_some_and(|parent| parent.contains('.')),
+        "dummy" => network.driver != DriverKind::Overlay && network.internal,
+        driver => network.driver.to_string() == driver,
+    }
+}
+
+/// Lists the kernel modules that are needed but missing, and those that could not be inspected. With `verbose`, lists
+/// all others too.
+fn kernel(status: &Status, verbose: bool, is_needed: impl Fn(&str) -> bool) -> Vec<Field> {
     let (mut ready, mut missing, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for (name, health) in &status.modules {
         match health {
-            Health::Ready => ready.push(name.as_str()),
-            Health::Degraded { code: FindingCode::KernelModuleMissing, .. } => missing.push(name.as_str()),
-            Health::Degraded { code, reason, .. } => failed.push(format!("{name}: {reason} [{code}]")),
+            Health::Ready => ready.extend(verbose.then_some(name.as_str())),
+            Health::Degraded { code: FindingCode::KernelModuleMissing, .. } => {
+                missing.extend((verbose || is_needed(name)).then_some(name.as_str()));
+            }
+            Health::Degraded { code, reason, .. } => failed.push((Tone::Warning, format!("{name}: {reason} [{code}]"))),
         }
     }
-    let ready = if ready.is_empty() { "no modules".into() } else { ready.join(", ") };
-    let mut fields = vec![("Kernel:", Tone::Plain, format!("{ready} ready"))];
+    let mut lines = Vec::from_iter((!ready.is_empty()).then(|| (Tone::Plain, format!("{} ready", ready.join(", ")))));
     if !missing.is_empty() {
         let code = FindingCode::KernelModuleMissing;
-        fields.push(("", Tone::Warning, format!("{} not available [{code}]", missing.join(", "))));
-        fields.push(("", Tone::Dim, format!("hint: if you need them, run `modprobe -a {}`", missing.join(" "))));
+        lines.push((Tone::Warning, format!("{} not available [{code}]", missing.join(", "))));
+        lines.push((Tone::Dim, format!("hint: if you need them, run `modprobe -a {}`", missing.join(" "))));
     }
-    fields.extend(failed.into_iter().map(|text| ("", Tone::Warning, text)));
-    fields
+    let label = |(n, (tone, text))| (if n == 0 { "Kernel:" } else { "" }, tone, text);
+    lines.into_iter().chain(failed).enumerate().map(label).collect()
 }
 
 fn encryption(view: &EncryptionView) -> String {

@@ -78,24 +78,36 @@ fn large(hosts: usize, containers: usize) -> Value {
 
 fn show(topology: &Value, selection: &Selection) -> String {
     let topology = serde_json::from_str(&topology.to_string()).unwrap();
-    let lines = render(&status(), Some(&topology), selection, 80);
+    let lines = render(&status(), Some(&topology), selection, false, 80);
     let text = Terminal { color: false, width: None }.render(&lines);
     assert!(text.lines().all(|line| style::width(line) <= 80), "{text}");
     text
 }
 
-/// Compares the output from the `Degraded:` line on.
 #[track_caller]
 fn assert_tree(topology: &Value, expected: &str) {
     let text = show(topology, &Selection::default());
-    let tree = &text[text.find("Degraded:").unwrap()..];
-    assert!(tree == expected.trim_start(), "got:\n{tree}");
+    assert!(text == expected, "got:\n{text}");
 }
 
 #[test]
 fn healthy_cluster() {
-    let text = show(&small(), &Selection::default());
-    assert!(text == include_str!("snapshots/healthy.txt"), "got:\n{text}");
+    assert_tree(&small(), include_str!("snapshots/healthy.txt"));
+}
+
+#[test]
+fn details_need_verbose_unless_they_are_wrong() {
+    let summary = |status: &Status, topology: &Value, verbose| {
+        let topology = serde_json::from_str(&topology.to_string()).unwrap();
+        Terminal { color: false, width: None }.render(&summary::summary(status, Some(&topology), 0, verbose, 80))
+    };
+    let (mut status, mut all) = (status(), small());
+    assert_eq!(summary(&status, &all, true), include_str!("snapshots/verbose.txt"));
+    all["networks"][1]["driver"] = json!("ipvlan");
+    assert!(summary(&status, &all, false).contains("\nKernel:      ipvlan not available [kernel_module_missing]\n"));
+    status.store_state = model::view::StoreState::Unreachable { since: model::Timestamp(0), reason: "refused".into() };
+    let text = summary(&status, &small(), false);
+    assert!(text.starts_with("Health:      the store is unreachable\nStore:") && text.contains("refused"), "{text}");
 }
 
 #[test]
