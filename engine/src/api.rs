@@ -49,7 +49,8 @@ use crate::ops::runtime_names::{BoundContainer, BoundNetwork, bound_containers, 
 use crate::ops::sandbox::{create_sandbox, remove_sandbox, sandbox_exited};
 use crate::ops::status::status;
 use crate::ops::view::hosts::{host_views, list_hosts};
-use crate::ops::view::objects::{get_network, get_sandbox, list_endpoints, list_networks, list_sandboxes};
+use crate::ops::view::lookup::inspect_sandbox;
+use crate::ops::view::objects::{get_network, list_endpoints, list_networks, list_sandboxes};
 use crate::ops::view::parents::list_parents;
 use crate::records::cluster::epoch::ANNOUNCEMENT;
 use crate::registry::pools::PoolId;
@@ -629,7 +630,7 @@ impl Engine {
     ///
     /// Fails if no sandbox matches.
     pub fn sandbox(&self, reference: &str) -> Result<SandboxView, Error> {
-        get_sandbox(&self.cx, &self.managers, reference)
+        inspect_sandbox(&self.cx, &self.managers, reference)
     }
 
     /// Lists the host interfaces that can serve as parents, sorted by name.

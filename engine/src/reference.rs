@@ -7,11 +7,11 @@ use crate::{Error, ObjectKind};
 use model::Name;
 
 /// Number of ID digits shown in listings.
-const SHORT_ID_LEN: usize = 12;
+pub(crate) const SHORT_ID_LEN: usize = 12;
 const FULL_ID_LEN: usize = 64;
 
 /// Returns whether `reference` is the full or short form of `id`.
-pub(crate) fn is_id(reference: &str, id: &str) -> bool {
+fn is_id(reference: &str, id: &str) -> bool {
     reference == id || (reference.len() == SHORT_ID_LEN && id.starts_with(reference))
 }
 

@@ -18,8 +18,7 @@ const RENEWAL_GRACE_MS: u64 = 10_000;
 /// Reports another device that answers for the address of a container on a LAN.
 pub(crate) fn duplicate(case: &Case<'_>, round: &Round, side: &Side<'_>) -> Option<Step> {
     let family = Family::of(round.flow.destination.ip());
-    let own: Vec<IpAddr> =
-        crate::inventory::addresses(side.endpoint()?).filter(|own| Family::of(*own) == family).collect();
+    let own: Vec<IpAddr> = side.endpoint()?.ips().filter(|own| Family::of(*own) == family).collect();
     let is_own = |at: &Interface<'_>| at.shares_parent() && !at.link.no_arp && own.iter().any(|own| at.has(*own));
     let at = round.interfaces_in(side.site.as_ref()?).find(is_own)?;
     let (address, other) = case.solicit(at, &own)?.into_iter().find(|(_, mac)| Some(*mac) != at.link.mac)?;

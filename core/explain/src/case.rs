@@ -1,6 +1,6 @@
 //! The context of one request: typed queries, and the hosts that did not answer.
 
-use crate::inventory::{Inventory, Site, addresses};
+use crate::inventory::{Inventory, Site};
 use crate::observation::{Entry, Flow, Mac, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
 use crate::round::Interface;
@@ -112,7 +112,7 @@ impl<'a> Case<'a> {
     }
 
     pub(crate) fn place_of(&self, at: Interface<'_>) -> Place {
-        let place = self.inventory.place(at.site, |endpoint| addresses(endpoint).any(|address| at.has(address)));
+        let place = self.inventory.place(at.site, |endpoint| endpoint.ips().any(|address| at.has(address)));
         Place { interface: Some(at.link.name.clone()), ..place }
     }
 

@@ -1,15 +1,12 @@
 //! Finds the containers and hosts that a request names.
 
 use crate::observation::{Mac, Space};
-use crate::step::list;
 use crate::{Error, Family, Place, Protocol};
+use model::lookup::Lookup;
 use model::view::{EndpointView, NetworkView};
 use model::{DriverKind, HostId, NetworkId, PortProtocol};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-
-/// The shortest prefix of an ID that identifies a container. Shorter ones would shadow names such as `db`.
-const MIN_ID_PREFIX: usize = 4;
 
 /// The cluster's records.
 #[derive(Debug, Clone)]
@@ -58,24 +55,18 @@ impl<'a> Side<'a> {
         self.endpoints.first().copied()
     }
 
+    /// Returns whether this is one of the containers that have `name`.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        !Lookup::new(name, None).all(self.endpoints.iter().copied()).is_empty()
+    }
+
     pub(crate) fn is_on(&self, network: &NetworkId) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.network_id == *network)
     }
 }
 
-/// Returns an endpoint's addresses on its network.
-pub(crate) fn addresses(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> + '_ {
-    endpoint.addresses.iter().chain(&endpoint.advertised).map(|address| address.addr())
-}
-
 fn egress_addresses(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> + '_ {
     endpoint.egress.iter().flat_map(|egress| &egress.addresses).map(|address| address.addr())
-}
-
-fn same_container(a: &EndpointView, b: &EndpointView) -> bool {
-    // The records of other hosts' endpoints may lack the namespace.
-    let by_name = || a.name == b.name && a.container.id == b.container.id;
-    a.host == b.host && if a.namespace.inode == 0 { by_name() } else { a.namespace == b.namespace }
 }
 
 impl Inventory {
@@ -119,63 +110,34 @@ impl Inventory {
 
     /// Returns the container of `endpoint`. All of a container's endpoints give the same site.
     pub(crate) fn container<'a>(&'a self, endpoint: &'a EndpointView, pinned: bool) -> Side<'a> {
-        let others = self.endpoints().filter(|other| other.id != endpoint.id && same_container(endpoint, other));
+        let others = self.endpoints().filter(|other| other.id != endpoint.id && endpoint.is_same_container(other));
         let endpoints: Vec<_> = [endpoint].into_iter().chain(others).collect();
         let id = endpoints.iter().map(|endpoint| &endpoint.id).min().unwrap_or(&endpoint.id);
         let site = Site { host: endpoint.host.clone(), space: Space::Container(id.clone()) };
         Side { name: endpoint.name.clone(), site: Some(site), endpoints, pinned }
     }
 
-    /// Finds a container or host by name, or a container by a prefix of its ID.
-    pub(crate) fn named(&self, name: &str) -> Result<Option<Side<'_>>, Error> {
-        let qualified =
-            |e: &&EndpointView| name.strip_prefix(&e.name).and_then(|n| n.strip_prefix('.')) == Some(&e.network);
-        let plain = |e: &&EndpointView| e.name == name || e.sandbox.as_deref() == Some(name);
-        if let Some(side) = self.unique(name, self.endpoints().filter(plain).collect(), false)? {
-            if name == "host" || self.hosts.iter().any(|host| host.1 == name) {
+    /// Finds a host by name, or else a container. Containers that share a network with `peer` take precedence.
+    pub(crate) fn named(&self, name: &str, peer: &Side<'_>) -> Result<Option<Side<'_>>, Error> {
+        let host = self.hosts.iter().find(|host| host.1 == name).map(|host| &host.0);
+        if let Some(host) = host.or((name == "host").then_some(&self.this)) {
+            if self.endpoints().any(|endpoint| endpoint.name == name) {
                 let hint = "use NAME.NETWORK for the container, or the host's IP address";
                 return Err(Error::Invalid(format!("{name} is both a container and a host; hint: {hint}")));
             }
-            return Ok(Some(side));
+            return Ok(Some(self.host(host)));
         }
-        if let Some(side) = self.unique(name, self.endpoints().filter(qualified).collect(), true)? {
-            return Ok(Some(side));
-        }
-        if let Some(host) = self.hosts.iter().find(|host| host.1 == name) {
-            return Ok(Some(self.host(&host.0)));
-        }
-        if name == "host" {
-            return Ok(Some(self.host(&self.this)));
-        }
-        // A pod is listed as `NAMESPACE/NAME`, but its name is enough if it is unique.
-        let is_pod = |e: &&EndpointView| e.container.name.as_ref().is_some_and(|own| own.as_str() == name);
-        if let Some(side) = self.unique(name, self.endpoints().filter(is_pod).collect(), false)? {
-            return Ok(Some(side));
-        }
-        let has_prefix = |id: &str| name.len() >= MIN_ID_PREFIX && id.starts_with(name);
-        let by_container = |e: &&EndpointView| e.container.id.as_ref().is_some_and(|id| has_prefix(id.as_str()));
-        match self.unique(name, self.endpoints().filter(by_container).collect(), false)? {
-            None => self.unique(name, self.endpoints().filter(|e| has_prefix(e.id.as_str())).collect(), true),
-            found => Ok(found),
-        }
-    }
-
-    fn unique<'a>(&'a self, name: &str, found: Vec<&'a EndpointView>, pinned: bool) -> Result<Option<Side<'a>>, Error> {
-        let Some(first) = found.first() else { return Ok(None) };
-        if found.iter().all(|other| same_container(first, other)) {
-            return Ok(Some(self.container(first, pinned)));
-        }
-        let describe = |e: &&EndpointView| format!("{} ({} on {})", e.id.short(), e.network, self.host_name(&e.host));
-        Err(Error::Invalid(format!(
-            "{name} matches several containers; hint: use NAME.NETWORK or an endpoint ID: {}",
-            list(found.iter().take(5).map(describe))
-        )))
+        let lookup = Lookup::new(name, Some(&self.this));
+        let near = lookup.one(self.endpoints().filter(|endpoint| peer.is_on(&endpoint.network_id))).transpose();
+        let found = near.map_or_else(|| lookup.one(self.endpoints()), |found| found.map(Some));
+        let found = found.map_err(|error| Error::Invalid(error.to_string()))?;
+        Ok(found.map(|found| self.container(found.first, found.selects_network)))
     }
 
     /// Finds the container or host that has `address`. If networks overlap, those of `peer` take precedence.
     pub(crate) fn owner(&self, address: IpAddr, peer: &Side<'_>) -> Option<Side<'_>> {
         let is_near = |e: &&EndpointView| peer.site.as_ref().is_some_and(|site| site.host == e.host);
-        let owners = self.endpoints().filter(|e| addresses(e).any(|own| own == address));
+        let owners = self.endpoints().filter(|e| e.ips().any(|own| own == address));
         let by_egress = || self.endpoints().filter(is_near).find(|e| egress_addresses(e).any(|own| own == address));
         match owners.max_by_key(|e| peer.is_on(&e.network_id)).or_else(by_egress) {
             Some(endpoint) => Some(self.container(endpoint, true)),

@@ -3,7 +3,7 @@
 use crate::case::Case;
 use crate::dns::{self, Resolution};
 use crate::floating::Floating;
-use crate::inventory::{Inventory, Side, Site, addresses};
+use crate::inventory::{Inventory, Side, Site};
 use crate::multicast;
 use crate::observation::{Route, Space};
 use crate::path::{Path, Tested};
@@ -79,7 +79,7 @@ fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAd
     let hint = "use a container from `trunkline endpoint ls`, a host name, `host` or an IP address";
     let side = case
         .inventory
-        .named(name)?
+        .named(name, &Side::default())?
         .ok_or_else(|| Error::NotFound(format!("source {name:?} not found; hint: {hint}")))?;
     Ok((side, None))
 }
@@ -120,13 +120,13 @@ fn find_destination<'a>(
         path.destination = find_owner(case, validate(address.to_canonical(), family)?, &path.source);
         return Ok(Some(address.to_canonical()));
     }
-    let has_ipv4 = path.source.endpoints.iter().flat_map(|endpoint| addresses(endpoint)).any(|own| own.is_ipv4());
+    let has_ipv4 = path.source.endpoints.iter().flat_map(|endpoint| endpoint.ips()).any(|own| own.is_ipv4());
     let families = match family {
         Some(family) => vec![family],
         None if has_ipv4 || path.source.endpoints.is_empty() => vec![Family::Ipv4, Family::Ipv6],
         None => vec![Family::Ipv6, Family::Ipv4],
     };
-    let named = case.inventory.named(&target.name);
+    let named = case.inventory.named(&target.name, &path.source);
     if !request.dns
         && let Some(side) = named.clone()?
     {
@@ -149,6 +149,7 @@ fn find_destination<'a>(
         Some(Resolution::Found(address, step)) => {
             let owner = find_owner(case, address, &path.source);
             let intended = named.ok().flatten().filter(|side| side.endpoint().is_some() && side.site != owner.site);
+            let intended = intended.filter(|_| !owner.has_name(&target.name));
             let is_wrong = intended.is_some() || address.is_unspecified();
             path.destination = if owner.site.is_some() { owner } else { Side::outside(&target.name) };
             steps.push(if is_wrong { wrong_address(step, intended.as_ref()) } else { step });
@@ -169,13 +170,16 @@ fn check_name<'a>(
     name: &str,
     families: &[Family],
 ) -> Option<Step> {
-    let endpoint = container.endpoint().filter(|_| name.starts_with(&container.name) && !name.contains('/'))?;
+    // IDs are not in DNS, and a pod's name there depends on the source's namespace.
+    let endpoint = container.endpoint().filter(|endpoint| endpoint.container.namespace.is_none())?;
+    endpoint.aliases.iter().chain([&container.name]).find(|known| name.starts_with(*known))?;
     let shares_network = container.endpoints.iter().any(|endpoint| source.is_on(&endpoint.network_id));
     match dns::resolve_container(case, source, name, families)? {
-        Resolution::Found(address, step) if find_owner(case, address, source).site == container.site => Some(step),
+        // DNS may return another replica of a service.
+        Resolution::Found(address, step) if find_owner(case, address, source).has_name(name) => Some(step),
         Resolution::Found(_, step) => {
             let id = endpoint.id.short();
-            let fix = format!("Correct or remove that entry. To test the container anyway, use its endpoint ID, {id}");
+            let fix = format!("Correct or remove that entry. To test the container anyway, use its ID, {id}");
             Some(wrong_address(step, Some(container)).with_fix(fix))
         }
         Resolution::Failed(step) | Resolution::Silent(_, step) => shares_network.then(|| {
@@ -189,7 +193,7 @@ fn check_name<'a>(
 fn wrong_address(step: Step, intended: Option<&Side<'_>>) -> Step {
     let actual = intended
         .and_then(Side::endpoint)
-        .and_then(|e| Some(format!("Container {} has the address {}", e.name, addresses(e).next()?)));
+        .and_then(|e| Some(format!("Container {} has the address {}", e.name, e.ips().next()?)));
     Step { status: Status::Failed, cause: Some(Cause::DnsWrongAddress), ..step }
         .notes(actual)
         .with_fix("Correct or remove that entry")
@@ -215,7 +219,7 @@ fn unreachable_server<'a>(case: &'a Case<'a>, source: &Side<'a>, server: IpAddr,
 
 /// Returns the address under which `peer` would contact a container or host.
 fn address_of(case: &Case<'_>, side: &Side<'_>, peer: &Side<'_>, family: Family) -> Option<IpAddr> {
-    let of = |endpoint: &EndpointView| addresses(endpoint).find(|own| Family::of(*own) == family);
+    let of = |endpoint: &EndpointView| endpoint.ips().find(|own| Family::of(*own) == family);
     if !side.endpoints.is_empty() {
         let usable = side.endpoints.iter().take(if side.pinned { 1 } else { usize::MAX }).filter(|e| of(e).is_some());
         let rank = |e: &&&EndpointView| {
@@ -243,14 +247,14 @@ fn select_endpoints<'a>(case: &Case<'a>, path: &mut Path<'a>) {
     if let Some((endpoint, _)) = host.and_then(|site| case.inventory.published(&site.host, path.protocol, path.to)) {
         path.destination = case.inventory.container(endpoint, true);
     }
-    path.destination.endpoints.sort_by_key(|endpoint| !addresses(endpoint).any(|own| own == to));
+    path.destination.endpoints.sort_by_key(|endpoint| !endpoint.ips().any(|own| own == to));
     if !path.source.pinned {
         let rank = |e: &&EndpointView| {
             (!e.addresses.iter().any(|own| own.contains(&to)), case.inventory.is_overlay(&e.network_id))
         };
         path.source.endpoints.sort_by_key(rank);
     } else if path.from.is_none() && path.source.endpoints.len() > 1 {
-        path.from = path.source.endpoint().and_then(|e| addresses(e).find(|own| Family::of(*own) == Family::of(to)));
+        path.from = path.source.endpoint().and_then(|e| e.ips().find(|own| Family::of(*own) == Family::of(to)));
     }
 }
 

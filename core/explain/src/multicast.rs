@@ -4,7 +4,7 @@
 //! that there is none, so the result is at best inconclusive.
 
 use crate::case::Case;
-use crate::inventory::{Side, Site, addresses};
+use crate::inventory::{Side, Site};
 use crate::observation::{Flow, GroupState, Route, Space};
 use crate::path::Path;
 use crate::round::{Interface, Round};
@@ -38,7 +38,7 @@ pub(crate) fn inspect<'a>(case: &'a Case<'a>, request: &Request, path: &mut Path
         return invalid("the source of broadcast or multicast must be a container");
     };
     let family = Family::of(group);
-    if !path.source.endpoints.iter().flat_map(|endpoint| addresses(endpoint)).any(|own| Family::of(own) == family) {
+    if !path.source.endpoints.iter().flat_map(|endpoint| endpoint.ips()).any(|own| Family::of(own) == family) {
         return invalid(&format!("{name} has no {family} address"));
     }
     match path.protocol {
@@ -63,7 +63,7 @@ pub(crate) fn inspect<'a>(case: &'a Case<'a>, request: &Request, path: &mut Path
 
 /// Returns the interface that has one of the endpoint's addresses.
 fn interface_of<'r>(round: &'r Round, site: &Site, endpoint: &EndpointView) -> Option<Interface<'r>> {
-    round.interfaces_in(site).find(|at| addresses(endpoint).any(|own| at.has(own)))
+    round.interfaces_in(site).find(|at| endpoint.ips().any(|own| at.has(own)))
 }
 
 /// Appends the step in which the source chooses a network. Returns `None` if that fails or cannot be inspected.
@@ -79,7 +79,7 @@ fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Ve
             _ => None,
         },
     };
-    let routed = source.endpoints.iter().copied().find(|e| used.is_some_and(|at| addresses(e).any(|own| at.has(own))));
+    let routed = source.endpoints.iter().copied().find(|e| used.is_some_and(|at| e.ips().any(|own| at.has(own))));
     let has_multicast = |e: &&EndpointView| case.inventory.network(&e.network_id).is_some_and(|n| n.settings.multicast);
     let endpoint = routed.or(source.endpoints.iter().copied().find(has_multicast)).or(source.endpoint())?;
     let (network, own) = (case.inventory.network(&endpoint.network_id)?, interface_of(&round, site, endpoint)?);
@@ -115,7 +115,7 @@ fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Ve
     }
     steps.push(step);
     let overlay = Site { host: site.host.clone(), space: Space::Overlay(network.id.clone()) };
-    path.from = addresses(endpoint).find(|own| Family::of(*own) == Family::of(group));
+    path.from = endpoint.ips().find(|own| Family::of(*own) == Family::of(group));
     path.source = case.inventory.container(endpoint, true);
     if is_local_only && network.endpoints.iter().any(|other| other.host != site.host) {
         steps.push(Step::failed(StepKind::Fdb, Cause::Isolated, case.place(&overlay), local_only).with_fix(enable));

@@ -6,7 +6,7 @@
 
 use crate::case::Case;
 use crate::diagnose::Leg;
-use crate::inventory::{Side, addresses};
+use crate::inventory::Side;
 use crate::observation::{Block, Class, Flow, Route, Space, State};
 use crate::round::Hop;
 use crate::step::list;
@@ -112,7 +112,7 @@ fn evaluate_side<'a>(
     (other, port): (IpAddr, u16),
 ) -> Option<Decision<'a>> {
     let inventory = case.inventory;
-    let has = |endpoint: &EndpointView, address| addresses(endpoint).any(|it| it == address);
+    let has = |endpoint: &EndpointView, address| endpoint.ips().any(|it| it == address);
     let owner = side.endpoints.iter().copied().find(|endpoint| own.is_some_and(|own| has(endpoint, own)));
     let endpoint = owner.or(side.endpoint())?;
     if direction == Direction::Egress && port == plan::dns::PORT && endpoint.name_servers.contains(&other) {
@@ -146,7 +146,7 @@ fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
         let published = leg.case.inventory.published(host, leg.flow.protocol, leg.flow.destination);
         return Some((unsent_source(leg)?, published.map_or(leg.flow.destination, |(_, to)| to)));
     };
-    let is_own = |endpoint: &&EndpointView| addresses(endpoint).any(|it| it == last.seen.destination.ip());
+    let is_own = |endpoint: &&EndpointView| endpoint.ips().any(|it| it == last.seen.destination.ip());
     let is_on_host = last.at.site.space == Space::Host && !leg.to.endpoints.iter().any(is_own);
     let published = leg.case.inventory.published(host, leg.flow.protocol, last.seen.destination).filter(|_| is_on_host);
     // A host masquerades a request from its own egress bridge only after filtering it.

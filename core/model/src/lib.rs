@@ -23,6 +23,7 @@ mod label;
 mod lease;
 mod lease6;
 mod link;
+pub mod lookup;
 mod mac;
 mod name;
 mod network;

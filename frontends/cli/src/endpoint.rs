@@ -81,8 +81,7 @@ impl Row for EndpointView {
 /// Returns whether any address of `endpoint`, including those for egress, matches the `ip` filter `selector`.
 pub(crate) fn has_ip(endpoint: &EndpointView, selector: &str) -> bool {
     let egress = endpoint.egress.iter().flat_map(|egress| &egress.addresses);
-    let all = endpoint.addresses.iter().chain(&endpoint.advertised).chain(egress);
-    filter::overlaps(selector, all.map(|address| address.addr()))
+    filter::overlaps(selector, endpoint.ips().chain(egress.map(|address| address.addr())))
 }
 
 /// Formats a health status for a table cell.

@@ -1,7 +1,7 @@
 //! Interfaces that are missing, down or misconfigured.
 
 use super::Leg;
-use crate::inventory::{Side, addresses};
+use crate::inventory::Side;
 use crate::observation::{Mac, Space};
 use crate::round::Interface;
 use crate::trail::Handoff;
@@ -44,7 +44,7 @@ pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
     let sent_to = leg.trail.last().map_or(leg.flow.destination, |hop| hop.seen.destination);
     let published = leg.case.inventory.published(&site.host, leg.flow.protocol, sent_to);
     let destination = published.filter(|_| leg.to.endpoint().is_some()).map_or(sent_to, |(_, to)| to).ip();
-    let assigned = leg.to.endpoints.iter().find(|endpoint| addresses(endpoint).any(|own| own == destination));
+    let assigned = leg.to.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == destination));
     match assigned {
         Some(endpoint) => of_endpoint(leg, leg.to, endpoint),
         None => chain(leg, leg.round.interfaces_in(site).find(|at| at.has(destination))?),
@@ -53,7 +53,7 @@ pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
 
 fn link_of<'a>(leg: &Leg<'a>, side: &Side<'_>, endpoint: &EndpointView) -> Option<Interface<'a>> {
     let links = || side.site.iter().flat_map(|site| leg.round.interfaces_in(site));
-    let by_address = links().find(|at| addresses(endpoint).any(|own| at.has(own)));
+    let by_address = links().find(|at| endpoint.ips().any(|own| at.has(own)));
     let by_mac =
         || links().find(|at| at.link.mac.is_some() && at.link.mac == endpoint.mac.or(endpoint.link_mac).map(Mac::from));
     let by_name = || links().find(|at| Some(&at.link.name) == endpoint.link.as_ref());

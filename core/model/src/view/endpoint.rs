@@ -101,6 +101,20 @@ pub struct EndpointView {
     pub created: Timestamp,
 }
 
+impl EndpointView {
+    /// Returns the IP addresses on the endpoint's network, including those from SLAAC and DHCPv6.
+    pub fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().chain(&self.advertised).map(IpNet::addr)
+    }
+
+    /// Returns whether both endpoints belong to one container.
+    pub fn is_same_container(&self, other: &Self) -> bool {
+        // Redacted views and the records of other hosts may lack the namespace.
+        let by_name = || self.name == other.name && self.container.id == other.container.id;
+        self.host == other.host && if self.namespace.inode == 0 { by_name() } else { self.namespace == other.namespace }
+    }
+}
+
 /// The effect of network policies on an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -1,12 +1,13 @@
 //! Resolves the target of a request to a network namespace or an endpoint.
 
 use crate::context::Context;
+use crate::ops::view::lookup::{find_container, find_sandbox};
 use crate::registry::in_use;
 use crate::registry::request::owned_by;
 use crate::registry::runtime_networks::with_cni_siblings;
-use crate::{Error, ObjectKind, reference};
+use crate::{Error, ObjectKind};
 use model::request::Target;
-use model::{Attachment, Endpoint, EndpointId, ErrorCode, Sandbox, SandboxProcess};
+use model::{Attachment, EndpointId, ErrorCode, Sandbox, SandboxProcess};
 use std::io;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ const ESRCH: i32 = 3;
 pub(crate) fn locate(cx: &Context, target: &Target) -> Result<Attachment, Error> {
     let attachment = match target {
         Target::Sandbox(reference) => {
-            let sandbox = cx.registry.lock().sandbox(reference)?.clone();
+            let sandbox = find_sandbox(&cx.registry.lock(), &cx.this_host.id, reference)?.clone();
             let found = locate_registered(cx, &sandbox)?;
             if found.namespace != sandbox.namespace {
                 return Err(Error::Conflict(
@@ -94,31 +95,13 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
         cx.records.watch_network(&known)?;
         let registry = cx.registry.lock();
         let network = registry.network(network)?;
-        let sandbox = registry.sandbox(reference).ok().map(|s| s.id.clone());
-        let matches = |e: &&Endpoint| {
-            e.name.as_str() == reference
-                || e.display_name() == *reference
-                || e.container.id.as_ref().is_some_and(|id| reference::is_id(reference, id.as_str()))
-                || reference::is_id(reference, e.id.as_str())
-                || (sandbox.is_some() && e.attachment.sandbox == sandbox)
+        let all = registry.endpoints.on(&network.id).into_iter().chain(registry.remote.on(&network.id));
+        let found = find_container(&registry, &cx.this_host.id, reference, all)?.into_iter().next();
+        let id = found.ok_or_else(|| not_found(format!("{reference} on network {}", network.name)))?.id;
+        return match registry.remote.get(&id).and_then(|remote| in_use::describe(&registry, network, &[remote])) {
+            Some(reason) => Err(Error::Conflict(ErrorCode::EndpointRemote, reason)),
+            None => Ok(id),
         };
-        let local = registry.endpoints.on(&network.id);
-        let mut found: Vec<&Endpoint> = local.iter().copied().filter(matches).collect();
-        if found.is_empty() {
-            // A pod's namespace can be omitted.
-            let has_name = |e: &&Endpoint| e.container.name.as_ref().is_some_and(|name| name.as_str() == reference);
-            found.extend(local.into_iter().filter(has_name));
-        }
-        let found = only_match(reference, &found)?;
-        let elsewhere = || registry.remote.on(&network.id).into_iter().find(matches);
-        if found.is_none()
-            && let Some(reason) = elsewhere().and_then(|e| in_use::describe(&registry, network, &[e]))
-        {
-            return Err(Error::Conflict(ErrorCode::EndpointRemote, reason));
-        }
-        return found
-            .map(|e| e.id.clone())
-            .ok_or_else(|| not_found(format!("{reference} on network {}", network.name)));
     }
     if let Target::Owner(owner) = target {
         let registry = cx.registry.lock();
@@ -139,17 +122,6 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     let network = registry.network(network)?;
     let found = registry.endpoints.inside(&namespace).into_iter().find(|e| e.network == network.id);
     found.map(|e| e.id.clone()).ok_or_else(|| not_found(format!("of {namespace} on network {}", network.name)))
-}
-
-/// Returns the endpoint that `reference` names among its `matches`. Fails if the reference is ambiguous.
-fn only_match<'a>(reference: &str, matches: &[&'a Endpoint]) -> Result<Option<&'a Endpoint>, Error> {
-    let exact = matches.iter().find(|endpoint| endpoint.name.as_str() == reference);
-    if exact.is_some() || matches.len() < 2 {
-        return Ok(exact.or(matches.first()).copied());
-    }
-    let listed: Vec<String> = matches.iter().map(|e| format!("{} ({})", e.id.short(), e.display_name())).collect();
-    let message = format!("{reference} matches several endpoints; hint: specify one of {}", listed.join(", "));
-    Err(Error::Invalid(ErrorCode::InvalidArgument, message))
 }
 
 /// Returns the start time of a process in clock ticks since boot, or `None` if it has exited or is a zombie.

@@ -2,5 +2,6 @@
 
 pub(crate) mod duplicates;
 pub(crate) mod hosts;
+pub(crate) mod lookup;
 pub(crate) mod objects;
 pub(crate) mod parents;

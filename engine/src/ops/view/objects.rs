@@ -10,7 +10,7 @@ use crate::registry::in_use::host_name;
 use crate::{Error, ObjectKind};
 use kernel::LinkRef;
 use model::view::{EgressView, EndpointView, Health, NetworkView, SandboxView, SubnetUse};
-use model::{Endpoint, EndpointId, EndpointRoute, Network, Problem, Sandbox, Stage};
+use model::{Container, Endpoint, EndpointId, EndpointRoute, Network, Problem, Resolver, Sandbox, Stage};
 use plan::LinkTag;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -207,14 +207,24 @@ fn add_unwatched_endpoint(managers: &Managers, view: &mut NetworkView, registry:
 }
 
 fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endpoint) -> Option<EndpointView> {
+    let mut view = recorded_endpoint_view(registry, endpoint)?;
+    view.resolver = managers.dns.resolver(registry, &[endpoint]);
+    managers.iter().for_each(|manager| manager.describe_endpoint(&mut view));
+    Some(view)
+}
+
+/// Builds an endpoint's view without the details that only the managers know.
+pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -> Option<EndpointView> {
     let network = registry.networks.get(&endpoint.network)?;
+    // For its containers, `trunkline run` is the runtime that assigns the ID.
+    let sandbox_id = || Container::field(endpoint.attachment.sandbox.as_ref()?.as_str());
     let sandbox = endpoint.attachment.sandbox.as_ref().and_then(|s| registry.sandboxes.get(s));
     let link = registry.endpoints.link(&endpoint.id);
-    let mut view = EndpointView {
+    Some(EndpointView {
         id: endpoint.id.clone(),
         name: endpoint.display_name(),
         aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
-        container: endpoint.container.clone(),
+        container: Container { id: endpoint.container.id.clone().or_else(sandbox_id), ..endpoint.container.clone() },
         labels: endpoint.options.labels.clone(),
         identity_unknown: !endpoint.is_identified(),
         not_ready: endpoint.not_ready,
@@ -233,7 +243,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         gateways: gateways(network, endpoint),
         routes: routes(network, endpoint),
         name_servers: plan::dns::servers(network),
-        resolver: managers.dns.resolver(registry, &[endpoint]),
+        resolver: Resolver::default(),
         link: link.map(|l| l.name.clone()),
         link_mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),
@@ -246,9 +256,7 @@ fn build_endpoint_view(managers: &Managers, registry: &Registry, endpoint: &Endp
         lease6: None,
         health: health(registry.endpoints.problem(&endpoint.id)),
         created: endpoint.created,
-    };
-    managers.iter().for_each(|manager| manager.describe_endpoint(&mut view));
-    Some(view)
+    })
 }
 
 /// Returns the gateways of an endpoint's subnets, each once.

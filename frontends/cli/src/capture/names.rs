@@ -1,6 +1,7 @@
 //! Translates between the names of containers and their addresses.
 
 use capture::CapturedInterface;
+use model::lookup::Lookup;
 use model::view::EndpointView;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,24 +21,19 @@ impl Names {
     pub(super) fn take_for(&mut self, interface: &CapturedInterface) -> Vec<(IpAddr, String)> {
         let own = interface.addresses.iter().map(|address| (*address, &interface.container));
         let neighbors = self.endpoints.iter().filter(|endpoint| endpoint.network_id == interface.network_id);
-        let neighbors = neighbors.flat_map(|endpoint| addresses(endpoint).map(move |ip| (ip, &endpoint.name)));
+        let neighbors = neighbors.flat_map(|endpoint| endpoint.ips().map(move |ip| (ip, &endpoint.name)));
         let new = own.chain(neighbors).filter(|(address, _)| self.taken.insert(*address));
         new.map(|(address, name)| (address, name.clone())).collect()
     }
 
-    /// Returns the IP addresses, or with `is_mac` the MAC addresses, of all containers that have this name or alias.
+    /// Returns the IP addresses, or with `is_mac` the MAC addresses, of all containers that have this name.
     pub(super) fn lookup(&self, name: &str, is_mac: bool) -> Vec<String> {
-        let named = self.endpoints.iter().filter(|endpoint| {
-            let pod = endpoint.container.name.as_ref().map(|name| name.as_str());
-            endpoint.name == name || pod == Some(name) || endpoint.aliases.iter().any(|alias| alias == name)
-        });
+        // An IP address in a filter must not be widened to the container's other addresses.
+        let named =
+            Lookup::new(name, None).all(&self.endpoints).into_iter().filter(|_| name.parse::<IpAddr>().is_err());
         match is_mac {
             true => named.filter_map(|endpoint| Some(endpoint.mac.or(endpoint.link_mac)?.to_string())).collect(),
-            false => named.flat_map(addresses).map(|address| address.to_string()).collect(),
+            false => named.flat_map(EndpointView::ips).map(|address| address.to_string()).collect(),
         }
     }
-}
-
-fn addresses(endpoint: &EndpointView) -> impl Iterator<Item = IpAddr> {
-    endpoint.addresses.iter().chain(&endpoint.advertised).map(|address| address.addr())
 }

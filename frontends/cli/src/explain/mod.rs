@@ -17,7 +17,7 @@ const FAILURE: u8 = 4;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// A container (NAME, NAME.NETWORK or an ID prefix), a host's name, `host` for this host, or an IP address
+    /// A container (see "Container names" in `--help`), a host's name, `host` for this host, or an IP address
     source: String,
     /// The same, or a DNS name. Add :PORT for TCP or :PORT/udp for UDP. Without a port, the test uses ping
     #[arg(value_name = "DESTINATION[:PORT]")]

@@ -40,13 +40,16 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
                 USAGE_ERROR,
             ]),
         ],
-        "explain" => vec![exit_status(&[
-            ("0", "The destination is reachable"),
-            ("1", "The destination is unreachable"),
-            ("2", "Invalid arguments, or the source is unknown or ambiguous"),
-            ("3", "Inconclusive: no fault was found, but the path could not be verified"),
-            ("4", "The test failed to run"),
-        ])],
+        "explain" => vec![
+            container_names(),
+            exit_status(&[
+                ("0", "The destination is reachable"),
+                ("1", "The destination is unreachable"),
+                ("2", "Invalid arguments, or the source is unknown or ambiguous"),
+                ("3", "Inconclusive: no fault was found, but the path could not be verified"),
+                ("4", "The test failed to run"),
+            ]),
+        ],
         "run" | "exec" => vec![exit_status(&[
             USAGE_ERROR,
             ("125", "Trunkline failed to start the command"),
@@ -54,6 +57,7 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
             ("127", "The command was not found"),
             ("other", "The exit status of the command"),
         ])],
+        "capture" | "stats" | "endpoint update" | "network disconnect" => vec![container_names()],
         "dns" => vec![host_resolution()],
         "store" => vec![migration()],
         _ => Vec::new(),
@@ -135,6 +139,16 @@ pub(crate) fn filtering() -> Section {
          `id` matches a prefix.",
     );
     Section { title: "Filtering", blocks: vec![rules] }
+}
+
+/// Explains the references that [`model::lookup`] resolves.
+pub(crate) fn container_names() -> Section {
+    let rules = text(
+        "Specify a container by its name, Compose service, network alias, IP address or ID. Add `.NETWORK` to a name to \
+         select one network, and use `NAMESPACE/NAME` to tell pods apart. If several containers match, the one on this \
+         host is preferred. An ID can be shortened to 4 digits, or to 12 in commands that act on the container.",
+    );
+    Section { title: "Container names", blocks: vec![rules] }
 }
 
 const TEMPLATES: &str = r#"{{.Name}}                    A field

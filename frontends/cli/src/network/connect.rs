@@ -5,11 +5,9 @@ use crate::error::Error;
 use crate::output;
 use crate::run::resolv_conf;
 use crate::session::Session;
-use api::call::{self, Call};
-use api::{Client, ClientError};
+use api::{Client, call};
 use model::request::{ConnectRequest, DisconnectRequest, EndpointSpec, Target};
 use model::view::EndpointView;
-use serde::de::DeserializeOwned;
 use std::path::Path;
 
 #[derive(Debug, clap::Args)]
@@ -43,12 +41,14 @@ pub(crate) struct DisconnectArgs {
 /// Upper bound on Linux PIDs (`PID_MAX_LIMIT` in include/linux/threads.h).
 const PID_MAX: u32 = 4 * 1024 * 1024;
 
-/// Parses a target as a PID, a namespace path or a sandbox. A number too large for a PID is treated as a sandbox ID
-/// prefix.
+/// Parses a target as a PID, a namespace path or a container. A number too large for a PID is treated as an ID, and
+/// `NAMESPACE/NAME` as a pod unless it is an existing path.
 fn target(text: &str) -> Target {
     match text.parse::<u32>() {
         Ok(pid) if pid <= PID_MAX => Target::Pid(pid),
-        _ if text.contains('/') => Target::Path(std::path::absolute(text).unwrap_or_else(|_| Path::new(text).into())),
+        _ if text.starts_with(['/', '.']) || text.contains('/') && Path::new(text).exists() => {
+            Target::Path(std::path::absolute(text).unwrap_or_else(|_| Path::new(text).into()))
+        }
         _ => Target::Sandbox(text.to_owned()),
     }
 }
@@ -56,18 +56,13 @@ fn target(text: &str) -> Target {
 /// Directory of named network namespaces (ip-netns(8)).
 const NETNS: &str = "/run/netns";
 
-/// Sends a request for the target `text`. If no such sandbox exists, retries with the `ip netns` namespace of that
-/// name.
-fn send<T: DeserializeOwned>(daemon: &mut Client, text: &str, call: impl Fn(Target) -> Call<T>) -> Result<T, Error> {
-    let named = Path::new(NETNS).join(text);
-    match daemon.send(&call(target(text))) {
-        Err(ClientError::Rejected { status: 404, .. })
-            if matches!(target(text), Target::Sandbox(_)) && named.exists() =>
-        {
-            Ok(daemon.send(&call(Target::Path(named)))?)
-        }
-        response => Ok(response?),
-    }
+/// Resolves the target `text`. An `ip netns` name yields only to a sandbox that has exactly this name.
+fn resolve(daemon: &mut Client, text: &str) -> Result<Target, Error> {
+    let (target, named) = (target(text), Path::new(NETNS).join(text));
+    let is_netns = matches!(target, Target::Sandbox(_))
+        && named.is_file()
+        && daemon.send(&call::sandboxes())?.iter().all(|sandbox| sandbox.name != text);
+    Ok(if is_netns { Target::Path(named) } else { target })
 }
 
 pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error> {
@@ -76,17 +71,17 @@ pub(crate) fn connect(args: &ConnectArgs, session: &Session) -> Result<u8, Error
         aliases: args.alias.clone(),
         ..args.endpoint.spec(&args.network)?
     };
-    let endpoint = send(&mut session.daemon()?, &args.target, |target| {
-        call::connect(&args.network, &ConnectRequest { target, endpoint: endpoint.clone(), define: None })
-    })?;
+    let mut daemon = session.daemon()?;
+    let target = resolve(&mut daemon, &args.target)?;
+    let endpoint = daemon.send(&call::connect(&args.network, &ConnectRequest { target, endpoint, define: None }))?;
     update_resolv_conf(&endpoint, session);
     Ok(0)
 }
 
 pub(crate) fn disconnect(args: &DisconnectArgs, session: &Session) -> Result<u8, Error> {
-    let endpoint = send(&mut session.daemon()?, &args.target, |target| {
-        call::disconnect(&args.network, &DisconnectRequest { target })
-    })?;
+    let mut daemon = session.daemon()?;
+    let target = resolve(&mut daemon, &args.target)?;
+    let endpoint = daemon.send(&call::disconnect(&args.network, &DisconnectRequest { target }))?;
     update_resolv_conf(&endpoint, session);
     Ok(0)
 }
@@ -113,6 +108,7 @@ mod tests {
     fn target_parses_pid_sandbox_and_path() {
         assert_eq!(target("4242"), Target::Pid(4242));
         assert_eq!(target("web-1"), Target::Sandbox("web-1".into()));
+        assert_eq!(target("shop/web"), Target::Sandbox("shop/web".into()));
         assert_eq!(target("123456789012"), Target::Sandbox("123456789012".into()));
         assert_eq!(target("/run/netns/blue"), Target::Path("/run/netns/blue".into()));
         assert!(matches!(target("./blue"), Target::Path(path) if path.is_absolute()));

@@ -6,7 +6,6 @@ mod show;
 use crate::error::Error;
 use crate::listing::Listing;
 use crate::session::Session;
-use api::call;
 use policy::view::PolicySubject;
 use std::collections::BTreeSet;
 
@@ -34,7 +33,7 @@ pub(crate) enum Command {
 pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error> {
     match command {
         Command::Apply(args) => change::apply(args, session),
-        Command::Ls(listing) => listing.print(&session.daemon()?.send(&call::policies())?).map(|()| 0),
+        Command::Ls(listing) => show::list(listing, session),
         Command::Inspect(args) => show::inspect(args, session),
         Command::Rm(args) => change::remove(args, session),
     }

@@ -2,11 +2,12 @@
 
 use crate::error::Error;
 use crate::filter::Filtered;
-use crate::listing::{Format, Row};
+use crate::listing::{Format, Listing, Row};
 use crate::output::{self, count};
 use crate::session::Session;
 use api::call;
 use model::Timestamp;
+use model::lookup::Lookup;
 use policy::view::PolicyView;
 
 #[derive(Debug, clap::Args)]
@@ -40,6 +41,16 @@ pub(super) fn inspect(args: &InspectArgs, session: &Session) -> Result<u8, Error
         _ => output::text(&found.iter().map(|policy| policy.source.as_str()).collect::<Vec<_>>().join("---\n"))?,
     }
     Ok(0)
+}
+
+pub(super) fn list(listing: &Listing, session: &Session) -> Result<u8, Error> {
+    let (mut daemon, mut resolved) = (session.daemon()?, listing.clone());
+    for reference in listing.filter.iter().filter_map(|filter| filter.strip_prefix("container=")) {
+        let endpoints = daemon.send(&call::endpoints())?;
+        let named = Lookup::new(reference, None).all(&endpoints);
+        resolved.filter.extend(named.iter().map(|endpoint| format!("container={}", endpoint.name)));
+    }
+    resolved.print(&daemon.send(&call::policies())?).map(|()| 0)
 }
 
 impl Filtered for PolicyView {

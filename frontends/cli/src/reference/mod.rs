@@ -71,6 +71,7 @@ fn add_topics(page: &mut Page, path: &str) {
     let shared = [
         (topics::filtering().title, ""),
         (topics::formatting().title, ""),
+        (topics::container_names().title, ""),
         (topics::network_options().title, "network-options.md"),
         (topics::runtime_options().title, "network-options.md"),
     ];
@@ -99,6 +100,7 @@ fn cli_page_is_current() {
     for (path, mut command) in help::all_commands() {
         add_command(&mut page, &path, &mut command);
     }
+    page.section(&topics::container_names());
     page.section(&topics::filtering());
     page.section(&topics::formatting());
     check_or_update("cli.md", page);

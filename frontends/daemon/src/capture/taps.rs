@@ -3,7 +3,7 @@
 use crate::capture::failed;
 use crate::capture::query::CaptureQuery;
 use crate::capture::queue::Queue;
-use crate::capture::target::{Target, addresses};
+use crate::capture::target::Target;
 use crate::response::ApiError;
 use capture::{CapturedInterface, CapturedPacket, Instruction};
 use cluster::CLUSTER_PORT;
@@ -146,7 +146,7 @@ impl<'a> Taps<'a> {
             egress: is_egress,
             addresses: match endpoint.egress.as_ref().filter(|_| is_egress) {
                 Some(egress) => egress.addresses.iter().map(|address| address.addr()).collect(),
-                None => addresses(endpoint).collect(),
+                None => endpoint.ips().collect(),
             },
         })?;
         let (path, inode) = (endpoint.path.clone(), endpoint.namespace.inode);
