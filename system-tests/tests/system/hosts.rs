@@ -24,7 +24,7 @@ fn listings_show_cluster_state() {
     cluster.ok(1, "exec c1 ping -c 1 10.9.0.10");
 
     let hosts = cluster.ok(0, "host ls");
-    assert!(hosts.starts_with("NAME      ID             STATUS    VTEP"), "{hosts}");
+    assert!(hosts.starts_with("NAME      ID             STATUS    ADDRESS"), "{hosts}");
     assert_eq!(rows_with(&hosts, &["h0 *", "alive", "192.168.56.11", "1"]), 1, "{hosts}");
     assert_eq!(rows_with(&hosts, &["h1", "alive", "192.168.56.12", "1"]), 1, "{hosts}");
     let peers = cluster.ok(0, "peers --check net");
@@ -37,7 +37,7 @@ fn listings_show_cluster_state() {
     let shown = |field: &str| cluster.ok(0, &format!("network inspect -f {{{{.{field}}}}} net"));
     assert_eq!((shown("vni"), shown("vtep"), shown("peers")), ("256".into(), "192.168.56.11".into(), "1".into()));
     assert!(Path::new(&shown("netns")).exists());
-    let status = cluster.ok(0, "status");
+    let status = cluster.ok(0, "status --verbose");
     for part in
         ["etcd://192.168.56.5:2379 (reachable since ", "VTEP 192.168.56.11", "veth, vxlan ready", "c1  10.9.0.11"]
     {
@@ -58,7 +58,7 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
     until!(cluster.ok(0, "status").contains("192.168.56.12:7946 alive"));
-    let good = cluster.ok(0, "check --peers");
+    let good = cluster.ok(0, "check --peers --verbose");
     for check in ["gossip-tcp", "gossip-udp", "vxlan", "path-mtu", "transfer"] {
         assert_eq!(rows_with(&good, &["h1", check, "ok"]), 1, "{good}");
     }
@@ -213,7 +213,7 @@ fn migrate_to(underlay: &Underlay, store: &str) {
     fs::write(&settings, format!("host_name = 'h0'\nadvertise = 'eth0'\nstore = '{store}'\n")).unwrap();
     daemon.restart().unwrap();
     assert!(ping.wait_for(20));
-    assert!(unwrapped(&ok(&daemon, "status")).contains(&format!("{store} (reachable")));
+    assert!(unwrapped(&ok(&daemon, "status --verbose")).contains(&format!("{store} (reachable")));
     assert_eq!(ok(&daemon, "endpoint ls --format json"), before);
     assert_eq!(ok(&daemon, "check --format json"), "[]");
     assert_no_packet_loss(ping);
@@ -315,7 +315,7 @@ fn daemon_starts_during_store_outage() {
     assert_eq!(cluster.ok(0, "network ls -q"), "");
     cluster.assert_fails(0, "network create -d overlay net", &["[store_unreachable]", "net"]);
     etcd.members[0].launch().unwrap();
-    until!(cluster.ok(0, "status").contains("reachable since ") && cluster.host_status(0, 0) == "alive");
+    until!(cluster.ok(0, "status --verbose").contains("(reachable since ") && cluster.host_status(0, 0) == "alive");
     until!(cluster.cli(0, "network create -d overlay --internal net").success());
 }
 

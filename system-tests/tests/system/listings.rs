@@ -123,7 +123,7 @@ fn listings_support_tables_templates_and_filters() {
     }
     fixture.ok("run -d --name web --net mcv -- sleep 1000");
     let ps = fixture.ok("ps");
-    assert!(ps.starts_with("SANDBOX ID     COMMAND"), "{ps}");
+    assert!(ps.starts_with("CONTAINER ID   COMMAND"), "{ps}");
     assert!(ps.contains("\"sleep 1000\"") && ps.contains("192.168.1.2") && ps.ends_with(" web"), "{ps}");
     let parents = fixture.ok("parent ls");
     assert!(
@@ -133,7 +133,7 @@ fn listings_support_tables_templates_and_filters() {
     let endpoints = fixture.ok("endpoint ls");
     assert!(endpoints.contains("02:42:c0:a8:01:02") && endpoints.contains(" ready"), "{endpoints}");
     let status = fixture.ok("status");
-    assert!(status.contains("Networks:    1\n") && status.contains("Degraded:    none"), "{status}");
+    assert!(status.starts_with("Health:      OK\n\n✓ "), "{status}");
     assert!(status.contains("─ mcv  macvlan  192.168.1.0/24 ") && status.contains("─ web  192.168.1.2"), "{status}");
 }
 
@@ -218,8 +218,8 @@ fn events_are_ordered_and_filterable() {
             "network remove"
         ]
     );
-    let filtered = fixture.ok("events --since 1h --until now --filter object=endpoint --filter action=connect");
-    assert!(filtered.lines().count() == 1 && filtered.contains(" endpoint connect "), "{filtered}");
+    let filtered = fixture.ok("events --since 1h --until now --filter object=container --filter action=connect");
+    assert!(filtered.lines().count() == 1 && filtered.contains(" container connect "), "{filtered}");
 }
 
 #[test]
@@ -308,7 +308,8 @@ fn check_status_and_events_report_same_findings() {
     host.wire("lan0", &other, "eth0").unwrap();
     let fixture = TestHost::start(&host);
     fixture.create("-o parent=lan0 --subnet 10.1.0.0/24 lan");
-    assert!(fixture.ok("check").starts_with("No problems found on this host.\n\nNot tested:\n"));
+    assert_eq!(fixture.ok("check"), "No problems found on this host.");
+    assert!(fixture.ok("check --verbose").starts_with("No problems found on this host.\n\nNot tested:\n"));
     for (change, code, hint, state) in
         [("other", "parent_no_carrier", "cable", "no carrier"), ("host", "parent_down", "ip link set lan0 up", "down")]
     {

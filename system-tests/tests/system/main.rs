@@ -13,6 +13,7 @@ mod capture;
 mod chaos;
 mod cluster;
 mod cni;
+mod container_names;
 mod crash;
 mod daemon;
 mod datapath;

@@ -23,7 +23,7 @@ fn recover_from(mut cluster: Cluster<'_>, disaster: impl FnOnce()) {
     cluster.converge("net", 4);
     cluster.assert_fails(0, "run -d --net net --ip 10.9.0.2 sleep 3600", &["[address_in_use]"]);
     cluster.ok(0, "network inspect newer");
-    assert!(cluster.ok(1, "status").contains("(epoch 2)"));
+    assert!(cluster.ok(1, "status --verbose").contains("(epoch 2)"));
     assert_no_packet_loss(ping);
 }
 

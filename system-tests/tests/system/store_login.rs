@@ -93,11 +93,11 @@ fn etcd_access_requires_valid_certificates_and_password() {
     }
     until!(daemons[0].cli(["peers", "--check", "net"]).unwrap().stdout.contains("10.9.0.11"));
     ok(&daemons[0], "exec c0 ping -c 1 10.9.0.11");
-    assert!(ok(&daemons[0], "status").contains("reachable since"));
+    assert!(ok(&daemons[0], "status -v").contains("reachable since"));
     let keys = etcdctl(&["--user=root:rootpw", "get", "--prefix", "--keys-only", "trunkline/v1/endpoint/"]);
     assert_eq!(keys.lines().filter(|line| !line.is_empty()).count(), 2, "{keys}");
     for secret in ["right", "rootpw"] {
-        assert!(!daemons[0].log().contains(&format!("{secret}\n")) && !ok(&daemons[0], "status").contains(secret));
+        assert!(!daemons[0].log().contains(&format!("{secret}\n")) && !ok(&daemons[0], "status -v").contains(secret));
     }
     drop(daemons);
 

@@ -372,7 +372,7 @@ fn public_socket_is_read_only_and_redacted() {
     fixture.create("-o parent=eth0 --subnet 10.1.0.0/24 --label owner=hunter2 lan");
     fixture.ok("run -d --name web --net lan --ip 10.1.0.9 sleep 100000");
     let cli = |args: &str| as_user(&fixture, UNPRIVILEGED_UID, &format!("$trunkline {args}"));
-    let status = cli("status");
+    let status = cli("status --verbose");
     assert!(status.success() && status.stdout.contains("Networks:    1"), "{status}");
     assert!(cli("network ls").stdout.contains(" lan "));
     assert!(cli("endpoint ls").stdout.contains("10.1.0.9/24"));

@@ -107,6 +107,9 @@ fn output_uses_docker_names_and_commands_accept_them() {
     let events: Vec<&str> = log.lines().filter(|line| line.contains("object=\"endpoint\"")).collect();
     assert!(!events.is_empty() && events.iter().all(|event| event.contains("name=\"web\"")), "{log}");
     node.check();
+    node.daemon.ok(["endpoint", "update", "--ready", "files"]).unwrap();
+    let rejected = node.daemon.cli(["stop", "files"]).unwrap();
+    assert!(rejected.stderr.contains("container web was not started by `trunkline run`"), "{rejected}");
     node.assert_fails("run --rm --net home_lan --ip 192.168.1.40 busybox true", &["home_lan", "by endpoint web"]);
     node.docker("rename web site");
     until("the new name is shown", || endpoint()["name"] == "site");

@@ -99,5 +99,5 @@ fn cluster_config_connects_to_etcd_with_mutual_tls() {
     configure(&host, "examples/config/cluster.toml");
     until!(host.shell("trunkline host ls").stdout.contains("alive"));
     host.ok("trunkline network create -d overlay --subnet 10.10.0.0/24 app");
-    assert!(host.ok("trunkline status").contains("etcds://"));
+    assert!(host.ok("trunkline status --verbose").contains("etcds://"));
 }

@@ -27,7 +27,7 @@ fn private_key_stays_on_its_host_and_is_deleted_with_the_last_network() {
         assert!(!text.contains(&private), "{text}");
     }
     assert!(net.ok(1, "network ls").contains("overlay (encrypted)"));
-    assert!(net.ok(0, "status").contains(&net.public_key(0)));
+    assert!(net.ok(0, "status --verbose").contains(&net.public_key(0)));
 
     (0..2).for_each(|n| net.disconnect(n));
     until!(net.cli(0, "network rm net").success());
