@@ -19,7 +19,7 @@ pub(crate) fn write_bound_endpoint(
     seen: Option<u64>,
     bound: &BTreeMap<String, u64>,
 ) -> Result<(), Error> {
-    let failed = || Error::store("record endpoint", endpoint.display_name());
+    let failed = || Error::store("record container", endpoint.display_name());
     // After a power cut, a local copy counts as proof that this host has claimed the addresses.
     let is_claimed = endpoint.ep_iface.addresses().count() == bound.len();
     if is_claimed {
@@ -49,13 +49,13 @@ pub(crate) fn rewrite_endpoint(
     endpoint: &Endpoint,
     extend_txn: impl FnOnce(Txn) -> Txn,
 ) -> Result<(), Error> {
-    let failed = || Error::store("update endpoint", endpoint.display_name());
+    let failed = || Error::store("update container", endpoint.display_name());
     let key = schema::endpoint_key(endpoint);
     let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
     let stored = stored.ok_or_else(|| {
         Error::Conflict(
             ErrorCode::EndpointNotFound,
-            format!("endpoint {} not found in the store", endpoint.display_name()),
+            format!("container {} not found in the store", endpoint.display_name()),
         )
     })?;
     let record = rewritten(&stored.value, cx.records.stored_form(endpoint).as_ref());
@@ -82,7 +82,7 @@ pub(crate) fn update_locally(cx: &Context, endpoint: &Endpoint) -> Result<(), Er
     // A queued endpoint gets its local copy when its record is written.
     let is_queued = cx.registry.lock().outbox.is_queued(&endpoint.id);
     if !is_queued {
-        cx.records.save_local_copy(endpoint).map_err(Error::store("update endpoint", endpoint.display_name()))?;
+        cx.records.save_local_copy(endpoint).map_err(Error::store("update container", endpoint.display_name()))?;
     }
     cx.registry.lock().endpoints.update_unpublished(endpoint);
     Ok(())
@@ -128,7 +128,7 @@ pub(crate) fn set_handoff(cx: &Context, handoff: Handoff) -> Result<(), Error> {
     let handoff = Handoff { since, ..handoff };
     let key = key(&handoff.endpoint);
     let txn = Txn::new().put(key.clone(), merged_record(&*cx.local, &key, &handoff));
-    commit_to(&*cx.local, "save the setup stage of endpoint", handoff.endpoint.short(), txn)?;
+    commit_to(&*cx.local, "save the setup stage of container", handoff.endpoint.short(), txn)?;
     cx.registry.lock().runtimes.put_handoff(handoff);
     Ok(())
 }
@@ -136,7 +136,7 @@ pub(crate) fn set_handoff(cx: &Context, handoff: Handoff) -> Result<(), Error> {
 /// Deletes an endpoint's handoff record, if it has one.
 pub(crate) fn delete_handoff(cx: &Context, id: &EndpointId) -> Result<(), Error> {
     if cx.registry.lock().runtimes.handoffs().contains_key(id) {
-        commit_to(&*cx.local, "delete the setup stage of endpoint", id.short(), Txn::new().delete(key(id)))?;
+        commit_to(&*cx.local, "delete the setup stage of container", id.short(), Txn::new().delete(key(id)))?;
         cx.registry.lock().runtimes.remove_handoff(id);
     }
     Ok(())

@@ -119,7 +119,7 @@ pub enum Error {
     /// All addresses in the dynamic ranges are in use.
     #[error(
         "no available {family} addresses on this network's address pools: {network} ({}); hint: all addresses are in \
-         use by endpoints or other devices on the LAN; detach an endpoint, or widen the range with \
+         use by containers or other devices on the LAN; remove a container, or widen the range with \
          `trunkline network update --ip-range`",
         list(ranges)
     )]
@@ -148,7 +148,7 @@ pub enum Error {
         by: Holder<String>,
     },
     /// The address to release is not claimed by an endpoint of the network.
-    #[error("address {address} is not allocated to an endpoint of network {network}{}", holder(by))]
+    #[error("address {address} is not allocated to a container on network {network}{}", holder(by))]
     NotClaimed {
         /// The address.
         address: IpAddr,
@@ -158,7 +158,7 @@ pub enum Error {
         by: Option<Holder<String>>,
     },
     /// The network cannot be removed because it still has claimed addresses.
-    #[error("network {network} still has {claims} allocated addresses; hint: detach its endpoints first")]
+    #[error("network {network} still has {claims} allocated addresses; hint: disconnect its containers first")]
     HasClaims {
         /// The network.
         network: String,

@@ -63,7 +63,7 @@ impl<N: fmt::Display> fmt::Display for Holder<N> {
             Holder::Auxiliary { network, name } => {
                 write!(f, "auxiliary address {name:?} of network {network}")
             }
-            Holder::Endpoint(network) => write!(f, "endpoint of network {network}"),
+            Holder::Endpoint(network) => write!(f, "container on network {network}"),
             Holder::ExternalDevice(description) => f.write_str(description),
         }
     }

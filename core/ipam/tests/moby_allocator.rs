@@ -295,9 +295,9 @@ fn release_fails_unless_network_holds_address() {
     let error = space.release(&"b", claim.address).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "address 198.168.0.1 is not allocated to an endpoint of network b (in use: endpoint of network a)"
+        "address 198.168.0.1 is not allocated to a container on network b (in use: container on network a)"
     );
     space.release(&"a", claim.address).unwrap();
     let error = space.release(&"a", claim.address).unwrap_err();
-    assert_eq!(error.to_string(), "address 198.168.0.1 is not allocated to an endpoint of network a");
+    assert_eq!(error.to_string(), "address 198.168.0.1 is not allocated to a container on network a");
 }

@@ -113,7 +113,7 @@ fn allocation_skips_auxiliary_addresses_like_docker() {
     assert_eq!(
         next4(&mut space, "n"),
         "no available IPv4 addresses on this network's address pools: n (10.53.0.128/29); hint: all addresses are in \
-         use by endpoints or other devices on the LAN; detach an endpoint, or widen the range with \
+         use by containers or other devices on the LAN; remove a container, or widen the range with \
          `trunkline network update --ip-range`"
     );
     space.claim(&"n", ip("10.53.0.20")).unwrap();
@@ -122,7 +122,7 @@ fn allocation_skips_auxiliary_addresses_like_docker() {
         ("10.53.0.254", "gateway of network n"),
         ("10.53.0.0", "network address of 10.53.0.0/24"),
         ("10.53.0.255", "broadcast address of 10.53.0.0/24"),
-        ("10.53.0.128", "endpoint of network n"),
+        ("10.53.0.128", "container on network n"),
     ] {
         let error = space.claim(&"n", ip(address)).unwrap_err();
         assert_eq!(error.to_string(), format!("address {address} is already in use: {by}"));

@@ -19,7 +19,7 @@ fn networks_with_same_subnet_share_claims() {
     assert_eq!(next4(&mut space, "all"), "10.0.0.2");
     assert_eq!(next4(&mut space, "low"), "10.0.0.3");
     let error = space.claim(&"low", ip("10.0.0.2")).unwrap_err();
-    assert_eq!(error.to_string(), "address 10.0.0.2 is already in use: endpoint of network all");
+    assert_eq!(error.to_string(), "address 10.0.0.2 is already in use: container on network all");
     assert_eq!(space.holder(ip("10.0.0.2")), Some(Holder::Endpoint("all")));
     assert_eq!(space.holder(ip("10.0.0.4")), None);
     assert_eq!(space.holder(ip("10.0.1.4")), None);
@@ -172,7 +172,7 @@ fn reserving_claimed_address_fails() {
         reserving(ranged(SUBNET, "10.0.0.128/25"), None, &[("k", "10.0.0.7")]),
     ] {
         let error = space.add_pool("m", spec).unwrap_err();
-        assert_eq!(error.to_string(), "address 10.0.0.7 is already in use: endpoint of network n");
+        assert_eq!(error.to_string(), "address 10.0.0.7 is already in use: container on network n");
         assert_eq!(space, before);
     }
 }
@@ -196,7 +196,7 @@ fn remove_network_fails_while_addresses_are_claimed() {
     let before = space.clone();
     assert_eq!(
         space.remove_network(&"n").unwrap_err().to_string(),
-        "network n still has 2 allocated addresses; hint: detach its endpoints first"
+        "network n still has 2 allocated addresses; hint: disconnect its containers first"
     );
     assert_eq!(space, before);
     for claim in space.claims(&"n").unwrap() {
@@ -234,6 +234,6 @@ fn unknown_networks_and_subnets_are_errors() {
     let error = space.release(&"n", ip("10.0.0.0")).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "address 10.0.0.0 is not allocated to an endpoint of network n (in use: network address of 10.0.0.0/24)"
+        "address 10.0.0.0 is not allocated to a container on network n (in use: network address of 10.0.0.0/24)"
     );
 }

@@ -105,7 +105,7 @@ impl TryFrom<BTreeMap<String, String>> for Labels {
         }
         let bytes: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > Self::MAX_BYTES {
-            let expected = "the keys and values of an endpoint are limited to 8192 bytes in total";
+            let expected = "the keys and values of a container are limited to 8192 bytes in total";
             return Err(Error::Syntax { what: "size of labels", text: format!("{bytes} bytes"), expected });
         }
         Ok(Self(labels))

@@ -20,8 +20,7 @@ impl NameKind {
     fn as_str(self) -> &'static str {
         match self {
             Self::Network => "network",
-            Self::Endpoint => "endpoint",
-            Self::Sandbox => "sandbox",
+            Self::Endpoint | Self::Sandbox => "container",
         }
     }
 }

@@ -36,8 +36,8 @@ pub struct Entry {
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.group {
-            Some(group) => write!(f, "MDB entry for group {group} (VTEP {})", self.vtep),
-            None => write!(f, "flood entry (VTEP {})", self.vtep),
+            Some(group) => write!(f, "MDB entry for group {group} (host {})", self.vtep),
+            None => write!(f, "flood entry (host {})", self.vtep),
         }
     }
 }

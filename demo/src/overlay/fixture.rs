@@ -70,7 +70,11 @@ impl<'h> Fixture<'h> {
 pub(super) fn show(player: &mut Player<'_>) -> Result<(), Error> {
     print_line(TOPOLOGY);
     player.section("Two hosts with a shared store");
-    player.on("docker0").expect_output("trunkline status --verbose", "the daemon is running and uses etcd", &["etcd"])?;
+    player.on("docker0").expect_output(
+        "trunkline status --verbose",
+        "the daemon is running and uses etcd",
+        &["etcd"],
+    )?;
     player.on("docker1").expect_eventually(
         "trunkline host ls",
         "both hosts are listed",

@@ -24,8 +24,7 @@ impl fmt::Display for ObjectKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::Network => "network",
-            Self::Endpoint => "endpoint",
-            Self::Sandbox => "sandbox",
+            Self::Endpoint | Self::Sandbox => "container",
             Self::Process => "process",
             Self::Host => "host",
             Self::Policy => "policy",

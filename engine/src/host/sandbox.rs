@@ -43,7 +43,7 @@ pub(crate) fn observe_sandbox(cx: &Context, endpoint: &Endpoint) -> Result<Optio
     }
     match observe_links(cx, endpoint, netns) {
         Err(error) if error.is_namespace_gone() => Ok(None),
-        result => result.map_err(Error::kernel("inspect endpoint", endpoint.display_name())),
+        result => result.map_err(Error::kernel("inspect container", endpoint.display_name())),
     }
 }
 

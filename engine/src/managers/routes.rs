@@ -24,7 +24,7 @@ impl Manager for RouteManager {
         let unused = endpoint.namespace_routes.iter().copied().filter(|route| !is_needed(*route));
         let ops: Vec<Op> = unused.map(Op::DelNamespaceRoute).collect();
         apply(cx, endpoint, &ops)
-            .map_err(Error::kernel("remove the static routes of endpoint", endpoint.display_name()))
+            .map_err(Error::kernel("remove the static routes of container", endpoint.display_name()))
     }
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn restore_namespace_routes(cx: &Context, endpoint: &Endpoint) {
 
 fn add(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
     let ops: Vec<Op> = endpoint.namespace_routes.iter().copied().map(Op::AddNamespaceRoute).collect();
-    apply(cx, endpoint, &ops).map_err(Error::kernel("add the static routes of endpoint", endpoint.display_name()))
+    apply(cx, endpoint, &ops).map_err(Error::kernel("add the static routes of container", endpoint.display_name()))
 }
 
 fn apply(cx: &Context, endpoint: &Endpoint, ops: &[Op]) -> Result<(), kernel::Error> {

@@ -106,7 +106,7 @@ fn load_endpoint(registry: &mut Registry, entry: &Entry) -> Result<(), Error> {
     let invalid = |reason| Error::record(&entry.key, reason);
     let endpoint: Endpoint = schema::read(&entry.key, &entry.value)?;
     if registry.quarantine.contains(&entry.key) || registry.quarantine.has_handoff(&endpoint.id) {
-        return Err(invalid("the endpoint or its handoff record is invalid"));
+        return Err(invalid("the container's record or its handoff record is invalid"));
     }
     let network =
         registry.networks.get(&endpoint.network).ok_or_else(|| invalid("its network is missing or invalid"))?;

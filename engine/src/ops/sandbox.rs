@@ -35,7 +35,7 @@ pub(super) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sand
     release_removed(cx, &|endpoint| endpoint.attachment.sandbox.as_ref() == Some(&sandbox.id));
     // Only `remove_sandbox` knows that the user has no more use for the sandbox.
     managers.dhcp.container_removed(cx, sandbox.id.as_str(), true);
-    commit_to(&*cx.local, "remove sandbox", &sandbox.name, schema::delete_sandbox(sandbox))?;
+    commit_to(&*cx.local, "remove container", &sandbox.name, schema::delete_sandbox(sandbox))?;
     let mut registry = cx.registry.lock();
     registry.sandboxes.remove(&sandbox.id);
     drop(registry);
@@ -74,7 +74,7 @@ fn reserve_sandbox(cx: &Context, caller: Caller, id: SandboxId, request: &Sandbo
     }
     let requested = if request.name.is_empty() { format!("sb-{}", id.short()) } else { request.name.clone() };
     let name = Name::new(NameKind::Sandbox, &requested)?;
-    reference::reject_id_as_name("sandbox", &name)?;
+    reference::reject_id_as_name("container", &name)?;
     let found = locate(cx, &model::request::Target::Pid(request.pid))?;
     authorize_target(cx, caller, &found)?;
     let gone = || Error::NotFound {
@@ -100,7 +100,9 @@ fn reserve_sandbox(cx: &Context, caller: Caller, id: SandboxId, request: &Sandbo
         let force = if other.status == SandboxStatus::Running { "-f " } else { "" };
         return Err(Error::Conflict(
             ErrorCode::SandboxExists,
-            format!("sandbox name {name} is already in use by {id}; hint: remove it with `trunkline rm {force}{name}`"),
+            format!(
+                "container name {name} is already in use by {id}; hint: remove it with `trunkline rm {force}{name}`"
+            ),
         ));
     }
     registry.sandboxes.insert(sandbox.clone(), Phase::Creating);
@@ -120,7 +122,7 @@ fn record_and_attach(
         at.sandbox = Some(sandbox.id.clone());
         attach(cx, managers, &spec.network, &Workload::direct(cx, spec, at)?).map(drop)
     });
-    let recorded = pending.wait().map_err(Error::store("record sandbox", &sandbox.name));
+    let recorded = pending.wait().map_err(Error::store("record container", &sandbox.name));
     attached?;
     recorded?;
     cx.intents.clear(Subject::Sandbox(sandbox.id.clone()))
@@ -191,7 +193,7 @@ fn record_exit(cx: &Context, sandbox: &Sandbox, status: SandboxStatus) -> Result
     let exited = Sandbox { status: status.clone(), ..sandbox.clone() };
     let key = schema::sandbox_key(sandbox);
     let txn = Txn::new().put(key.clone(), merged_record(&*cx.local, &key, &exited));
-    commit_to(&*cx.local, "record the exit of sandbox", &sandbox.name, txn)?;
+    commit_to(&*cx.local, "record the exit of container", &sandbox.name, txn)?;
     cx.registry.lock().sandboxes.set_status(&exited.id, exited.status);
     cx.intents.remove_exit_file(&sandbox.id);
     Ok(status)
@@ -249,7 +251,7 @@ fn check_removable(cx: &Context, sandbox: &Sandbox) -> Result<(), Error> {
             Err(Error::Conflict(
                 ErrorCode::SandboxRunning,
                 format!(
-                    "sandbox {name} is still running; hint: run `trunkline stop {name}` first, or use `trunkline \
+                    "container {name} is still running; hint: run `trunkline stop {name}` first, or use `trunkline \
                      rm -f {name}`"
                 ),
             ))

@@ -167,7 +167,8 @@ impl Records for LocalRecords {
         let unlinked = unlink();
         let deleted = pending.wait();
         unlinked?;
-        let revision = removed_at(deleted).map_err(Error::store("remove endpoint", removal.endpoint.display_name()))?;
+        let revision = removed_at(deleted)
+            .map_err(Error::store("delete the record of container", removal.endpoint.display_name()))?;
         removal.finish(&mut self.registry.lock(), revision);
         Ok(())
     }

@@ -28,7 +28,7 @@ pub(crate) fn claim_address(registry: &mut Registry, network: &Network, address:
         let of = other_network.map(|other| format!(" of network {}", other.name)).unwrap_or_default();
         let (network, holder) = (&network.name, holder.display_name());
         let message =
-            format!("network {network}: address {address} is already in use{host} by endpoint {holder}{of}{hint}");
+            format!("network {network}: address {address} is already in use{host} by container {holder}{of}{hint}");
         Error::Conflict(ErrorCode::AddressInUse, message)
     })
 }

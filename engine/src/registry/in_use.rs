@@ -43,7 +43,7 @@ pub(crate) fn describe(registry: &Registry, network: &Network, endpoints: &[&End
         })
         .unzip();
     (!parts.is_empty()).then(|| {
-        format!("network {} has active endpoints {}; hint: {}", network.name, parts.join(" and "), hints.join("; "))
+        format!("network {} has active containers {}; hint: {}", network.name, parts.join(" and "), hints.join("; "))
     })
 }
 

@@ -411,7 +411,7 @@ impl Registry {
             ObjectKind::Sandbox,
             reference,
             all,
-            "; hint: list sandboxes with `trunkline ps -a`; use docker or podman to manage their containers",
+            "; hint: `trunkline ps -a` lists those of `trunkline run`; use docker or podman to manage theirs",
         )
     }
 

@@ -199,7 +199,7 @@ fn parse_aliases(given: &[String]) -> Result<Vec<Name>, Error> {
         let max = Endpoint::MAX_ALIASES;
         return Err(Error::Invalid(
             ErrorCode::LimitExceeded,
-            format!("too many aliases: got {}, but the limit is {max} per endpoint", given.len()),
+            format!("too many aliases: got {}, but the limit is {max} per container", given.len()),
         ));
     }
     given.iter().map(|alias| Ok(Name::new(NameKind::Endpoint, alias)?)).collect()
@@ -231,7 +231,7 @@ pub(crate) fn check_request(
         let (network, other) = (&network.name, other.display_name());
         return Err(Error::Conflict(
             ErrorCode::ParentInUse,
-            format!("passthru network {network} supports only one endpoint; hint: disconnect endpoint {other} first"),
+            format!("passthru network {network} supports only one container; hint: disconnect container {other} first"),
         ));
     }
     if let Some(mac) = request.mac {
@@ -251,7 +251,7 @@ pub(crate) fn check_request(
             return Err(Error::Conflict(
                 ErrorCode::MacInUse,
                 format!(
-                    "MAC address {mac} is already in use by endpoint {} on network {}{}{}",
+                    "MAC address {mac} is already in use by container {} on network {}{}{}",
                     other.display_name(),
                     on.name,
                     location(registry, other),
@@ -265,7 +265,7 @@ pub(crate) fn check_request(
     if let Some(other) = registry.endpoints.with(key.clone()).chain(registry.remote.with(key)).find(is_here) {
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
-            format!("endpoint {name} already exists in network {}{}", network.name, release_hint(registry, other)),
+            format!("container {name} already exists in network {}{}", network.name, release_hint(registry, other)),
         ));
     }
     if let Some(owner) = &request.owner
@@ -274,7 +274,7 @@ pub(crate) fn check_request(
         let (network, other) = (&network.name, other.display_name());
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
-            format!("{owner} is already connected to network {network} as endpoint {other}"),
+            format!("{owner} is already connected to network {network} as {other}"),
         ));
     }
     // A runtime may attach a container to one network several times. A manual repeat is almost always a mistake.
@@ -283,7 +283,7 @@ pub(crate) fn check_request(
         return Err(Error::Conflict(
             ErrorCode::EndpointExists,
             format!(
-                "{} is already connected to network {} as endpoint {}",
+                "{} is already connected to network {} as {}",
                 attachment.path.display(),
                 network.name,
                 other.display_name()
@@ -333,7 +333,7 @@ fn check_published(
             return Err(Error::Conflict(
                 ErrorCode::PortInUse,
                 format!(
-                    "cannot publish {ports}: the port is already published by endpoint {}",
+                    "cannot publish {ports}: the port is already published by container {}",
                     endpoint.display_name()
                 ),
             ));

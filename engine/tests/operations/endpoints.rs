@@ -453,7 +453,7 @@ fn mac_address_is_unique_per_parent() {
     let mac = || EndpointSpec { mac_address: Some("02:42:0a:07:00:09".into()), ..EndpointSpec::default() };
     let first = fixture.connect("n", "c1", EndpointSpec { name: "first".into(), ..mac() }).unwrap();
     let error = fixture.connect("sibling", "c2", mac()).unwrap_err();
-    assert_error(&error, ErrorCode::MacInUse, &["02:42:0a:07:00:09", "endpoint first", "network n"]);
+    assert_error(&error, ErrorCode::MacInUse, &["02:42:0a:07:00:09", "container first", "network n"]);
     assert_eq!(fixture.connect("elsewhere", "c3", mac()).unwrap().mac, first.mac, "other parents may reuse the MAC");
     let other = fixture.connect("sibling", "c4", ip("10.7.0.9")).unwrap();
     assert_ne!(other.mac, first.mac);

@@ -460,7 +460,7 @@ fn dry_run_changes_nothing() {
     let fixture = TestEngine::new();
     let before = fixture.process.kernel.steps();
     let plan = fixture.engine.plan_network(&spec("macvlan", "n", NET, &parent("eth0.100.10"))).unwrap();
-    assert!(plan.commands[4].starts_with("# for each endpoint"), "{:?}", plan.commands);
+    assert!(plan.commands[4].starts_with("# for each container"), "{:?}", plan.commands);
     assert!(plan.commands[5].starts_with("ip link add link eth0.100.10 name eth%d address 02:42:c0:a8:01:02 "));
     assert!(plan.commands[0].starts_with("ip link add link eth0 name eth0.100 "));
     assert!(plan.commands[0].ends_with("type vlan protocol 802.1Q id 100"));

@@ -105,7 +105,7 @@ fn check_direct(
     };
     if vtep.is_ipv4() != local.is_ipv4() {
         let message = format!(
-            "remote VTEP {vtep} and local VTEP {local} use different address families; hint: use --advertise to select \
+            "this host ({local}) and its peer ({vtep}) use different address families; hint: use --advertise to select \
              the same family on both hosts"
         );
         return failure("vxlan", FindingCode::PeerAddressFamilyMismatch, &message);

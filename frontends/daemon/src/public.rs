@@ -84,7 +84,7 @@ pub(crate) fn metrics_routes(app: App) -> Router {
 pub(crate) fn permission_denied() -> ApiError {
     ApiError::new(
         StatusCode::FORBIDDEN,
-        "permission denied; hint: run with sudo (unprivileged users can only read the status, networks, endpoints, \
+        "permission denied; hint: run with sudo (unprivileged users can only read the status, networks, containers, \
          DNS names, metrics and this host's traffic counters)",
     )
 }

@@ -13,7 +13,7 @@ pub fn explain_limit(op: &str, errno: i32) -> Option<&'static str> {
              overlays that need no egress with --internal, or run the container on another host"
         }
         libc::EXFULL => {
-            "the overlay's bridge has reached the kernel's limit of 1,023 ports, which allows 1,022 endpoints per \
+            "the overlay's bridge has reached the kernel's limit of 1,023 ports, which allows 1,022 containers per \
              host; hint: use another overlay, or run the container on another host"
         }
         libc::EMFILE => {

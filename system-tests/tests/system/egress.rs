@@ -123,7 +123,7 @@ fn published_ports_are_reachable_and_reserved() {
     assert!(d.enter(|| responds("192.168.56.11:8080")).unwrap(), "another container");
     assert!(c.enter(|| responds("192.168.56.11:8080")).unwrap(), "the container itself");
     cluster.ok(0, "check");
-    cluster.assert_fails(0, "run --net net -p 8080:81 true", &["8080:81/tcp", "[port_in_use]", "endpoint c"]);
+    cluster.assert_fails(0, "run --net net -p 8080:81 true", &["8080:81/tcp", "[port_in_use]", "container c"]);
     cluster.assert_fails(0, "run --net closed -p 8081:80 true", &["[unsupported]", "closed"]);
     // A port cannot be both published and bound by a host process.
     let server = host.enter(|| TcpListener::bind("0.0.0.0:8022").unwrap()).unwrap();

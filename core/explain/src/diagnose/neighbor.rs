@@ -176,7 +176,7 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     // The VXLAN device answers for the endpoints on other hosts from its own neighbor table.
     let has_entry = case.entries(last.at.site, Action::Neighbors(next_hop))?.iter().any(|entry| entry.mac.is_some());
     let fix = match leg.to.endpoint() {
-        Some(_) => "Run `trunkline check` on that host, which may not have learned of the endpoint",
+        Some(_) => "Run `trunkline check` on that host, which may not have learned of the container",
         None => "No container has this address. List the addresses in use with `trunkline endpoint ls`",
     };
     (!has_entry)

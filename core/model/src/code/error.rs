@@ -8,7 +8,7 @@ codes! {
             "Correct the value named in the message.";
         InvalidOption = "invalid_option",
             "A network option has an invalid value or conflicts with another option.",
-            "See `trunkline network create --help` for the accepted values.";
+            "See `trunkline network create --help-all` for the accepted values.";
         UnknownOption = "unknown_option",
             "The driver does not have this option.",
             "Check the spelling and the driver.";
@@ -37,10 +37,10 @@ codes! {
             "The request does not match the settings of the existing network.",
             "Compare it with `trunkline network inspect`, then change the request or run `trunkline network update`.";
         UpdateRejected = "update_rejected",
-            "A change to a network would strand an endpoint, or Docker cannot follow it. Nothing was changed.",
+            "A change to a network would strand a container, or Docker cannot follow it. Nothing was changed.",
             "Stop the containers that the message names, or choose other settings.";
         NetworkInUse = "network_in_use",
-            "The network still has endpoints, or a container runtime uses it.",
+            "The network still has containers, or a container runtime uses it.",
             "Disconnect its containers on every host, and remove any Docker network that refers to it.";
         VniInUse = "vni_in_use",
             "The VXLAN network identifier (VNI) is already in use.",
@@ -70,7 +70,7 @@ codes! {
             "The subnet overlaps another subnet.",
             "Choose another subnet.";
         AddressInUse = "address_in_use",
-            "The IP address is reserved, or in use by an endpoint or another device.",
+            "The IP address is reserved, or in use by a container or another device.",
             "Choose another address, or let Trunkline allocate one.";
         AddressOutOfRange = "address_out_of_range",
             "The IP address is outside the network's subnets.",
@@ -83,18 +83,18 @@ codes! {
             "Choose another port, or stop the process that uses it.";
         PoolExhausted = "pool_exhausted",
             "No free IP address or subnet is left in the pool.",
-            "Remove unused endpoints or networks, or use a larger range.";
+            "Remove unused containers or networks, or use a larger range.";
         DhcpNoLease = "dhcp_no_lease",
             "No usable lease was obtained from a DHCP server.",
             "Check that the server is running and has free leases, and that the switch allows multiple MAC addresses.";
         EndpointNotFound = "endpoint_not_found",
-            "The endpoint does not exist.",
-            "List endpoints with `trunkline endpoint ls`.";
+            "The container does not exist, or is not connected to the network.",
+            "List containers with `trunkline endpoint ls`.";
         EndpointExists = "endpoint_exists",
-            "The endpoint name is taken, or the container is already connected to the network.",
-            "Choose another name, or disconnect the existing endpoint.";
+            "The container name is taken, or the container is already connected to the network.",
+            "Choose another name, or disconnect the existing container.";
         EndpointRemote = "endpoint_remote",
-            "The endpoint is attached on another host.",
+            "The container is attached on another host.",
             "Run the command on that host.";
         InvalidPolicy = "invalid_policy",
             "A policy file is invalid, or the policies exceed a limit. Nothing was changed.",
@@ -109,16 +109,16 @@ codes! {
             "A policy could select a container on which it cannot be enforced.",
             "Use ipvlan L3 mode instead of L3S, or limit the policy to other networks.";
         SandboxNotFound = "sandbox_not_found",
-            "The sandbox does not exist.",
-            "List sandboxes with `trunkline ps -a`.";
+            "No container of this name was started with `trunkline run` on this host.",
+            "List them with `trunkline ps -a`.";
         SandboxExists = "sandbox_exists",
-            "A sandbox with this name or network namespace already exists.",
-            "Choose another name, or remove the sandbox with `trunkline rm`.";
+            "A container with this name or network namespace already exists.",
+            "Choose another name, or remove the container with `trunkline rm`.";
         SandboxRunning = "sandbox_running",
-            "The sandbox is still running.",
+            "The container is still running.",
             "Stop it first, or use `trunkline rm -f`.";
         SandboxNotRunning = "sandbox_not_running",
-            "The sandbox has exited.",
+            "The container has exited.",
             "Start a new one with `trunkline run`.";
         ProcessNotFound = "process_not_found",
             "The process does not exist.",

@@ -41,7 +41,7 @@ codes! {
             "The network has no free IP addresses.",
             "Remove unused containers, or widen the range with `trunkline network update --ip-range`.";
         AddressConflict = "address_conflict",
-            "Another device or the host itself uses an endpoint's IP address.",
+            "Another device or the host itself uses a container's IP address.",
             "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
         AddressRangeOccupied = "address_range_occupied",
             "Other devices on the LAN respond for all free addresses of a network, or for more than a thousand.",
@@ -62,12 +62,12 @@ codes! {
             "A server to which the DNS server forwards queries is not responding.",
             "Check that it is running and reachable from this host, or replace it.";
         DnsNameConflict = "dns_name_conflict",
-            "An endpoint's alias is also the name of another endpoint on the network.",
+            "A container's alias is also the name of another container on the network.",
             "Change the alias or rename the other container.";
 
         // Endpoints and interfaces
         InterfaceMissing = "interface_missing",
-            "An endpoint's interface is missing from its container.",
+            "A container's interface is missing.",
             "Restart the container if the daemon does not recreate the interface.";
         EndpointEvicted = "endpoint_evicted",
             "A running container lost its interface because this host was removed or its address failed over.",
@@ -76,13 +76,13 @@ codes! {
             "Docker or Podman could not start a container, because it could not be attached to a network.",
             "Correct the cause that the message describes, then start the container, or remove it.";
         InterfaceModified = "interface_modified",
-            "An endpoint's interface was reconfigured inside the container.",
+            "A container's interface was reconfigured inside the container.",
             "If the change was unintended, disconnect and reconnect the container.";
         InterfaceRenamed = "interface_renamed",
-            "An endpoint's interface was renamed inside the container.",
+            "A container's interface was renamed inside the container.",
             "Restore the name, or restart the container.";
         MacAddressChanged = "mac_address_changed",
-            "An overlay endpoint's MAC address was changed, so its traffic is dropped.",
+            "An overlay container's MAC address was changed, so its traffic is dropped.",
             "Restore the original MAC address inside the container.";
         FloatingIpConflict = "floating_ip_conflict",
             "Several containers on this host hold the same floating IP.",
@@ -117,10 +117,10 @@ codes! {
             "A container that a network policy isolates has another interface, which Trunkline does not manage.",
             "Disconnect the container from that interface's network.";
         PeerEntryMissing = "peer_entry_missing",
-            "A neighbor, FDB or MDB entry for a remote endpoint is missing or incorrect.",
+            "A neighbor, FDB or MDB entry for a remote container is missing or incorrect.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
         PeerEntryStale = "peer_entry_stale",
-            "A neighbor, FDB or MDB entry does not belong to any known endpoint.",
+            "A neighbor, FDB or MDB entry does not belong to any known container.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
         MulticastOverload = "multicast_overload",
             "An overlay has too many multicast groups or membership reports, so every host gets all of its multicast.",
@@ -161,13 +161,13 @@ codes! {
             "The containers on this host may overflow the kernel's neighbor table.",
             "Raise `net.ipv4.neigh.default.gc_thresh3` and `net.ipv6.neigh.default.gc_thresh3`.";
         BacklogTooSmall = "backlog_too_small",
-            "An overlay has so many local endpoints that the kernel drops some copies of each broadcast.",
+            "An overlay has so many local containers that the kernel drops some copies of each broadcast.",
             "Raise `net.core.netdev_max_backlog`.";
         UnderlayDown = "underlay_down",
             "The interface through which this host reaches the other hosts is down, has no carrier or has no address.",
             "Bring the interface up, and check the cable, the switch port and the `advertise` setting.";
         HostUnreachable = "host_unreachable",
-            "Another host is down, and its endpoints were removed from the forwarding tables.",
+            "Another host is down, and its containers were removed from the forwarding tables.",
             "Bring the host back online, or remove it with `trunkline cluster remove`.";
         HostDaemonUnreachable = "host_daemon_unreachable",
             "The daemon on another host is unreachable, but its containers may still be running.",
@@ -229,13 +229,13 @@ codes! {
             "An interrupted operation left partial changes behind.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         OrphanedEndpoint = "orphaned_endpoint",
-            "An endpoint's network namespace no longer exists.",
+            "A container's network namespace no longer exists.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         AbandonedEndpoint = "abandoned_endpoint",
-            "The container runtime stopped using an endpoint without deleting it.",
+            "The container runtime stopped using an interface without deleting it.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         OrphanedRecord = "orphaned_record",
-            "The store lists an endpoint on this host that does not exist.",
+            "The store lists a container on this host that does not exist.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         OrphanedAllocation = "orphaned_allocation",
             "An IP address allocation has no owner.",
@@ -244,7 +244,7 @@ codes! {
             "A removed container left an interface on the host.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         UnusedSubnet = "unused_subnet",
-            "A subnet that was learned from a DHCP server no longer has any endpoints.",
+            "A subnet that was learned from a DHCP server no longer has any containers.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         UnusedReservation = "unused_reservation",
             "The container runtime reserved an IP address but never used it.",
@@ -256,10 +256,10 @@ codes! {
             "No network uses a parent interface that Trunkline created.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         UnusedNamespace = "unused_namespace",
-            "No endpoint uses a network namespace that Trunkline created.",
+            "No container uses a network namespace that Trunkline created.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
         UnusedEgressBridge = "unused_egress_bridge",
-            "No endpoint uses the egress bridge.",
+            "No container uses the egress bridge.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
 
         // Failed maintenance
@@ -267,10 +267,10 @@ codes! {
             "The daemon could not read the state of the kernel or the store.",
             "Fix the cause given in the message, then run `trunkline check` again.";
         RepairFailed = "repair_failed",
-            "The daemon could not repair a network or an endpoint.",
+            "The daemon could not repair a network or a container's interface.",
             "Fix the cause given in the message. The daemon keeps retrying.";
         CleanupFailed = "cleanup_failed",
-            "The daemon could not remove an unused endpoint.",
+            "The daemon could not clean up after a container.",
             "Fix the cause given in the message, then run `trunkline gc`.";
 
         // Connectivity tests (`trunkline check --peers` and the background checks)

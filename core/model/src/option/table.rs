@@ -138,7 +138,7 @@ options! {
         .alias("com.docker.network.driver.overlay.vxlanid_list")
         .default_note("a free VNI, starting at 256");
 
-    /// Add remote endpoints to the kernel's tables in advance (`eager`) or on first use (`lazy`)
+    /// Add remote containers to the kernel's tables in advance (`eager`) or on first use (`lazy`)
     PEERS = option("peers", OVERLAY, Choice(PeersMode::NAMES), Offline);
 
     /// UDP port for VXLAN traffic

@@ -21,7 +21,7 @@ impl Manager for BandwidthManager {
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         // A Docker container's limits are applied too late to keep it from starting.
         if !limits(network, endpoint).is_empty() && !self.is_supported.load(Relaxed) {
-            let failed = Error::kernel("limit the bandwidth of endpoint", endpoint.display_name());
+            let failed = Error::kernel("limit the bandwidth of container", endpoint.display_name());
             cx.kernel.supports(DEVICE_KIND).map_err(failed)?;
             self.is_supported.store(true, Relaxed);
         }
@@ -46,7 +46,7 @@ impl Manager for BandwidthManager {
         if self.is_shaped(network, endpoint) {
             self.remove_shapers(cx, network, endpoint)
                 .inspect_err(|_| self.may_have_strays.store(true, Relaxed))
-                .map_err(Error::kernel("remove the bandwidth limits of endpoint", endpoint.display_name()))?;
+                .map_err(Error::kernel("remove the bandwidth limits of container", endpoint.display_name()))?;
             self.shaped.lock().remove(&endpoint.id);
         }
         Ok(())

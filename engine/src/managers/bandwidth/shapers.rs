@@ -70,7 +70,7 @@ impl BandwidthManager {
     ) -> Result<(), Error> {
         self.shaped.lock().insert(endpoint.id.clone());
         let result = self.desired_shapers(cx, network, endpoint, links).and_then(|shapers| apply(cx, &shapers));
-        result.map_err(Error::kernel("limit the bandwidth of endpoint", endpoint.display_name()))?;
+        result.map_err(Error::kernel("limit the bandwidth of container", endpoint.display_name()))?;
         if limits(network, endpoint).is_empty() {
             self.shaped.lock().remove(&endpoint.id);
         }

@@ -289,7 +289,7 @@ pub(super) fn save_lease(
 ) -> Result<(), Error> {
     let record = LeaseRecord { lease: lease.clone(), before: before.cloned() };
     let txn = Txn::new().put(lease_key(&network.id, id), schema::json(&record));
-    commit_to(&*cx.local, "save the lease of endpoint", id.short(), txn)
+    commit_to(&*cx.local, "save the lease of container", id.short(), txn)
 }
 
 /// Returns the MAC address that an endpoint uses on the wire. Fails if the parent is down.

@@ -205,7 +205,7 @@ fn autoconf_endpoints(cx: &Context, filter: impl Fn(&Endpoint) -> bool) -> Vec<(
 
 fn save_lease6(cx: &Context, endpoint: &Endpoint, lease: &Lease6) -> Result<(), Error> {
     let record = Txn::new().put(lease6_key(&endpoint.network, &endpoint.id), schema::json(lease));
-    commit_to(&*cx.local, "save the DHCPv6 lease of endpoint", endpoint.display_name(), record)
+    commit_to(&*cx.local, "save the DHCPv6 lease of container", endpoint.display_name(), record)
 }
 
 /// Assigns the leased address to `link` and removes the previous address, `before`.
@@ -225,7 +225,7 @@ fn assign_address6(
     }
     ops.extend(before.filter(|before| *before != lease.address).map(|before| Op::DelAddress(single(before))));
     if !ops.is_empty() {
-        let failed = Error::kernel("assign an IPv6 address to endpoint", endpoint.display_name());
+        let failed = Error::kernel("assign an IPv6 address to container", endpoint.display_name());
         cx.kernel.apply(&netns_of(&endpoint.attachment), LinkTag(link.info.group), &ops).map_err(failed)?;
     }
     Ok(())

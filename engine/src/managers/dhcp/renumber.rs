@@ -147,13 +147,13 @@ pub(super) fn renumber_blocker(cx: &Context, endpoint: &Endpoint) -> Option<Stri
         return Some(format!("the store is {}: {reason}", reason.state()));
     }
     if handoff_stage(cx, &endpoint.id).is_some_and(|stage| stage != Stage::Live) {
-        return Some("the container runtime is still setting up the endpoint".into());
+        return Some("the runtime is still setting up the container".into());
     }
     cx.registry
         .lock()
         .outbox
         .is_queued(&endpoint.id)
-        .then(|| "the endpoint has not been written to the store yet".into())
+        .then(|| "the container has not been written to the store yet".into())
 }
 
 /// Claims an endpoint's new address and writes its record.
@@ -179,7 +179,7 @@ fn record_change(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result
 
 /// Applies the new address and routes to the endpoint's interface. A missing interface is left to reconciliation.
 fn change_link(cx: &Context, network: &Network, from: &Endpoint, to: &Endpoint, resumed: bool) -> Result<(), Error> {
-    let failed = || Error::kernel("change the address of endpoint", &to.name);
+    let failed = || Error::kernel("change the address of container", &to.name);
     let (netns, plan) = (netns_of(&to.attachment), plan::endpoint(network, to));
     let tag = plan.link.tag;
     let observed = match cx.kernel.observe(&netns, Some(&[tag])) {

@@ -71,7 +71,7 @@ impl DhcpManager {
             registry.addresses.has_claim(network, address) && !was_released()
         };
         match is_assigned {
-            true => Some(format!("address {address} is assigned to another endpoint")),
+            true => Some(format!("address {address} is assigned to another container")),
             false => self.probe.ensure_addresses_unused(cx, network, &[address]).err().map(|error| error.to_string()),
         }
     }

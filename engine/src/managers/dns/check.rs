@@ -56,7 +56,7 @@ fn alias_conflicts(all: Vec<NameView>) -> Vec<Finding> {
         let owner = owners.get(&key(&view.network, alias)).filter(|owner| owner.name != view.name)?;
         let at = |view: &NameView| view.host.as_ref().map_or_else(String::new, |host| format!(" on host {host}"));
         let problem = format!(
-            "alias {alias} on network {} is also the name of another endpoint{}, so it may resolve to either; hint: \
+            "alias {alias} on network {} is also the name of another container{}, so it may resolve to either; hint: \
              change the alias or rename the other container",
             view.network,
             at(owner)

@@ -24,7 +24,7 @@ impl EgressManager {
         let netns = netns_of(&endpoint.attachment);
         let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
         let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
-        let failed = || Error::kernel("set up egress for endpoint", endpoint.display_name());
+        let failed = || Error::kernel("set up egress for container", endpoint.display_name());
         let repair = |netns: &Netns, plan: &LinkPlan, observed: Option<&ObservedLink>, ops: &[Op]| match ops {
             [] => Ok(observed.map(|link| LinkRef::from(&link.info))),
             ops => cx.kernel.apply(netns, plan.link.tag, ops).map_err(failed()),

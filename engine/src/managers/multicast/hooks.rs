@@ -45,7 +45,7 @@ impl Manager for MulticastManager {
         }
         let routes = plan::multicast::routes(network, endpoint).into_iter().filter(plan::multicast::is_in_local_table);
         let (tag, ops) = (LinkTag::of(endpoint.id.as_str()), routes.map(Op::AddRoute).collect());
-        let failed = Error::kernel("add the multicast route of endpoint", endpoint.display_name());
+        let failed = Error::kernel("add the multicast route of container", endpoint.display_name());
         apply_skipping_existing_routes(cx, &links.netns, tag, ops).map(drop).map_err(failed)
     }
 

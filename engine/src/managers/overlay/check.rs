@@ -90,7 +90,7 @@ fn changed_mac(cx: &Context, endpoint: &Endpoint) -> Option<String> {
     let link = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).ok()?.pop()?.info;
     let now = link.mac.filter(|now| *now != planned)?;
     Some(format!(
-        "MAC address was changed to {now}, so the endpoint is unreachable; hint: run `ip link set {} address \
+        "MAC address was changed to {now}, so the container is unreachable; hint: run `ip link set {} address \
          {planned}` in the container",
         link.name
     ))
@@ -109,6 +109,6 @@ fn plan_drift(cx: &Context, netns: &Netns, plan: LinkPlan) -> Result<Option<Stri
 fn describe(entry: &PeerEntry) -> String {
     match entry {
         PeerEntry::Neighbor { address, mac, .. } => format!("neighbor entry for {address} ({mac})"),
-        PeerEntry::Fdb { mac, vtep, .. } => format!("FDB entry for {mac} (VTEP {vtep})"),
+        PeerEntry::Fdb { mac, vtep, .. } => format!("FDB entry for {mac} (host {vtep})"),
     }
 }

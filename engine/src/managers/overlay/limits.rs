@@ -87,7 +87,7 @@ pub(super) fn backlog_findings(cx: &Context) -> Vec<Finding> {
     let finding = |network: &Network| {
         let ports = Some(registry.endpoints.count_on(&network.id)).filter(|ports| *ports > limit as usize)?;
         let problem = format!(
-            "a broadcast must reach {ports} local endpoints, but the kernel queues only {limit} packets; hint: run \
+            "a broadcast must reach {ports} local containers, but the kernel queues only {limit} packets; hint: run \
              `sysctl -w net.core.netdev_max_backlog={}`",
             ports.next_power_of_two() * 2
         );

@@ -45,7 +45,7 @@ impl OverlayManager {
         let mtu = self.mtu(cx, network);
         let show = |plan: &LinkPlan, netns: &str| plan::commands(&plan::delta(plan, None), &plan.link, Some(netns));
         let mut commands =
-            vec!["# when the first endpoint is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
+            vec!["# when the first container is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
         commands.extend(self.segment_plans(cx, network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
         let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
         let overlay_ns = (PathBuf::from(&overlay), namespace);
@@ -56,7 +56,7 @@ impl OverlayManager {
             commands.extend(plan::commands(&plan::delta(&link, None), &link.link, None));
             commands.extend(show(&port, &overlay));
         }
-        commands.push(format!("# for each endpoint (the first one is shown, in namespace {sandbox}):"));
+        commands.push(format!("# for each container (the first one is shown, in namespace {sandbox}):"));
         commands.extend(show(&plan::overlay::endpoint(network, endpoint, Some(&overlay_ns), mtu), sandbox));
         commands.extend(plan::overlay::port(network, endpoint, mtu).iter().flat_map(|plan| show(plan, &overlay)));
         Ok(commands)
@@ -98,7 +98,7 @@ impl OverlayManager {
     pub(super) fn repair_port(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         let Some(overlay_ns) = self.namespace(&network.id) else { return Ok(()) };
         let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) else { return Ok(()) };
-        let failed = || Error::kernel("repair the bridge port of endpoint", endpoint.display_name());
+        let failed = || Error::kernel("repair the bridge port of container", endpoint.display_name());
         let observed = cx.kernel.observe_port(&overlay_ns.netns(), &port).map_err(failed())?;
         let ops = plan::delta(&port, observed.as_ref());
         if !ops.is_empty() && observed.is_some() {

@@ -50,7 +50,7 @@ impl OverlayManager {
                 let drift = match (neighbor, fdb) {
                     (None, _) | (_, None) if expects => Some("missing kernel entry".to_owned()),
                     (Some(mac), _) if mac != peer.mac => Some("wrong MAC address in the neighbor table".to_owned()),
-                    (_, Some(vtep)) if vtep != peer.vtep => Some("wrong VTEP in the FDB".to_owned()),
+                    (_, Some(vtep)) if vtep != peer.vtep => Some("wrong host address in the FDB".to_owned()),
                     _ => None,
                 };
                 views.push(PeerView {

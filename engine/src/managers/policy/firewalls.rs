@@ -194,7 +194,7 @@ impl Overlay {
             let is_stale = |flow: &Flow| flow.ends().iter().any(|address| self.released.contains(address));
             match cx.kernel.delete_flows(&self.ruleset.firewall().netns, &is_stale) {
                 Err(error) if error.is_namespace_gone() => {}
-                deleted => deleted.map_err(Error::kernel("delete the connections of", "a removed endpoint"))?,
+                deleted => deleted.map_err(Error::kernel("delete the connections of", "a removed container"))?,
             }
         }
         self.released.clear();

@@ -94,7 +94,8 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
         missing.map(|network| format!("policy {name} refers to network {network}, which does not exist yet")).collect();
     let selected: Vec<&Member> = members.iter().filter(|member| policy.may_select(&member.identity)).collect();
     if selected.is_empty() && members.iter().any(|member| policy.covers(&member.identity.network)) {
-        let hint = "see the names and labels that policies can use with `trunkline endpoint ls --format json`";
+        let hint = "select a Compose service by the label com.docker.compose.service; see the names and labels that \
+                    policies can use with `trunkline endpoint ls --format json`";
         warnings.push(format!("policy {name} selects none of the running containers; hint: {hint}"));
     }
     if let Some(list) = list(selected.iter().copied().filter(|member| !policy.selects(&member.identity))) {

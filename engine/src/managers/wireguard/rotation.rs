@@ -36,7 +36,7 @@ impl WireguardManager {
     pub(super) fn rotate(&self, cx: &Context, state: &mut TunnelState) -> Result<(), Error> {
         let Some(previous) = state.key.clone() else {
             return Err(rejected(
-                "this host has no endpoint on an encrypted overlay, and creates a new key for the next",
+                "this host has no container on an encrypted overlay, and creates a new key for the next",
             ));
         };
         if let Some(reason) = cx.records.outage() {

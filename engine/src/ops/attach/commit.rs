@@ -77,7 +77,7 @@ fn create_link_and_record(
 ) -> Result<Option<LinkRef>, Error> {
     let Reservation { network, endpoint, allocation, .. } = reservation;
     let EndpointWrite { mut claims, local } = write;
-    let failed = || Error::store("record endpoint", endpoint.display_name());
+    let failed = || Error::store("record container", endpoint.display_name());
     let mut await_claims = || {
         let Some(pending) = claims.take() else { return Ok(()) };
         let commit = pending.wait().inspect_err(|error| cx.records.report_failure(error)).map_err(failed())?;
@@ -138,9 +138,10 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
     drop(registry);
     let unrecorded = match &allocation.reused {
         Some((entry, _)) => cx.records.update_outbox(entry),
-        None => {
-            cx.records.delete_local_copy(endpoint).map_err(Error::store("delete endpoint", endpoint.display_name()))
-        }
+        None => cx
+            .records
+            .delete_local_copy(endpoint)
+            .map_err(Error::store("delete the record of container", endpoint.display_name())),
     };
     // There is no intent to retry from, so every step runs even if an earlier one fails.
     unrecorded.and_then(|()| delete_handoff(cx, &endpoint.id)).and(managers.teardown(cx, network, endpoint))

@@ -87,7 +87,7 @@ fn classify_store_conflict(
         let (name, network) = (&endpoint.name, &network.name);
         return Error::Conflict(
             ErrorCode::EndpointExists,
-            format!("endpoint {name} already exists in network {network}"),
+            format!("container {name} already exists in network {network}"),
         )
         .into();
     }

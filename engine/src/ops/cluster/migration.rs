@@ -74,7 +74,7 @@ fn migrate_records(cx: &Context, cluster: &ClusterRecords, own: &mut OwnRecords)
         tracing::warn!(endpoint = %endpoint.display_name(), "not migrating endpoint because its interface is missing");
     }
     for endpoint in running {
-        save_local_copy(cluster, &endpoint).wait().map_err(Error::store("save", "the local endpoints"))?;
+        save_local_copy(cluster, &endpoint).wait().map_err(Error::store("save", "the local containers"))?;
         own.endpoints.insert(endpoint.id.clone(), endpoint);
     }
     // A standalone host stores its host-access addresses in the network records.
@@ -87,7 +87,7 @@ fn migrate_records(cx: &Context, cluster: &ClusterRecords, own: &mut OwnRecords)
             own.host_access.insert(id, addresses);
         }
     }
-    commit_to(&*cx.local, "save", "the local endpoints", Txn::new().put(COMPLETE, now().0.to_string()))
+    commit_to(&*cx.local, "save", "the local containers", Txn::new().put(COMPLETE, now().0.to_string()))
 }
 
 /// Fails if the store lacks any of the `running` endpoints, because their addresses could then be allocated twice.
@@ -95,7 +95,7 @@ fn ensure_endpoints_stored(cx: &Context, running: Vec<&Endpoint>) -> Result<(), 
     if running.is_empty() {
         return Ok(());
     }
-    let (stored, _) = cx.store.list(schema::ENDPOINTS).map_err(Error::store("list", "the local endpoints"))?;
+    let (stored, _) = cx.store.list(schema::ENDPOINTS).map_err(Error::store("list", "the local containers"))?;
     let unknown = |endpoint: &&&Endpoint| !stored.iter().any(|entry| entry.key == schema::endpoint_key(endpoint));
     let unknown: Vec<String> = running.iter().filter(unknown).map(|endpoint| endpoint.display_name()).collect();
     if unknown.is_empty() {
@@ -104,7 +104,7 @@ fn ensure_endpoints_stored(cx: &Context, running: Vec<&Endpoint>) -> Result<(), 
     Err(Error::Conflict(
         ErrorCode::StoreConflict,
         format!(
-            "{} has no record of endpoints that are attached on this host ({}); hint: restart the daemon with its \
+            "{} has no record of containers that are attached on this host ({}); hint: restart the daemon with its \
              previous store, then either migrate the records with `trunkline store export` and `trunkline store \
              import`, or stop those containers",
             cx.this_host.store_name,
@@ -129,7 +129,7 @@ pub(crate) fn migrate_to_standalone(cx: &Context) -> Result<(), Error> {
         let imported = schema::read::<Endpoint>(&key, &imported.value).ok();
         if imported.is_none_or(|imported| imported.attachment == Attachment::remote()) {
             let txn = Txn::new().put(key.clone(), merged_record(&*cx.local, &key, endpoint));
-            commit_to(&*cx.local, "save endpoint", endpoint.display_name(), txn)?;
+            commit_to(&*cx.local, "save container", endpoint.display_name(), txn)?;
         }
     }
     Ok(())

@@ -165,7 +165,7 @@ pub(super) fn restore_cached_endpoints(
                 Some(state) => txn.unchanged(&key, state.revision),
                 None => txn.absent(&key),
             };
-            check_restore("endpoint of another host", cx.store.commit(txn.exists(schema::known_key(&host))))?;
+            check_restore("container of another host", cx.store.commit(txn.exists(schema::known_key(&host))))?;
         }
     }
     Ok(())

@@ -32,5 +32,5 @@ pub(super) fn apply_accept_ra(cx: &Context, network: &Network, endpoint: &Endpoi
     for _ in (0..MAX_POLLS).take_while(|_| is_down()) {
         std::thread::sleep(POLL_INTERVAL);
     }
-    apply().map_err(Error::kernel("apply option accept_ra to endpoint", endpoint.display_name()))
+    apply().map_err(Error::kernel("apply option accept_ra to container", endpoint.display_name()))
 }

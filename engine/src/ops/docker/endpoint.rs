@@ -225,6 +225,6 @@ fn match_existing(existing: &Endpoint, request: &RuntimeEndpoint) -> Result<Endp
     }
     Err(Error::Conflict(
         ErrorCode::EndpointExists,
-        format!("endpoint {} already exists with different IP addresses", existing.display_name()),
+        format!("container {} already exists with different IP addresses", existing.display_name()),
     ))
 }

@@ -85,7 +85,7 @@ pub(super) fn configure_moved_link(
     configure_links(cx, managers, network, endpoint, &links)?;
     if let Some(release) = release {
         let released = cx.kernel.apply(&links.netns, LinkTag::of(endpoint.id.as_str()), &[release]);
-        released.map_err(Error::kernel("unblock the interface of endpoint", endpoint.display_name()))?;
+        released.map_err(Error::kernel("unblock the interface of container", endpoint.display_name()))?;
         // The earlier announcements were dropped.
         announce(cx, network, endpoint, &LinkRef::from(&links.link));
     }

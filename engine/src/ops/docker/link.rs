@@ -164,7 +164,7 @@ fn reconcile_staged(
         let at = Netns::Sandbox(sandbox.clone());
         let observed = match cx.kernel.observe(&at, Some(&[tag])) {
             Err(error) if error.is_namespace_gone() => continue,
-            observed => observed.map_err(Error::kernel("inspect endpoint", endpoint.display_name()))?,
+            observed => observed.map_err(Error::kernel("inspect container", endpoint.display_name()))?,
         };
         let Some(link) = observed.into_iter().next() else { continue };
         apply_accept_ra(cx, network, endpoint, &at)?;
@@ -194,7 +194,7 @@ fn reconcile_live(
     handoff: &Handoff,
 ) -> Result<(), Problem> {
     let tag = LinkTag::of(endpoint.id.as_str());
-    let failed = Error::kernel("inspect endpoint", endpoint.display_name());
+    let failed = Error::kernel("inspect container", endpoint.display_name());
     let observed = match cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])) {
         // The runtime may delete a namespace without calling the plugin.
         Err(error) if error.is_namespace_gone() => return detach(cx, managers, &endpoint.id).map_err(repair_failed),
@@ -228,7 +228,7 @@ pub(crate) fn check_handoff(cx: &Context, network: &Network, endpoint: &Endpoint
 
 fn check_live(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Problem> {
     let tag = LinkTag::of(endpoint.id.as_str());
-    let failed = || Error::kernel("inspect endpoint", endpoint.display_name());
+    let failed = || Error::kernel("inspect container", endpoint.display_name());
     let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag]));
     let observed = observed.map_err(|error| Problem::new(FindingCode::InspectionFailed, failed()(error)))?;
     if observed.is_empty() { Err(interface_missing(network)) } else { Ok(()) }
@@ -277,7 +277,7 @@ pub(crate) fn sweep_handoff(
             FindingCode::AbandonedEndpoint,
             "endpoint",
             endpoint.display_name(),
-            "endpoint was abandoned by the container runtime",
+            "interface was abandoned by the container runtime",
         ));
         if !dry_run {
             detach(cx, managers, &id)?;

@@ -55,7 +55,7 @@ pub(crate) fn unrecorded_interfaces(cx: &Context) -> Vec<(EndpointId, bool)> {
 /// Returns the operations that give a live endpoint its missing interface back, or `None` if it must not get one.
 pub(crate) fn lost_interface(cx: &Context, id: &EndpointId) -> Result<Option<(Endpoint, Drift)>, Error> {
     let Some((network, endpoint, handoff)) = find_handoff(cx, id) else { return Ok(None) };
-    let failed = || Error::kernel("inspect endpoint", endpoint.display_name());
+    let failed = || Error::kernel("inspect container", endpoint.display_name());
     // An interface on the host was disconnected by Docker while the daemon was down.
     if network.settings.driver.is_overlay() || staged_link(cx, id).map_err(failed())?.is_some() {
         return Ok(None);

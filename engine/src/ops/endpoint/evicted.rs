@@ -22,7 +22,7 @@ pub(crate) fn record_evicted(cx: &Context, id: &EndpointId) -> Result<(), Error>
     let Some(endpoint) = cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
     commit_to(
         &*cx.local,
-        "record the eviction of endpoint",
+        "record the eviction of container",
         &endpoint.name,
         Txn::new().put(key(id), schema::json(&endpoint)),
     )
@@ -56,5 +56,5 @@ pub(crate) fn check_evicted(cx: &Context) -> Result<Vec<Finding>, Error> {
 pub(crate) fn sweep_evicted(cx: &Context) -> Result<(), Error> {
     let all: Vec<Endpoint> = schema::list(&*cx.local, schema::EVICTED)?;
     let mut obsolete = all.iter().filter(|endpoint| lost_network(cx, endpoint).is_none());
-    obsolete.try_for_each(|e| commit_to(&*cx.local, "delete evicted endpoint", &e.name, Txn::new().delete(key(&e.id))))
+    obsolete.try_for_each(|e| commit_to(&*cx.local, "delete evicted container", &e.name, Txn::new().delete(key(&e.id))))
 }

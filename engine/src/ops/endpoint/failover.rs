@@ -65,7 +65,7 @@ fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Err
         Err(error) if error.is_conflict() => return Ok(()),
         Err(error) => {
             cx.records.report_failure(&error);
-            return Err(Error::store("take over the addresses of endpoint", holder.display_name())(error));
+            return Err(Error::store("take over the addresses of container", holder.display_name())(error));
         }
     }
     let host = {

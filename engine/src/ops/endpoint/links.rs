@@ -116,7 +116,7 @@ pub(crate) fn remove_endpoint_links(
 ) -> Result<(), Error> {
     managers.stats.record_departure(cx, network, endpoint);
     managers.egress.release_ports(&endpoint.id);
-    let failed = Error::kernel("detach endpoint", endpoint.display_name());
+    let failed = Error::kernel("detach container", endpoint.display_name());
     if let Some((_, endpoint, handoff)) = find_handoff(cx, &endpoint.id) {
         return remove_handoff_links(cx, managers, network, &endpoint, &handoff).map_err(failed);
     }

@@ -31,7 +31,7 @@ pub(crate) fn check_sandbox_owner(caller: Caller, sandbox: &Sandbox) -> Result<(
     if caller.is_root() || caller.uid == sandbox.uid {
         return Ok(());
     }
-    Err(caller.permission_denied(format_args!("sandbox {}", sandbox.name)))
+    Err(caller.permission_denied(format_args!("container {}", sandbox.name)))
 }
 
 /// Returns whether the real, effective, saved and filesystem UIDs of a process all equal `uid` (proc_pid_status(5)).

@@ -24,7 +24,7 @@ pub(crate) fn locate(cx: &Context, target: &Target) -> Result<Attachment, Error>
             if found.namespace != sandbox.namespace {
                 return Err(Error::Conflict(
                     ErrorCode::SandboxNotRunning,
-                    format!("sandbox {} is not running", sandbox.name),
+                    format!("container {} is not running", sandbox.name),
                 ));
             }
             Attachment { sandbox: Some(sandbox.id), ..found }
@@ -59,7 +59,10 @@ fn locate_path(cx: &Context, path: &Path) -> Result<Attachment, Error> {
 pub(crate) fn locate_registered(cx: &Context, sandbox: &Sandbox) -> Result<Attachment, Error> {
     let found = locate_process(cx, sandbox.process.pid)?;
     if found.process != Some(sandbox.process) {
-        return Err(Error::Conflict(ErrorCode::SandboxNotRunning, format!("sandbox {} is not running", sandbox.name)));
+        return Err(Error::Conflict(
+            ErrorCode::SandboxNotRunning,
+            format!("container {} is not running", sandbox.name),
+        ));
     }
     Ok(found)
 }
@@ -87,7 +90,7 @@ pub(crate) fn find_endpoint(cx: &Context, network: &str, target: &Target) -> Res
     let not_found = |name: String| Error::NotFound {
         object: ObjectKind::Endpoint,
         name,
-        hint: "; hint: list endpoints with `trunkline endpoint ls`",
+        hint: "; hint: list containers with `trunkline endpoint ls`",
     };
     if let Target::Sandbox(reference) = target {
         let known = cx.registry.lock().network(network)?.clone();

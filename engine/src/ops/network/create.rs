@@ -208,7 +208,7 @@ fn sample_endpoint(
     let attachment = model::Attachment { path: SANDBOX.into(), namespace, process: None, sandbox: None };
     let (id, name) = (EndpointId::from_entropy(entropy()?), network.name.clone());
     let endpoint = EndpointRequest::default().into_endpoint(id, name, network, &cx.this_host, ep_iface, attachment);
-    let mut commands = vec![format!("# for each endpoint (the first one is shown, in namespace {SANDBOX}):")];
+    let mut commands = vec![format!("# for each container (the first one is shown, in namespace {SANDBOX}):")];
     if network.settings.driver.is_overlay() {
         commands = managers.overlay.dry_run_commands(cx, network, &endpoint, SANDBOX)?;
     } else {

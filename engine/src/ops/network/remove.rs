@@ -54,7 +54,7 @@ pub(crate) fn remove(cx: &Context, managers: &Managers, reference: &str, force: 
             return Err(Error::Conflict(
                 ErrorCode::NetworkInUse,
                 format!(
-                    "network {} has invalid endpoint records; hint: stop their containers and run `trunkline gc`",
+                    "network {} has invalid container records; hint: stop their containers and run `trunkline gc`",
                     network.name
                 ),
             ));

@@ -164,7 +164,7 @@ fn update_endpoint(
     for previous in &pending.previous {
         match update_link(cx, managers, previous, network, &endpoint, pending.is_retry) {
             Err(error) if error.is_namespace_gone() => return Ok(true),
-            result => result.map_err(Error::kernel("update endpoint", endpoint.display_name()))?,
+            result => result.map_err(Error::kernel("update the interface of container", endpoint.display_name()))?,
         }
     }
     if network.settings.driver.is_overlay() {

@@ -69,7 +69,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
             // A failed lookup (out of file descriptors, for example) does not prove that the namespace was deleted.
             // Keep this endpoint and continue.
             Err(error) => {
-                let error = Error::kernel("look up the sandbox of endpoint", endpoint.display_name())(error);
+                let error = Error::kernel("look up the namespace of container", endpoint.display_name())(error);
                 outcome = outcome.and(Err(error));
                 continue;
             }

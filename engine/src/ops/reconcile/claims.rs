@@ -150,7 +150,7 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
                     FindingCode::OrphanedRecord,
                     "endpoint",
                     endpoint.display_name(),
-                    "endpoint is in the store but does not exist on this host",
+                    "container is in the store but does not exist on this host",
                 ),
                 remove: schema::delete_endpoint(&network, &endpoint),
             });

@@ -246,7 +246,7 @@ fn release_endpoint(cluster: &ClusterRecords, removal: EndpointRemoval<'_>) -> R
         true => cluster.retain(network, endpoint),
         false => delete_local_copy(cluster, endpoint).wait().map(drop),
     };
-    local.map_err(Error::store("delete endpoint", endpoint.display_name()))?;
+    local.map_err(Error::store("delete the record of container", endpoint.display_name()))?;
     // An endpoint that is still in the outbox must also be removed through the outbox.
     let is_direct = store_outage(cluster).is_none() && !cluster.registry.lock().outbox.is_queued(&endpoint.id);
     match is_direct.then(|| removed_at(cluster.store.commit(removal.txn()))) {

@@ -40,6 +40,6 @@ pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network, force: 
         joined.iter().filter_map(|entry| schema::read(&entry.key, &entry.value).ok()).collect();
     let registry = cluster.registry.lock();
     let reason = in_use::describe(&registry, network, &endpoints.iter().collect::<Vec<_>>());
-    let fallback = || format!("network {} has active endpoints ({})", network.name, joined.len());
+    let fallback = || format!("network {} has active containers ({})", network.name, joined.len());
     Err(Error::Conflict(ErrorCode::NetworkInUse, reason.or(held).unwrap_or_else(fallback)))
 }

@@ -33,7 +33,7 @@ fn key(departed: &EndpointId) -> String {
 fn save(cluster: &ClusterRecords, entry: &OutboxEntry) -> Result<(), Error> {
     let key = key(&entry.departed.id);
     let txn = Txn::new().put(key.clone(), merged_record(&*cluster.local, &key, entry));
-    cluster.local.commit(txn).map_err(Error::store("queue the removal of endpoint", entry.departed.display_name()))?;
+    cluster.local.commit(txn).map_err(Error::store("queue the removal of container", entry.departed.display_name()))?;
     cluster.reachability.request_flush();
     Ok(())
 }
@@ -142,7 +142,7 @@ fn send(cluster: &ClusterRecords, departed: &EndpointId) -> Result<Option<Endpoi
         // Wait until the runtime creates an endpoint with the reserved addresses or releases them.
         return Ok(None);
     }
-    let failed = || Error::store("sync endpoint", before.departed.display_name());
+    let failed = || Error::store("sync container", before.departed.display_name());
     // Persist the attempt first. After a crash or a lost response, another host may own the released addresses.
     let mut entry = before.sending();
     update(cluster, &entry)?;

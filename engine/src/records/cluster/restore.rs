@@ -63,7 +63,7 @@ fn try_restore_endpoint(
     mut endpoint: Endpoint,
     detach: Detach<'_>,
 ) -> Result<bool, Error> {
-    let failed = |error| Error::store("restore endpoint", &endpoint.id)(error);
+    let failed = |error| Error::store("restore container", &endpoint.id)(error);
     let fallback = Name::of_endpoint(&endpoint.id);
     if has_failed_over(cluster, network, &endpoint) {
         return evict(cluster, &endpoint, detach);
@@ -99,7 +99,7 @@ fn try_restore_endpoint(
                 return Err(Error::Conflict(
                     ErrorCode::StoreConflict,
                     format!(
-                        "{key} belongs to another owner, but endpoint {} is still running",
+                        "{key} belongs to another owner, but container {} is still running",
                         endpoint.display_name()
                     ),
                 ));
@@ -117,7 +117,7 @@ fn evict(cluster: &ClusterRecords, endpoint: &Endpoint, detach: Detach<'_>) -> R
         let note = Txn::new().put(format!("{}{}/", schema::EVICTED, endpoint.id), schema::json(endpoint));
         drop(cluster.local.commit(note));
     }
-    release_record(cluster, endpoint).map_err(Error::store("release endpoint", &endpoint.id))?;
+    release_record(cluster, endpoint).map_err(Error::store("release container", &endpoint.id))?;
     detach(&endpoint.id).map(|()| true)
 }
 

@@ -85,7 +85,7 @@ pub(super) fn watch_network(cluster: &ClusterRecords, network: &Network) -> Resu
     }
     let failed = |error| {
         store_failed(cluster, &error);
-        Error::store("list the endpoints of network", &network.name)(error)
+        Error::store("list the containers of network", &network.name)(error)
     };
     for prefix in network_prefixes(network, &cluster.this_host.id, &cluster.subscriptions) {
         if cluster.registry.lock().sync.watched().covers(&prefix) {

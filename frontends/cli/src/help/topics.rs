@@ -144,9 +144,9 @@ pub(crate) fn filtering() -> Section {
 /// Explains the references that [`model::lookup`] resolves.
 pub(crate) fn container_names() -> Section {
     let rules = text(
-        "Specify a container by its name, Compose service, network alias, IP address or ID. Add `.NETWORK` to a name to \
-         select one network, and use `NAMESPACE/NAME` to tell pods apart. If several containers match, the one on this \
-         host is preferred. An ID can be shortened to 4 digits, or to 12 in commands that act on the container.",
+        "Specify a container by its name, Compose service, network alias, IP address or ID. Add `.NETWORK` to a name \
+         to select one network, and use `NAMESPACE/NAME` to tell pods apart. If several containers match, the one on \
+         this host is preferred. An ID can be shortened to 12 digits, or to 4 in `explain`, `capture` and `stats`.",
     );
     Section { title: "Container names", blocks: vec![rules] }
 }

@@ -84,7 +84,7 @@ pub struct Flags {
     /// Directory for persistent state [env: TRUNKLINE_STATE_DIR] [default: /var/lib/trunkline]
     #[arg(long, value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
-    /// Directory for runtime state, such as sockets and sandbox logs (cleared on reboot) [env: TRUNKLINE_RUN_DIR]
+    /// Directory for runtime state, such as sockets and container logs (cleared on reboot) [env: TRUNKLINE_RUN_DIR]
     /// [default: /run/trunkline]
     #[arg(long, value_name = "DIR")]
     pub run_dir: Option<PathBuf>,

@@ -110,7 +110,7 @@ fn output_uses_docker_names_and_commands_accept_them() {
     node.daemon.ok(["endpoint", "update", "--ready", "files"]).unwrap();
     let rejected = node.daemon.cli(["stop", "files"]).unwrap();
     assert!(rejected.stderr.contains("container web was not started by `trunkline run`"), "{rejected}");
-    node.assert_fails("run --rm --net home_lan --ip 192.168.1.40 busybox true", &["home_lan", "by endpoint web"]);
+    node.assert_fails("run --rm --net home_lan --ip 192.168.1.40 busybox true", &["home_lan", "by container web"]);
     node.docker("rename web site");
     until("the new name is shown", || endpoint()["name"] == "site");
     let rejected = node.daemon.cli(["network", "rm", "home_lan"]).unwrap();
