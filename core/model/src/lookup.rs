@@ -3,6 +3,7 @@
 use crate::view::EndpointView;
 use crate::{HostId, Name};
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 /// The shortest prefix that is taken for an ID. Shorter ones would match names such as `db`.
 const MIN_ID_PREFIX: usize = 4;
@@ -14,14 +15,14 @@ const MAX_CANDIDATES: usize = 8;
 /// A reference is a name, an IP address or an ID. A name is the container's own, that of a pod without its namespace,
 /// or an alias such as a Compose service, and it can be followed by `.NETWORK`. Any name beats an ID. After that, a
 /// local container beats a remote one, and the kinds of name count in the order above.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Lookup<'a> {
     /// The text that the user gave.
     pub reference: &'a str,
     /// The host whose containers are preferred, if any.
     pub local: Option<&'a HostId>,
-    /// The length to which an ID may be abbreviated.
-    pub min_id_len: usize,
+    /// The lengths to which an ID may be abbreviated.
+    pub id_lengths: RangeInclusive<usize>,
 }
 
 /// The endpoints through which a reference matches one container.
@@ -63,12 +64,12 @@ enum NameMatch {
 impl<'a> Lookup<'a> {
     /// Creates a search that accepts short ID prefixes.
     pub fn new(reference: &'a str, local: Option<&'a HostId>) -> Self {
-        Self { reference, local, min_id_len: MIN_ID_PREFIX }
+        Self { reference, local, id_lengths: MIN_ID_PREFIX..=usize::MAX }
     }
 
     /// Returns whether the reference is `id` or an abbreviation of it.
     pub fn is_id(&self, id: &str) -> bool {
-        id == self.reference || self.reference.len() >= self.min_id_len && id.starts_with(self.reference)
+        id == self.reference || self.id_lengths.contains(&self.reference.len()) && id.starts_with(self.reference)
     }
 
     /// Returns the endpoints that match best. They can belong to several containers, such as a service's replicas.

@@ -13,7 +13,7 @@ use model::{Endpoint, ErrorCode, HostId, Sandbox};
 /// Returns the endpoints among `candidates` through which `reference` names one container, or none if nothing matches.
 /// The containers of the host `local` are preferred.
 ///
-/// An ID must be at least as long as in listings, because the caller is about to change the container.
+/// An ID must be complete or as in listings, because the caller is about to change the container.
 pub(crate) fn find_container<'a>(
     registry: &Registry,
     local: &HostId,
@@ -21,7 +21,7 @@ pub(crate) fn find_container<'a>(
     candidates: impl Iterator<Item = &'a Endpoint>,
 ) -> Result<Vec<EndpointView>, Error> {
     let views: Vec<_> = candidates.filter_map(|endpoint| recorded_endpoint_view(registry, endpoint)).collect();
-    let found = Lookup { reference, local: Some(local), min_id_len: SHORT_ID_LEN }.one(&views);
+    let found = Lookup { reference, local: Some(local), id_lengths: SHORT_ID_LEN..=SHORT_ID_LEN }.one(&views);
     let found = found.map_err(|error| Error::Invalid(ErrorCode::InvalidArgument, error.to_string()))?;
     Ok(found.into_iter().flat_map(|found| found.endpoints).cloned().collect())
 }
