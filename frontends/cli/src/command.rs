@@ -36,13 +36,13 @@ enum Command {
     /// The Debian package runs it as `trunkline.service`.
     ///
     /// Flags override environment variables, which override the configuration file. See trunkline.toml(5).
-    Daemon(Box<daemon::Args>),
+    Daemon(Box<::daemon::Flags>),
     /// Run the DNS server
     ///
     /// The server resolves container names on networks created with `-o dns=true` and forwards all other queries to
     /// upstream servers. A container named `web` on the network `lan` resolves as `web`, `web.lan` and
     /// `web.lan.internal`. The Debian package runs the server as `trunkline-dns.service`.
-    Dns(dns::Args),
+    Dns(::dns::Flags),
     /// Manage networks
     #[command(subcommand, arg_required_else_help = true)]
     Network(network::Command),

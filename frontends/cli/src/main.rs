@@ -34,6 +34,7 @@ mod parent;
 mod peers;
 mod policy;
 mod process;
+mod prompt;
 mod ps;
 #[cfg(test)]
 mod reference;

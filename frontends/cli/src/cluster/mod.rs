@@ -9,16 +9,13 @@ mod wait;
 pub(crate) use wait::with_progress;
 
 use crate::error::Error;
+use crate::prompt::read_line;
 use crate::session::{self, Session};
 use crate::{clock, output};
 use api::call;
 use model::cluster::{ClusterMode, InitRequest, JoinRequest, LeaveRequest, TokenRequest};
-use std::io::{self, BufRead, IsTerminal, Read};
 use token::TokenOutput;
 use wait::switch;
-
-/// Maximum length of a line on standard input, in bytes.
-const MAX_LINE_BYTES: u64 = 4096;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -173,15 +170,4 @@ pub(crate) fn remove(args: &RemoveArgs, session: &Session) -> Result<u8, Error> 
             _ => Ok(()),
         }
     })
-}
-
-/// Reads one line from standard input. Shows `prompt` if that is a terminal.
-fn read_line(prompt: &str) -> Result<String, Error> {
-    if io::stdin().is_terminal() {
-        eprint!("{prompt}");
-    }
-    let mut line = String::new();
-    let read = io::stdin().lock().take(MAX_LINE_BYTES).read_line(&mut line);
-    read.map_err(|source| Error::Process { operation: "read standard input".into(), source })?;
-    Ok(line.trim().to_owned())
 }

@@ -1,11 +1,11 @@
 //! `trunkline cluster backup` and `trunkline cluster recover`.
 
 use super::wait::{switch, until_converged, with_progress};
-use super::{AddressArgs, read_line, status};
+use super::{AddressArgs, status};
 use crate::error::Error;
-use crate::output;
 use crate::session::Session;
 use crate::store::save_private;
+use crate::{output, prompt};
 use api::call;
 use model::cluster::{RecoverRequest, StoreRole};
 use std::path::{Path, PathBuf};
@@ -59,8 +59,5 @@ fn confirm(session: &Session) -> Result<(), Error> {
     let names = voters.map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
     let names = if names.is_empty() { names } else { format!(" ({names})") };
     output::warn(&format!("if the old voters{names} are still running, IP addresses can be assigned twice"));
-    match read_line("Are they powered off? [y/N] ")?.to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Error::NotConfirmed),
-    }
+    if prompt::confirm("Are they powered off?")? { Ok(()) } else { Err(Error::NotConfirmed) }
 }

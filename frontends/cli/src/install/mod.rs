@@ -10,13 +10,6 @@ use item::{Item, Outcome};
 use paths::Root;
 use std::path::PathBuf;
 
-/// Register Trunkline's plugins with a container runtime
-///
-/// The Debian package already sets up Docker and Podman. Use this command for CNI runtimes, or if you installed
-/// Trunkline without the package. It is safe to run more than once and never overwrites unrelated files.
-///
-/// If Trunkline's systemd units are installed, --docker enables the plugin sockets and restarts the Trunkline daemon,
-/// which does not interrupt container traffic. Docker is never restarted.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("runtime").required(true).multiple(true))]
 pub(crate) struct Args {

@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::output;
+use crate::prompt::confirm;
 use crate::session::Session;
 use api::call;
 use model::view::Pruned;
@@ -14,20 +15,8 @@ pub(crate) struct Args {
     force: bool,
 }
 
-/// Prompts for confirmation. Returns `true` without prompting if standard input is not a terminal.
-fn confirm() -> bool {
-    if !io::stdin().is_terminal() {
-        return true;
-    }
-    eprint!("This will remove all unused networks. Continue? [y/N] ");
-    let mut answer = String::new();
-    // A read error counts as "no".
-    let _ = io::stdin().read_line(&mut answer);
-    answer.trim().eq_ignore_ascii_case("y")
-}
-
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    if !args.force && !confirm() {
+    if !args.force && io::stdin().is_terminal() && !confirm("This will remove all unused networks. Continue?")? {
         return Ok(0);
     }
     let Pruned { removed, kept } = session.daemon()?.send(&call::prune_networks())?;
