@@ -126,7 +126,10 @@ pub enum Error {
         expected: String,
     },
     /// An option's key is unknown.
-    #[error("unknown option {option:?} for {scope}{}", hint.as_ref().map(|h| format!("; hint: {h}")).unwrap_or_default())]
+    #[error(
+        "unknown option {option:?} for {scope}{}",
+        hint.as_ref().map(|hint| format!("; hint: {hint}")).unwrap_or_default()
+    )]
     UnknownOption {
         /// The rejected input.
         option: String,

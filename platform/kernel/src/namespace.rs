@@ -118,7 +118,7 @@ impl Namespace {
     /// Opens the namespace at `path`.
     ///
     /// # Errors
-    /// Fails with `NotFound` if the file is not a namespace, or if its inode is not `inode` because the path was reused.
+    /// Fails with `NotFound` if the file is not a namespace, or if the path was reused and `inode` differs.
     pub fn open(path: &Path, inode: Option<u64>) -> io::Result<Self> {
         let found = open(path)?.filter(|found| inode.is_none_or(|inode| inode == found.inode()));
         found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the network namespace no longer exists"))

@@ -1,6 +1,7 @@
 //! Message framing for nfnetlink, which nftables and connection tracking share (linux/netfilter/nfnetlink.h).
 
 use super::socket::{Messages, NetlinkError, acknowledgment};
+use crate::sys::netlink;
 use netlink_packet_core::{NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use std::io;
@@ -17,10 +18,7 @@ pub(super) struct Attributes(Vec<u8>);
 
 impl Attributes {
     pub(super) fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
-        self.0.extend((4 + value.len() as u16).to_ne_bytes());
-        self.0.extend(kind.to_ne_bytes());
-        self.0.extend(value);
-        self.0.resize(self.0.len().next_multiple_of(4), 0);
+        netlink::put(&mut self.0, kind, value);
         self
     }
 

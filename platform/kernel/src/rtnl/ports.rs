@@ -5,8 +5,7 @@ use super::{
     observe::read_link,
     socket::{NetlinkError, Socket},
 };
-pub(super) use crate::sys::netlink::find;
-use crate::sys::netlink::{self, fixed, text};
+use crate::sys::netlink::{self, find, fixed, text};
 use libc::{IFLA_AF_SPEC, IFLA_INFO_SLAVE_DATA, IFLA_INFO_SLAVE_KIND, IFLA_LINKINFO};
 use model::MacAddr;
 use netlink_packet_route::{

@@ -68,7 +68,7 @@ pub(crate) unsafe fn receive<Address>(
     unsafe {
         let mut next = libc::CMSG_FIRSTHDR(&raw const header);
         while !next.is_null() {
-            let size = ((*next).cmsg_len as usize).saturating_sub(libc::CMSG_LEN(0) as usize);
+            let size = usize::saturating_sub((*next).cmsg_len as _, libc::CMSG_LEN(0) as _);
             control((*next).cmsg_level, (*next).cmsg_type, std::slice::from_raw_parts(libc::CMSG_DATA(next), size));
             next = libc::CMSG_NXTHDR(&raw const header, next);
         }
