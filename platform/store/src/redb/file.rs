@@ -40,6 +40,7 @@ pub(super) type Opener = Box<dyn Fn(Durability) -> Result<Opened, Error> + Send>
 pub(super) fn open(path: &Path) -> Result<Opened, Error> {
     match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_file() && metadata.len() == 0 => reject_orphaned_journal(path, "empty")?,
+        Ok(_) if path.is_file() => check_format_of_copy(path)?,
         Ok(_) => {}
         Err(error) if error.kind() == ErrorKind::NotFound => {
             reject_orphaned_journal(path, "missing")?;
@@ -57,6 +58,17 @@ pub(super) fn open(path: &Path) -> Result<Opened, Error> {
     remove_temp_files(path);
     remove_temp_files(&checkpoint::journal_path(path)?);
     Ok(opened)
+}
+
+/// Rejects a store in another format without opening its file, which redb would modify. Other errors are left to the
+/// real attempt.
+fn check_format_of_copy(path: &Path) -> Result<(), Error> {
+    let copy = InMemoryBackend::new();
+    let copied = fs::read(path).and_then(|bytes| copy.set_len(bytes.len() as u64).and_then(|()| copy.write(0, &bytes)));
+    match copied.ok().and_then(|()| prepare(&database(path, copy).ok()?, path).err()) {
+        Some(error @ Error::Format(_)) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Fails if a used journal exists for a missing or empty store file. The journal is always created after the store
