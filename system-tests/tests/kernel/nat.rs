@@ -69,6 +69,6 @@ fn uplinks_are_guarded_when_names_are_special_in_nft() {
         fixture.run("ip link add a\"}; type veth peer name b*");
         fixture.masquerade();
         let uplinks = fixture.host.netns.run_ok("nft list set inet trunkline-egress uplinks");
-        assert!(["esp", "@lan", "ip", "123", "a\"};", "b\\*"].iter().all(|name| uplinks.contains(name)), "{uplinks}");
+        assert!(["esp", "@lan", "ip", "123", "a\"};", "b*"].iter().all(|name| uplinks.contains(name)), "{uplinks}");
     });
 }

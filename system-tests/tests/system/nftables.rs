@@ -112,10 +112,11 @@ fn every_damage_to_every_table_is_reported_and_repaired() {
             }
             // Changing an interface of a network makes the daemon reconcile it before the next audit.
             lab.inside(0, "net", "ip link set vxlan0 down");
-            host.run("sh", ["-c", "ip link set lan0 down; ip link set lan0 up"]).unwrap();
+            host.set_down("lan0").unwrap();
             for (nft, intact, table) in &all {
                 testkit::until(&format!("{title}: {table} is restored"), || contents(*nft, table) == *intact);
             }
+            host.set_up("lan0").unwrap();
             until!(lab.cli(0, "check").success());
         }
     });
