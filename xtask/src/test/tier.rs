@@ -46,6 +46,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "enforcement::bypasses::",
     "hosts::each_host_reaches_",
     "listings::common_commands_",
+    "nftables::",
     // The package on systemd, through a reboot and an upgrade.
     "lifecycle::only_voter_",
 ];

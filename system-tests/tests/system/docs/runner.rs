@@ -52,7 +52,7 @@ fn run(node: &Node<'_>, location: &str, script: &str, expected: &str, retry: boo
 
 /// Removes [`TEST_COMMAND`] from a script after checking that CI runs it instead.
 fn remove_test_command(script: &str) -> String {
-    let is_test_command = |line: &str| line.split('#').next().unwrap().trim() == TEST_COMMAND;
+    let is_test_command = |line: &str| line.split(['#', '|']).next().unwrap().trim() == TEST_COMMAND;
     if script.lines().any(is_test_command) {
         assert!(read(".ci/run").lines().any(is_test_command), ".ci/run does not run `{TEST_COMMAND}`");
     }
