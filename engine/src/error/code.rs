@@ -95,7 +95,7 @@ pub(super) fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
         NamespaceGone { .. } | NotANamespace { .. } => ErrorCode::NamespaceNotFound,
         NoLink { .. } => ErrorCode::InterfaceNotFound,
         Foreign { .. } => ErrorCode::InterfaceConflict,
-        Program { .. } => ErrorCode::CommandFailed,
+        Program { .. } | NotStarted { .. } => ErrorCode::CommandFailed,
         Rejected { .. } | Injected { .. } | Killed => ErrorCode::KernelError,
     }
 }

@@ -87,7 +87,17 @@ pub enum Error {
         op: String,
         /// The command's name.
         program: String,
-        /// The command's error message, or the reason that it could not be run.
+        /// The command's error message.
+        reason: String,
+    },
+    /// An external command could not be started.
+    #[error("{op}: {program}: {reason}")]
+    NotStarted {
+        /// The failed operation.
+        op: String,
+        /// The command's name.
+        program: String,
+        /// The cause, usually with a hint.
         reason: String,
     },
     /// One operation in a list failed. The earlier operations were applied.

@@ -9,14 +9,15 @@ use std::{
 /// Runs `program` in the calling thread's namespace with `input` on stdin, and returns its stdout.
 pub(crate) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> Result<String, Error> {
     let failed = |reason: String| Error::Program { op: op.into(), program: program.into(), reason };
-    let missing = |error: io::Error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            failed(format!("command not found; hint: install it with `apt install {}`", package(program)))
-        }
-        _ => match error.raw_os_error().and_then(|errno| crate::explain_limit(op, errno)) {
-            Some(limit) => failed(limit.to_owned()),
-            None => failed(error.to_string()),
-        },
+    let missing = |error: io::Error| {
+        let limit = error.raw_os_error().and_then(|errno| crate::explain_limit(op, errno));
+        let reason = match error.kind() {
+            io::ErrorKind::NotFound => {
+                format!("command not found; hint: install it with `apt install {}`", package(program))
+            }
+            _ => limit.map_or_else(|| error.to_string(), str::to_owned),
+        };
+        Error::NotStarted { op: op.into(), program: program.into(), reason }
     };
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -123,6 +123,24 @@ fn every_damage_to_every_table_is_reported_and_repaired() {
 }
 
 #[test]
+fn edited_saved_ruleset_and_catch_all_element_are_repaired() {
+    with_all_tables(|lab, host, _| {
+        let (nft, table): (Nft<'_>, _) = (&|it| nft_in(host, it), "inet trunkline-host-access");
+        let (intact, saved) = (contents(nft, table), nft(&format!("list table {table}")));
+        // The saved table includes its fingerprint, and the edit changes only a literal set.
+        let edited = saved.replace("7946", "7945");
+        assert_ne!(edited, saved);
+        host.run("nft", [format!("delete table {table}\n{edited}")]).unwrap();
+        until!(contents(nft, table) == intact);
+
+        let table = "inet trunkline-vxlan";
+        let intact = contents(nft, table);
+        assert_eq!(nft(&format!("add element {table} members4 {{ * }}")), "");
+        until!(contents(nft, table) == intact && lab.cli(0, "check").success());
+    });
+}
+
+#[test]
 fn neither_an_attach_nor_a_restart_loads_rules() {
     with_all_tables(|lab, host, sandbox| {
         // A table gets a new handle whenever it is replaced.

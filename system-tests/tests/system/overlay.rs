@@ -230,7 +230,7 @@ fn group_works_over_ipv6() {
     check_storeless_overlay("net", ["-o group=ff05::100 -o parent=eth0"; 2]);
 }
 
-/// Overlay egress requires `nft`.
+/// Overlays need `nft` for their egress and their packet filters.
 #[test]
 fn attach_fails_cleanly_without_nft() {
     let underlay = Underlay::new(1);
@@ -256,8 +256,9 @@ fn attach_fails_cleanly_without_nft() {
     assert_eq!(daemon.ok(["endpoint", "ls", "-q"]).unwrap(), "");
     assert_eq!((underlay.hosts[0].links().unwrap(), forwards()), before);
     daemon.ok(["check"]).unwrap();
-    // An internal overlay has no egress, so it works without `nft`.
+    // An internal overlay has no egress, but must not run unprotected.
     daemon.ok("network create -d overlay --internal --subnet 10.10.0.0/24 inner".split(' ')).unwrap();
-    daemon.ok("run --net inner --rm /bin/true".split(' ')).unwrap();
+    let rejected = daemon.cli("run --net inner --rm /bin/true".split(' ')).unwrap();
+    assert!(!rejected.success() && rejected.stderr.contains(hint), "{rejected}");
     daemon.ok(["network", "rm", "net", "inner"]).unwrap();
 }

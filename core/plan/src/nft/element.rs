@@ -33,7 +33,7 @@ pub struct Element {
 }
 
 /// An element as the kernel stores it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
     /// The key. If it has several components, each is padded to 4 bytes.
     pub key: Vec<u8>,

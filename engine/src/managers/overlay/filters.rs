@@ -1,8 +1,9 @@
 //! Declares the anti-spoofing rules of overlays.
 //!
 //! A kernel without the necessary nftables modules can still run overlays, so failures are logged and reported by
-//! `check` instead of failing the attach.
+//! `check` instead of failing the attach. A missing `nft` does fail it, because the user can fix that.
 
+use crate::Error;
 use crate::context::Context;
 use crate::host::links::successors;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
@@ -14,7 +15,12 @@ use std::sync::atomic::Ordering;
 
 impl OverlayManager {
     /// Lets the overlay's local endpoints and this host use their addresses, and no others.
-    pub(crate) fn filter_sources(&self, cx: &Context, network: &Network, overlay: &OverlayNamespace) {
+    pub(crate) fn filter_sources(
+        &self,
+        cx: &Context,
+        network: &Network,
+        overlay: &OverlayNamespace,
+    ) -> Result<(), Error> {
         let table = || {
             let registry = cx.registry.lock();
             // The caller's copy may predate an update.
@@ -23,8 +29,15 @@ impl OverlayManager {
             let host = plan::overlay_access::neighbors(registry.host_addresses(&network.id));
             anti_spoofing::table(&network.settings, endpoints.chain(host))
         };
-        let result = cx.nftables.set_with(&Owner::Overlay(network.id.clone()), &overlay.netns(), NAME, table);
-        self.log_filter_error(result.err());
+        match cx.nftables.set_with(&Owner::Overlay(network.id.clone()), &overlay.netns(), NAME, table) {
+            Err(error @ kernel::Error::NotStarted { .. }) => {
+                Err(Error::kernel("protect network", &network.name)(error))
+            }
+            result => {
+                self.log_filter_error(result.err());
+                Ok(())
+            }
+        }
     }
 
     /// Lets the registered endpoints that have the addresses of `endpoint` use them. With `is_detached`, first takes

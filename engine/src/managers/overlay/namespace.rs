@@ -104,8 +104,7 @@ impl OverlayManager {
                 })?;
             }
         }
-        self.filter_sources(cx, network, overlay_ns);
-        Ok(())
+        self.filter_sources(cx, network, overlay_ns)
     }
 
     /// Unregisters a namespace that was deleted externally, so that the next attach recreates it.

@@ -100,7 +100,7 @@ impl OverlayAccessManager {
         let guard = lock_host_access(cx, &network.id);
         for (netns, Drift { plan, ops }) in link_drift(cx, network, &overlay)? {
             // The host's addresses may have changed.
-            self.overlay.filter_sources(cx, network, &overlay);
+            self.overlay.filter_sources(cx, network, &overlay)?;
             let failed = Error::kernel("set up host access to network", &network.name);
             cx.kernel.apply(&netns, plan.link.tag, &ops).map_err(failed)?;
         }

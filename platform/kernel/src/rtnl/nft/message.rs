@@ -97,9 +97,11 @@ fn encode(entry: &Entry, with_value: bool) -> Attributes {
     }
 }
 
+/// Decodes an element. A catch-all element has an empty key.
 fn decode(element: &[u8]) -> Option<Entry> {
     let data = |kind| find(find(element, kind)?, 1);
-    let (key, value) = (data(1)?.to_vec(), data(2).and_then(|value| value.try_into().ok()).map(u32::from_ne_bytes));
+    let (key, value) =
+        (data(1).unwrap_or_default().to_vec(), data(2).and_then(|value| value.try_into().ok()).map(u32::from_ne_bytes));
     let ends_range = find(element, 3).and_then(<[u8]>::last).is_some_and(|flags| flags & 1 != 0);
     // nft starts a set of ranges with an end at zero, which has no effect.
     (!ends_range || key.iter().any(|byte| *byte != 0)).then_some(Entry { key, value, ends_range })

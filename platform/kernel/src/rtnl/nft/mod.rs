@@ -46,8 +46,11 @@ pub(super) fn read(table: &Table) -> Result<Option<Observed>, NetlinkError> {
     let mut observed = Observed { has_rules: has_fingerprint, sets: BTreeMap::new() };
     for (name, set) in table.sets.iter().filter(|(_, set)| !set.is_dynamic) {
         match TableRef(set.family, table.name.as_str()).entries(&socket, name)? {
-            Some(entries) => _ = observed.sets.insert(name.clone(), entries),
-            None => observed.has_rules = false,
+            // Trunkline adds no catch-all elements, and only a reload removes them.
+            Some(entries) if entries.iter().all(|it| !it.key.is_empty()) => {
+                _ = observed.sets.insert(name.clone(), entries)
+            }
+            _ => observed.has_rules = false,
         }
     }
     Ok(Some(observed))
@@ -137,7 +140,9 @@ fn existing(name: &str) -> Result<Vec<TableRef<'_>>, NetlinkError> {
 
 /// Returns the table that has the fingerprint of all families.
 fn fingerprint_table(table: &Table) -> TableRef<'_> {
-    TableRef(table.sets.values().next().map_or(Family::Inet, |set| set.family), table.name.as_str())
+    let rules = table.rules.to_string();
+    let family = Family::ALL.into_iter().find(|family| rules.contains(&format!("table {family} {} {{", table.name)));
+    TableRef(family.unwrap_or(Family::Inet), table.name.as_str())
 }
 
 /// Hashes the text of `table` and the kernel's `parts` without their counters. Also returns the number of rules.
@@ -147,13 +152,19 @@ fn fingerprint(socket: &Socket, table: &Table, parts: &[TableRef<'_>]) -> Result
     for part in parts {
         part.dump(socket, GET_TABLE, |it| (part.0, find(it, NFTA_TABLE_FLAGS)).hash(&mut hasher))?;
         part.dump(socket, GET_CHAIN, |chain| CHAIN_DEFINITION.map(|kind| find(chain, kind)).hash(&mut hasher))?;
+        let mut anonymous = Vec::new();
         part.dump(socket, GET_RULE, |rule| {
             rule_count += 1;
+            anonymous.extend(expressions(rule).filter_map(anonymous_set));
             find(rule, NFTA_RULE_CHAIN).hash(&mut hasher);
             expressions(rule).for_each(|it| counted_packets(it).is_none().then_some(it).hash(&mut hasher));
         })?;
+        for set in anonymous {
+            part.entries(socket, &set)?.hash(&mut hasher);
+        }
     }
-    if table.uses_br_netfilter {
+    let is_fallback = rule_count != table.rules.rule_count();
+    if table.uses_br_netfilter && is_fallback {
         BR_NETFILTER.map(|file| fs::read(file).ok()).hash(&mut hasher);
     }
     Ok((Entry::new(hasher.finish().to_ne_bytes().into()), rule_count))
@@ -161,6 +172,12 @@ fn fingerprint(socket: &Socket, table: &Table, parts: &[TableRef<'_>]) -> Result
 
 fn expressions(rule: &[u8]) -> impl Iterator<Item = &[u8]> {
     each(find(rule, NFTA_RULE_EXPRESSIONS).unwrap_or_default()).map(|(_, expression)| expression)
+}
+
+/// Returns the name under which the kernel keeps a rule's literal set, such as `{ 22, 80 }`, if `expression` uses one.
+fn anonymous_set(expression: &[u8]) -> Option<String> {
+    let lookup = find(expression, 2).filter(|_| find(expression, 1) == Some(&b"lookup\0"[..]))?;
+    find(lookup, 1).map(text).filter(|name| name.starts_with("__"))
 }
 
 /// Returns the number of packets if `expression` is a counter.
