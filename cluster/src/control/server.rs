@@ -8,11 +8,10 @@ use crate::error::{Error, Result};
 use crate::trust::Serial;
 use crate::trust::authority::Details;
 use model::ErrorCode;
-use parking_lot::Mutex;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -76,40 +75,30 @@ pub(crate) fn listen(address: IpAddr, port: u16) -> Result<TcpListener> {
     })
 }
 
-/// One of the limited number of connections. It is released when dropped.
-struct Permit {
-    clients: Arc<Mutex<Vec<IpAddr>>>,
-    client: IpAddr,
-}
+/// One of the limited number of connections, with its client's address. It is released when dropped.
+type Permit = Arc<IpAddr>;
 
-impl Permit {
-    fn acquire(clients: &Arc<Mutex<Vec<IpAddr>>>, client: IpAddr, is_member: bool) -> Option<Self> {
+/// The permits that have been issued.
+#[derive(Default)]
+struct Clients(Vec<Weak<IpAddr>>);
+
+impl Clients {
+    fn admit(&mut self, client: IpAddr, is_member: bool) -> Option<Permit> {
         // Any local user can choose among all loopback addresses.
         let client = if client.is_loopback() { Ipv4Addr::LOCALHOST.into() } else { client };
-        let mut open = clients.lock();
-        let from_client = open.iter().filter(|other| **other == client).count();
-        ((is_member || open.len() < MAX_CONNECTIONS) && from_client < MAX_CONNECTIONS_PER_ADDRESS).then(|| {
-            open.push(client);
-            Self { clients: Arc::clone(clients), client }
-        })
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let mut open = self.clients.lock();
-        if let Some(index) = open.iter().position(|other| *other == self.client) {
-            open.swap_remove(index);
-        }
+        self.0.retain(|permit| permit.strong_count() > 0);
+        let from_client = self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == client).count();
+        let has_room = (is_member || self.0.len() < MAX_CONNECTIONS) && from_client < MAX_CONNECTIONS_PER_ADDRESS;
+        has_room.then(|| Arc::new(client)).inspect(|permit| self.0.push(Arc::downgrade(permit)))
     }
 }
 
 fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
-    let clients = Arc::default();
+    let mut clients = Clients::default();
     loop {
         match listener.accept() {
             Ok((socket, client)) => {
-                let Some(permit) = Permit::acquire(&clients, client.ip(), handler.is_member(client.ip())) else {
+                let Some(permit) = clients.admit( client.ip(), handler.is_member(client.ip())) else {
                     continue;
                 };
                 let handler = Arc::clone(handler);
@@ -154,14 +143,14 @@ mod tests {
 
     #[test]
     fn unknown_hosts_cannot_take_a_members_connection() {
-        let clients = Arc::default();
-        let take = |network: u8| -> Vec<Permit> {
-            (0..=255).filter_map(|host| Permit::acquire(&clients, [network, 0, 0, host].into(), false)).collect()
+        let mut clients = Clients::default();
+        let take = |clients: &mut Clients, network: u8| -> Vec<Permit> {
+            (0..=255).filter_map(|host| clients.admit( [network, 0, 0, host].into(), false)).collect()
         };
-        let (local, remote) = (take(127), take(10));
+        let (local, remote) = (take(&mut clients, 127), take(&mut clients, 10));
         assert_eq!((local.len(), local.len() + remote.len()), (MAX_CONNECTIONS_PER_ADDRESS, MAX_CONNECTIONS));
-        assert!(Permit::acquire(&clients, [192, 0, 2, 1].into(), true).is_some());
+        assert!(clients.admit( [192, 0, 2, 1].into(), true).is_some());
         drop(remote);
-        assert!(!take(10).is_empty());
+        assert!(!take(&mut clients, 10).is_empty());
     }
 }

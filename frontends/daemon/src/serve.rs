@@ -172,7 +172,7 @@ impl Listener for TcpListener {
 /// Accepts connections until shutdown, then closes the listener and waits for the open connections to finish.
 async fn serve_listener<L: Listener>(listener: L, router: Router, limits: Limits, stopping: watch::Receiver<bool>) {
     let permits = Arc::new(Semaphore::new(limits.max_connections));
-    let users = UserConnections::default();
+    let mut users = UserConnections::default();
     let accept_loop = async {
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let (stream, caller) = match listener.accept_client().await {

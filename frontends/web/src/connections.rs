@@ -4,10 +4,9 @@ use axum::Router;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -35,37 +34,25 @@ const MAX_HEADER_BYTES: usize = 32 << 10;
 /// Delay before retrying a failed `accept`, which usually means that the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The client address of each open connection.
-#[derive(Debug, Clone, Default)]
-struct Clients(Arc<Mutex<Vec<IpAddr>>>);
+/// Counts a connection from a client address until it is dropped.
+type Permit = Arc<IpAddr>;
 
-/// Counts a connection until it is dropped.
-#[derive(Debug)]
-struct Permit(Clients, IpAddr);
+/// The permits that have been issued.
+#[derive(Debug, Default)]
+struct Clients(Vec<Weak<IpAddr>>);
 
 impl Clients {
-    fn admit(&self, client: IpAddr) -> Option<Permit> {
-        let mut open = self.0.lock();
-        if open.len() >= MAX_CONNECTIONS || open.iter().filter(|other| **other == client).count() >= MAX_PER_CLIENT {
-            return None;
-        }
-        open.push(client);
-        Some(Permit(self.clone(), client))
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let mut open = self.0.0.lock();
-        if let Some(position) = open.iter().position(|client| *client == self.1) {
-            open.swap_remove(position);
-        }
+    fn admit(&mut self, client: IpAddr) -> Option<Permit> {
+        self.0.retain(|permit| permit.strong_count() > 0);
+        let from_client = self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == client).count();
+        let has_room = self.0.len() < MAX_CONNECTIONS && from_client < MAX_PER_CLIENT;
+        has_room.then(|| Arc::new(client)).inspect(|permit| self.0.push(Arc::downgrade(permit)))
     }
 }
 
 /// Serves `router` on each connection. Never returns.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, router: Router) {
-    let clients = Clients::default();
+    let mut clients = Clients::default();
     loop {
         match listener.accept().await {
             Ok((stream, client)) => {
@@ -106,11 +93,11 @@ mod tests {
 
     #[test]
     fn connections_are_limited_per_client_and_in_total() {
-        let clients = Clients::default();
-        let connect = |n: u8| std::iter::from_fn(|| clients.admit([192, 0, 2, n].into())).collect::<Vec<_>>();
+        let mut clients = Clients::default();
+        let mut connect = |n: u8| std::iter::from_fn(|| clients.admit([192, 0, 2, n].into())).collect::<Vec<_>>();
         let first = connect(0);
         assert_eq!(first.len(), MAX_PER_CLIENT);
-        let others: Vec<_> = (1..=u8::MAX).flat_map(connect).collect();
+        let others: Vec<_> = (1..=u8::MAX).flat_map(&mut connect).collect();
         assert_eq!(first.len() + others.len(), MAX_CONNECTIONS);
         drop(first);
         assert_eq!(connect(200).len(), MAX_PER_CLIENT);

@@ -5,11 +5,10 @@ use crate::control::query::{Peer, Queries, pool};
 use crate::control::stream::Timed;
 use crate::error::{Error, Result};
 use model::{ErrorCode, Host, HostId};
-use parking_lot::Mutex;
 use rustls::{ServerConnection, StreamOwned};
 use std::io::{self, ErrorKind};
 use std::net::{Shutdown, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 const MAX_SESSIONS: usize = 512;
@@ -24,26 +23,15 @@ type Stream = StreamOwned<ServerConnection, Timed>;
 /// The authenticated connections from other hosts.
 #[derive(Default)]
 pub(super) struct Sessions {
-    open: Vec<(HostId, Arc<TcpStream>)>,
+    /// A session ends when its serving thread drops the socket.
+    open: Vec<(HostId, Weak<TcpStream>)>,
     is_closed: bool,
 }
 
 impl Sessions {
     pub(super) fn close(&mut self) {
         self.is_closed = true;
-        self.open.iter().for_each(|(_, socket)| drop(socket.shutdown(Shutdown::Both)));
-    }
-}
-
-/// An entry in [`Sessions`], which is removed when this is dropped.
-struct Session<'q> {
-    sessions: &'q Mutex<Sessions>,
-    socket: Arc<TcpStream>,
-}
-
-impl Drop for Session<'_> {
-    fn drop(&mut self) {
-        self.sessions.lock().open.retain(|(_, socket)| !Arc::ptr_eq(socket, &self.socket));
+        self.open.iter().filter_map(|(_, socket)| socket.upgrade()).for_each(|open| drop(open.shutdown(Shutdown::Both)));
     }
 }
 
@@ -69,7 +57,7 @@ impl Queries {
         }
     }
 
-    fn admit(&self, stream: &Stream) -> Result<(Peer, Session<'_>)> {
+    fn admit(&self, stream: &Stream) -> Result<(Peer, Arc<TcpStream>)> {
         let anonymous = || Error::new(ErrorCode::PermissionDenied, "a host certificate is required");
         let peer = self.identify(&stream.conn).ok_or_else(anonymous)?;
         let host = self.authorize(&peer)?;
@@ -80,12 +68,13 @@ impl Queries {
         if sessions.is_closed {
             return Err(Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again"));
         }
-        let from_host = sessions.open.iter().filter(|(id, _)| *id == host.id).count();
+        sessions.open.retain(|(_, socket)| socket.strong_count() > 0);
+let from_host = sessions.open.iter().filter(|(id, _)| *id == host.id).count();
         if sessions.open.len() >= MAX_SESSIONS || from_host >= MAX_SESSIONS_PER_HOST {
             return Err(Error::new(ErrorCode::LimitExceeded, "too many queries are in progress; hint: try again"));
         }
-        sessions.open.push((host.id, Arc::clone(&socket)));
-        Ok((peer, Session { sessions: &self.sessions, socket }))
+        sessions.open.push((host.id, Arc::downgrade(&socket)));
+        Ok((peer, socket))
     }
 
     fn authorize(&self, peer: &Peer) -> Result<Host> {

@@ -1,9 +1,7 @@
 //! Connection limits and timeouts, which prevent unprivileged users from locking root out of the API.
 
 use engine::Caller;
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The connection limits and timeouts of one listener.
@@ -48,37 +46,26 @@ impl Limits {
         Self { max_connections: 64, connection_timeout: Some(Duration::from_secs(20)), ..Self::API };
 }
 
-/// The number of open connections on one listener, by user ID. Root's connections are not counted.
-#[derive(Clone, Default)]
-pub(super) struct UserConnections(Arc<Mutex<BTreeMap<u32, usize>>>);
+/// The permits that one listener has issued. Root's connections are not counted.
+#[derive(Default)]
+pub(super) struct UserConnections(Vec<Weak<u32>>);
+
+/// Counts a connection toward the limits of a user ID until it is dropped.
+pub(super) type UserPermit = Arc<u32>;
 
 impl UserConnections {
     /// Counts a new connection. Returns `None` if it would exceed a limit for non-root users.
-    pub(super) fn try_acquire(&self, caller: Caller, limits: &Limits) -> Option<UserPermit> {
+    pub(super) fn try_acquire(&mut self, caller: Caller, limits: &Limits) -> Option<UserPermit> {
+        let permit = Arc::new(caller.uid);
         if !caller.is_root() {
-            let mut counts = self.0.lock();
-            let count = counts.get(&caller.uid).copied().unwrap_or_default();
-            if count >= limits.max_per_user || counts.values().sum::<usize>() >= limits.max_unprivileged {
+            self.0.retain(|permit| permit.strong_count() > 0);
+            let from_user = self.0.iter().filter_map(Weak::upgrade).filter(|uid| **uid == caller.uid).count();
+            if from_user >= limits.max_per_user || self.0.len() >= limits.max_unprivileged {
                 return None;
             }
-            counts.insert(caller.uid, count + 1);
+            self.0.push(Arc::downgrade(&permit));
         }
-        Some(UserPermit { users: self.clone(), uid: caller.uid })
-    }
-}
-
-/// Decrements a user's connection count when dropped.
-pub(super) struct UserPermit {
-    users: UserConnections,
-    uid: u32,
-}
-
-impl Drop for UserPermit {
-    fn drop(&mut self) {
-        let mut counts = self.users.0.lock();
-        if let Some(count @ 2..) = counts.remove(&self.uid) {
-            counts.insert(self.uid, count - 1);
-        }
+        Some(permit)
     }
 }
 
@@ -89,8 +76,8 @@ mod tests {
     #[test]
     fn user_limits_apply_to_all_users_except_root() {
         let limits = Limits { max_unprivileged: 3, max_per_user: 2, ..Limits::API };
-        let users = UserConnections::default();
-        let acquire = |uid| users.try_acquire(Caller { uid }, &limits);
+        let mut users = UserConnections::default();
+        let mut acquire = |uid| users.try_acquire(Caller { uid }, &limits);
         let mut permits = vec![acquire(1).unwrap(), acquire(1).unwrap()];
         assert!(acquire(1).is_none());
         permits.push(acquire(2).unwrap());
@@ -99,6 +86,7 @@ mod tests {
         permits.remove(0);
         assert!(acquire(1).is_some());
         permits.clear();
-        assert!(users.0.lock().is_empty());
+        let _permit = acquire(3).unwrap();
+assert_eq!(users.0.len(), 1);
     }
 }
