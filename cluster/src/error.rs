@@ -26,6 +26,10 @@ impl Error {
         Self::new(ErrorCode::ClusterState, message)
     }
 
+    pub(crate) fn restarting() -> Self {
+        Self::new(ErrorCode::Busy, "the daemon is restarting; hint: try again")
+    }
+
     pub(crate) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::new(ErrorCode::IoError, format!("failed to {operation} {}: {error}", path.display()))
     }

@@ -16,9 +16,7 @@ use model::ErrorCode;
 use model::FindingCode::{self, StoreDiskFull, StoreMemberDamaged, StoreMemberDown};
 use model::view::Finding;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::net::UdpSocket;
-use std::sync::Arc;
 use std::time::Duration;
 use store::Txn;
 
@@ -168,21 +166,13 @@ pub(crate) fn survey(node: &Node, state: &State) -> Vec<Health> {
 }
 
 /// Gives the engine the members' problems, for `status` and `check`.
-pub(crate) struct Monitor(pub(crate) Arc<Node>);
-
-impl StoreMonitor for Monitor {
+impl StoreMonitor for Node {
     fn local_findings(&self) -> Vec<Finding> {
-        let state = self.0.state();
-        Vec::from_iter(diagnose(&self.0).zip(state.own_member()).map(|(fault, member)| fault.finding(&self.0, member)))
+        let state = self.state();
+        Vec::from_iter(diagnose(self).zip(state.own_member()).map(|(fault, member)| fault.finding(self, member)))
     }
 
     fn findings(&self) -> Vec<Finding> {
-        survey(&self.0, &self.0.state()).into_iter().filter_map(|health| health.finding).collect()
-    }
-}
-
-impl fmt::Debug for Monitor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Monitor").finish_non_exhaustive()
+        survey(self, &self.state()).into_iter().filter_map(|health| health.finding).collect()
     }
 }

@@ -11,9 +11,10 @@ use crate::etcd::settings::Inputs;
 use crate::records::{self, Directory, Enrollment, Invitation, Member};
 use crate::state::{Paths, Phase, State};
 use crate::trust::authority::{Authority, Identity};
+use crate::trust::proof;
 use crate::trust::signed::Signed;
-use engine::Engine;
-use model::{ErrorCode, HostId};
+use engine::{Engine, HostSigner};
+use model::HostId;
 use parking_lot::Mutex;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -141,10 +142,7 @@ impl Node {
     }
 
     fn ensure_open(&self) -> Result<()> {
-        match self.closed.load(SeqCst) {
-            true => Err(Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again")),
-            false => Ok(()),
-        }
+        if self.closed.load(SeqCst) { Err(Error::restarting()) } else { Ok(()) }
     }
 
     /// Disconnects from the store, or reconnects to it.
@@ -161,10 +159,7 @@ impl Node {
     }
 
     pub(crate) fn engine(&self) -> Result<Attached> {
-        self.engine
-            .lock()
-            .clone()
-            .ok_or_else(|| Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again"))
+        self.engine.lock().clone().ok_or_else(Error::restarting)
     }
 
     /// Returns this host's current advertised and local address.
@@ -305,6 +300,23 @@ impl Node {
         }
         process.applied = Some(inputs);
         Ok(())
+    }
+}
+
+/// Lets the engine sign and verify records with the hosts' certificates.
+impl HostSigner for Node {
+    fn sign(&self, message: &[u8]) -> std::result::Result<String, String> {
+        proof::sign(&self.state().identity, message).map_err(|error| error.message)
+    }
+
+    fn verify(&self, host: &HostId, message: &[u8], proof: &str) -> bool {
+        proof::verify(&self.state().ca, host, message, proof)
+    }
+}
+
+impl std::fmt::Debug for Node {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Node").finish_non_exhaustive()
     }
 }
 

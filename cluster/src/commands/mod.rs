@@ -8,7 +8,6 @@ mod found;
 mod join;
 mod leave;
 mod queries;
-mod signer;
 mod status;
 mod switch;
 
@@ -17,7 +16,6 @@ use crate::backup::Backup;
 use crate::control::query::{Queries, Service};
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
-use crate::health::Monitor;
 use crate::node::{Node, store_address, store_options};
 use crate::state::Paths;
 use crate::trust::token::Token;
@@ -101,16 +99,8 @@ impl Cluster {
     /// Creates the handle. A command calls `request_switch` when the daemon must restart its engine.
     pub fn new(settings: Settings, local: Arc<dyn Store>, request_switch: impl Fn() + Send + Sync + 'static) -> Self {
         let (paths, request_switch) = (Paths::new(&settings.state_dir), Box::new(request_switch));
-        Self {
-            settings,
-            paths,
-            local,
-            node: Mutex::default(),
-            agent: Mutex::default(),
-            queries: Mutex::default(),
-            switch: Mutex::default(),
-            request_switch,
-        }
+        let (node, agent, queries, switch) = Default::default();
+        Self { settings, paths, local, node, agent, queries, switch, request_switch }
     }
 
     /// Completes any pending command and starts etcd if this host is a member. No engine may be running.
@@ -124,19 +114,22 @@ impl Cluster {
         Ok(node.map(|node| {
             let state = node.state();
             let address = store_address(state.directory.members.iter().map(|member| member.endpoint()).collect());
-            ManagedStore { store: Arc::clone(&node.store), address, signer: Some(Arc::new(signer::Signer(node))) }
+            ManagedStore { store: Arc::clone(&node.store), address, signer: Some(node) }
         }))
     }
 
     /// Returns the [credential](model::Host::credential) that the next engine must publish, or `None` on a standalone
     /// host. Call this after [`Cluster::resume`].
     pub fn credential(&self) -> Result<Option<String>> {
-        queries::credential(self)
+        match self.node.lock().as_ref() {
+            Some(node) => Ok(Some(node.state().host.serial.to_string())),
+            None => Ok(queries::self_signed(self)?.map(|identity| identity.credential())),
+        }
     }
 
     /// Returns the source of the next engine's findings about the store's members. Call this after [`Cluster::resume`].
     pub fn monitor(&self) -> Option<Arc<dyn StoreMonitor>> {
-        self.node.lock().clone().map(|node| Arc::new(Monitor(node)) as _)
+        self.node.lock().clone().map(|node| node as _)
     }
 
     /// Returns whether this host is in a managed cluster.

@@ -25,16 +25,9 @@ impl Drop for Running {
 }
 
 /// Returns the certificate of a host with an external store, which is created on first use.
-fn self_signed(cluster: &Cluster) -> Result<Option<SelfSigned>> {
+pub(super) fn self_signed(cluster: &Cluster) -> Result<Option<SelfSigned>> {
     let path = cluster.settings.state_dir.join(IDENTITY_FILE);
     cluster.settings.has_external_store.then(|| SelfSigned::load_or_create(&path)).transpose()
-}
-
-pub(super) fn credential(cluster: &Cluster) -> Result<Option<String>> {
-    match cluster.node.lock().as_ref() {
-        Some(node) => Ok(Some(node.state().host.serial.to_string())),
-        None => Ok(self_signed(cluster)?.map(|identity| identity.credential())),
-    }
 }
 
 /// Returns `None` on a standalone host.

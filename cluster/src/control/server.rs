@@ -98,7 +98,7 @@ fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
     loop {
         match listener.accept() {
             Ok((socket, client)) => {
-                let Some(permit) = clients.admit( client.ip(), handler.is_member(client.ip())) else {
+                let Some(permit) = clients.admit(client.ip(), handler.is_member(client.ip())) else {
                     continue;
                 };
                 let handler = Arc::clone(handler);
@@ -145,11 +145,11 @@ mod tests {
     fn unknown_hosts_cannot_take_a_members_connection() {
         let mut clients = Clients::default();
         let take = |clients: &mut Clients, network: u8| -> Vec<Permit> {
-            (0..=255).filter_map(|host| clients.admit( [network, 0, 0, host].into(), false)).collect()
+            (0..=255).filter_map(|host| clients.admit([network, 0, 0, host].into(), false)).collect()
         };
         let (local, remote) = (take(&mut clients, 127), take(&mut clients, 10));
         assert_eq!((local.len(), local.len() + remote.len()), (MAX_CONNECTIONS_PER_ADDRESS, MAX_CONNECTIONS));
-        assert!(clients.admit( [192, 0, 2, 1].into(), true).is_some());
+        assert!(clients.admit([192, 0, 2, 1].into(), true).is_some());
         drop(remote);
         assert!(!take(&mut clients, 10).is_empty());
     }

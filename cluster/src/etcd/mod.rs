@@ -11,7 +11,6 @@ mod tree;
 
 use crate::error::{Error, Result};
 use crate::system::{OLD_SUFFIX, archive, create_directory, write_file};
-use crash::Crash;
 use model::ErrorCode;
 use process::{Account, Runner};
 use rustix::fs::{Mode, OFlags};
@@ -85,35 +84,6 @@ impl Etcd {
             write_file(&tls.join(name), contents, Some(self.account.gid))?;
         }
         write_file(&self.directory.join(process::ENVIRONMENT_FILE), settings.environment.as_bytes(), None)
-    }
-
-    /// Starts etcd unless it is running. Does not wait until it serves requests.
-    pub(crate) fn start(&self) -> Result<()> {
-        self.runner.start(&self.directory, self.account)
-    }
-
-    /// Returns whether etcd has exited since the last call. `pid` remembers the process that systemd runs.
-    pub(crate) fn has_exited(&self, pid: &mut Option<u32>) -> bool {
-        self.runner.has_exited(&self.directory, pid)
-    }
-
-    /// Returns the reason for etcd's last exit, if its log has one.
-    pub(crate) fn last_crash(&self) -> Option<Crash> {
-        Crash::find(&self.runner.read_log(&self.directory))
-    }
-
-    /// Restarts etcd if it has died and systemd does not manage it.
-    pub(crate) fn supervise(&self) -> Result<()> {
-        if self.runner == Runner::Detached { self.start() } else { Ok(()) }
-    }
-
-    pub(crate) fn is_running(&self) -> bool {
-        self.runner.is_running(&self.directory)
-    }
-
-    /// Stops etcd and waits for it to exit.
-    pub(crate) fn stop(&self) -> Result<()> {
-        self.runner.stop(&self.directory)
     }
 
     /// Stops etcd, deletes its keys and renames its data to `data.old-TIME`.

@@ -1,6 +1,7 @@
 //! Starts and stops the etcd process, through systemd or directly.
 
 use crate::error::{Error, Result};
+use crate::etcd::{Etcd, crash::Crash};
 use crate::system::{ignore_missing, retry, write_file};
 use model::ErrorCode;
 use rustix::process::{Pid, Signal, getegid, geteuid, kill_process};
@@ -74,18 +75,20 @@ impl Runner {
         let owns_unit = Path::new(UNIT_LINK).parent() == Some(run_dir);
         if has_unit && owns_unit && Path::new("/run/systemd/system").is_dir() { Self::Systemd } else { Self::Detached }
     }
+}
 
-    pub(super) fn is_running(self, directory: &Path) -> bool {
-        match self {
-            Self::Systemd => systemctl("is-active").is_ok(),
-            Self::Detached => File::open(directory).is_ok_and(|handle| handle.try_lock().is_err()),
+impl Etcd {
+    pub(crate) fn is_running(&self) -> bool {
+        match self.runner {
+            Runner::Systemd => systemctl("is-active").is_ok(),
+            Runner::Detached => File::open(&self.directory).is_ok_and(|handle| handle.try_lock().is_err()),
         }
     }
 
-    /// Returns whether etcd is not running, or is no longer the process `pid`, which is then updated.
-    pub(super) fn has_exited(self, directory: &Path, pid: &mut Option<u32>) -> bool {
-        if self == Self::Detached {
-            return !self.is_running(directory);
+    /// Returns whether etcd has exited since the last call. `pid` remembers the process that systemd runs.
+    pub(crate) fn has_exited(&self, pid: &mut Option<u32>) -> bool {
+        if self.runner == Runner::Detached {
+            return !self.is_running();
         }
         // This spares a healthy member from running systemctl every few seconds.
         if pid.is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists()) {
@@ -96,39 +99,52 @@ impl Runner {
         std::mem::replace(pid, current).is_some_and(|last| last != 0) || current == Some(0)
     }
 
+    /// Returns the reason for etcd's last exit, if its log has one.
+    pub(crate) fn last_crash(&self) -> Option<Crash> {
+        Crash::find(&self.read_log())
+    }
+
     /// Returns the end of etcd's log, which is empty if it cannot be read.
-    pub(super) fn read_log(self, directory: &Path) -> String {
-        if self == Self::Systemd {
+    fn read_log(&self) -> String {
+        if self.runner == Runner::Systemd {
             return output("journalctl", &["--boot", "--all", "--output=cat", "--lines", LOG_TAIL.1, "--unit", UNIT]);
         }
         let mut tail = Vec::new();
-        let _ = File::open(directory.join(LOG_FILE)).and_then(|mut log| {
+        let _ = File::open(self.directory.join(LOG_FILE)).and_then(|mut log| {
             log.seek(SeekFrom::Start(log.metadata()?.len().saturating_sub(LOG_TAIL.0)))?;
             log.take(LOG_TAIL.0).read_to_end(&mut tail)
         });
         String::from_utf8_lossy(&tail).into_owned()
     }
 
-    pub(super) fn start(self, directory: &Path, account: Account) -> Result<()> {
-        if self == Self::Detached {
-            return spawn(directory, account);
+    /// Starts etcd unless it is running. Does not wait until it serves requests.
+    pub(crate) fn start(&self) -> Result<()> {
+        if self.runner == Runner::Detached {
+            return spawn(&self.directory, self.account);
         }
         let link = Path::new(UNIT_LINK);
-        let target = std::path::absolute(directory).map_err(Error::io("resolve", directory))?;
+        let target = std::path::absolute(&self.directory).map_err(Error::io("resolve", &self.directory))?;
         let linked = ignore_missing(fs::remove_file(link)).and_then(|()| std::os::unix::fs::symlink(target, link));
         linked.map_err(Error::io("create", link))?;
         systemctl("start")
     }
 
-    pub(super) fn stop(self, directory: &Path) -> Result<()> {
-        if self == Self::Systemd {
+    /// Restarts etcd if it has died and systemd does not manage it.
+    pub(crate) fn supervise(&self) -> Result<()> {
+        if self.runner == Runner::Detached { self.start() } else { Ok(()) }
+    }
+
+    /// Stops etcd and waits for it to exit.
+    pub(crate) fn stop(&self) -> Result<()> {
+        if self.runner == Runner::Systemd {
             return systemctl("stop");
         }
-        let exited = || if self.is_running(directory) { Err(failed("etcd did not exit".to_owned())) } else { Ok(()) };
+        let exited = || if self.is_running() { Err(failed("etcd did not exit".to_owned())) } else { Ok(()) };
         let signal = |signal, limit| {
             // The PID is current as long as the lock is held.
             if exited().is_err() {
-                let pid = fs::read_to_string(directory.join(PID_FILE)).ok().and_then(|text| text.trim().parse().ok());
+                let pid =
+                    fs::read_to_string(self.directory.join(PID_FILE)).ok().and_then(|pid| pid.trim().parse().ok());
                 let _ = pid.filter(|pid| *pid > 1).and_then(Pid::from_raw).map(|pid| kill_process(pid, signal));
             }
             retry(limit, exited)

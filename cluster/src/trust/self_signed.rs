@@ -6,7 +6,7 @@
 use crate::error::{Error, Result};
 use crate::system::write_file;
 use crate::trust::authority::{Identity, der};
-use crate::trust::tls::{key, provider};
+use crate::trust::tls::{Verified, key, provider, verify_signatures};
 use crate::trust::{hex, sha256};
 use model::ErrorCode;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -18,8 +18,6 @@ use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfi
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
-
-type Verified<T> = std::result::Result<T, rustls::Error>;
 
 /// Returns the value that identifies a self-signed certificate in its host's record.
 pub(crate) fn credential(certificate: &CertificateDer<'_>) -> String {
@@ -82,33 +80,6 @@ impl KeyHolder {
     }
 }
 
-/// Implements the methods that rustls's two verifier traits have in common.
-macro_rules! verify_signatures {
-    () => {
-        fn verify_tls12_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signature: &DigitallySignedStruct,
-        ) -> Verified<HandshakeSignatureValid> {
-            verify_tls12_signature(message, certificate, signature, &self.0)
-        }
-
-        fn verify_tls13_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signature: &DigitallySignedStruct,
-        ) -> Verified<HandshakeSignatureValid> {
-            verify_tls13_signature(message, certificate, signature, &self.0)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.0.supported_schemes()
-        }
-    };
-}
-
 impl ServerCertVerifier for KeyHolder {
     fn verify_server_cert(
         &self,
@@ -121,7 +92,7 @@ impl ServerCertVerifier for KeyHolder {
         Ok(ServerCertVerified::assertion())
     }
 
-    verify_signatures!();
+    verify_signatures!(0);
 }
 
 impl ClientCertVerifier for KeyHolder {
@@ -138,5 +109,5 @@ impl ClientCertVerifier for KeyHolder {
         Ok(ClientCertVerified::assertion())
     }
 
-    verify_signatures!();
+    verify_signatures!(0);
 }

@@ -5,7 +5,7 @@ use crate::trust::authority::{Details, Identity, der};
 use crate::trust::sha256;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -13,6 +13,8 @@ use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use std::sync::Arc;
 use std::time::Duration;
+
+pub(super) type Verified<T> = std::result::Result<T, rustls::Error>;
 
 /// Configures a server that verifies the client's certificate if there is one. A joining host has none yet.
 pub(crate) fn server(ca: &str, identity: &Identity) -> Result<ServerConfig> {
@@ -36,7 +38,7 @@ pub(crate) fn client(ca: &str, identity: &Identity) -> Result<ClientConfig> {
 /// Configures a client without a certificate, which trusts the CA whose SHA-256 hash is `ca_hash`.
 pub(crate) fn joining_client(ca_hash: [u8; 32]) -> Result<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-    let verifier = Arc::new(PinnedCa { ca_hash, provider: provider() });
+    let verifier = Arc::new(PinnedCa { ca_hash, algorithms: provider().signature_verification_algorithms });
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
@@ -54,11 +56,39 @@ pub(super) fn key(pem: &str) -> Result<PrivateKeyDer<'static>> {
     PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(Error::internal("parse a private key"))
 }
 
+/// Implements the methods that rustls's two verifier traits have in common, with the algorithms in a field.
+macro_rules! verify_signatures {
+    ($algorithms:tt) => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Verified<HandshakeSignatureValid> {
+            verify_tls12_signature(message, certificate, signature, &self.$algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Verified<HandshakeSignatureValid> {
+            verify_tls13_signature(message, certificate, signature, &self.$algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.$algorithms.supported_schemes()
+        }
+    };
+}
+pub(super) use verify_signatures;
+
 /// Verifies a server against the CA in its own chain that has the expected hash.
 #[derive(Debug)]
 struct PinnedCa {
     ca_hash: [u8; 32],
-    provider: Arc<CryptoProvider>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for PinnedCa {
@@ -69,41 +99,20 @@ impl ServerCertVerifier for PinnedCa {
         server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         _now: UnixTime,
-    ) -> std::result::Result<ServerCertVerified, rustls::Error> {
+    ) -> Verified<ServerCertVerified> {
         let ca = intermediates.iter().find(|certificate| sha256(certificate) == self.ca_hash);
         let roots = roots(ca.ok_or(CertificateError::UnknownIssuer)?.clone())?;
         // Ignore the local clock, so that the server can report a wrong one. This gives nothing away: the holder of an
         // expired member certificate also had the CA's key.
         let expiry = Details::from_der(end_entity).map_err(|_| CertificateError::BadEncoding)?.not_after;
         let time = UnixTime::since_unix_epoch(Duration::from_secs(expiry));
-        let (parsed, algorithms) =
-            (ParsedCertificate::try_from(end_entity)?, self.provider.signature_verification_algorithms);
-        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], time, algorithms.all)?;
+        let parsed = ParsedCertificate::try_from(end_entity)?;
+        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], time, self.algorithms.all)?;
         verify_server_name(&parsed, server_name)?;
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+    verify_signatures!(algorithms);
 }
 
 #[cfg(test)]
@@ -120,7 +129,10 @@ mod tests {
         let member = |authority: &Authority| authority.member_identity(&subject).unwrap().certificate;
         let client =
             ours.host_certificate(&subject, None, &SigningRequest::new(&generate_key().unwrap()).unwrap()).unwrap();
-        let verifier = PinnedCa { ca_hash: fingerprint(&ours.cluster.certificate).unwrap(), provider: provider() };
+        let verifier = PinnedCa {
+            ca_hash: fingerprint(&ours.cluster.certificate).unwrap(),
+            algorithms: provider().signature_verification_algorithms,
+        };
         for (case, certificate, chain, accepted) in [
             ("member", member(&ours), &ours, true),
             ("client of the same cluster", client, &ours, false),

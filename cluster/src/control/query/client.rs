@@ -20,22 +20,12 @@ const CONNECT_ATTEMPTS: u32 = 6;
 const CONNECT_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The reason that a query failed.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 enum Failure {
     /// The connection failed. The query can be repeated if the connection was merely closed.
-    Connection(io::Error),
-    Final(Error),
-}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Self {
-        Self::Connection(error)
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::Final(error)
-    }
+    Connection(#[from] io::Error),
+    Final(#[from] Error),
 }
 
 impl Queries {

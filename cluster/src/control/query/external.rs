@@ -59,12 +59,23 @@ impl Port {
         queries: Arc<Queries>,
         address: impl Fn() -> Option<IpAddr> + Send + 'static,
     ) -> Result<Self> {
-        let mut listener = Listener { requests: Arc::new(Requests { identity, queries }), address: None, server: None };
-        listener.listen(address());
+        let requests = Arc::new(Requests { identity, queries });
+        let (mut last_tried, mut server) = (None, None::<Server>);
+        let mut listen = move || {
+            let address = address();
+            let is_new = std::mem::replace(&mut last_tried, address) != address;
+            let Some(address) = address.filter(|_| is_new || server.is_none()) else { return };
+            let started = Server::start(address, requests.clone());
+            if let (Err(error), true) = (&started, is_new) {
+                tracing::warn!(%error, "other hosts cannot query this host; will retry");
+            }
+            server = started.ok();
+        };
+        listen();
         let (stop, stopped) = channel();
         let thread = thread::Builder::new().name("cluster-tasks".into()).spawn(move || {
             while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                listener.listen(address());
+                listen();
             }
         });
         Ok(Self(Some((stop, thread.map_err(Error::internal("start a thread"))?))))
@@ -77,24 +88,5 @@ impl Drop for Port {
             drop(stop);
             let _ = thread.join();
         }
-    }
-}
-
-struct Listener {
-    requests: Arc<Requests>,
-    /// The address of the last attempt to listen.
-    address: Option<IpAddr>,
-    server: Option<Server>,
-}
-
-impl Listener {
-    fn listen(&mut self, address: Option<IpAddr>) {
-        let is_new = std::mem::replace(&mut self.address, address) != address;
-        let Some(address) = address.filter(|_| is_new || self.server.is_none()) else { return };
-        let started = Server::start(address, self.requests.clone());
-        if let (Err(error), true) = (&started, is_new) {
-            tracing::warn!(%error, "other hosts cannot query this host; will retry");
-        }
-        self.server = started.ok();
     }
 }

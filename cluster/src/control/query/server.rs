@@ -31,7 +31,8 @@ pub(super) struct Sessions {
 impl Sessions {
     pub(super) fn close(&mut self) {
         self.is_closed = true;
-        self.open.iter().filter_map(|(_, socket)| socket.upgrade()).for_each(|open| drop(open.shutdown(Shutdown::Both)));
+        let sockets = self.open.iter().filter_map(|(_, socket)| socket.upgrade());
+        sockets.for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
     }
 }
 
@@ -66,10 +67,10 @@ impl Queries {
         let _ = rustix::net::sockopt::set_tcp_user_timeout(&*socket, WRITE_TIMEOUT.as_millis() as u32);
         let mut sessions = self.sessions.lock();
         if sessions.is_closed {
-            return Err(Error::new(ErrorCode::Busy, "the daemon is restarting; hint: try again"));
+            return Err(Error::restarting());
         }
         sessions.open.retain(|(_, socket)| socket.strong_count() > 0);
-let from_host = sessions.open.iter().filter(|(id, _)| *id == host.id).count();
+        let from_host = sessions.open.iter().filter(|(id, _)| *id == host.id).count();
         if sessions.open.len() >= MAX_SESSIONS || from_host >= MAX_SESSIONS_PER_HOST {
             return Err(Error::new(ErrorCode::LimitExceeded, "too many queries are in progress; hint: try again"));
         }
