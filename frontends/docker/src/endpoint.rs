@@ -2,15 +2,13 @@
 
 use crate::naming::named_networks;
 use crate::wire::{
-    CreateEndpoint, EmptyResponse, EndpointResponse, Interface, InterfaceName, InterfaceResponse, Join, JoinResponse,
-    OperInfo, Reference, StaticRoute,
+    CreateEndpoint, Interface, InterfaceName, InterfaceResponse, Join, JoinResponse, Reference, StaticRoute,
 };
 use crate::{Error, Lookup, Response, parsed, read, response};
 use engine::{Engine, JoinedLink, RuntimeEndpoint};
 use ipnet::IpNet;
 use model::{DriverKind, EndpointOptions};
-use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use serde_json::{Map, Value, json};
 use std::path::Path;
 use std::str::FromStr;
 
@@ -62,21 +60,12 @@ pub(super) fn create_endpoint(
         ..endpoint_request
     };
     let assigned = engine.create_endpoint(&request.network, &request.endpoint, &endpoint_request)?;
-    let unless_provided =
-        |given: &str, assigned: Option<String>| assigned.filter(|_| given.is_empty()).unwrap_or_default();
-    Ok(response(&EndpointResponse {
-        interface: InterfaceResponse {
-            address: unless_provided(
-                &interface.address,
-                assigned.addr.filter(|_| driver_assigned).map(|a| a.to_string()),
-            ),
-            address_ipv6: unless_provided(
-                &interface.address_ipv6,
-                assigned.addrv6.filter(|_| driver_assigned).map(|a| a.to_string()),
-            ),
-            mac: unless_provided(&interface.mac, assigned.mac.map(|m| m.to_string())),
-        },
-    }))
+    let assigned = InterfaceResponse {
+        address: assigned.addr.filter(|_| driver_assigned).map(|a| a.to_string()).unwrap_or_default(),
+        address_ipv6: assigned.addrv6.filter(|_| driver_assigned).map(|a| a.to_string()).unwrap_or_default(),
+        mac: assigned.mac.filter(|_| interface.mac.is_empty()).map(|m| m.to_string()).unwrap_or_default(),
+    };
+    Ok(response(&json!({ "Interface": assigned })))
 }
 
 /// Parses the user's driver options. Docker mixes them with its own keys, to which new versions add.
@@ -107,12 +96,6 @@ pub(crate) fn endpoint_request(interface: &Interface) -> Result<RuntimeEndpoint,
     })
 }
 
-pub(super) fn delete_endpoint(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
-    let request: Reference = read(body)?;
-    engine.delete_endpoint(&request.endpoint)?;
-    Ok(response(&EmptyResponse {}))
-}
-
 pub(super) fn join(
     engine: &Engine,
     lookup: Option<&dyn Lookup>,
@@ -136,13 +119,8 @@ pub(super) fn join_response(link: JoinedLink) -> JoinResponse {
     // Docker before 29.8 ignores `DstName` and appends its own index to `DstPrefix`.
     let prefix = dst_name.trim_end_matches(|c: char| c.is_ascii_digit());
     let dst_prefix = if prefix.is_empty() { "eth" } else { prefix }.to_owned();
-    let mut response = JoinResponse {
-        interface_name: InterfaceName { src_name: link.link, dst_prefix, dst_name },
-        gateway: String::new(),
-        gateway_ipv6: String::new(),
-        static_routes: Vec::new(),
-        disable_gateway_service: false,
-    };
+    let interface_name = InterfaceName { src_name: link.link, dst_prefix, dst_name };
+    let mut response = JoinResponse { interface_name, ..JoinResponse::default() };
     for route in link.routes {
         match (route.via, route.destination.prefix_len(), route.destination) {
             (Some(via), 0, IpNet::V4(_)) => response.gateway = via.to_string(),
@@ -164,19 +142,12 @@ pub(super) fn describe(engine: &Engine, body: &[u8]) -> Response {
     if let Ok(request) = read::<Reference>(body) {
         engine.sync_endpoint(&request.endpoint);
     }
-    response(&OperInfo { value: BTreeMap::new() })
-}
-
-pub(super) fn leave(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
-    let request: Reference = read(body)?;
-    engine.leave_endpoint(&request.endpoint)?;
-    Ok(response(&EmptyResponse {}))
+    response(&json!({ "Value": {} }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn dockers_own_options_are_accepted_and_unknown_ones_rejected() {

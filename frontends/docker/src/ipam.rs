@@ -1,14 +1,12 @@
 //! Docker's remote IPAM driver, backed by Trunkline's address pools.
 
 use crate::naming::named_networks;
-use crate::wire::{
-    AddressRequest, AddressResponse, AddressSpaces, EmptyResponse, IpamCapabilities, PoolResponse, RequestPool,
-};
+use crate::wire::{AddressRequest, AddressSpaces, PoolResponse, RequestPool};
 use crate::{Error, Lookup, Response, read, response};
 use engine::{BoundNetwork, Engine, PoolId, PoolRequest};
 use ipnet::IpNet;
 use model::Container;
-use std::collections::BTreeMap;
+use serde_json::json;
 use std::net::IpAddr;
 
 /// Name of Trunkline's address space, also used as the prefix of its pool IDs.
@@ -21,18 +19,11 @@ const DEFAULT_POOL: &str = "default/";
 /// The `netlabel.Gateway` key from libnetwork.
 const GATEWAY: &str = "com.docker.network.gateway";
 
-pub(crate) fn call(
-    engine: &Engine,
-    lookup: Option<&dyn Lookup>,
-    method: &str,
-    body: &[u8],
-) -> Option<Result<Response, Error>> {
-    Some(match method {
+pub(crate) fn call(engine: &Engine, lookup: Option<&dyn Lookup>, method: &str, body: &[u8]) -> Result<Response, Error> {
+    match method {
         // Do not let Docker generate MAC addresses: Trunkline derives them from the IP address, and ipvlan uses the
         // parent's.
-        "GetCapabilities" => {
-            Ok(response(&IpamCapabilities { requires_mac_address: false, requires_request_replay: false }))
-        }
+        "GetCapabilities" => Ok(response(&json!({ "RequiresMACAddress": false, "RequiresRequestReplay": false }))),
         "GetDefaultAddressSpaces" => Ok(response(&AddressSpaces {
             local_default_address_space: ADDRESS_SPACE,
             global_default_address_space: ADDRESS_SPACE,
@@ -41,8 +32,8 @@ pub(crate) fn call(
         "ReleasePool" => release_pool(engine, body),
         "RequestAddress" => request_address(engine, lookup, body),
         "ReleaseAddress" => release_address(engine, body),
-        _ => return None,
-    })
+        _ => Ok(Response::Unknown),
+    }
 }
 
 /// Option in which Docker passes the container name (since moby#50586).
@@ -125,7 +116,7 @@ pub(crate) fn address(text: &str) -> Result<Option<IpAddr>, Error> {
 fn release_pool(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     let request: AddressRequest = read(body)?;
     engine.release_pool(&pool(&request.pool)?)?;
-    Ok(response(&EmptyResponse {}))
+    Ok(response(&json!({})))
 }
 
 fn request_address(engine: &Engine, lookup: Option<&dyn Lookup>, body: &[u8]) -> Result<Response, Error> {
@@ -146,7 +137,7 @@ fn request_address(engine: &Engine, lookup: Option<&dyn Lookup>, body: &[u8]) ->
         };
         engine.request_container_address(&pool, address, &candidates)?
     };
-    Ok(response(&AddressResponse { address: found.to_string(), data: BTreeMap::new() }))
+    Ok(response(&json!({ "Address": found.to_string(), "Data": {} })))
 }
 
 /// Returns the containers that may be requesting an address from `pool`, if that can affect the address.
@@ -161,5 +152,5 @@ fn release_address(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
         let pool = DockerPool::parse(&request.pool)?.resolve(&engine.bound_networks());
         engine.release_address(&pool, address)?;
     }
-    Ok(response(&EmptyResponse {}))
+    Ok(response(&json!({})))
 }

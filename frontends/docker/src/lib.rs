@@ -22,6 +22,7 @@ pub use error::Error;
 use ::engine::{BoundNetwork, Engine};
 use model::{Container, DriverKind, Name};
 use serde::{Serialize, de::DeserializeOwned};
+use serde_json::json;
 use std::str::FromStr;
 
 /// The media type of plugin requests and responses.
@@ -107,14 +108,16 @@ pub fn call(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin, method
             Plugin::Network(_) => "NetworkDriver",
             Plugin::Ipam => "IpamDriver",
         };
-        return response(&wire::Activate { implements: vec![implements] });
+        return response(&json!({ "Implements": [implements] }));
     }
     let outcome = match (plugin, method.strip_prefix("/NetworkDriver."), method.strip_prefix("/IpamDriver.")) {
         (Plugin::Network(kind), Some(method), _) => network::call(engine, lookup, kind, method, body),
         (Plugin::Ipam, _, Some(method)) => ipam::call(engine, lookup, method, body),
-        _ => None,
+        _ => Ok(Response::Unknown),
     };
-    let Some(outcome) = outcome else { return Response::Unknown };
+    if matches!(outcome, Ok(Response::Unknown)) {
+        return Response::Unknown;
+    }
     tracing::debug!(plugin = plugin.name(), method, body = %String::from_utf8_lossy(body), ok = outcome.is_ok());
     outcome.unwrap_or_else(|error| {
         let error = error.code().annotate(&error.to_string()).replace(char::is_control, " ");
@@ -123,8 +126,8 @@ pub fn call(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin, method
             lookup.inspect(|lookup| lookup.attach_failed());
         }
         match plugin {
-            Plugin::Network(_) => response(&wire::NetworkError { err: error }),
-            Plugin::Ipam => response(&wire::IpamError { error }),
+            Plugin::Network(_) => response(&json!({ "Err": error })),
+            Plugin::Ipam => response(&json!({ "Error": error })),
         }
     })
 }

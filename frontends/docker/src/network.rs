@@ -2,12 +2,12 @@
 
 use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
 use crate::naming::expect_name;
-use crate::wire::{CreateNetwork, DriverCapabilities, EmptyResponse, IpamData, Reference};
+use crate::wire::{CreateNetwork, DriverCapabilities, IpamData, Reference};
 use crate::{Error, Lookup, Response, endpoint, parsed, read, response};
 use engine::{Engine, RuntimeNetwork};
 use ipnet::IpNet;
 use model::{DriverKind, NetworkSpec};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -29,23 +29,22 @@ pub(crate) fn call(
     kind: DriverKind,
     method: &str,
     body: &[u8],
-) -> Option<Result<Response, Error>> {
-    Some(match method {
+) -> Result<Response, Error> {
+    match method {
         // `GwAllocChecker` is not offered. If Docker's IPAM driver reserves no gateway, it assigns the router's address
         // to the first container, and Docker's DNS does not forward queries for containers without a gateway.
-        "GetCapabilities" => Ok(response(&DriverCapabilities { scope: "local", connectivity_scope: "global" })),
-        "CreateNetwork" => create_network(engine, lookup, kind, body),
-        "DeleteNetwork" => delete_network(engine, body),
-        "CreateEndpoint" => endpoint::create_endpoint(engine, lookup, kind, body),
-        "EndpointOperInfo" => Ok(endpoint::describe(engine, body)),
-        "DeleteEndpoint" => endpoint::delete_endpoint(engine, body),
-        "Join" => endpoint::join(engine, lookup, kind, body),
-        "Leave" => endpoint::leave(engine, body),
-        "DiscoverNew" | "DiscoverDelete" | "ProgramExternalConnectivity" | "RevokeExternalConnectivity" => {
-            Ok(response(&EmptyResponse {}))
-        }
-        _ => return None,
-    })
+        "GetCapabilities" => return Ok(response(&DriverCapabilities { scope: "local", connectivity_scope: "global" })),
+        "CreateEndpoint" => return endpoint::create_endpoint(engine, lookup, kind, body),
+        "EndpointOperInfo" => return Ok(endpoint::describe(engine, body)),
+        "Join" => return endpoint::join(engine, lookup, kind, body),
+        "CreateNetwork" => create_network(engine, lookup, kind, body)?,
+        "DeleteNetwork" => engine.unbind_network(&read::<Reference>(body)?.network)?,
+        "DeleteEndpoint" => engine.delete_endpoint(&read::<Reference>(body)?.endpoint)?,
+        "Leave" => engine.leave_endpoint(&read::<Reference>(body)?.endpoint)?,
+        "DiscoverNew" | "DiscoverDelete" | "ProgramExternalConnectivity" | "RevokeExternalConnectivity" => {}
+        _ => return Ok(Response::Unknown),
+    }
+    Ok(response(&json!({})))
 }
 
 /// Extracts the user's `-o` driver options as strings.
@@ -71,19 +70,14 @@ fn flag(options: &Map<String, Value>, key: &str) -> bool {
     }
 }
 
-fn create_network(
-    engine: &Engine,
-    lookup: Option<&dyn Lookup>,
-    kind: DriverKind,
-    body: &[u8],
-) -> Result<Response, Error> {
+fn create_network(engine: &Engine, lookup: Option<&dyn Lookup>, kind: DriverKind, body: &[u8]) -> Result<(), Error> {
     let mut request = network(kind, read(body)?)?;
     expect_name(engine, lookup, &mut request)?;
     engine.bind_network(&request)?;
     if let Some(lookup) = lookup {
         lookup.network_created();
     }
-    Ok(response(&EmptyResponse {}))
+    Ok(())
 }
 
 /// Converts Docker's `CreateNetwork` request to the engine's type.
@@ -170,12 +164,6 @@ fn subnet(spec: &mut NetworkSpec, data: IpamData) -> Result<(), Error> {
     }
     spec.subnets.push(pool.to_string());
     Ok(())
-}
-
-fn delete_network(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
-    let request: Reference = read(body)?;
-    engine.unbind_network(&request.network)?;
-    Ok(response(&EmptyResponse {}))
 }
 
 #[cfg(test)]

@@ -20,29 +20,6 @@ macro_rules! request {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Activate {
-    #[serde(rename = "Implements")]
-    pub(crate) implements: Vec<&'static str>,
-}
-
-/// A network driver error. Its field is named `Err`, whereas IPAM errors use `Error`.
-#[derive(Debug, Serialize)]
-pub(crate) struct NetworkError {
-    #[serde(rename = "Err")]
-    pub(crate) err: String,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct IpamError {
-    #[serde(rename = "Error")]
-    pub(crate) error: String,
-}
-
-/// A successful response with no data.
-#[derive(Debug, Serialize)]
-pub(crate) struct EmptyResponse {}
-
-#[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct DriverCapabilities {
     pub(crate) scope: &'static str,
@@ -102,18 +79,6 @@ pub(crate) struct InterfaceResponse {
     pub(crate) mac: String,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct EndpointResponse {
-    pub(crate) interface: InterfaceResponse,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct OperInfo {
-    pub(crate) value: BTreeMap<String, String>,
-}
-
 request! {
     Join {
         network as "NetworkID": String,
@@ -122,7 +87,7 @@ request! {
     }
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct InterfaceName {
     pub(crate) src_name: String,
@@ -141,7 +106,7 @@ pub(crate) struct StaticRoute {
     pub(crate) next_hop: String,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct JoinResponse {
     pub(crate) interface_name: InterfaceName,
@@ -150,14 +115,6 @@ pub(crate) struct JoinResponse {
     pub(crate) gateway_ipv6: String,
     pub(crate) static_routes: Vec<StaticRoute>,
     pub(crate) disable_gateway_service: bool,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct IpamCapabilities {
-    #[serde(rename = "RequiresMACAddress")]
-    pub(crate) requires_mac_address: bool,
-    #[serde(rename = "RequiresRequestReplay")]
-    pub(crate) requires_request_replay: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -193,12 +150,4 @@ request! {
         address as "Address": String,
         options as "Options": BTreeMap<String, String>,
     }
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct AddressResponse {
-    #[serde(rename = "Address")]
-    pub(crate) address: String,
-    #[serde(rename = "Data")]
-    pub(crate) data: BTreeMap<String, String>,
 }
