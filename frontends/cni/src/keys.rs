@@ -8,42 +8,41 @@ use serde_json::{Map, Value};
 
 /// The fields allowed in one JSON object.
 struct Keys {
-    /// The fields that Trunkline uses, each with the schema of its value.
-    known: &'static [(&'static str, &'static Keys)],
+    /// The fields that Trunkline uses whose value is a scalar, or an object whose fields are not checked.
+    plain: &'static [&'static str],
+    /// The other fields that Trunkline uses, each with the schema of its value.
+    nested: &'static [(&'static str, &'static Keys)],
     /// Fields that are safe to ignore.
     ignored: &'static [&'static str],
     /// Whether unlisted fields are also ignored.
     allow_unknown: bool,
 }
 
-/// Schema for a scalar, or for an object whose fields are not checked.
-const ANY: &Keys = &Keys { known: &[], ignored: &[], allow_unknown: true };
+const STRICT: Keys = Keys { plain: &[], nested: &[], ignored: &[], allow_unknown: false };
+const LENIENT: Keys = Keys { allow_unknown: true, ..STRICT };
 
 const CONFIG: &Keys = &Keys {
-    known: &[
-        ("cniVersion", ANY),
-        ("name", ANY),
-        ("socket", ANY),
-        ("network", ANY),
-        ("driver", ANY),
-        ("master", ANY),
-        ("mode", ANY),
-        ("vlan", ANY),
-        ("vlanId", ANY),
-        ("mtu", ANY),
-        ("mac", ANY),
-        ("internal", ANY),
-        ("options", ANY),
-        ("linkInContainer", ANY),
-        ("bcqueuelen", ANY),
-        ("ipam", IPAM),
-        ("dns", DNS),
-        ("runtimeConfig", RUNTIME),
-        ("args", ARGS),
-        ("prevResult", ANY),
-        ("cni.dev/valid-attachments", ANY),
-        ("cni.dev/attachments", ANY),
+    plain: &[
+        "cniVersion",
+        "name",
+        "socket",
+        "network",
+        "driver",
+        "master",
+        "mode",
+        "vlan",
+        "vlanId",
+        "mtu",
+        "mac",
+        "internal",
+        "options",
+        "linkInContainer",
+        "bcqueuelen",
+        "prevResult",
+        "cni.dev/valid-attachments",
+        "cni.dev/attachments",
     ],
+    nested: &[("ipam", IPAM), ("dns", DNS), ("runtimeConfig", RUNTIME), ("args", ARGS)],
     ignored: &[
         // Fields used by the container runtime.
         "type",
@@ -69,27 +68,29 @@ const CONFIG: &Keys = &Keys {
         "kubeconfig",
         "kubernetes",
     ],
-    allow_unknown: false,
+    ..STRICT
 };
 
 const IPAM: &Keys = &Keys {
-    known: &[
-        ("type", ANY),
-        ("subnet", ANY),
-        ("rangeStart", ANY),
-        ("rangeEnd", ANY),
-        ("gateway", ANY),
+    plain: &[
+        "type",
+        "subnet",
+        "rangeStart",
+        "rangeEnd",
+        "gateway",
+        "resolvConf",
+        "range",
+        "range_start",
+        "range_end",
+        "exclude",
+        "priority",
+    ],
+    nested: &[
         ("ranges", RANGE),
         ("routes", ROUTE),
         ("addresses", ADDRESS),
-        ("resolvConf", ANY),
         ("dns", DNS),
-        ("range", ANY),
-        ("range_start", ANY),
-        ("range_end", ANY),
-        ("exclude", ANY),
         ("ipRanges", RANGE),
-        ("priority", ANY),
         ("request", DHCP_OPTION),
         ("provide", DHCP_OPTION),
     ],
@@ -120,81 +121,37 @@ const IPAM: &Keys = &Keys {
         "reconciler_cron_expression",
         "sleep_for_race",
     ],
-    allow_unknown: false,
+    ..STRICT
 };
 
 const RANGE: &Keys = &Keys {
-    known: &[
-        ("subnet", ANY),
-        ("rangeStart", ANY),
-        ("rangeEnd", ANY),
-        ("gateway", ANY),
-        ("range", ANY),
-        ("range_start", ANY),
-        ("range_end", ANY),
-        ("exclude", ANY),
-    ],
-    ignored: &[],
-    allow_unknown: false,
+    plain: &["subnet", "rangeStart", "rangeEnd", "gateway", "range", "range_start", "range_end", "exclude"],
+    ..STRICT
 };
 
-const ROUTE: &Keys = &Keys {
-    known: &[
-        ("dst", ANY),
-        ("gw", ANY),
-        ("priority", ANY),
-        ("mtu", ANY),
-        ("advmss", ANY),
-        ("table", ANY),
-        ("scope", ANY),
-    ],
-    ignored: &[],
-    allow_unknown: false,
-};
+const ROUTE: &Keys = &Keys { plain: &["dst", "gw", "priority", "mtu", "advmss", "table", "scope"], ..STRICT };
 
-const ADDRESS: &Keys =
-    &Keys { known: &[("address", ANY), ("gateway", ANY)], ignored: &["version"], allow_unknown: false };
+const ADDRESS: &Keys = &Keys { plain: &["address", "gateway"], ignored: &["version"], ..STRICT };
 
-const DHCP_OPTION: &Keys = &Keys {
-    known: &[("option", ANY), ("value", ANY), ("fromArg", ANY), ("skipDefault", ANY)],
-    ignored: &[],
-    allow_unknown: false,
-};
+const DHCP_OPTION: &Keys = &Keys { plain: &["option", "value", "fromArg", "skipDefault"], ..STRICT };
 
-const DNS: &Keys = &Keys {
-    known: &[("nameservers", ANY), ("domain", ANY), ("search", ANY), ("options", ANY)],
-    ignored: &[],
-    allow_unknown: false,
-};
+const DNS: &Keys = &Keys { plain: &["nameservers", "domain", "search", "options"], ..STRICT };
 
 /// Schema for `runtimeConfig`, which can also contain fields for other plugins in the chain.
 const RUNTIME: &Keys = &Keys {
-    known: &[
-        ("ips", ANY),
-        ("mac", ANY),
-        ("ipRanges", RANGE),
-        ("bandwidth", BANDWIDTH),
-        ("dns", RUNTIME_DNS),
-        ("aliases", ANY),
-    ],
-    ignored: &[],
-    allow_unknown: true,
+    plain: &["ips", "mac", "aliases"],
+    nested: &[("ipRanges", RANGE), ("bandwidth", BANDWIDTH), ("dns", RUNTIME_DNS)],
+    ..LENIENT
 };
 
-const BANDWIDTH: &Keys = &Keys {
-    known: &[("ingressRate", ANY), ("ingressBurst", ANY), ("egressRate", ANY), ("egressBurst", ANY)],
-    ignored: &[],
-    allow_unknown: false,
-};
+const BANDWIDTH: &Keys = &Keys { plain: &["ingressRate", "ingressBurst", "egressRate", "egressBurst"], ..STRICT };
 
-const RUNTIME_DNS: &Keys =
-    &Keys { known: &[("servers", ANY), ("searches", ANY), ("options", ANY)], ignored: &[], allow_unknown: true };
+const RUNTIME_DNS: &Keys = &Keys { plain: &["servers", "searches", "options"], ..LENIENT };
 
 /// Schema for `args`. The specification requires plugins to ignore unknown arguments.
-const ARGS: &Keys = &Keys { known: &[("cni", CNI_ARGS)], ignored: &[], allow_unknown: true };
+const ARGS: &Keys = &Keys { nested: &[("cni", CNI_ARGS)], ..LENIENT };
 
-const CNI_ARGS: &Keys =
-    &Keys { known: &[("ips", ANY), ("mac", ANY), ("labels", ANY)], ignored: &[], allow_unknown: true };
+const CNI_ARGS: &Keys = &Keys { plain: &["ips", "mac", "labels"], ..LENIENT };
 
 /// Rewrites field names to their canonical case and returns the paths of unknown fields.
 ///
@@ -213,15 +170,18 @@ fn normalize_level(value: &mut Value, keys: &Keys, prefix: &str, unknown: &mut V
                 normalize_level(item, keys, &format!("{prefix}[{n}]"), unknown)?;
             }
         }
-        Value::Object(object) if !keys.known.is_empty() => {
+        Value::Object(object) => {
             for (given, mut value) in std::mem::take(object) {
                 let path = if prefix.is_empty() { given.clone() } else { format!("{prefix}.{given}") };
-                let Some((key, nested)) = keys.known.iter().find(|(key, _)| key.eq_ignore_ascii_case(&given)) else {
-                    unknown.extend((!keys.ignores(&given)).then_some(path));
-                    continue;
-                };
-                normalize_level(&mut value, nested, &path, unknown)?;
-                put(object, key, value, &path)?;
+                if let Some(key) = keys.plain.iter().find(|key| key.eq_ignore_ascii_case(&given)) {
+                    put(object, key, value, &path)?;
+                } else if let Some((key, nested)) = keys.nested.iter().find(|(key, _)| key.eq_ignore_ascii_case(&given))
+                {
+                    normalize_level(&mut value, nested, &path, unknown)?;
+                    put(object, key, value, &path)?;
+                } else if !keys.ignores(&given) {
+                    unknown.push(path);
+                }
             }
         }
         _ => {}
