@@ -101,10 +101,9 @@ struct Layers(Vec<(String, Layer)>);
 impl Layers {
     fn read(flags: &Flags, socket: Option<&Path>, environment: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
         let file = flags.config.clone().or_else(|| environment("TRUNKLINE_CONFIG").map(PathBuf::from));
-        let mut layers = vec![
-            (COMMAND_LINE.to_owned(), from_flags(flags, socket)),
-            (ENVIRONMENT.to_owned(), from_environment(&environment)),
-        ];
+        let variables = from_environment(&environment).map_err(|e| setting("variable", ENVIRONMENT, e.to_string()))?;
+        let mut layers =
+            vec![(COMMAND_LINE.to_owned(), from_flags(flags, socket)), (ENVIRONMENT.to_owned(), variables)];
         if let Some(path) = file.filter(|path| !path.as_os_str().is_empty()) {
             layers.push((path.display().to_string(), from_file(&path)?));
         }
@@ -187,7 +186,8 @@ impl Config {
                 "this host is in a managed cluster; hint: remove the setting and run `trunkline cluster leave`";
             return Err(setting("store", &given.place, reason.into()));
         }
-        if let ((name, Some(place)), true) = (first_defined(&gossip), store.path().is_some() && !is_managed) {
+        let defined = gossip.into_iter().find_map(|(name, place)| Some((name, place?)));
+        if let Some((name, place)) = defined.filter(|_| store.path().is_some() && !is_managed) {
             let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
             return Err(setting(name, place, reason.into()));
         }
@@ -221,11 +221,6 @@ impl Config {
     pub fn is_shared(&self) -> bool {
         self.store.path().is_none()
     }
-}
-
-/// Returns the name and source of the first setting that is defined, or `("", None)` if none is.
-fn first_defined<'a>(settings: &[(&'static str, Option<&'a String>)]) -> (&'static str, Option<&'a String>) {
-    settings.iter().copied().find(|(_, place)| place.is_some()).unwrap_or(("", None))
 }
 
 fn parse_host_access(given: Setting<Vec<String>>) -> Result<Vec<IpNet>, Error> {

@@ -200,7 +200,7 @@ fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>
         Many(Vec<String>),
     }
     Ok(Some(match Either::deserialize(deserializer)? {
-        Either::One(text) => split(&text),
+        Either::One(text) => text.split([',', ' ']).filter(|part| !part.is_empty()).map(str::to_owned).collect(),
         Either::Many(all) => all,
     }))
 }
@@ -211,10 +211,6 @@ fn scalar<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, 
         toml::Value::String(text) => text,
         other => other.to_string(),
     }))
-}
-
-fn split(text: &str) -> Vec<String> {
-    text.split([',', ' ']).filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
 pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
@@ -255,44 +251,14 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
     }
 }
 
-pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Layer {
+/// Reads each setting from `TRUNKLINE_KEY`, where `KEY` is its key in the file in upper case.
+pub(super) fn from_environment(get: &impl Fn(&str) -> Option<String>) -> Result<Layer, toml::de::Error> {
+    let flags = <Flags as clap::Args>::augment_args(clap::Command::new("daemon"));
+    let keys = flags.get_arguments().map(|flag| flag.get_id().as_str()).filter(|key| *key != "config");
+    let keys = keys.chain(["socket", "store_password", "store_token"]);
     // By shell convention, an empty variable is treated as unset.
-    let get = |name: &str| get(&format!("TRUNKLINE_{name}")).filter(|value| !value.is_empty());
-    let path = |name: &str| get(name).map(PathBuf::from);
-    Layer {
-        store: get("STORE").map(Secret),
-        store_prefix: get("STORE_PREFIX"),
-        store_ca: path("STORE_CA"),
-        store_cert: path("STORE_CERT"),
-        store_key: path("STORE_KEY"),
-        store_user: get("STORE_USER"),
-        store_password: get("STORE_PASSWORD").map(Secret),
-        store_password_file: path("STORE_PASSWORD_FILE"),
-        store_token: get("STORE_TOKEN").map(Secret),
-        store_token_file: path("STORE_TOKEN_FILE"),
-        advertise: get("ADVERTISE"),
-        bind: get("BIND"),
-        join: get("JOIN").map(|text| split(&text)),
-        keyring: path("KEYRING"),
-        host_name: get("HOST_NAME"),
-        host_access: get("HOST_ACCESS").map(|text| split(&text)),
-        auto_host_access: get("AUTO_HOST_ACCESS"),
-        wireguard_port: get("WIREGUARD_PORT"),
-        wireguard_endpoint: get("WIREGUARD_ENDPOINT"),
-        wireguard_go: get("WIREGUARD_GO"),
-        remote_capture: get("REMOTE_CAPTURE"),
-        egress_pool: get("EGRESS_POOL"),
-        metrics: get("METRICS"),
-        metrics_endpoints: get("METRICS_ENDPOINTS"),
-        dns_listen: get("DNS_LISTEN").map(|text| split(&text)),
-        docker_plugins: path("DOCKER_PLUGINS"),
-        docker_socket: path("DOCKER_SOCKET"),
-        state_dir: path("STATE_DIR"),
-        run_dir: path("RUN_DIR"),
-        socket: path("SOCKET"),
-        public_socket: path("PUBLIC_SOCKET"),
-        log_format: get("LOG_FORMAT"),
-    }
+    let get = |key: &str| get(&format!("TRUNKLINE_{}", key.to_uppercase())).filter(|value| !value.is_empty());
+    keys.filter_map(|key| Some((key.to_owned(), toml::Value::String(get(key)?)))).collect::<toml::Table>().try_into()
 }
 
 pub(super) fn from_file(path: &Path) -> Result<Layer, Error> {

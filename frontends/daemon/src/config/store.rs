@@ -136,8 +136,7 @@ fn options(layers: &Layers) -> Result<(Options, Option<SettingOrigin>), Error> {
         ("store_user", user.as_ref().map(|s| &s.place)),
         ("store_token", token.as_ref().map(|s| &s.place)),
     ];
-    let shared_only = super::first_defined(&sources);
-    let shared_only = shared_only.1.map(|place| (shared_only.0, place.clone()));
+    let shared_only = sources.into_iter().find_map(|(name, place)| Some((name, place?.clone())));
     let options = Options {
         prefix: prefix.map_or_else(|| store::DEFAULT_PREFIX.to_owned(), |s| s.value),
         ca: ca.map(|s| s.value),
