@@ -3,12 +3,12 @@
 use crate::gossip::Membership;
 use crate::metrics::{Format, Latency, Metrics};
 use crate::public::{self, Redact, StatusCache};
-use crate::response::{ApiError, json};
-use crate::{body, cluster, cni, events, export, peer_checks};
+use crate::response::{ApiError, ApiResult, json, ndjson};
+use crate::{body, cluster, cni, events, peer_checks};
 use api::{MAX_BODY, path};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
-use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
+use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, patch, post};
@@ -42,8 +42,7 @@ pub(crate) struct App {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-type ApiResult = Result<Response, ApiError>;
-type Reference = Result<Path<String>, PathRejection>;
+pub(crate) type Reference = Result<Path<String>, PathRejection>;
 pub(crate) type Payload = Result<Bytes, BytesRejection>;
 
 /// Returns the API router for `engine`. Its handlers block, so serve it with [`crate::Server`]. Event streams end when
@@ -106,7 +105,7 @@ pub(crate) fn routes(app: App) -> Router {
 }
 
 impl App {
-    /// Creates the state for a standalone engine that runs without the daemon.
+    /// Creates the state for a standalone engine, without the parts that only the daemon has.
     pub(crate) fn new(engine: Arc<Engine>, stopping: watch::Receiver<bool>) -> Self {
         let (metrics, topology) = Default::default();
         Self { engine, membership: None, managed: None, metrics, topology, public: None, stopping }
@@ -159,21 +158,15 @@ impl App {
         call: impl FnOnce(&Engine) -> Result<T, ApiError>,
     ) -> ApiResult {
         // A panic does not poison the engine's locks, so the daemon can keep serving requests.
-        match catch_unwind(AssertUnwindSafe(|| call(&self.engine))) {
-            Ok(Ok(value)) => Ok(json(status, &value)),
-            Ok(Err(failure)) => Err(failure),
-            Err(_) => {
-                tracing::error!("request handler panicked");
-                Err(ApiError::new(
-                    StatusCode::INTERNAL_SERVER_ERROR,
-                    "internal error; hint: check the daemon log, then run `trunkline check`",
-                ))
-            }
-        }
+        let outcome = catch_unwind(AssertUnwindSafe(|| call(&self.engine))).map_err(|_| {
+            tracing::error!("request handler panicked");
+            ApiError::internal("internal error; hint: check the daemon log, then run `trunkline check`")
+        })?;
+        Ok(json(status, &outcome?))
     }
 }
 
-fn reference(path: Reference) -> Result<String, ApiError> {
+pub(crate) fn reference(path: Reference) -> Result<String, ApiError> {
     path.map(|Path(reference)| reference).map_err(|error| ApiError::new(error.status(), error.body_text()))
 }
 
@@ -187,12 +180,13 @@ pub(crate) fn bytes(payload: Payload) -> Result<Bytes, ApiError> {
     })
 }
 
-fn payload<T: DeserializeOwned>(payload: Payload) -> Result<T, ApiError> {
+pub(crate) fn payload<T: DeserializeOwned>(payload: Payload) -> Result<T, ApiError> {
     body::parse(&bytes(payload)?)
 }
 
-fn dry_run(query: Option<&str>) -> Result<bool, ApiError> {
-    body::flag(&body::query(query, &["dry_run"])?, "dry_run")
+/// Reads the boolean query parameter `key`, and rejects all others.
+pub(crate) fn flag(uri: &Uri, key: &'static str) -> Result<bool, ApiError> {
+    body::flag(&body::query(uri.query(), &[key])?, key)
 }
 
 pub(crate) async fn openapi() -> Response {
@@ -215,8 +209,8 @@ pub(crate) async fn networks(State(app): State<App>) -> ApiResult {
     app.call_redacted(|engine| Ok(engine.networks()))
 }
 
-async fn create_network(State(app): State<App>, RawQuery(query): RawQuery, body: Payload) -> ApiResult {
-    let (dry_run, spec) = (dry_run(query.as_deref())?, payload::<NetworkSpec>(body)?);
+async fn create_network(State(app): State<App>, uri: Uri, body: Payload) -> ApiResult {
+    let (dry_run, spec) = (flag(&uri, "dry_run")?, payload::<NetworkSpec>(body)?);
     if dry_run {
         app.call(|engine| Ok(engine.plan_network(&spec)?))
     } else {
@@ -224,9 +218,9 @@ async fn create_network(State(app): State<App>, RawQuery(query): RawQuery, body:
     }
 }
 
-async fn prune_networks(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {
+async fn prune_networks(State(app): State<App>, uri: Uri) -> ApiResult {
     // Ignoring `dry_run`, which other routes accept, would remove networks unexpectedly.
-    body::query(query.as_deref(), &[])?;
+    body::query(uri.query(), &[])?;
     app.call(|engine| Ok(engine.prune_networks()?))
 }
 
@@ -235,31 +229,20 @@ pub(crate) async fn network(State(app): State<App>, path: Reference) -> ApiResul
     app.call_redacted(|engine| Ok(engine.network(&reference)?))
 }
 
-async fn update_network(
-    State(app): State<App>,
-    path: Reference,
-    RawQuery(query): RawQuery,
-    body: Payload,
-) -> ApiResult {
-    let (reference, dry_run, update) = (reference(path)?, dry_run(query.as_deref())?, payload(body)?);
+async fn update_network(State(app): State<App>, path: Reference, uri: Uri, body: Payload) -> ApiResult {
+    let (reference, dry_run, update) = (reference(path)?, flag(&uri, "dry_run")?, payload(body)?);
     app.call(|engine| Ok(engine.update_network(&reference, &update, dry_run)?))
 }
 
-async fn define_network(
-    State(app): State<App>,
-    path: Reference,
-    RawQuery(query): RawQuery,
-    body: Payload,
-) -> ApiResult {
+async fn define_network(State(app): State<App>, path: Reference, uri: Uri, body: Payload) -> ApiResult {
     // Ignoring `dry_run`, which PATCH accepts, would change the network unexpectedly.
-    body::query(query.as_deref(), &[])?;
+    body::query(uri.query(), &[])?;
     let (name, spec) = (reference(path)?, payload(body)?);
     app.call(|engine| Ok(engine.define_network(&name, &spec)?))
 }
 
-async fn remove_network(State(app): State<App>, path: Reference, RawQuery(query): RawQuery) -> ApiResult {
-    let (reference, query) = (reference(path)?, body::query(query.as_deref(), &["force"])?);
-    let force = body::flag(&query, "force")?;
+async fn remove_network(State(app): State<App>, path: Reference, uri: Uri) -> ApiResult {
+    let (reference, force) = (reference(path)?, flag(&uri, "force")?);
     app.call(|engine| match force {
         true => Ok(engine.force_remove_network(&reference)?),
         false => Ok(engine.remove_network(&reference)?),
@@ -292,14 +275,8 @@ async fn hosts(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.hosts()))
 }
 
-async fn remove_host(
-    State(app): State<App>,
-    caller: Extension<Caller>,
-    path: Reference,
-    RawQuery(query): RawQuery,
-) -> ApiResult {
-    let (reference, query) = (reference(path)?, body::query(query.as_deref(), &["force"])?);
-    let force = body::flag(&query, "force")?;
+async fn remove_host(State(app): State<App>, caller: Extension<Caller>, path: Reference, uri: Uri) -> ApiResult {
+    let (reference, force) = (reference(path)?, flag(&uri, "force")?);
     app.call(|engine| {
         if app.managed.as_ref().is_some_and(|managed| managed.cluster.is_managed()) {
             return Ok(cluster::authorize(&app, caller)?.cluster.remove(&reference, force)?);
@@ -326,8 +303,8 @@ async fn set_encryption(State(app): State<App>, body: Payload) -> ApiResult {
     app.call(|engine| Ok(engine.encryption().set_default(settings.default)?))
 }
 
-async fn rotate_key(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {
-    let force = body::flag(&body::query(query.as_deref(), &["force"])?, "force")?;
+async fn rotate_key(State(app): State<App>, uri: Uri) -> ApiResult {
+    let force = flag(&uri, "force")?;
     app.call(|engine| Ok(engine.encryption().rotate_key(force)?))
 }
 
@@ -392,19 +369,22 @@ async fn check_peers(State(app): State<App>) -> ApiResult {
     app.call(|engine| peer_checks::peers(engine, app.membership.as_deref()))
 }
 
+/// Exports the shared records for `trunkline store import`, because the embedded store is locked while the daemon runs.
 async fn records(State(app): State<App>) -> ApiResult {
-    export::records(&app.engine)
+    let mut lines = Vec::new();
+    app.engine.export(&mut lines)?;
+    Ok(ndjson(lines.into()))
 }
 
 pub(crate) async fn metrics(State(app): State<App>, headers: HeaderMap) -> ApiResult {
     let format = Format::negotiate(&headers);
     let text = app.metrics.encode(&app.engine, app.membership.as_deref(), format);
-    let text = text.map_err(|_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to encode the metrics"))?;
+    let text = text.map_err(|_| ApiError::internal("failed to encode the metrics"))?;
     Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())
 }
 
-async fn gc(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {
-    let dry_run = dry_run(query.as_deref())?;
+async fn gc(State(app): State<App>, uri: Uri) -> ApiResult {
+    let dry_run = flag(&uri, "dry_run")?;
     app.call(|engine| Ok(engine.gc(dry_run)?))
 }
 

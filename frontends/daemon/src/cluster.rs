@@ -1,27 +1,22 @@
 //! The API of a managed cluster. Every route requires root, because tokens and backups give access to other hosts.
 
-use crate::app::{App, Payload, bytes};
+use crate::Error;
+use crate::app::{App, Payload, Reference, payload, reference};
 use crate::config::{Config, Setting, parse_advertise};
-use crate::response::{ApiError, json};
+use crate::response::{ApiError, ApiResult, json};
 use crate::vtep::{self, Address};
-use crate::{Error, body};
 use ::cluster::{Advertised, Cluster, ManagedStore, Token};
 use api::path;
 use axum::Extension;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
 use axum::routing::{MethodRouter, delete, get, post};
 use engine::Caller;
 use kernel::Kernel;
 use model::ErrorCode;
 use model::cluster::{InitRequest, JoinRequest, LeaveRequest, Outcome, RecoverRequest};
-use serde::de::DeserializeOwned;
 use std::net::IpAddr;
 use std::sync::Arc;
-
-type ApiResult = Result<Response, ApiError>;
 
 /// The cluster, and what is needed to choose this host's address in it.
 pub(crate) struct Managed {
@@ -134,52 +129,44 @@ pub(crate) fn authorize(app: &App, caller: Extension<Caller>) -> Result<&Managed
     app.managed.as_deref().ok_or_else(unsupported)
 }
 
-fn parse<T: DeserializeOwned>(payload: Payload) -> Result<T, ApiError> {
-    body::parse(&bytes(payload)?)
-}
-
 async fn status(State(app): State<App>, caller: Extension<Caller>) -> ApiResult {
     Ok(json(StatusCode::OK, &authorize(&app, caller)?.cluster.status(&app.engine)))
 }
 
 async fn init(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
-    let (managed, request) = (authorize(&app, caller)?, parse::<InitRequest>(body)?);
+    let (managed, request) = (authorize(&app, caller)?, payload::<InitRequest>(body)?);
     managed
         .with_address(request.advertise.as_deref(), &[], |own| managed.cluster.init(own, request.cert_expiry_seconds))
 }
 
 async fn join(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
-    let (managed, request) = (authorize(&app, caller)?, parse::<JoinRequest>(body)?);
+    let (managed, request) = (authorize(&app, caller)?, payload::<JoinRequest>(body)?);
     let token: Token = request.token.parse()?;
     managed.with_address(request.advertise.as_deref(), token.addresses(), |own| managed.cluster.join(&token, own))
 }
 
 async fn leave(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
-    let (managed, request) = (authorize(&app, caller)?, parse::<LeaveRequest>(body)?);
+    let (managed, request) = (authorize(&app, caller)?, payload::<LeaveRequest>(body)?);
     Ok(json(StatusCode::ACCEPTED, &managed.cluster.leave(request.force)?))
 }
 
 async fn recover(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
-    let (managed, request) = (authorize(&app, caller)?, parse::<RecoverRequest>(body)?);
+    let (managed, request) = (authorize(&app, caller)?, payload::<RecoverRequest>(body)?);
     managed.with_address(request.advertise.as_deref(), &[], |own| managed.cluster.recover(&request, own))
 }
 
 async fn token(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let managed = authorize(&app, caller)?;
     let addresses: Vec<IpAddr> = vtep::candidates(&*managed.kernel)?.iter().map(|found| found.local).collect();
-    Ok(json(StatusCode::CREATED, &managed.cluster.token(&parse(body)?, &addresses)?))
+    Ok(json(StatusCode::CREATED, &managed.cluster.token(&payload(body)?, &addresses)?))
 }
 
 async fn tokens(State(app): State<App>, caller: Extension<Caller>) -> ApiResult {
     Ok(json(StatusCode::OK, &authorize(&app, caller)?.cluster.tokens()?))
 }
 
-async fn revoke_token(
-    State(app): State<App>,
-    caller: Extension<Caller>,
-    path: Result<Path<String>, PathRejection>,
-) -> ApiResult {
-    let Path(id) = path.map_err(|error| ApiError::new(error.status(), error.body_text()))?;
+async fn revoke_token(State(app): State<App>, caller: Extension<Caller>, path: Reference) -> ApiResult {
+    let id = reference(path)?;
     Ok(json(StatusCode::OK, &authorize(&app, caller)?.cluster.revoke_token(&id)?))
 }
 

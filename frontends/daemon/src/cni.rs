@@ -1,13 +1,13 @@
 //! Handles the CNI requests that `trunkline-cni` forwards to the daemon.
 
 use crate::app::{App, Payload, bytes};
-use crate::response::ApiError;
+use crate::response::{ApiError, ApiResult};
 use ::cni::Verb;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use engine::Caller;
 use std::time::Instant;
 
@@ -15,15 +15,12 @@ use std::time::Instant;
 const CNI_ERROR_STATUS: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 
 /// Runs one CNI request and returns the output for the plugin to print.
-pub(crate) async fn call(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> Response {
+pub(crate) async fn call(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     // CNI requests refer to namespaces by path, so they require root. Container runtimes run their plugins as root.
     if !caller.is_root() {
-        return ApiError::new(StatusCode::FORBIDDEN, "permission denied: CNI requests require root").into_response();
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "permission denied: CNI requests require root"));
     }
-    let body = match bytes(body) {
-        Ok(body) => body,
-        Err(failure) => return failure.into_response(),
-    };
+    let body = bytes(body)?;
     let start = Instant::now();
     let response = ::cni::call(&app.engine, &body);
     record_metrics(&app, &response, start);
@@ -31,7 +28,7 @@ pub(crate) async fn call(State(app): State<App>, caller: Extension<Caller>, body
         Ok(text) => (StatusCode::OK, text),
         Err(text) => (CNI_ERROR_STATUS, text),
     };
-    (status, [(header::CONTENT_TYPE, "application/json")], Body::from(text)).into_response()
+    Ok((status, [(header::CONTENT_TYPE, "application/json")], Body::from(text)).into_response())
 }
 
 /// Records ADD and DEL in the same metrics as the API's attach and detach requests.

@@ -5,21 +5,15 @@
 
 use crate::app::App;
 use crate::body;
-use crate::response::ApiError;
+use crate::response::{ApiError, ApiResult, Chunks, json_lines, ndjson};
 use crate::serve::shutdown_requested;
 use api::ErrorBody;
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::{Body, Bytes};
 use axum::extract::{RawQuery, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
 use engine::{EventSubscriber, RecvResult};
-use hyper::body::Frame;
-use model::view::Event;
 use model::{ErrorCode, Timestamp};
 use serde::Serialize;
-use std::convert::Infallible;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -30,7 +24,7 @@ const DISCONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of lines buffered per client, so that the connection can send several per wakeup.
 const CHANNEL_CAPACITY: usize = 64;
 
-pub(crate) async fn stream(State(app): State<App>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
+pub(crate) async fn stream(State(app): State<App>, RawQuery(query): RawQuery) -> ApiResult {
     let query = body::query(query.as_deref(), &["since", "follow"])?;
     let follow = body::flag(&query, "follow")?;
     let since = match query.get("since") {
@@ -39,41 +33,22 @@ pub(crate) async fn stream(State(app): State<App>, RawQuery(query): RawQuery) ->
             ApiError::invalid(format!("invalid query parameter since={text:?}: expected a Unix time in milliseconds"))
         })?),
     };
-    let (past, live) = if follow {
+    let (past, mut live) = if follow {
         let (past, subscriber) = app.engine.subscribe_events(since);
         (past, Some(spawn_forwarder(subscriber)?))
     } else {
         (app.engine.events_since(since.unwrap_or(Timestamp(0))), None)
     };
-    let stopped = Box::pin(shutdown_requested(app.stopping));
-    let lines = EventStream { past: past.into_iter(), live, stopped };
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(lines)).into_response())
-}
-
-/// A response body that yields past events and then live events, until the subscription ends or the daemon stops.
-struct EventStream {
-    past: std::vec::IntoIter<Arc<Event>>,
-    live: Option<Receiver<Bytes>>,
-    stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
-}
-
-impl HttpBody for EventStream {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if let Some(event) = self.past.next() {
-            return Poll::Ready(Some(Ok(Frame::data(line(&*event)))));
-        }
-        let Some(live) = &mut self.live else { return Poll::Ready(None) };
-        match live.poll_recv(context) {
-            Poll::Ready(line) => Poll::Ready(line.map(|line| Ok(Frame::data(line)))),
-            Poll::Pending => self.stopped.as_mut().poll(context).map(|()| None),
-        }
-    }
+    let (mut past, mut stopped) = (past.into_iter(), Box::pin(shutdown_requested(app.stopping)));
+    // Past events come first. Live events follow until the subscription ends or the daemon stops.
+    Ok(ndjson(Body::new(Chunks(move |context: &mut Context<'_>| match (past.next(), &mut live) {
+        (Some(event), _) => Poll::Ready(Some(line(&*event))),
+        (None, None) => Poll::Ready(None),
+        (None, Some(live)) => match live.poll_recv(context) {
+            Poll::Pending => stopped.as_mut().poll(context).map(|()| None),
+            ready => ready,
+        },
+    }))))
 }
 
 /// Starts a thread that sends each new event to the returned channel as a line of JSON.
@@ -115,7 +90,5 @@ fn lagged_error() -> ErrorBody {
 }
 
 fn line(value: &impl Serialize) -> Bytes {
-    let mut text = serde_json::to_vec(value).unwrap_or_default();
-    text.push(b'\n');
-    text.into()
+    json_lines(&[value]).into()
 }

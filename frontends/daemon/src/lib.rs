@@ -23,13 +23,13 @@ mod document;
 mod error;
 mod events;
 mod explain;
-mod export;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gossip;
 mod listen;
 mod listing_cache;
 mod logs;
+mod memo;
 mod metrics;
 mod openapi;
 mod peer_checks;

@@ -1,11 +1,9 @@
 //! The routes for network policy. A change returns once every host has reported whether it is in force.
 
 use crate::app::{self, App, Payload};
-use crate::body;
 use crate::remote::{self, Incoming, Query};
-use crate::response::ApiError;
+use crate::response::{ApiError, ApiResult};
 use axum::extract::State;
-use axum::response::Response;
 use policy::view::{ApplyPolicies, HostEnforcement, PoliciesChanged, RemovePolicies};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -28,21 +26,21 @@ impl Query for EnforceQuery {
     }
 }
 
-pub(crate) async fn list(State(app): State<App>) -> Result<Response, ApiError> {
+pub(crate) async fn list(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.policies().list()))
 }
 
-pub(crate) async fn apply(State(app): State<App>, payload: Payload) -> Result<Response, ApiError> {
+pub(crate) async fn apply(State(app): State<App>, payload: Payload) -> ApiResult {
     app.call(|engine| {
-        let request: ApplyPolicies = body::parse(&app::bytes(payload)?)?;
+        let request: ApplyPolicies = app::payload(payload)?;
         let changed = engine.policies().apply(&request)?;
         Ok(if request.dry_run { changed } else { enforce(&app, changed) })
     })
 }
 
-pub(crate) async fn remove(State(app): State<App>, payload: Payload) -> Result<Response, ApiError> {
+pub(crate) async fn remove(State(app): State<App>, payload: Payload) -> ApiResult {
     app.call(|engine| {
-        let request: RemovePolicies = body::parse(&app::bytes(payload)?)?;
+        let request: RemovePolicies = app::payload(payload)?;
         let changed = engine.policies().remove(&request)?;
         Ok(if request.dry_run { changed } else { enforce(&app, changed) })
     })

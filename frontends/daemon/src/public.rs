@@ -5,6 +5,7 @@
 
 use crate::app::{self, App};
 use crate::listing_cache;
+use crate::memo::Memo;
 use crate::response::{ApiError, json};
 use api::path;
 use axum::Router;
@@ -15,11 +16,10 @@ use axum::response::Response;
 use axum::routing::get;
 use model::NamespaceId;
 use model::view::{EndpointView, Finding, Health, HostView, NameView, NetworkView, Status, StoreState, VersionView};
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Lifetime of the cached status. Computing the status is expensive, and any user can request it in a loop.
 const STATUS_TTL: Duration = Duration::from_secs(1);
@@ -27,9 +27,8 @@ const STATUS_TTL: Duration = Duration::from_secs(1);
 /// Placeholder for a required string that has been redacted.
 const REDACTED: &str = "run with sudo for details";
 
-/// The most recent redacted status and the time when it was computed.
-#[derive(Debug, Default)]
-pub(crate) struct StatusCache(Mutex<Option<(Instant, Status)>>);
+/// The most recent redacted status.
+pub(crate) type StatusCache = Memo<Status>;
 
 /// Serializes the requests on a listener, so that its handlers use at most one CPU.
 type RequestLock = Arc<tokio::sync::Mutex<()>>;
@@ -91,14 +90,7 @@ pub(crate) fn permission_denied() -> ApiError {
 
 async fn status(State(app): State<App>) -> Result<Response, ApiError> {
     let Some(cache) = &app.public else { return Err(permission_denied()) };
-    let mut cache = cache.0.lock();
-    if let Some((_, status)) = cache.as_ref().filter(|(at, _)| at.elapsed() < STATUS_TTL) {
-        return Ok(json(StatusCode::OK, status));
-    }
-    let status = app.engine.status().redact();
-    let response = json(StatusCode::OK, &status);
-    *cache = Some((Instant::now(), status));
-    Ok(response)
+    Ok(json(StatusCode::OK, &cache.get(0, || (app.engine.status().redact(), STATUS_TTL))))
 }
 
 /// A response that unprivileged users may read once its sensitive fields are removed.

@@ -1,12 +1,18 @@
 //! Converts engine results and errors into HTTP responses.
 
 use api::ErrorBody;
-use axum::body::Body;
+use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use engine::Kind as ErrorKind;
+use hyper::body::Frame;
 use model::ErrorCode;
 use serde::Serialize;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+pub(crate) type ApiResult = Result<Response, ApiError>;
 
 /// An error that is returned to the client as an HTTP response.
 #[derive(Debug)]
@@ -33,6 +39,11 @@ impl ApiError {
     /// Overrides the default code.
     pub(crate) fn with_code(self, code: ErrorCode) -> Self {
         Self { code, ..self }
+    }
+
+    /// Creates a 500 Internal Server Error.
+    pub(crate) fn internal(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
     /// Creates a 400 Bad Request error.
@@ -72,5 +83,33 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
             tracing::error!(%error, "failed to serialize the response");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
+    }
+}
+
+/// Builds a response with one JSON value per line.
+pub(crate) fn ndjson(body: Body) -> Response {
+    ([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response()
+}
+
+/// Encodes each value as a line of JSON.
+pub(crate) fn json_lines(values: &[impl Serialize]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for value in values {
+        // Writing to a vector cannot fail.
+        let _ = serde_json::to_writer(&mut lines, value);
+        lines.push(b'\n');
+    }
+    lines
+}
+
+/// A response body whose function polls for the next chunk, and returns `None` at the end.
+pub(crate) struct Chunks<F>(pub(crate) F);
+
+impl<F: FnMut(&mut Context<'_>) -> Poll<Option<Bytes>> + Unpin> HttpBody for Chunks<F> {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        (self.get_mut().0)(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 }

@@ -212,7 +212,8 @@ fn serve(
     settings.services = host_dns_servers();
     settings.serves_docker = !listeners.docker.is_empty();
     let metrics = Arc::new(Metrics { max_endpoints: config.metrics_endpoints, ..Metrics::default() });
-    let instrument = |store| -> Arc<dyn Store> { Arc::new(InstrumentedStore::new(store, Arc::clone(&metrics.store))) };
+    let instrument =
+        |store| -> Arc<dyn Store> { Arc::new(InstrumentedStore { store, metrics: metrics.store.clone() }) };
     // Record metrics for the store that determines attach latency, which is the shared store if there is one.
     let local = match resources.shared {
         Some(shared) => {
@@ -243,15 +244,7 @@ fn serve(
     engine.start_monitor(membership.clone().map(peer_checks::background_query)).inspect_err(|_| engine.stop())?;
     let members = membership.as_ref().map(Arc::downgrade).unwrap_or_default();
     let forget = move |host: &str| members.upgrade().into_iter().for_each(|members| members.force_leave(host));
-    let app = App {
-        engine: Arc::clone(&engine),
-        membership,
-        managed: Some(Arc::clone(managed)),
-        metrics,
-        topology: Arc::default(),
-        public: None,
-        stopping,
-    };
+    let app = App { membership, managed: Some(managed.clone()), metrics, ..App::new(engine.clone(), stopping) };
     managed.cluster.start(&engine, remote::Service(app.clone()), forget).inspect_err(|_| engine.stop())?;
     let exit = next_exit(signals, switch);
     let outcome = runtime.block_on(serve_until(exit, app, docker_names, stop, listeners, config));

@@ -15,39 +15,30 @@ mod target;
 
 pub(crate) use query::CaptureQuery;
 
-use crate::app::{App, Payload, bytes};
-use crate::body;
-use crate::response::ApiError;
+use crate::app::{App, Payload, payload};
+use crate::response::{ApiError, ApiResult, Chunks, json_lines, ndjson};
 use crate::serve::shutdown_requested;
 use api::ErrorBody;
 use axum::Extension;
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
 use capture::{CaptureMessage, CaptureRequest, Ending, MAX_SNAP_LENGTH};
 use engine::Caller;
-use hyper::body::Frame;
 use model::view::HostView;
 use queue::Queue;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::mpsc;
 use std::task::{Context, Poll};
 use std::thread;
-use tokio::sync::mpsc::{Receiver, channel};
+use tokio::sync::mpsc::channel;
 
-pub(crate) async fn start(
-    State(app): State<App>,
-    caller: Extension<Caller>,
-    payload: Payload,
-) -> Result<Response, ApiError> {
+pub(crate) async fn start(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     if !caller.is_root() {
         let message = "permission denied: capturing packets requires root; hint: run the command with sudo";
         return Err(ApiError::new(StatusCode::FORBIDDEN, message));
     }
-    let request: CaptureRequest = body::parse(&bytes(payload)?)?;
+    let request: CaptureRequest = payload(body)?;
     let (target, hosts) = target::resolve(&app.engine, &request.target, request.host.as_deref())?;
     let query = CaptureQuery {
         target,
@@ -58,17 +49,21 @@ pub(crate) async fn start(
         senders: hosts.iter().filter(|host| !host.this).filter_map(|host| host.vtep).collect(),
     };
     query.validate()?;
-    let (queue, (sender, chunks)) = (Queue::new()?, channel(1));
-    let stopped = Box::pin(shutdown_requested(app.stopping.clone()));
+    let (queue, (sender, mut chunks)) = (Queue::new()?, channel::<Bytes>(1));
+    let mut stopped = Box::pin(shutdown_requested(app.stopping.clone()));
     let respond = move || {
         let send = |chunk: Vec<u8>| sender.blocking_send(chunk.into()).is_ok();
         send(match queue.forward(|| run(&app, &query, &hosts, &queue), send) {
-            Ok(ending) => queue::encode(&[CaptureMessage::End(ending)]),
-            Err(error) => queue::encode(&[ErrorBody::new(error.code, &error.message)]),
+            Ok(ending) => json_lines(&[CaptureMessage::End(ending)]),
+            Err(error) => json_lines(&[ErrorBody::new(error.code, &error.message)]),
         })
     };
     thread::Builder::new().name("capture".into()).spawn(respond).map_err(failed("start a thread"))?;
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(Chunks { chunks, stopped })).into_response())
+    // The response ends with its sender, or when the daemon stops.
+    Ok(ndjson(Body::new(Chunks(move |context: &mut Context<'_>| match stopped.as_mut().poll(context) {
+        Poll::Ready(()) => Poll::Ready(None),
+        Poll::Pending => chunks.poll_recv(context),
+    }))))
 }
 
 /// Captures on all `hosts`. The failure of one is only a warning, unless there is nothing else to capture.
@@ -115,26 +110,5 @@ fn run(app: &App, query: &CaptureQuery, hosts: &[HostView], queue: &Queue) -> Re
 }
 
 fn failed(operation: &'static str) -> impl Fn(std::io::Error) -> ApiError {
-    move |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("capture failed to {operation}: {error}"))
-}
-
-/// A response body that ends with its sender, or when the daemon stops.
-struct Chunks {
-    chunks: Receiver<Bytes>,
-    stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
-}
-
-impl HttpBody for Chunks {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if self.stopped.as_mut().poll(context).is_ready() {
-            return Poll::Ready(None);
-        }
-        self.chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
-    }
+    move |error| ApiError::internal(format!("capture failed to {operation}: {error}"))
 }

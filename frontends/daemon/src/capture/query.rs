@@ -128,7 +128,7 @@ impl Relay<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::capture::queue::encode;
+    use crate::response::json_lines;
     use model::NetworkId;
 
     #[test]
@@ -153,7 +153,7 @@ mod tests {
         };
         let queue = Queue::new().unwrap();
         let mut relay = Relay { query: &query, host: "h1", queue: &queue, ready: Some(&|| ()), interfaces: Vec::new() };
-        relay.add(&encode(&[interface("eth0"), CaptureMessage::Started, packet(0, 1, 200, 100)])).unwrap();
+        relay.add(&json_lines(&[interface("eth0"), CaptureMessage::Started, packet(0, 1, 200, 100)])).unwrap();
         for (case, message) in [
             ("escape sequence", interface("\u{1b}[2J")),
             ("unknown interface", packet(1, 1, 60, 60)),
@@ -164,7 +164,7 @@ mod tests {
             ("second start", CaptureMessage::Started),
             ("end of the other hosts' capture", CaptureMessage::End(Ending::Complete)),
         ] {
-            assert!(relay.add(&encode(&[message])).is_err(), "{case}");
+            assert!(relay.add(&json_lines(&[message])).is_err(), "{case}");
         }
     }
 }

@@ -1,10 +1,9 @@
 //! The bounded buffer between the threads that capture packets and the one that sends them.
 
-use crate::response::ApiError;
+use crate::response::{ApiError, json_lines};
 use axum::http::StatusCode;
 use capture::{CaptureMessage, CapturedInterface, CapturedPacket};
 use parking_lot::{Condvar, Mutex};
-use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::thread;
 use std::time::Duration;
@@ -114,14 +113,14 @@ impl Queue {
         capture: impl FnOnce() -> Result<T, ApiError> + Send,
         mut send: impl FnMut(Vec<u8>) -> bool,
     ) -> Result<T, ApiError> {
-        let failed = || ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to run the capture's thread");
+        let failed = || ApiError::internal("failed to run the capture's thread");
         thread::scope(|scope| {
             let thread = thread::Builder::new().name("capture-read".into()).spawn_scoped(scope, || {
                 let _stop = self.stop_on_drop();
                 capture()
             });
             let (thread, stop) = (thread.map_err(|_| failed())?, self.stop_on_drop());
-            while self.take().is_some_and(|batch| send(encode(&batch))) {}
+            while self.take().is_some_and(|batch| send(json_lines(&batch))) {}
             drop(stop);
             thread.join().map_err(|_| failed())?
         })
@@ -160,15 +159,4 @@ impl State {
 
 fn size(packet: &CapturedPacket) -> usize {
     size_of::<CapturedPacket>() + packet.data.capacity()
-}
-
-/// Encodes each message as a line of JSON.
-pub(super) fn encode(messages: &[impl Serialize]) -> Vec<u8> {
-    let mut lines = Vec::new();
-    for message in messages {
-        // Writing to a vector cannot fail.
-        let _ = serde_json::to_writer(&mut lines, message);
-        lines.push(b'\n');
-    }
-    lines
 }

@@ -58,8 +58,11 @@ impl DockerNames {
         if network.name.is_some() {
             return Ok(network.name.clone());
         }
-        let found = unless_missing(self.client.network(&network.id))?;
-        Ok(found.and_then(|found| Container::sanitized_field(&found.name)))
+        match self.client.network(&network.id) {
+            // The network, or Docker's socket, does not exist.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            found => Ok(Container::sanitized_field(&found?.name)),
+        }
     }
 
     /// Records the names, labels and health of the container `id`, or why it is stopped. Waits until it has started.
@@ -168,13 +171,5 @@ impl docker::Lookup for DockerNames {
         if bound.container.name.is_none() || bound.needs_identity {
             self.try_lookup(|| self.name_from_network(network, endpoint, bound.needs_identity));
         }
-    }
-}
-
-/// Returns `None` if the object, or Docker's socket, does not exist.
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }

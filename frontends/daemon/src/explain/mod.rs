@@ -4,8 +4,8 @@ mod host;
 mod namespaces;
 
 use crate::app::{self, App, Payload};
+use crate::remote;
 use crate::response::{ApiError, json};
-use crate::{body, remote};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -27,7 +27,7 @@ const TRACE_TIME: Duration = Duration::from_secs(14);
 const TIME_LIMIT: Duration = Duration::from_secs(45);
 
 pub(crate) async fn handle(State(app): State<App>, payload: Payload) -> Result<Response, ApiError> {
-    let request: Request = body::parse(&app::bytes(payload)?)?;
+    let request: Request = app::payload(payload)?;
     let busy = "too many paths are being explained; hint: try again in a few seconds";
     let _permit = REQUESTS.try_acquire().map_err(|_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, busy))?;
     let hosts = app.engine.cached_hosts();

@@ -48,14 +48,8 @@ impl StoreMetrics {
 /// A [`Store`] wrapper that records metrics for every transaction.
 #[derive(Debug)]
 pub(crate) struct InstrumentedStore {
-    store: Arc<dyn Store>,
-    metrics: Arc<StoreMetrics>,
-}
-
-impl InstrumentedStore {
-    pub(crate) fn new(store: Arc<dyn Store>, metrics: Arc<StoreMetrics>) -> Self {
-        Self { store, metrics }
-    }
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) metrics: Arc<StoreMetrics>,
 }
 
 impl Store for InstrumentedStore {
@@ -112,7 +106,7 @@ mod tests {
     #[test]
     fn store_metrics_report_conflicts_and_watch_lag() {
         let metrics = Arc::new(StoreMetrics::default());
-        let store = InstrumentedStore::new(Arc::new(Redb::in_memory().unwrap()), Arc::clone(&metrics));
+        let store = InstrumentedStore { store: Arc::new(Redb::in_memory().unwrap()), metrics: Arc::clone(&metrics) };
         let first = store.commit(Txn::new().absent("a").put("a", "1")).unwrap();
         assert!(store.commit(Txn::new().absent("a").put("a", "1")).is_err());
         assert_eq!(metrics.conflicts.get(), 1);

@@ -3,7 +3,6 @@
 use crate::app::App;
 use crate::remote::{Incoming, Query};
 use crate::response::ApiError;
-use axum::http::StatusCode;
 use model::ErrorCode;
 use serde::Serialize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -39,12 +38,12 @@ pub(super) fn run<Q: Query>(app: &App, body: &[u8], incoming: &mut Incoming<'_>)
     // A panic does not poison the engine's locks, so the daemon can keep serving requests.
     catch_unwind(AssertUnwindSafe(|| query.handle(app, incoming))).unwrap_or_else(|_| {
         tracing::error!(query = Q::NAME, "query handler panicked");
-        Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error; hint: check the daemon log"))
+        Err(ApiError::internal("internal error; hint: check the daemon log"))
     })
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, ApiError> {
-    let failed = |error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to encode JSON: {error}"));
+    let failed = |error| ApiError::internal(format!("failed to encode JSON: {error}"));
     serde_json::to_vec(value).map_err(failed)
 }
 

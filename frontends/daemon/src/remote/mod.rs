@@ -75,7 +75,7 @@ pub(crate) fn call_each<Q: Query>(app: &App, hosts: Vec<HostView>, query: &Q, ti
     let results: Vec<_> = thread::scope(|scope| {
         let start = |host| thread::Builder::new().name("query".into()).spawn_scoped(scope, move || call(host));
         let threads: Vec<_> = hosts.iter().map(start).collect();
-        let failed = || ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed to run a query's thread");
+        let failed = || ApiError::internal("failed to run a query's thread");
         threads.into_iter().map(|thread| thread.map_err(|_| failed())?.join().map_err(|_| failed())?).collect()
     });
     hosts.into_iter().zip(results).collect()

@@ -87,6 +87,6 @@ mod tests {
         assert!(acquire(1).is_some());
         permits.clear();
         let _permit = acquire(3).unwrap();
-assert_eq!(users.0.len(), 1);
+        assert_eq!(users.0.len(), 1);
     }
 }

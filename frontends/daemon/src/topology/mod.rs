@@ -12,7 +12,6 @@
 
 mod findings;
 mod interfaces;
-mod memo;
 mod replies;
 mod report;
 
@@ -20,12 +19,12 @@ pub(crate) use report::ReportQuery;
 
 use crate::app::App;
 use crate::document::Document;
+use crate::memo::Memo;
 use crate::public::{self, Redact};
 use crate::response::json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use memo::Memo;
 use parking_lot::Mutex;
 use replies::Replies;
 use std::sync::Arc;

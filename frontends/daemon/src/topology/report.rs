@@ -5,9 +5,9 @@
 
 use super::findings::Checks;
 use super::interfaces;
-use super::memo::Memo;
 use crate::app::App;
 use crate::document::digest;
+use crate::memo::Memo;
 use crate::remote::{Incoming, Query};
 use crate::response::ApiError;
 use engine::Engine;

@@ -1,11 +1,10 @@
 //! The viewer token, a random secret in the state directory.
 
-use crate::app::App;
-use crate::body;
+use crate::app::{App, flag};
 use crate::response::{ApiError, json};
 use api::ViewerToken;
-use axum::extract::{RawQuery, State};
-use axum::http::StatusCode;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use model::ErrorCode;
 use parking_lot::Mutex;
@@ -54,15 +53,15 @@ pub(super) fn is_valid(app: &App, offered: &[u8]) -> bool {
 }
 
 /// Returns the token, after creating it if there is none or the request has `rotate=true`.
-pub(crate) async fn issue(State(app): State<App>, RawQuery(query): RawQuery) -> Result<Response, ApiError> {
-    let rotate = body::flag(&body::query(query.as_deref(), &["rotate"])?, "rotate")?;
+pub(crate) async fn issue(State(app): State<App>, uri: Uri) -> Result<Response, ApiError> {
+    let rotate = flag(&uri, "rotate")?;
     let path = path(&app).ok_or_else(|| {
         ApiError::invalid("viewer tokens require a state directory").with_code(ErrorCode::Unsupported)
     })?;
     let _guard = ISSUING.lock();
     let token = read(&path).filter(|_| !rotate).map_or_else(|| create(&path), Ok).map_err(|error| {
         let message = format!("failed to write {}: {error}", path.display());
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, message).with_code(ErrorCode::IoError)
+        ApiError::internal(message).with_code(ErrorCode::IoError)
     })?;
     Ok(json(StatusCode::OK, &ViewerToken { token }))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 /// A value that is valid until it expires or its version changes.
 #[derive(Debug)]
-pub(super) struct Memo<T>(Mutex<Option<Entry<T>>>);
+pub(crate) struct Memo<T>(Mutex<Option<Entry<T>>>);
 
 #[derive(Debug)]
 struct Entry<T> {
@@ -22,7 +22,7 @@ impl<T> Default for Memo<T> {
 
 impl<T: Clone> Memo<T> {
     /// Returns the cached value, or calls `compute` for a new value and its lifetime. Other callers wait for it.
-    pub(super) fn get(&self, version: u64, compute: impl FnOnce() -> (T, Duration)) -> T {
+    pub(crate) fn get(&self, version: u64, compute: impl FnOnce() -> (T, Duration)) -> T {
         let mut entry = self.0.lock();
         if let Some(valid) = entry.as_ref().filter(|entry| entry.version == version && Instant::now() < entry.expires) {
             return valid.value.clone();
