@@ -15,10 +15,8 @@ use ureq_proto::http::Method;
 ///
 /// # Errors
 /// Fails if the response is malformed or the status is not 2xx. The error's kind is `NotFound` for status 404.
-pub fn get(mut stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
-    let (request, parser) = http::encode(&Method::GET, path, &[])?;
-    stream.write_all(&request)?;
-    let response = Response::read_head(stream, parser)?;
+pub fn get(stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
+    let response = exchange(stream, &Method::GET, path, &[])?;
     let status = response.status;
     if (200..300).contains(&status) {
         return Ok(response);
@@ -56,7 +54,7 @@ impl Client {
             let _ = self.stream.shutdown(std::net::Shutdown::Both);
         }
         if (200..300).contains(&status) {
-            return serde_json::from_slice(&body).map_err(|error| parse_error(call, &error));
+            return serde_json::from_slice(&body).map_err(|e| error::invalid_response(call, &e));
         }
         Err(error_response(call, status, &body))
     }
@@ -120,12 +118,7 @@ fn open(socket: &Path) -> Result<UnixStream, ClientError> {
 }
 
 /// Sends a request and reads the response headers.
-fn exchange<'a>(
-    mut stream: &'a UnixStream,
-    method: &Method,
-    path: &str,
-    body: &[u8],
-) -> io::Result<Response<&'a UnixStream>> {
+fn exchange<S: Read + Write>(mut stream: S, method: &Method, path: &str, body: &[u8]) -> io::Result<Response<S>> {
     let (request, parser) = http::encode(method, path, body)?;
     stream.write_all(&request)?;
     Response::read_head(stream, parser)
@@ -149,8 +142,4 @@ fn error_response(call: &impl Display, status: u16, body: &[u8]) -> ClientError 
         Err(_) => (format!("{call} failed with HTTP status {status}"), ErrorCode::InvalidResponse),
     };
     ClientError::Rejected { status, message, code }
-}
-
-fn parse_error(call: &impl ToString, error: &impl Display) -> ClientError {
-    ClientError::InvalidResponse { call: call.to_string(), reason: error.to_string() }
 }

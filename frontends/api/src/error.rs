@@ -88,11 +88,7 @@ impl ClientError {
 
 /// Formats an I/O error without the "(os error N)" suffix.
 fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    match text.find(" (os error ") {
-        Some(end) => text[..end].to_owned(),
-        None => text,
-    }
+    error.to_string().split(" (os error ").next().unwrap_or_default().to_owned()
 }
 
 fn hint(error: &io::Error) -> &'static str {
@@ -114,8 +110,12 @@ fn hint(error: &io::Error) -> &'static str {
 pub(crate) fn parse_line<T: DeserializeOwned>(call: &impl ToString, line: &[u8]) -> Result<T, ClientError> {
     serde_json::from_slice(line).map_err(|error| match serde_json::from_slice(line) {
         Ok(body @ ErrorBody { .. }) => ClientError::StreamAborted { message: body.message(), code: body.code },
-        Err(_) => ClientError::InvalidResponse { call: call.to_string(), reason: error.to_string() },
+        Err(_) => invalid_response(call, &error),
     })
+}
+
+pub(crate) fn invalid_response(call: &impl ToString, error: &serde_json::Error) -> ClientError {
+    ClientError::InvalidResponse { call: call.to_string(), reason: error.to_string() }
 }
 
 #[cfg(test)]

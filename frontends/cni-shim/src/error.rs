@@ -108,14 +108,10 @@ impl Error {
             Self::Input(_) => 5,
             Self::Configuration(_) | Self::InvalidResponse(_) => 6,
             Self::IpamFailed { code: Some(code), .. } => *code,
-            Self::IpamNotFound { .. } | Self::IpamFailed { .. } if verb == b"STATUS" => 50,
-            Self::TooLarge { .. } | Self::IpamNotFound { .. } => 7,
+            Self::TooLarge { .. } => 7,
+            _ if verb == b"STATUS" => 50,
+            Self::IpamNotFound { .. } => 7,
             Self::IpamFailed { .. } => 999,
-            Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::DaemonTooOld | Self::NotStarted
-                if verb == b"STATUS" =>
-            {
-                50
-            }
             Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::DaemonTooOld | Self::NotStarted => 11,
         }
     }

@@ -91,8 +91,8 @@ fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<Vec<Ad
     let (mut parts, mut next) = (Vec::new(), Some(range.first()));
     for hole in holes {
         let Some(first) = next else { break };
-        parts.extend(step(hole.network(), false).and_then(|last| AddressRange::span(first, last)));
-        next = step(hole.broadcast(), true).map(|after| after.max(first));
+        parts.extend(step(hole.network(), -1).and_then(|last| AddressRange::span(first, last)));
+        next = step(hole.broadcast(), 1).map(|after| after.max(first));
     }
     parts.extend(next.and_then(|first| AddressRange::span(first, range.last())));
     if parts.is_empty() {
@@ -101,17 +101,11 @@ fn exclude(key: &str, range: AddressRange, prefixes: &[String]) -> Result<Vec<Ad
     Ok(parts)
 }
 
-/// Increments `address` if `up` is set, and decrements it otherwise. Returns `None` on overflow.
-fn step(address: IpAddr, up: bool) -> Option<IpAddr> {
+/// Adds `offset` to `address`. Returns `None` on overflow.
+fn step(address: IpAddr, offset: i8) -> Option<IpAddr> {
     match address {
-        IpAddr::V4(a) => {
-            let bits = if up { a.to_bits().checked_add(1) } else { a.to_bits().checked_sub(1) };
-            bits.map(|bits| IpAddr::V4(bits.into()))
-        }
-        IpAddr::V6(a) => {
-            let bits = if up { a.to_bits().checked_add(1) } else { a.to_bits().checked_sub(1) };
-            bits.map(|bits| IpAddr::V6(bits.into()))
-        }
+        IpAddr::V4(a) => a.to_bits().checked_add_signed(offset.into()).map(|bits| IpAddr::V4(bits.into())),
+        IpAddr::V6(a) => a.to_bits().checked_add_signed(offset.into()).map(|bits| IpAddr::V6(bits.into())),
     }
 }
 

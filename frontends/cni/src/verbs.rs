@@ -15,17 +15,14 @@ use model::{ErrorCode, FindingCode, NetworkSpec, Runtime};
 /// # Errors
 /// Fails if the request is invalid or the engine call fails. Partial changes are rolled back.
 pub(crate) fn run(engine: &Engine, request: &Environment, config: &Config) -> Result<String, Error> {
-    if request.verb == Verb::Del {
-        return del(engine, request, config).map(|()| String::new());
-    }
-    let version = config.version()?;
     match request.verb {
-        Verb::Add => add(engine, request, config, version),
-        Verb::Del => Ok(String::new()),
-        Verb::Check => check(engine, request, config, version).map(|()| String::new()),
-        Verb::Status => status(engine, request, config, version).map(|()| String::new()),
-        Verb::Gc => gc(engine, config, version).map(|()| String::new()),
+        Verb::Add => return add(engine, request, config, config.version()?),
+        Verb::Del => del(engine, request, config)?,
+        Verb::Check => check(engine, request, config, config.version()?)?,
+        Verb::Status => status(engine, request, config, config.version()?)?,
+        Verb::Gc => gc(engine, config, config.version()?)?,
     }
+    Ok(String::new())
 }
 
 /// Handles ADD, first creating the network if the configuration defines one that does not exist.

@@ -51,7 +51,7 @@ impl Service {
             domain: flags.domain.clone(),
             table: RwLock::new(table),
             changed: Notify::new(),
-            upstream: Upstream::new(&flags.server),
+            upstream: Upstream(flags.server.clone()),
             health: Arc::default(),
             monitor: Monitor::default(),
             forwarded_queries: Quota::new(MAX_FORWARDED_QUERIES.min(descriptors / DESCRIPTORS_PER_QUERY)),

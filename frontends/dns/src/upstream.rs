@@ -47,15 +47,9 @@ fn socket_address((address, zone): (IpAddr, Option<&str>)) -> Option<SocketAddr>
 }
 
 /// The upstream servers from the `--server` flag.
-pub(crate) struct Upstream {
-    configured: Vec<Server>,
-}
+pub(crate) struct Upstream(pub(crate) Vec<Server>);
 
 impl Upstream {
-    pub(crate) fn new(configured: &[Server]) -> Self {
-        Self { configured: configured.to_vec() }
-    }
-
     /// Returns the servers for the lowercase `name`, as those that decide whether it exists and those that can only
     /// add an answer. `leases` holds the settings in the client's DHCP leases.
     ///
@@ -63,9 +57,9 @@ impl Upstream {
     /// contain the name. All other names go to the default servers, with the leased ones as a last resort.
     pub(crate) fn servers(&self, name: &str, host: &HostResolver, leases: &[&Resolver]) -> [Vec<SocketAddr>; 2] {
         let contains_name = |domain: &&Domain| domain.contains(name);
-        let domains = self.configured.iter().filter_map(|server| server.domain.as_ref()).filter(contains_name);
+        let domains = self.0.iter().filter_map(|server| server.domain.as_ref()).filter(contains_name);
         let domain = domains.max_by_key(|domain| domain.as_str().len());
-        let configured = self.configured.iter().filter(|server| server.domain.as_ref() == domain);
+        let configured = self.0.iter().filter(|server| server.domain.as_ref() == domain);
         let configured: Vec<SocketAddr> = configured.map(|server| server.address).collect();
         if domain.is_some() {
             return [configured, Vec::new()];
@@ -90,7 +84,7 @@ mod tests {
     fn most_specific_source_selects_upstream_servers() {
         let configured = ["10.0.0.1", "corp=10.0.0.3", "lab.corp=10.0.0.4"].map(|text| text.parse().unwrap());
         let lease = Resolver { servers: vec![[10, 0, 0, 9].into()], search: vec!["IoT".into(), "corp".into()] };
-        let (upstream, host) = (Upstream::new(&configured), HostResolver::new(&ResolvConf::default()));
+        let (upstream, host) = (Upstream(configured.to_vec()), HostResolver::new(&ResolvConf::default()));
         for (name, expected) in [
             ("a.com", [&[1, 9][..], &[]]),
             ("patriot", [&[1, 9], &[]]),

@@ -34,32 +34,23 @@ fn main() -> ExitCode {
 /// Runs the command in `arguments` and returns the text to print.
 fn run(arguments: &[OsString]) -> Result<String, Error> {
     let args: Vec<&str> = arguments.iter().skip(1).map(|a| a.to_str().unwrap_or_default()).collect();
-    let given = || Error::Verb { given: args.join(" ") };
-    match (args.as_slice(), arguments.get(2)) {
-        ([] | ["info"], _) => verb::write(&verb::info()),
-        (["create"], _) => with_plugin(arguments, |plugin| verb::write(&plugin.create(&input("create")?)?)),
-        (["setup", _], Some(path)) => {
-            with_plugin(arguments, |plugin| verb::write(&plugin.setup(Path::new(path), &input("setup")?)?))
-        }
-        (["teardown", _], _) => with_plugin(arguments, |plugin| {
-            ignore_termination_signals()?;
-            plugin.teardown(&input("teardown")?).map(|()| String::new())
-        }),
-        _ => Err(given()),
-    }
-}
-
-fn with_plugin(
-    arguments: &[OsString],
-    act: impl FnOnce(verb::Plugin<'_>) -> Result<String, Error>,
-) -> Result<String, Error> {
-    let program = PathBuf::from(arguments.first().cloned().unwrap_or_default());
-    let driver = program.file_name().and_then(|name| spec::driver(name.to_str()?));
     let socket = env::var_os(SOCKET_ENV).filter(|path| !path.is_empty());
     let socket = socket.map_or_else(|| PathBuf::from(api::DEFAULT_SOCKET), PathBuf::from);
-    match driver {
-        Some(driver) => act(verb::Plugin { driver, socket: &socket }),
-        None => Err(Error::Program { program }),
+    let plugin = || {
+        let program = PathBuf::from(arguments.first().cloned().unwrap_or_default());
+        let driver = program.file_name().and_then(|name| spec::driver(name.to_str()?));
+        driver.map(|driver| verb::Plugin { driver, socket: &socket }).ok_or(Error::Program { program })
+    };
+    match (args.as_slice(), arguments.get(2)) {
+        ([] | ["info"], _) => verb::write(&verb::info()),
+        (["create"], _) => verb::write(&plugin()?.create(&input("create")?)?),
+        (["setup", _], Some(path)) => verb::write(&plugin()?.setup(Path::new(path), &input("setup")?)?),
+        (["teardown", _], _) => {
+            let plugin = plugin()?;
+            ignore_termination_signals()?;
+            plugin.teardown(&input("teardown")?).map(|()| String::new())
+        }
+        _ => Err(Error::Verb { given: args.join(" ") }),
     }
 }
 

@@ -38,10 +38,6 @@ pub fn read<T: DeserializeOwned>(verb: &'static str, input: &[u8]) -> Result<T, 
 }
 
 impl Plugin<'_> {
-    fn connect(&self) -> Result<Client, Error> {
-        Ok(Client::connect(self.socket)?)
-    }
-
     /// Creates, updates or looks up the Trunkline network and returns the definition for Podman to store.
     ///
     /// # Errors
@@ -50,7 +46,7 @@ impl Plugin<'_> {
         let document: Map<String, Value> = read("create", input)?;
         let network: Network = read("create", input)?;
         let target = spec::network(self.driver, &network)?;
-        let mut daemon = self.connect()?;
+        let mut daemon = Client::connect(self.socket)?;
         let found = match &target {
             NetworkTarget::Defined(definition) => define_network(&mut daemon, definition)?,
             NetworkTarget::Bound { name, internal } => {
@@ -90,7 +86,7 @@ impl Plugin<'_> {
             endpoint: spec::endpoint(&attachment)?,
             define: target.definition().cloned(),
         };
-        let endpoint = attach(&mut self.connect()?, target.name(), request)?;
+        let endpoint = attach(&mut Client::connect(self.socket)?, target.name(), request)?;
         if attachment.port_mappings.iter().flatten().next().is_some() && !spec::publishes(&attachment.network) {
             let why = match self.driver {
                 DriverKind::Overlay => "the network is internal",
@@ -109,7 +105,7 @@ impl Plugin<'_> {
     pub fn teardown(&self, input: &[u8]) -> Result<(), Error> {
         let attachment: Attachment = read("teardown", input)?;
         let target = spec::network(self.driver, &attachment.network)?;
-        Ok(detach(&mut self.connect()?, target.name(), spec::owner(&attachment))?)
+        Ok(detach(&mut Client::connect(self.socket)?, target.name(), spec::owner(&attachment))?)
     }
 }
 
