@@ -1,5 +1,6 @@
 //! The dependencies that operations and managers share.
 
+use crate::config::EngineConfig;
 use crate::events::EventLog;
 use crate::gossip::GossipSlot;
 use crate::intent::Intents;
@@ -17,6 +18,8 @@ use store::Store;
 
 /// Handles to the kernel, the stores and the registry. It has no methods, so that logic cannot accumulate here.
 pub(crate) struct Context {
+    /// The settings at startup. The current underlay address is in `this_host`.
+    pub(crate) config: Arc<EngineConfig>,
     pub(crate) kernel: Arc<dyn Kernel>,
     pub(crate) nftables: Nftables,
     /// The store of networks, endpoints and claims. On a single host, this is the same store as `local`.

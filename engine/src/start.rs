@@ -33,7 +33,6 @@ use kernel::{Events, Kernel};
 use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 use store::Store;
 
 /// Number of threads that resolve overlay peers through gossip. Each lookup can block for a second.
@@ -58,7 +57,7 @@ pub(crate) fn start_engine(
     let wiring = wire(config, kernel, local, managers.iter().filter_map(|manager| manager.subscription()).collect())?;
     let cx = Arc::clone(&wiring.cx);
     load_and_recover(&cx, &managers, wiring.cluster.as_deref())?;
-    spawn_threads(wiring, &managers, config.audit_interval).inspect_err(|_| stop_engine(&cx, &managers))?;
+    spawn_threads(wiring, &managers).inspect_err(|_| stop_engine(&cx, &managers))?;
     Ok((cx, managers))
 }
 
@@ -89,6 +88,8 @@ pub(crate) fn wire(
         clone_detection::reset_if_cloned(&**shared, &*raw_local, &namespace)?;
     }
     let this_host = Arc::new(ThisHost::new(load_or_create_host_id(&*raw_local)?, namespace, config));
+    // The shared store must be reachable only through its guards.
+    let settings = Arc::new(EngineConfig { shared: None, ..config.clone() });
     let local = guard::wrap(Arc::clone(&raw_local));
     let (changes, locks, events) = (Arc::default(), Arc::default(), Arc::default());
     let threads = Threads::new(kernel_events.close_guard());
@@ -103,6 +104,7 @@ pub(crate) fn wire(
     let cluster = config.shared.clone().map(|shared| {
         let shared = epoch_guard::wrap(shared, &epoch, &this_host.id);
         Arc::new(ClusterRecords {
+            config: Arc::clone(&settings),
             store: guard::wrap(retention_guard::wrap(shared, &registry, &this_host.id)),
             kernel: Arc::clone(&kernel),
             local: Arc::clone(&local),
@@ -124,6 +126,7 @@ pub(crate) fn wire(
     };
     let (intents, gossip) = (Intents::open(&config.run_dir)?, GossipSlot::default());
     let cx = Context {
+        config: settings,
         nftables: Nftables::new(Arc::clone(&kernel)),
         kernel,
         store,
@@ -162,13 +165,11 @@ fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterR
     Ok(())
 }
 
-fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>, audit_interval: Duration) -> Result<(), Error> {
+fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>) -> Result<(), Error> {
     let Wiring { cx, cluster, kernel_events } = wiring;
-    let handles = (Arc::clone(&cx), Arc::clone(managers));
-    cx.threads.spawn("watch", move || {
-        let (cx, managers) = &handles;
-        watch_kernel(cx, managers, &kernel_events, audit_interval);
-    })?;
+    let (context, watched) = (Arc::clone(&cx), Arc::clone(managers));
+    cx.threads
+        .spawn("watch", move || watch_kernel(&context, &watched, &kernel_events, context.config.audit_interval))?;
     managers.iter().try_for_each(|manager| Arc::clone(manager).start(&cx))?;
     let Some(cluster) = cluster else { return Ok(()) };
     let spawn = |name, work: fn(&Context, &Managers, &ClusterRecords)| {

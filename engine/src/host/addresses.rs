@@ -27,7 +27,7 @@ pub(crate) fn local_host_record(cx: &Context) -> Host {
         version: env!("CARGO_PKG_VERSION").into(),
         registered: now(),
         machine: Some(cx.this_host.namespace.clone()),
-        credential: cx.this_host.credential.clone(),
+        credential: cx.config.credential.clone(),
     }
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn refresh_host_addresses(cx: &Context) -> Result<(), Error> {
 /// Returns the MTU of the underlay interface in bytes.
 pub(crate) fn underlay_mtu(cx: &Context) -> u32 {
     let current = cx.this_host.address().local.and_then(|local| mtu_of_address(cx, local));
-    current.or(cx.this_host.last_underlay_mtu).unwrap_or(DEFAULT_MTU)
+    current.or(cx.config.last_underlay_mtu).unwrap_or(DEFAULT_MTU)
 }
 
 /// Returns the MTU of the host interface that has `address`, or of the default route if that is the loopback interface.

@@ -35,6 +35,6 @@ impl<'a> LocalView<'a> {
 
     /// Returns the store's type and location.
     pub fn store_name(self) -> &'a str {
-        &self.cx.this_host.store_name
+        &self.cx.config.store_name
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
     let registry = cx.registry.lock();
     Status {
         version: env!("CARGO_PKG_VERSION").into(),
-        store: cx.this_host.store_name.clone(),
+        store: cx.config.store_name.clone(),
         store_state,
         store_epoch,
         host,

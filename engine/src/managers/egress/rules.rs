@@ -35,7 +35,7 @@ pub(super) fn desired_rules(
     let rules = EgressRules {
         prefixes,
         closed_ports: closed_ports(cx, registry),
-        closed_servers: cx.this_host.store_servers.iter().flat_map(ports).collect(),
+        closed_servers: cx.config.store_servers.iter().flat_map(ports).collect(),
         host_clients: host_clients(registry, &containers),
         closed_host_ports: closed_host_ports(cx, registry),
         published: publications(registry),
@@ -51,12 +51,12 @@ pub(crate) fn closed_ports(cx: &Context, registry: &Registry) -> BTreeSet<u16> {
     // service.
     let is_closed = |network: &Network, port: u16| port >= 1024 || registry.is_on(&network.id);
     let overlay = |network: &Network| match network.settings.driver {
-        _ if network.settings.encrypted => Some(cx.this_host.wireguard.port),
+        _ if network.settings.encrypted => Some(cx.config.wireguard.port),
         Driver::Overlay { port, .. } => Some(port).filter(|port| is_closed(network, *port)),
         _ => None,
     };
     let gossip = cx.this_host.address().gossip.map(|address| address.port());
-    let fixed = cx.this_host.closed_ports.iter().copied().chain([VXLAN_PORT, GOSSIP_PORT]);
+    let fixed = cx.config.closed_ports.iter().copied().chain([VXLAN_PORT, GOSSIP_PORT]);
     registry.networks.values().filter_map(overlay).chain(gossip).chain(fixed).collect()
 }
 
@@ -67,8 +67,8 @@ pub(crate) fn closed_host_ports(cx: &Context, registry: &Registry) -> BTreeSet<u
     let may_be_local = |server: &&SocketAddr| {
         server.port() >= 1024 || server.ip().is_loopback() || registry.addresses.excluded().is_local(server.ip())
     };
-    let store = cx.this_host.store_servers.iter().filter(may_be_local).map(SocketAddr::port);
-    store.chain(cx.this_host.closed_host_ports.iter().copied()).chain([cx.this_host.wireguard.port]).collect()
+    let store = cx.config.store_servers.iter().filter(may_be_local).map(SocketAddr::port);
+    store.chain(cx.config.closed_host_ports.iter().copied()).chain([cx.config.wireguard.port]).collect()
 }
 
 /// Returns the MAC addresses of the egress interfaces in those `containers` that have egress on an overlay with host

@@ -100,7 +100,7 @@ impl EgressManager {
         }
         let avoid = host_prefixes(cx)?;
         let overlap = |a: &IpNet, b: &IpNet| a.contains(&b.network()) || b.contains(&a.network());
-        let chosen = |p: &IpNet| cx.this_host.egress_pool.is_none_or(|pool| pool.contains(p) || p.addr().is_ipv6());
+        let chosen = |p: &IpNet| cx.config.egress_pool.is_none_or(|pool| pool.contains(p) || p.addr().is_ipv6());
         Ok(current.iter().all(|prefix| chosen(prefix) && !avoid.iter().any(|other| overlap(prefix, other))))
     }
 
@@ -122,7 +122,7 @@ impl EgressManager {
                     registry
                         .addresses
                         .allocator()
-                        .next_from(&pools(cx.this_host.egress_pool)?, &avoid)
+                        .next_from(&pools(cx.config.egress_pool)?, &avoid)
                         .map_err(Error::ipam_in("egress pool"))?,
                 ),
                 v6: Some(

@@ -37,7 +37,7 @@ pub(crate) fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error
         Some(parent) => prefixes_on(cx, parent)?,
         None => Vec::new(),
     };
-    let allowed = |subnet: &IpNet| on_lan.iter().chain(&cx.this_host.host_access).any(|prefix| prefix.contains(subnet));
+    let allowed = |subnet: &IpNet| on_lan.iter().chain(&cx.config.host_access).any(|prefix| prefix.contains(subnet));
     let Some(subnet) = network.subnets.iter().map(|s| s.prefix).find(|prefix| !allowed(prefix)) else {
         return Ok(());
     };

@@ -123,7 +123,7 @@ fn expire_network_peers(
     network: &NetworkId,
     overlay_ns: &OverlayNamespace,
 ) -> Result<(), kernel::Error> {
-    let max_idle = cx.this_host.peer_idle_timeout;
+    let max_idle = cx.config.peer_idle_timeout;
     if !tables.lazy.has_older(network, max_idle) {
         return Ok(());
     }

@@ -90,7 +90,7 @@ impl OverlayManager {
             };
             if network.settings.encrypted {
                 // WireGuard authenticates its peers, which may be behind NAT. Only keep containers off its port.
-                policy.ports.insert(cx.this_host.wireguard.port);
+                policy.ports.insert(cx.config.wireguard.port);
                 continue;
             }
             let senders = match resolution {

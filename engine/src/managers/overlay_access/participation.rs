@@ -17,7 +17,7 @@ const PRIVATE: [&str; 5] = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "10
 
 /// Returns the subnets of `network` that root on this host has not allowed, by listing them or by creating the network.
 fn untrusted_subnets(cx: &Context, network: &Network) -> Result<Vec<IpNet>, Error> {
-    let is_listed = |prefix: &IpNet| cx.this_host.host_access.iter().any(|allowed| allowed.contains(prefix));
+    let is_listed = |prefix: &IpNet| cx.config.host_access.iter().any(|allowed| allowed.contains(prefix));
     let unlisted = network.subnets.iter().map(|subnet| subnet.prefix).filter(|prefix| !is_listed(prefix));
     Ok(if is_created_locally(cx, network)? { Vec::new() } else { unlisted.collect() })
 }
@@ -25,7 +25,7 @@ fn untrusted_subnets(cx: &Context, network: &Network) -> Result<Vec<IpNet>, Erro
 /// Returns whether this host's configuration keeps it off `network`.
 pub(super) fn is_opted_out(cx: &Context, network: &Network) -> Result<bool, Error> {
     let is_in_cluster = cx.records.origin().is_some();
-    Ok(!cx.this_host.auto_host_access && is_in_cluster && !untrusted_subnets(cx, network)?.is_empty())
+    Ok(!cx.config.auto_host_access && is_in_cluster && !untrusted_subnets(cx, network)?.is_empty())
 }
 
 /// Fails unless this host can safely route the subnets of `network` to it.

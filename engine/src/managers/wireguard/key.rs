@@ -46,7 +46,7 @@ impl HostKey {
 
     /// Reads the saved key. Returns `None` if there is none, or if the file is damaged or belongs to another host.
     pub(super) fn load(cx: &Context) -> Result<Option<Self>, Error> {
-        let path = &cx.this_host.wireguard.key_file;
+        let path = &cx.config.wireguard.key_file;
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             bytes => bytes.map_err(failed("read", path))?,
@@ -57,7 +57,7 @@ impl HostKey {
 
     /// Replaces the saved key atomically.
     pub(super) fn save(&self, cx: &Context) -> Result<(), Error> {
-        let path = &cx.this_host.wireguard.key_file;
+        let path = &cx.config.wireguard.key_file;
         let (host, private_key) = (cx.this_host.id.clone(), encode_key(self.private.expose()));
         let contents = schema::json(&KeyFile { host, private_key, created: self.created, reused: self.is_reused });
         let write = || {
@@ -71,7 +71,7 @@ impl HostKey {
     }
 
     pub(super) fn delete(cx: &Context) -> Result<(), Error> {
-        let path = &cx.this_host.wireguard.key_file;
+        let path = &cx.config.wireguard.key_file;
         match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result.map_err(failed("remove", path)),

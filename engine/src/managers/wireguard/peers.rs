@@ -52,7 +52,7 @@ fn read_record(cx: &Context, members: &Members, host: &HostId, value: &[u8]) -> 
     let record = HostRecord::parse(&host_key(host), value)?;
     // Each listing repeats all records. This host always checks its own, so that it restores a stripped signature.
     let is_verified = *host != cx.this_host.id && members.records.get(host).is_some_and(|old| old.key == record.key);
-    match cx.this_host.signer.as_deref().filter(|_| !is_verified) {
+    match cx.config.signer.as_deref().filter(|_| !is_verified) {
         Some(signer) => verify_record(signer, host, value).map(|()| record),
         None => Ok(record),
     }

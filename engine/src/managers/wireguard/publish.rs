@@ -16,7 +16,7 @@ const REPUBLISH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns the address and port at which peers should contact this host.
 pub(super) fn advertised_endpoint(cx: &Context) -> Option<SocketAddr> {
-    let config = &cx.this_host.wireguard;
+    let config = &cx.config.wireguard;
     let detected = || cx.this_host.vtep().map(|vtep| SocketAddr::new(vtep, config.port));
     config.endpoint.or_else(detected).filter(|endpoint| is_host_address(endpoint.ip()))
 }
@@ -39,7 +39,7 @@ impl WireguardManager {
         let record = own_record(cx, key);
         let unsigned =
             |reason| Error::Invalid(ErrorCode::Internal, format!("failed to sign the WireGuard key: {reason}"));
-        let value = record.to_json(cx.this_host.signer.as_deref()).map_err(unsigned)?;
+        let value = record.to_json(cx.config.signer.as_deref()).map_err(unsigned)?;
         commit(cx, "publish", Txn::new().put(host_key(&cx.this_host.id), value))?;
         self.members.lock().records.insert(cx.this_host.id.clone(), record);
         Ok(())

@@ -16,7 +16,7 @@ pub(super) fn needs_userspace(cx: &Context) -> Result<bool, Error> {
     match cx.kernel.supports("wireguard") {
         Ok(()) => Ok(false),
         Err(error) if !error.is_missing_module() => Err(Error::kernel("detect", "WireGuard support")(error)),
-        Err(_) if cx.this_host.wireguard.allows_userspace => Ok(true),
+        Err(_) if cx.config.wireguard.allows_userspace => Ok(true),
         Err(_) => Err(Error::Conflict(
             ErrorCode::KernelModuleMissing,
             format!(
@@ -54,7 +54,7 @@ pub(super) fn link_drift(cx: &Context, namespace: SandboxPath) -> Result<(Wiregu
 
 /// Returns the changes that would give `device` this host's key and port.
 pub(super) fn device_drift(cx: &Context, device: &Device, key: &HostKey) -> Vec<Change> {
-    let (port, has_key) = (cx.this_host.wireguard.port, device.private_key.as_ref() == Some(&key.private));
+    let (port, has_key) = (cx.config.wireguard.port, device.private_key.as_ref() == Some(&key.private));
     let set_key = (!has_key).then(|| Change::SetPrivateKey(key.private.clone()));
     set_key.into_iter().chain((device.port != port).then_some(Change::SetPort(port))).collect()
 }
@@ -169,7 +169,7 @@ fn choose_key(cx: &Context, current: Option<HostKey>, device: &Device) -> Result
 
 /// Replaces the kernel errors that the user can fix with ones that say how.
 fn explain(cx: &Context, error: kernel::Error, otherwise: impl FnOnce(kernel::Error) -> Error) -> Error {
-    let port = cx.this_host.wireguard.port;
+    let port = cx.config.wireguard.port;
     match error.cause() {
         kernel::Error::NoIpv6 { .. } => Error::Conflict(
             ErrorCode::Unsupported,

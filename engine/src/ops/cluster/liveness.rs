@@ -52,10 +52,10 @@ fn warn_of_mtu(cx: &Context, host: &Host) {
 fn check_liveness(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
     // After a store outage, give hosts one lease TTL to register again.
     let ConnectionState::Reachable { since } = cluster.reachability.state() else { return };
-    if since.elapsed() <= cx.this_host.lease_ttl {
+    if since.elapsed() <= cx.config.lease_ttl {
         return;
     }
-    let overdue = |h: &&HostState| h.missing_since.is_some_and(|since| since.elapsed() > cx.this_host.lease_ttl);
+    let overdue = |h: &&HostState| h.missing_since.is_some_and(|since| since.elapsed() > cx.config.lease_ttl);
     let suspects: Vec<Host> = {
         let registry = cx.registry.lock();
         let others = registry.hosts().values().filter(|h| h.host.id != cx.this_host.id && !h.failed);
@@ -100,7 +100,7 @@ fn track_down_hosts(cx: &Context, managers: &Managers, cluster: &ClusterRecords,
         _ if known.missing_since.is_some() => false,
         // A store that recovers extends every lease, including those of hosts that failed during the outage.
         ConnectionState::Reachable { since } => {
-            !down.contains(&known.host.id) || since.elapsed() > 2 * cx.this_host.lease_ttl
+            !down.contains(&known.host.id) || since.elapsed() > 2 * cx.config.lease_ttl
         }
         ConnectionState::Unreachable { .. } => false,
     };
@@ -153,7 +153,7 @@ fn restore_host(cx: &Context, managers: &Managers, id: &HostId) {
 
 /// Checks the liveness of the other hosts periodically, until shutdown.
 pub(crate) fn detect_failures(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
-    let interval = (cx.this_host.lease_ttl / 4).clamp(MIN_CHECK_INTERVAL, Duration::from_secs(1));
+    let interval = (cx.config.lease_ttl / 4).clamp(MIN_CHECK_INTERVAL, Duration::from_secs(1));
     let (signal, mut next, mut round) = (&cx.threads.signal, Instant::now() + interval, 0);
     while signal.wait(signal.wakes(), next.saturating_duration_since(Instant::now())) {
         if Instant::now() >= next {

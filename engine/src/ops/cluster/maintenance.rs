@@ -30,7 +30,7 @@ impl Periodic {
 /// Publishes changed endpoints, tracks how far the store has come, announces its epoch and compacts its history, until
 /// shutdown.
 pub(crate) fn maintain_store(cx: &Context, cluster: &ClusterRecords) {
-    let (signal, ttl) = (&cx.threads.signal, cx.this_host.lease_ttl);
+    let (signal, ttl) = (&cx.threads.signal, cx.config.lease_ttl);
     let [mut check, mut save, mut announce, mut compact, mut publish] = [(); 5].map(|()| Periodic(Instant::now()));
     let mut revision = None;
     while signal.wait(signal.wakes(), ttl / CHECKS_PER_LEASE) {

@@ -107,7 +107,7 @@ fn ensure_endpoints_stored(cx: &Context, running: Vec<&Endpoint>) -> Result<(), 
             "{} has no record of containers that are attached on this host ({}); hint: restart the daemon with its \
              previous store, then either migrate the records with `trunkline store export` and `trunkline store \
              import`, or stop those containers",
-            cx.this_host.store_name,
+            cx.config.store_name,
             unknown.join(", ")
         ),
     ))

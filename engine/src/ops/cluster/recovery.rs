@@ -74,10 +74,10 @@ fn failed_hosts(cx: &Context) -> BTreeSet<HostId> {
 
 /// Waits until the epoch is open. `entries` is the listing that showed which records were lost.
 fn hold(cx: &Context, cluster: &ClusterRecords, entries: &[Entry]) -> Result<(), store::Error> {
-    let (started, limit, failed) = (Instant::now(), cx.this_host.lease_ttl * HOLD_LEASES, failed_hosts(cx));
+    let (started, limit, failed) = (Instant::now(), cx.config.lease_ttl * HOLD_LEASES, failed_hosts(cx));
     let mut pending = list_hosts(cx, schema::KNOWN_HOSTS, |_| true)?;
     let steps = u32::try_from(1 + pending.len() / HOSTS_PER_STEP).unwrap_or(u32::MAX).min(CHECKS_PER_LEASE / 4);
-    let (interval, mut has_helped) = (cx.this_host.lease_ttl / CHECKS_PER_LEASE * steps, false);
+    let (interval, mut has_helped) = (cx.config.lease_ttl / CHECKS_PER_LEASE * steps, false);
     let (value, mut announce) = (epoch::host_value(cluster.epoch.id(), true), Periodic(started));
     loop {
         if !cluster.epoch.follow(&*cx.store)? {
@@ -86,7 +86,7 @@ fn hold(cx: &Context, cluster: &ClusterRecords, entries: &[Entry]) -> Result<(),
         let open = cx.store.get(OPEN)?;
         let confirmed = list_hosts(cx, HOST_EPOCHS, |entry| entry.value == value.as_bytes())?;
         pending.retain(|host| !confirmed.contains(host));
-        if confirmed.first() == Some(&cx.this_host.id) && announce.is_due(cx.this_host.lease_ttl / 6) {
+        if confirmed.first() == Some(&cx.this_host.id) && announce.is_due(cx.config.lease_ttl / 6) {
             announce_epoch(cx, cluster);
         }
         let is_over = started.elapsed() >= limit;

@@ -34,13 +34,13 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
             if renewal.is_ok() {
                 detect_clone(cx);
             }
-            next = Instant::now() + cx.this_host.lease_ttl / 3;
+            next = Instant::now() + cx.config.lease_ttl / 3;
             if let Err(error) = &renewal {
                 cx.records.report_failure(error);
                 if !std::mem::replace(&mut warned, true) {
                     tracing::warn!(%error, "failed to register this host in the store; will retry");
                 }
-                next = Instant::now() + (cx.this_host.lease_ttl / 6).min(Duration::from_millis(500));
+                next = Instant::now() + (cx.config.lease_ttl / 6).min(Duration::from_millis(500));
             }
             warned &= renewal.is_err();
             lease = match renewal {
@@ -70,7 +70,7 @@ fn detect_clone(cx: &Context) {
 }
 
 fn register(cx: &Context) -> Result<LeaseId, store::Error> {
-    let lease = cx.store.grant(cx.this_host.lease_ttl)?;
+    let lease = cx.store.grant(cx.config.lease_ttl)?;
     put_this_host(cx, lease).map(|()| lease)
 }
 

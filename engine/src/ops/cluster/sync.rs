@@ -88,7 +88,7 @@ fn list_shared(cx: &Context, managers: &Managers, cluster: &ClusterRecords) -> R
         EpochStatus::Current => {}
         EpochStatus::NeedsResync => recover_store(cx, managers, cluster)?,
         EpochStatus::Stale => {
-            cx.threads.signal.wait(cx.threads.signal.wakes(), MAX_BACKOFF.min(cx.this_host.lease_ttl / 3));
+            cx.threads.signal.wait(cx.threads.signal.wakes(), MAX_BACKOFF.min(cx.config.lease_ttl / 3));
             return Ok(None);
         }
     }
@@ -139,7 +139,7 @@ fn apply_listing(
         changes.updated.drain(..).for_each(|network| defer_update(cx, &network));
     }
     update_allocation_order(cx);
-    let notify = || cx.events.emit(EventKind::StoreReachable, "", &cx.this_host.store_name, &[]);
+    let notify = || cx.events.emit(EventKind::StoreReachable, "", &cx.config.store_name, &[]);
     let reconnected = cluster.reachability.mark_reachable(notify);
     run_sync_actions(cx, managers, cluster, changes);
     save_snapshot(cluster, entries, listed.revision);
@@ -190,7 +190,7 @@ fn poll_watch(
         if cluster.reachability.relist.swap(false, Ordering::SeqCst) {
             return Ok(None);
         }
-        if active.compared.elapsed() > cx.this_host.lease_ttl / 3 {
+        if active.compared.elapsed() > cx.config.lease_ttl / 3 {
             active.compared = Instant::now();
             if watches_unused_network(&cx.registry.lock()) {
                 return Ok(None);
@@ -333,7 +333,7 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
     match load() {
         // A host that has never used a shared store has no snapshot to continue with.
         Err(error @ store::Error::Format(_)) if cluster.epoch.known().is_none() => {
-            return Err(Error::store("open", &cx.this_host.store_name)(error));
+            return Err(Error::store("open", &cx.config.store_name)(error));
         }
         result => result.unwrap_or_else(report_outage),
     }
@@ -342,7 +342,7 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
 
 /// Waits briefly for the store. A request would be retried for longer, while this host's containers wait to start.
 fn await_first_contact(cx: &Context) -> Result<(), store::Error> {
-    let (start, limit) = (Instant::now(), cx.this_host.store_startup_timeout);
+    let (start, limit) = (Instant::now(), cx.config.store_startup_timeout);
     loop {
         match cx.store.health() {
             health if health.reachable => return Ok(()),

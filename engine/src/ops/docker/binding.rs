@@ -123,7 +123,7 @@ pub(super) fn rewrite_network(
 
 /// Reports networks that Docker uses while the plugin is disabled, because their containers cannot start.
 pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
-    if cx.this_host.serves_docker {
+    if cx.config.serves_docker {
         return Vec::new();
     }
     let registry = cx.registry.lock();

@@ -18,7 +18,7 @@ use std::net::IpAddr;
 
 /// Returns whether the grace period for a runtime's next request, counted from `since`, has expired.
 pub(crate) fn is_stale(cx: &Context, since: Timestamp) -> bool {
-    u128::from(now().0.saturating_sub(since.0)) > cx.this_host.runtime_grace_period.as_millis()
+    u128::from(now().0.saturating_sub(since.0)) > cx.config.runtime_grace_period.as_millis()
 }
 
 /// The outbox entry of a detached endpoint, and its lock.

@@ -80,7 +80,7 @@ fn disconnected_underlay(cx: &Context) -> Option<Finding> {
     let addresses = cx.kernel.host_addresses(None).ok()?;
     let Some(address) = addresses.iter().find(|own| own.address.addr() == local) else {
         // A remembered MTU shows that the address was assigned before.
-        cx.this_host.last_underlay_mtu?;
+        cx.config.last_underlay_mtu?;
         let hint = "bring up its interface, or choose another address with the daemon's --advertise setting";
         let problem = format!("{local} is on no interface, so this host cannot reach other hosts; hint: {hint}");
         return Some(Finding::new(Code::UnderlayDown, "host", &cx.this_host.name, problem));

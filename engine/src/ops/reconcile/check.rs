@@ -103,7 +103,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     let behind_nat = managers.wireguard.hosts_behind_nat(cx);
     let is_expected = |f: &Finding| f.code == FindingCode::HostHeartbeatMissing && behind_nat.contains(&f.name);
     found.extend(check_hosts(cx).into_iter().filter(|finding| !is_expected(finding)));
-    found.extend(cx.this_host.store_monitor.iter().flat_map(|monitor| match claims {
+    found.extend(cx.config.store_monitor.iter().flat_map(|monitor| match claims {
         ClaimSource::Store => monitor.findings(),
         ClaimSource::Watch => monitor.local_findings(),
     }));

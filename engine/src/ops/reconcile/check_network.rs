@@ -87,7 +87,7 @@ fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
     if network.in_delete {
         found.push(Finding::new(FindingCode::NetworkRemoving, "network", &network.name, "network is being removed"));
     }
-    found.extend(cx.records.outage().map(|outage| outage.finding(&cx.this_host.store_name, "")));
+    found.extend(cx.records.outage().map(|outage| outage.finding(&cx.config.store_name, "")));
     let parent = reference::display_or_empty(network.parent.as_ref());
     found.extend(parent_problem(cx, network).map(|reason| reason.into_finding("parent", &parent)));
     // Use a copy, because `network` may have ranges that the next attach will apply.

@@ -17,7 +17,7 @@ pub(super) fn check_space(cx: &Context) -> Option<Finding> {
             "etcd has more than {MAX_REVISIONS} revisions of history and will eventually fill up; hint: start etcd \
              with --auto-compaction-retention=1h"
         );
-        Finding::new(FindingCode::StoreNotCompacted, "store", &cx.this_host.store_name, problem)
+        Finding::new(FindingCode::StoreNotCompacted, "store", &cx.config.store_name, problem)
     })
 }
 

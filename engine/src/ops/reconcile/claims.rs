@@ -32,7 +32,7 @@ pub(super) enum ClaimSource {
 /// Reports addresses that are in use on this host but have no claim in the store.
 pub(super) fn check_claims(cx: &Context, managers: &Managers, source: ClaimSource) -> Result<Vec<Finding>, Error> {
     if let Some(reason) = cx.records.outage() {
-        return Ok(vec![reason.finding(&cx.this_host.store_name, ", so IP allocations were not verified")]);
+        return Ok(vec![reason.finding(&cx.config.store_name, ", so IP allocations were not verified")]);
     }
     if source == ClaimSource::Watch && cx.records.watched_revision().is_some() {
         let lost: BTreeSet<String> = cx.registry.lock().endpoints.lost().iter().map(ToString::to_string).collect();

@@ -21,6 +21,7 @@ pub(crate) mod snapshot;
 pub(crate) mod verdict;
 pub(crate) mod watch;
 
+use crate::config::EngineConfig;
 use crate::events::EventLog;
 use crate::locks::Locks;
 use crate::records::cluster::epoch::EpochState;
@@ -36,6 +37,7 @@ use store::Store;
 
 /// The records of a cluster member. `backend.rs` implements `Records` with the other modules in this folder.
 pub(crate) struct ClusterRecords {
+    pub(crate) config: Arc<EngineConfig>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) local: Arc<dyn Store>,
     pub(crate) kernel: Arc<dyn Kernel>,

@@ -37,8 +37,7 @@ pub(super) fn store_outage(cluster: &ClusterRecords) -> Option<Outage> {
 /// Waits for the end of an outage that is likely to be short, for an operation that began at `started`. Returns whether
 /// the store is usable.
 pub(super) fn await_store(cluster: &ClusterRecords, started: Instant) -> bool {
-    let (timeout, recovery_timeout) =
-        (cluster.this_host.store_startup_timeout, cluster.this_host.store_recovery_timeout);
+    let (timeout, recovery_timeout) = (cluster.config.store_startup_timeout, cluster.config.store_recovery_timeout);
     while started.elapsed() < timeout.max(recovery_timeout) {
         let ConnectionState::Unreachable { since, outage, awaiting_first_contact } = connection_state(cluster) else {
             return true;
@@ -88,5 +87,5 @@ fn notify(cluster: &ClusterRecords, outage: &Outage) {
         Cause::Recovering => EventKind::StoreRestored,
         Cause::Stale => EventKind::StoreStale,
     };
-    cluster.events.emit(kind, "", &cluster.this_host.store_name, &[("reason", outage.reason.clone())]);
+    cluster.events.emit(kind, "", &cluster.config.store_name, &[("reason", outage.reason.clone())]);
 }

@@ -107,7 +107,7 @@ impl ClusterRecords {
         let started = Instant::now();
         for (key, host, revision) in asked {
             let is_claimed = || self.registry.lock().addresses.is_remote_claim(key);
-            while is_claimed() && started.elapsed() < self.this_host.lease_ttl / TIMEOUTS_PER_LEASE {
+            while is_claimed() && started.elapsed() < self.config.lease_ttl / TIMEOUTS_PER_LEASE {
                 std::thread::sleep(POLL_INTERVAL);
             }
             let withdrawal = Txn::new().unchanged(key, revision).put(key, RetainedClaim::value(host, false));

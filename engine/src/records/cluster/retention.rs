@@ -93,7 +93,7 @@ impl ClusterRecords {
             let network = |container: &StoppedContainer| registry.networks.get(&container.endpoint.network);
             let unusable = registry.retained.values().filter(|c| network(c).is_none_or(|n| n.settings.failover));
             unusable
-                .chain(registry.retained.older_than(self.this_host.address_retention))
+                .chain(registry.retained.older_than(self.config.address_retention))
                 .map(|c| c.endpoint.id.clone())
                 .collect()
         };
