@@ -30,73 +30,105 @@ use store::{Commit, Entry, Pending, Store, Txn};
 pub(crate) type Detach<'a> = &'a dyn Fn(&EndpointId) -> Result<(), Error>;
 
 /// Reads and writes the records of networks and endpoints, on a single host or in a cluster.
+///
+/// The provided methods are those that a single host, as the only writer of its store, has no work for.
 pub(crate) trait Records: Send + Sync {
     /// Returns why the store cannot be used, or `None` if it can.
-    fn outage(&self) -> Option<Outage>;
+    fn outage(&self) -> Option<Outage> {
+        None
+    }
 
     /// Returns the store's reachability for `status`.
     fn store_state(&self) -> StoreState;
 
     /// Returns the shared store's epoch, if this host has entered one.
-    fn store_epoch(&self) -> Option<StoreEpoch>;
+    fn store_epoch(&self) -> Option<StoreEpoch> {
+        None
+    }
 
     /// Returns the hosts that have not rewritten their records since the shared store was restored.
-    fn late_hosts(&self) -> Vec<HostId>;
+    fn late_hosts(&self) -> Vec<HostId> {
+        Vec::new()
+    }
 
     /// Handles another host's authenticated announcement of the store's epoch.
-    fn handle_announcement(&self, payload: &[u8]);
+    fn handle_announcement(&self, _payload: &[u8]) {}
 
     /// Makes sure that the store is listed again after `outage`, even if no operation fails during it.
-    fn report_outage(&self, outage: Outage);
+    fn report_outage(&self, _outage: Outage) {}
 
     /// Starts an outage if `error` means that the store cannot be used.
-    fn report_failure(&self, error: &store::Error);
+    fn report_failure(&self, _error: &store::Error) {}
 
     /// Replaces an error caused by an outage with one that names `network` and suggests a retry.
-    fn map_store_error(&self, network: &str, error: Error) -> Error;
+    fn map_store_error(&self, _network: &str, error: Error) -> Error {
+        error
+    }
 
     /// Waits for a store that is starting, electing a leader or recovering from a restore. Returns whether an operation
     /// that began at `started` should be retried.
-    fn await_store(&self, started: Instant) -> bool;
+    fn await_store(&self, _started: Instant) -> bool {
+        false
+    }
 
     /// Returns the key that another host wrote first, if that caused `error`.
-    fn contended_key<'a>(&self, error: &'a Error) -> Option<&'a str>;
+    fn contended_key<'a>(&self, _error: &'a Error) -> Option<&'a str> {
+        None
+    }
 
     /// Returns the latest revision received from the store's watch, or `None` if nothing is watched.
-    fn watched_revision(&self) -> Option<u64>;
+    fn watched_revision(&self) -> Option<u64> {
+        None
+    }
 
     /// Loads the remote endpoints and claims of `network` into the registry and keeps them current.
-    fn watch_network(&self, network: &Network) -> Result<(), Error>;
+    fn watch_network(&self, _network: &Network) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Reads the remote endpoints that the registry lacks because their network is not watched.
-    fn unwatched_endpoints(&self) -> Vec<Endpoint>;
+    fn unwatched_endpoints(&self) -> Vec<Endpoint> {
+        Vec::new()
+    }
 
     /// Lists the records that other hosts can write. Returns an empty list during an outage.
-    fn untrusted_entries(&self) -> Result<Vec<Entry>, Error>;
+    fn untrusted_entries(&self) -> Result<Vec<Entry>, Error> {
+        Ok(Vec::new())
+    }
 
     /// Converts `entries` to the layout that a cluster can import.
     fn prepare_export(&self, entries: &mut Vec<Entry>);
 
     /// Returns whether this host cleans up the records that belong to no particular host.
-    fn is_cleanup_leader(&self) -> bool;
+    fn is_cleanup_leader(&self) -> bool {
+        true
+    }
 
     /// Returns whether the current audit should search the whole store for orphaned records. Call it once per audit.
-    fn take_due_sweep(&self) -> bool;
+    fn take_due_sweep(&self) -> bool {
+        true
+    }
 
     /// Requests that this host's record be written again.
-    fn reregister(&self);
+    fn reregister(&self) {}
 
     /// Returns the `scope` that networks report in the API.
-    fn scope(&self) -> &'static str;
+    fn scope(&self) -> &'static str {
+        if self.origin().is_some() { "global" } else { "local" }
+    }
 
     /// Returns the host to record as the creator of new subnets, if creators are recorded.
-    fn origin(&self) -> Option<&HostId>;
+    fn origin(&self) -> Option<&HostId> {
+        None
+    }
 
     /// Returns the VNI at which the search for a free one starts.
     fn first_vni(&self, network: &NetworkId) -> Vni;
 
     /// Returns whether a network is vetted and its parent created on first use, because another host may define it.
-    fn provisions_on_first_use(&self) -> bool;
+    fn provisions_on_first_use(&self) -> bool {
+        self.origin().is_some()
+    }
 
     /// Starts writing a new network and its `parents`. `space` is the expected revision of `address-space/`.
     fn submit_network(
@@ -107,38 +139,52 @@ pub(crate) trait Records: Send + Sync {
     ) -> Result<Pending, Error>;
 
     /// Records that `network` was committed at `revision`, so that an older listing cannot remove it.
-    fn confirm_network(&self, network: &Network, revision: u64);
+    fn confirm_network(&self, _network: &Network, _revision: u64) {}
 
     /// Stops other hosts from attaching to `network`. Fails if one already has an endpoint on it or, unless `force` is
     /// set, a container runtime's network that uses it.
-    fn fence_network(&self, network: &Network, force: bool) -> Result<(), Error>;
+    fn fence_network(&self, _network: &Network, _force: bool) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Starts deleting a network's record. Call [`Self::delete_local_records`] after removing its interfaces.
     fn submit_network_removal(&self, network: &Network, parents: &[ProvisionedLink]) -> Pending;
 
     /// Deletes the host-specific records that remain after a network's removal.
-    fn delete_local_records(&self, network: &Network, parents: &[ProvisionedLink]) -> Result<(), Error>;
+    fn delete_local_records(&self, _network: &Network, _parents: &[ProvisionedLink]) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Records that `network` was deleted at `revision`, so that a late watch event cannot restore it.
-    fn confirm_network_removal(&self, registry: &mut Registry, network: &NetworkId, revision: u64);
+    fn confirm_network_removal(&self, _registry: &mut Registry, _network: &NetworkId, _revision: u64) {}
 
     /// Publishes which networks this host's container runtimes use.
-    fn publish_holds(&self) -> Result<(), Error>;
+    fn publish_holds(&self) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Returns an error message if a container runtime on another host uses `network`.
-    fn remote_hold(&self, network: &Network) -> Result<Option<String>, Error>;
+    fn remote_hold(&self, _network: &Network) -> Result<Option<String>, Error> {
+        Ok(None)
+    }
 
     /// Returns `endpoint` as it is written to the store. A shared store never contains namespace paths.
-    fn stored_form<'a>(&self, endpoint: &'a Endpoint) -> Cow<'a, Endpoint>;
+    fn stored_form<'a>(&self, endpoint: &'a Endpoint) -> Cow<'a, Endpoint> {
+        Cow::Borrowed(endpoint)
+    }
 
     /// Starts writing a new endpoint and its claims. `revision` is the expected revision of the network's record.
     fn submit_endpoint(&self, network: &Network, endpoint: &Endpoint, revision: Option<u64>) -> EndpointWrite;
 
     /// Saves the fields of `endpoint` that [`Self::stored_form`] omits.
-    fn save_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error>;
+    fn save_local_copy(&self, _endpoint: &Endpoint) -> Result<(), store::Error> {
+        Ok(())
+    }
 
     /// Deletes the copy written by [`Self::save_local_copy`].
-    fn delete_local_copy(&self, endpoint: &Endpoint) -> Result<(), store::Error>;
+    fn delete_local_copy(&self, _endpoint: &Endpoint) -> Result<(), store::Error> {
+        Ok(())
+    }
 
     /// Removes an endpoint from the store and the registry. Its addresses stay allocated until `unlink` succeeds.
     fn remove_endpoint(
@@ -165,7 +211,7 @@ pub(crate) trait Records: Send + Sync {
     fn update_outbox(&self, entry: &OutboxEntry) -> Result<(), Error>;
 
     /// Writes the changes queued during an outage. Calls `detach` for endpoints whose addresses were reassigned.
-    fn flush_outbox(&self, detach: Detach<'_>);
+    fn flush_outbox(&self, _detach: Detach<'_>) {}
 }
 
 /// The commits of a new endpoint that are in progress.

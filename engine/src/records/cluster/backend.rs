@@ -118,20 +118,12 @@ impl Records for ClusterRecords {
         self.signal.wake();
     }
 
-    fn scope(&self) -> &'static str {
-        "global"
-    }
-
     fn origin(&self) -> Option<&HostId> {
         Some(&self.this_host.id)
     }
 
     fn first_vni(&self, _network: &NetworkId) -> Vni {
         Vni::FIRST
-    }
-
-    fn provisions_on_first_use(&self) -> bool {
-        true
     }
 
     fn submit_network(
