@@ -592,7 +592,7 @@ impl Engine {
 
     /// Returns the first cached host record for which `matches` is true. `matches` must not call the engine.
     pub fn find_host(&self, matches: &dyn Fn(&model::Host) -> bool) -> Option<model::Host> {
-        self.cx.registry.lock().hosts().values().map(|state| &state.host).find(|host| matches(host)).cloned()
+        self.cx.registry.lock().hosts.values().map(|state| &state.host).find(|host| matches(host)).cloned()
     }
 
     /// Returns a handle for reading this host's networks, endpoints and problems without the shared store.

@@ -110,13 +110,13 @@ fn key(endpoint: &EndpointId) -> String {
 /// Looks up an endpoint that is handed off to a container runtime, with its network and handoff record.
 pub(crate) fn find_handoff(cx: &Context, id: &EndpointId) -> Option<(Network, Endpoint, Handoff)> {
     let registry = cx.registry.lock();
-    let (endpoint, handoff) = (registry.endpoints.get(id)?, registry.runtimes.handoffs().get(id)?);
+    let (endpoint, handoff) = (registry.endpoints.get(id)?, registry.runtimes.handoffs.get(id)?);
     Some((registry.networks.get(&endpoint.network)?.clone(), endpoint.clone(), handoff.clone()))
 }
 
 /// Returns an endpoint's handoff stage, or `None` if the endpoint is not handed off to a container runtime.
 pub(crate) fn handoff_stage(cx: &Context, id: &EndpointId) -> Option<Stage> {
-    cx.registry.lock().runtimes.handoffs().get(id).map(|h| h.stage)
+    cx.registry.lock().runtimes.handoffs.get(id).map(|h| h.stage)
 }
 
 /// Writes a handoff record to the embedded store, then updates the registry.
@@ -135,9 +135,9 @@ pub(crate) fn set_handoff(cx: &Context, handoff: Handoff) -> Result<(), Error> {
 
 /// Deletes an endpoint's handoff record, if it has one.
 pub(crate) fn delete_handoff(cx: &Context, id: &EndpointId) -> Result<(), Error> {
-    if cx.registry.lock().runtimes.handoffs().contains_key(id) {
+    if cx.registry.lock().runtimes.handoffs.contains_key(id) {
         commit_to(&*cx.local, "delete the setup stage of container", id.short(), Txn::new().delete(key(id)))?;
-        cx.registry.lock().runtimes.remove_handoff(id);
+        cx.registry.lock().runtimes.handoffs.remove(id);
     }
     Ok(())
 }

@@ -158,7 +158,7 @@ fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterR
     recover(cx, managers)?;
     for network in ready_networks(cx) {
         // On an unwatched network, the endpoints of other hosts would be mistaken for external devices.
-        if cluster.is_none() || cx.registry.lock().sync.watched().covers_network(&network.id) {
+        if cluster.is_none() || cx.registry.lock().sync.watched.covers_network(&network.id) {
             managers.probe.schedule_probes(cx, &network);
         }
     }

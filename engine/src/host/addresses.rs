@@ -34,7 +34,7 @@ pub(crate) fn local_host_record(cx: &Context) -> Host {
 /// Returns whether `address` is valid for a remote host. Local addresses are not, because traffic for that host would
 /// reach this host's services.
 pub(crate) fn is_valid_peer_address(cx: &Context, address: IpAddr) -> bool {
-    let is_local = cx.registry.lock().addresses.excluded().is_local(address);
+    let is_local = cx.registry.lock().addresses.excluded.is_local(address);
     validate::is_host_address(address) && !is_local
 }
 
@@ -86,8 +86,8 @@ pub(crate) fn host_prefixes(cx: &Context) -> Result<Vec<IpNet>, Error> {
 /// Returns the addresses that must stay reachable from this host: the store, DNS servers and the other hosts.
 pub(crate) fn needed_addresses(cx: &Context) -> Vec<IpAddr> {
     let registry = cx.registry.lock();
-    let others = registry.hosts().values().map(|h| &h.host).filter(|host| host.id != cx.this_host.id);
+    let others = registry.hosts.values().map(|h| &h.host).filter(|host| host.id != cx.this_host.id);
     let hosts = others.flat_map(|host| [Some(host.vtep), host.gossip.map(|g| g.ip())]).flatten();
-    let all = registry.addresses.excluded().service_prefixes().into_iter().map(|service| service.addr()).chain(hosts);
+    let all = registry.addresses.excluded.service_prefixes().into_iter().map(|service| service.addr()).chain(hosts);
     all.filter(|address| !address.is_loopback() && !address.is_unspecified()).collect()
 }

@@ -76,7 +76,7 @@ fn release_orphaned_claims(cx: &Context) -> Result<(), Error> {
             e.ep_iface.addresses().map(|a| schema::claim_key(network, a.addr())).collect()
         };
         let networks =
-            registry.networks.values().flat_map(of_network).chain(registry.addresses.reserved().keys().cloned());
+            registry.networks.values().flat_map(of_network).chain(registry.addresses.reserved.keys().cloned());
         networks.chain(registry.endpoints.values().flat_map(of_endpoint)).collect()
     };
     let (claims, _) = cx.store.list(schema::CLAIMS).map_err(Error::store("list", schema::CLAIMS))?;
@@ -98,7 +98,7 @@ fn load_network(registry: &mut Registry, entry: &Entry) -> Result<(), Error> {
     let claimed = network
         .host_access_addresses
         .iter()
-        .try_for_each(|a| registry.addresses.allocator_mut().replay(&network.name, *a).map(drop));
+        .try_for_each(|a| registry.addresses.allocator.replay(&network.name, *a).map(drop));
     claimed.map_err(Error::ipam(&network.name)).inspect_err(|_| registry.remove_network(&network))
 }
 
@@ -111,7 +111,7 @@ fn load_endpoint(registry: &mut Registry, entry: &Entry) -> Result<(), Error> {
     let network =
         registry.networks.get(&endpoint.network).ok_or_else(|| invalid("its network is missing or invalid"))?;
     for address in endpoint.ep_iface.addresses() {
-        registry.addresses.allocator_mut().replay(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
+        registry.addresses.allocator.replay(&network.name, address.addr()).map_err(Error::ipam(&network.name))?;
     }
 
     registry.add_endpoint(&endpoint, Phase::Ready);

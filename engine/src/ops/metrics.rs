@@ -120,7 +120,7 @@ fn pool_usage(registry: &Registry, network: &Network) -> Vec<PoolUsage> {
     let size = |range: &AddressRange| (number(range.last()) - number(range.first())).saturating_add(1);
     let usage = |subnet: &model::Subnet| {
         let size = subnet.ranges.iter().map(size).reduce(u128::saturating_add).unwrap_or(size(&subnet.prefix.into()));
-        let available = registry.addresses.allocator().counts(&network.name, &subnet.prefix).ok()?.dynamic_available;
+        let available = registry.addresses.allocator.counts(&network.name, &subnet.prefix).ok()?.dynamic_available;
         Some(PoolUsage { network: network.name.to_string(), subnet: subnet.prefix, size, available })
     };
     network.subnets.iter().filter(|subnet| subnet.is_ipv6() || !network.settings.dhcp).filter_map(usage).collect()

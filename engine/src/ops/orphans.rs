@@ -127,7 +127,7 @@ pub(super) fn refresh_unknown_links(cx: &Context) {
 fn orphaned_links(cx: &Context) -> Result<Vec<LinkInfo>, Error> {
     let links = cx.kernel.host_links().map_err(Error::kernel("list", "host interfaces"))?;
     let registry = cx.registry.lock();
-    let known: BTreeSet<u32> = registry.runtimes.handoffs().keys().map(|id| LinkTag::of(id.as_str()).0).collect();
+    let known: BTreeSet<u32> = registry.runtimes.handoffs.keys().map(|id| LinkTag::of(id.as_str()).0).collect();
     Ok(links.into_iter().filter(|link| is_parked(link) && !known.contains(&link.group)).collect())
 }
 

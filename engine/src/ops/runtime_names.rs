@@ -69,7 +69,7 @@ pub(crate) fn bound_networks(cx: &Context) -> Vec<BoundNetwork> {
             attached,
         }
     };
-    let bindings = registry.runtimes.bindings();
+    let bindings = &registry.runtimes.bindings;
     let current = bindings.values().filter(|binding| binding.state != BindingState::Removed);
     let bound = current.filter_map(|b| Some(describe(&b.id, registry.networks.get(&b.network)?, Some(b))));
     // A network without subnets does not record its host.
@@ -92,7 +92,7 @@ pub(crate) fn can_rename(registry: &Registry, id: &str, network: &Network) -> bo
 pub(crate) fn bound_containers(cx: &Context, managers: &Managers) -> BTreeMap<String, BoundContainer> {
     let registry = cx.registry.lock();
     let (mut all, mut unidentified) = (BTreeMap::new(), Vec::new());
-    for (id, handoff) in registry.runtimes.handoffs() {
+    for (id, handoff) in &registry.runtimes.handoffs {
         let Some(endpoint) = registry.endpoints.get(id) else { continue };
         let Some(owner) = endpoint.owner.as_ref().filter(|owner| owner.runtime == Runtime::Docker) else { continue };
         let (container, is_identified) = (endpoint.container.clone(), endpoint.is_identified());

@@ -21,14 +21,14 @@ struct RemoteClaim {
 /// The IP address allocator, with remote claims, runtime reservations and excluded addresses.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Addresses {
-    allocator: AddressSpace<Name>,
-    /// The shared store revision at which a subnet was last allocated.
-    revision: Option<u64>,
+    pub(crate) allocator: AddressSpace<Name>,
+    /// The revision of `address-space/`, at which a subnet was last allocated, if that key exists.
+    pub(crate) revision: Option<u64>,
     /// Claims of other hosts, by store key.
     remote_claims: BTreeMap<String, RemoteClaim>,
-    /// Local claims that have no endpoint, by store key.
-    reserved: BTreeMap<String, ReservedAddress>,
-    excluded: ExcludedAddresses,
+    /// The addresses that a runtime has reserved and no endpoint uses, by claim key.
+    pub(crate) reserved: BTreeMap<String, ReservedAddress>,
+    pub(crate) excluded: ExcludedAddresses,
 }
 
 impl Addresses {
@@ -136,49 +136,6 @@ impl Addresses {
         if self.remote_claims.get(key).is_some_and(|other| !other.allocated) {
             self.remote_claims.remove(key);
         }
-    }
-
-    /// Returns the IP address allocator.
-    pub(crate) fn allocator(&self) -> &AddressSpace<Name> {
-        &self.allocator
-    }
-
-    pub(crate) fn allocator_mut(&mut self) -> &mut AddressSpace<Name> {
-        &mut self.allocator
-    }
-
-    /// Returns the store revision of the `address-space/` key, if it exists.
-    pub(crate) fn revision(&self) -> Option<u64> {
-        self.revision
-    }
-
-    pub(crate) fn set_revision(&mut self, revision: Option<u64>) {
-        self.revision = revision;
-    }
-
-    pub(crate) fn excluded(&self) -> &ExcludedAddresses {
-        &self.excluded
-    }
-
-    pub(super) fn excluded_mut(&mut self) -> &mut ExcludedAddresses {
-        &mut self.excluded
-    }
-
-    /// Returns the addresses that a runtime has reserved and no endpoint uses, by claim key.
-    pub(crate) fn reserved(&self) -> &BTreeMap<String, ReservedAddress> {
-        &self.reserved
-    }
-
-    pub(crate) fn reserve(&mut self, key: String, reservation: ReservedAddress) {
-        self.reserved.insert(key, reservation);
-    }
-
-    pub(crate) fn reservation_mut(&mut self, key: &str) -> Option<&mut ReservedAddress> {
-        self.reserved.get_mut(key)
-    }
-
-    pub(crate) fn unreserve(&mut self, key: &str) -> Option<ReservedAddress> {
-        self.reserved.remove(key)
     }
 
     /// Assigns the reservation at `key` to `network` and returns it.

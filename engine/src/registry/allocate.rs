@@ -40,8 +40,7 @@ pub(crate) fn claim_if_contended(
     network: &Network,
     suitable: impl Fn(&Claim) -> bool,
 ) -> Option<Claim> {
-    let address =
-        registry.contention.choose(registry.addresses.allocator(), network, registry.hosts().len(), suitable)?;
+    let address = registry.contention.choose(&registry.addresses.allocator, network, registry.hosts.len(), suitable)?;
     registry.addresses.claim(network, address).ok()
 }
 
@@ -65,7 +64,7 @@ pub(crate) fn claim_runtime_addresses(
         }
         let key = schema::claim_key(network, address.addr());
         if registry.reserved_for(&network.id, &key).is_some()
-            && let Some(reservation) = registry.addresses.unreserve(&key)
+            && let Some(reservation) = registry.addresses.reserved.remove(&key)
         {
             bound.insert(key, reservation);
             return Ok(());
@@ -78,9 +77,9 @@ pub(crate) fn claim_runtime_addresses(
     if let Err(error) = outcome {
         for address in claimed {
             // This cannot fail, because the address was claimed under the same lock.
-            let _ = registry.addresses.allocator_mut().release(&network.name, address);
+            let _ = registry.addresses.allocator.release(&network.name, address);
         }
-        bound.into_iter().for_each(|(key, reservation)| registry.addresses.reserve(key, reservation));
+        registry.addresses.reserved.extend(bound);
         return Err(error);
     }
     Ok(bound)
@@ -119,7 +118,7 @@ pub(crate) fn claim(
     if let Err(error) = claim_each(registry, network, request, &mut claims) {
         for claim in claims {
             // This cannot fail, because the address was claimed under the same lock.
-            let _ = registry.addresses.allocator_mut().release(&network.name, claim.address);
+            let _ = registry.addresses.allocator.release(&network.name, claim.address);
         }
         return Err(error);
     }
@@ -151,14 +150,14 @@ fn claim_each(
         let is_leased = network.settings.dhcp && set.iter().any(|range| range.first().is_ipv4());
         if !is_leased && !claims.iter().any(|claim| request.range_set_of(network, claim.address) == Some(index)) {
             let spread = claim_if_contended(registry, network, |c| set.iter().any(|range| range.contains(&c.address)));
-            let next = || registry.addresses.allocator_mut().claim_dynamic_within(&network.name, set);
+            let next = || registry.addresses.allocator.claim_dynamic_within(&network.name, set);
             claims.push(spread.map_or_else(next, Ok).map_err(failed())?);
         }
     }
     for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
         if enabled && !claims.iter().any(|claim| Family::of_net(&claim.subnet) == family) {
             let spread = claim_if_contended(registry, network, |claim| Family::of_net(&claim.subnet) == family);
-            let next = || registry.addresses.allocator_mut().claim_dynamic(&network.name, family);
+            let next = || registry.addresses.allocator.claim_dynamic(&network.name, family);
             claims.push(spread.map_or_else(next, Ok).map_err(failed())?);
         }
     }

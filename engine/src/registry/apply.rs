@@ -87,7 +87,7 @@ pub(crate) fn adopt(registry: &mut Registry, local_host: &HostId, listed: &Liste
     registry.sync.start_listing(parts.clone());
     registry.previous_assignments = PreviousAssignments::default();
     if !present.contains(schema::ADDRESS_SPACE) {
-        registry.addresses.set_revision(None);
+        registry.addresses.revision = None;
     }
     apply(registry, local_host, &events, revision)
 }
@@ -96,7 +96,7 @@ pub(crate) fn adopt(registry: &mut Registry, local_host: &HostId, listed: &Liste
 pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Event], revision: u64) -> SyncActions {
     let mut changes = SyncActions::default();
     // Events for different prefixes can arrive out of order.
-    registry.sync.set_revision(registry.sync.revision().max(revision));
+    registry.sync.revision = registry.sync.revision.max(revision);
     // Only the last event for each key matters.
     let mut last: BTreeMap<&str, &Event> = BTreeMap::new();
     for event in events {
@@ -174,7 +174,7 @@ pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Even
     // Gossip needs the key, and listing the store generates a new one.
     changes.relist |= !deleted(schema::GOSSIP_KEY).is_empty();
     for (event, _) in put(schema::ADDRESS_SPACE) {
-        registry.addresses.set_revision(Some(event.revision));
+        registry.addresses.revision = Some(event.revision);
     }
     for key in deleted(schema::HOSTS) {
         changes.unregistered |= key == schema::host_key(local_host);
@@ -234,11 +234,11 @@ pub(crate) fn stale_records(registry: &Registry, local_host: &HostId, entries: &
 
 /// Applies the record of a postponed network again. Returns whether the network is no longer postponed.
 pub(crate) fn retry_network(registry: &mut Registry, entry: Entry) -> bool {
-    registry.sync.cancel_postponed_network(&entry.key);
+    registry.sync.postponed_networks.remove(&entry.key);
     let event = Event { key: entry.key, kind: EventKind::Put(entry.value.clone()), revision: entry.revision };
     // The listing that follows a success produces the same actions.
     network_put(registry, &event, &entry.value, &mut SyncActions::default());
-    !registry.sync.postponed_networks().contains(&event.key)
+    !registry.sync.postponed_networks.contains(&event.key)
 }
 
 fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &mut SyncActions) {
@@ -259,7 +259,7 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
     }
     if let Err(error) = adopt_names(registry, &network) {
         tracing::warn!(network = %network.name, %error, "failed to rename a network; will retry");
-        registry.sync.postpone_network(&event.key);
+        registry.sync.postponed_networks.insert(event.key.clone());
     }
     registry.networks.set_revision(&network.id, event.revision);
     if let Some(known) = registry.networks.get_mut(&network.id) {
@@ -287,7 +287,7 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
         // A local create in progress holds the name or subnet. Its commit will fail, and the next listing will load
         // this network.
         tracing::warn!(network = %network.name, %error, "failed to load a network created on another host; will retry");
-        registry.sync.postpone_network(&event.key);
+        registry.sync.postponed_networks.insert(event.key.clone());
         return;
     }
     registry.networks.set_revision(&network.id, event.revision);
@@ -298,10 +298,10 @@ fn network_put(registry: &mut Registry, event: &Event, value: &[u8], changes: &m
 /// Releases the claims of Docker's pending pools on the gateways and auxiliary addresses of another host's `network`.
 /// Docker is probably about to create the same network here, which can only join a network that has been loaded.
 fn yield_pending_pools(registry: &mut Registry, network: &Network) {
-    for pool in registry.runtimes.pools().values() {
+    for pool in registry.runtimes.pools.values() {
         let Ok(holder) = pool.id.holder() else { continue };
         for address in pool.taken.iter().filter(|address| is_reserved(network, **address)) {
-            let _ = registry.addresses.allocator_mut().release(&holder, *address);
+            let _ = registry.addresses.allocator.release(&holder, *address);
         }
     }
 }
@@ -315,7 +315,7 @@ fn short_id_collision<'a>(registry: &'a Registry, id: &NetworkId) -> Option<&'a 
 
 fn network_deleted(registry: &mut Registry, key: &str, changes: &mut SyncActions) {
     let Some(id) = network_id(key) else { return };
-    registry.sync.cancel_postponed_network(key);
+    registry.sync.postponed_networks.remove(key);
     // Ignore the event if this host is removing the network or has already removed it.
     if let Some(network) = registry.networks.get(&id).filter(|_| registry.networks.is_ready(&id)).cloned() {
         changes.removed.push(network);
@@ -325,8 +325,8 @@ fn network_deleted(registry: &mut Registry, key: &str, changes: &mut SyncActions
 /// Frees an address that this host retains, in case the cached snapshot showed an earlier state of its claim.
 fn own_claim_retained(registry: &mut Registry, event: &Event) {
     registry.addresses.remove_remote_claim(&event.key);
-    if registry.addresses.reserved().get(&event.key).is_some_and(|reserved| reserved.revision < event.revision)
-        && let Some(reserved) = registry.addresses.unreserve(&event.key)
+    if registry.addresses.reserved.get(&event.key).is_some_and(|reserved| reserved.revision < event.revision)
+        && let Some(reserved) = registry.addresses.reserved.remove(&event.key)
     {
         registry.release_claim(&reserved.network, reserved.address, reserved.fixed);
     }
@@ -394,7 +394,7 @@ fn local_endpoint_put(registry: &mut Registry, id: &EndpointId, revision: u64) {
     for address in endpoint.ep_iface.addresses() {
         // The claim was applied before the endpoint was loaded, so it was recorded as remote.
         registry.addresses.remove_remote_claim(&schema::claim_key(&network, address.addr()));
-        if let Err(error) = registry.addresses.allocator_mut().replay(&network.name, address.addr()) {
+        if let Err(error) = registry.addresses.allocator.replay(&network.name, address.addr()) {
             tracing::error!(endpoint = %endpoint.display_name(), %error, "failed to restore IP allocation");
         }
     }

@@ -39,7 +39,7 @@ pub(crate) fn docker_assignment<'a>(
     let all = || docker_assignments(registry, network);
     let last_start = all().filter(|(old, _)| !old.fixed).map(|(old, _)| old.created).max();
     let is_reserved =
-        |address: &IpAddr| registry.addresses.reserved().contains_key(&schema::claim_key(network, *address));
+        |address: &IpAddr| registry.addresses.reserved.contains_key(&schema::claim_key(network, *address));
     let rank = |&(old, holder): &(&'a PreviousAssignment, &Holder)| {
         // Docker requests the IPv4 and IPv6 addresses of an endpoint separately.
         let is_started = old.addresses.iter().any(is_reserved);

@@ -8,14 +8,13 @@ pub(crate) fn sync_learned_subnets(registry: &mut Registry, recorded: &Network) 
     let Some(known) = registry.networks.get_mut(&recorded.id).filter(|_| recorded.settings.dhcp) else { return };
     known.subnets.retain(|subnet| {
         let is_removed = subnet.learned && !recorded.subnets.iter().any(|has| has.prefix == subnet.prefix);
-        !is_removed || registry.addresses.allocator_mut().remove_pool(&known.name, &subnet.prefix).is_err()
+        !is_removed || registry.addresses.allocator.remove_pool(&known.name, &subnet.prefix).is_err()
     });
     let is_new = |subnet: &&Subnet| subnet.learned && !known.subnets.iter().any(|has| has.prefix == subnet.prefix);
     for subnet in recorded.subnets.iter().filter(is_new).cloned().collect::<Vec<_>>() {
         let pools = pools::pools(&Network { subnets: vec![subnet.clone()], ..known.clone() });
-        let added = pools
-            .into_iter()
-            .try_for_each(|pool| registry.addresses.allocator_mut().add_pool(known.name.clone(), pool));
+        let added =
+            pools.into_iter().try_for_each(|pool| registry.addresses.allocator.add_pool(known.name.clone(), pool));
         match added {
             Ok(()) => known.subnets.insert(0, subnet),
             Err(error) => tracing::error!(network = %known.name, %error, "failed to add the new subnet"),

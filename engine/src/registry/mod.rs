@@ -86,7 +86,7 @@ pub(crate) struct Registry {
     pub(crate) endpoints: LocalEndpoints,
     pub(crate) remote: RemoteEndpoints,
     /// The hosts in the cluster, including this one.
-    hosts: BTreeMap<HostId, HostState>,
+    pub(crate) hosts: BTreeMap<HostId, HostState>,
     pub(crate) overlay_hosts: OverlayHosts,
     pub(crate) addresses: Addresses,
     pub(crate) contention: Contention,
@@ -122,16 +122,8 @@ impl Registry {
         }
     }
 
-    pub(crate) fn hosts(&self) -> &BTreeMap<HostId, HostState> {
-        &self.hosts
-    }
-
     pub(crate) fn put_host(&mut self, host: HostState) {
         self.hosts.insert(host.host.id.clone(), host);
-    }
-
-    pub(crate) fn remove_host(&mut self, id: &HostId) {
-        self.hosts.remove(id);
     }
 
     /// Marks a host as failed or recovered, and returns whether that is a change. A registered host cannot fail.
@@ -179,7 +171,7 @@ impl Registry {
 
     /// Excludes this host's addresses (with their interface names) and its gateways from allocation.
     pub(crate) fn set_host_addresses(&mut self, local: Vec<(String, IpAddr)>, routers: Vec<IpAddr>) {
-        self.addresses.excluded_mut().set_host_addresses(local, routers);
+        self.addresses.excluded.set_host_addresses(local, routers);
         self.refresh_exclusions();
     }
 
@@ -191,7 +183,7 @@ impl Registry {
     /// Adds a network and its pools. On an error nothing is added.
     pub(crate) fn add_network(&mut self, network: &Network, phase: Phase) -> Result<(), Error> {
         self.addresses
-            .allocator_mut()
+            .allocator
             .add_network(network.name.clone(), &pools::pools(network))
             .map_err(Error::ipam(&network.name))?;
         self.networks.insert(network.clone(), phase);
@@ -203,7 +195,7 @@ impl Registry {
     pub(crate) fn claim_host_access_addresses(&mut self, network: &mut Network) -> Result<(), Error> {
         for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
             if enabled {
-                let claimed = self.addresses.allocator_mut().claim_dynamic(&network.name, family);
+                let claimed = self.addresses.allocator.claim_dynamic(&network.name, family);
                 network.host_access_addresses.push(claimed.map_err(Error::ipam(&network.name))?.address);
                 self.networks
                     .get_mut(&network.id)
@@ -217,19 +209,19 @@ impl Registry {
     /// Removes a network that has no local endpoints, releases its addresses and leaves a tombstone.
     pub(crate) fn remove_network(&mut self, network: &Network) {
         for address in &network.host_access_addresses {
-            if let Err(error) = self.addresses.allocator_mut().release(&network.name, *address) {
+            if let Err(error) = self.addresses.allocator.release(&network.name, *address) {
                 tracing::error!(network = %network.name, %error, "failed to release the host access address");
             }
         }
         let claim_keys = self.addresses.remote_claims_on(&network.name);
         claim_keys.iter().for_each(|key| self.addresses.remove_remote_claim(key));
-        let reserved = self.addresses.reserved().values().filter(|claim| claim.network == network.id);
+        let reserved = self.addresses.reserved.values().filter(|claim| claim.network == network.id);
         let reserved: Vec<IpAddr> = reserved.map(|claim| claim.address).collect();
         reserved.into_iter().for_each(|address| self.addresses.release(network, address));
         self.remote.remove_network(&network.id);
         self.overlay_hosts.remove_network(&network.id, &self.changes);
         self.previous_assignments.remove_network(&network.id);
-        if let Err(error) = self.addresses.allocator_mut().remove_network(&network.name) {
+        if let Err(error) = self.addresses.allocator.remove_network(&network.name) {
             tracing::error!(network = %network.name, %error, "failed to remove the network's address pools");
         }
         let written = self.networks.remove(&network.id).unwrap_or_default();
@@ -240,7 +232,7 @@ impl Registry {
                 self.addresses.add_remote_claim(&key, &name, address);
             }
         }
-        if let revision @ 1.. = self.sync.revision().max(written) {
+        if let revision @ 1.. = self.sync.revision.max(written) {
             self.sync.add_tombstone(&network.id, revision);
         }
         self.changes.publish(Change::NetworkRemoved(network.id.clone()));
@@ -260,7 +252,7 @@ impl Registry {
     /// Adds an endpoint whose addresses are claimed.
     pub(crate) fn add_endpoint(&mut self, endpoint: &Endpoint, phase: Phase) {
         let mut endpoint = endpoint.clone();
-        if let Some(attachment) = self.runtimes.handoffs().get(&endpoint.id).and_then(|h| h.attachment.clone()) {
+        if let Some(attachment) = self.runtimes.handoffs.get(&endpoint.id).and_then(|h| h.attachment.clone()) {
             endpoint.attachment = attachment;
         }
         if let Some(parent) = endpoint.parent.clone() {
@@ -299,7 +291,7 @@ impl Registry {
         if let Some(network) = networks.get(network) {
             addresses.release(network, address);
             if fixed {
-                addresses.allocator_mut().deprioritize(&network.name, address);
+                addresses.allocator.deprioritize(&network.name, address);
             }
         }
     }
@@ -308,9 +300,9 @@ impl Registry {
     pub(crate) fn load_claim(&mut self, key: &str, revision: u64, since: Timestamp) {
         let found = schema::claimed(key, self.networks.values()).map(|(network, address)| (network.clone(), address));
         let Some((network, address)) = found else { return };
-        match self.addresses.allocator_mut().replay(&network.name, address) {
+        match self.addresses.allocator.replay(&network.name, address) {
             Ok(_) => {
-                self.addresses.reserve(
+                self.addresses.reserved.insert(
                     key.into(),
                     ReservedAddress {
                         network: network.id,
@@ -348,7 +340,7 @@ impl Registry {
             let (key, fixed) = (schema::claim_key(network, address), endpoint.fixed);
             let network = network.id.clone();
             let claim = ReservedAddress { network, address, revision, since, fixed, container_name: None };
-            self.addresses.reserve(key, claim);
+            self.addresses.reserved.insert(key, claim);
         }
     }
 
@@ -435,13 +427,13 @@ impl Registry {
     /// Recomputes the addresses that the allocator must skip. Call this after hosts, networks or exclusions change.
     pub(crate) fn refresh_exclusions(&mut self) {
         let vteps = self.hosts.values().map(|state| state.host.vtep);
-        let devices = self.addresses.excluded().external_devices(&self.networks, vteps, self.orphans.links());
-        self.addresses.allocator_mut().set_external_devices(devices);
+        let devices = self.addresses.excluded.external_devices(&self.networks, vteps, self.orphans.links());
+        self.addresses.allocator.set_external_devices(devices);
     }
 
     /// Returns this host's addresses that would conflict on a network's LAN, with their interface names.
     pub(crate) fn host_addresses_on(&self, network: &Network) -> impl Iterator<Item = &(String, IpAddr)> {
-        self.addresses.excluded().local_on(&self.networks, network)
+        self.addresses.excluded.local_on(&self.networks, network)
     }
 
     /// Records which device uses each address on the network's LAN, or `None` for an address that is free again.
@@ -456,8 +448,8 @@ impl Registry {
         for (address, description) in changes {
             let Some(subnet) = network.subnet_of(address) else { continue };
             match description {
-                Some(description) => self.addresses.excluded_mut().add_device(subnet, address, description),
-                None => self.addresses.excluded_mut().remove_device(subnet, address),
+                Some(description) => self.addresses.excluded.add_device(subnet, address, description),
+                None => self.addresses.excluded.remove_device(subnet, address),
             }
             is_changed = true;
         }

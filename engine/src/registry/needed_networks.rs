@@ -17,19 +17,19 @@ pub(crate) fn needed_networks(registry: &Registry) -> BTreeSet<NetworkId> {
     let endpoints = registry.endpoints.values().chain(registry.sync.local_copies().values()).map(|e| &e.network);
     let queued = registry.outbox.values().map(|entry| &entry.departed.network);
     let queued = queued.chain(registry.retained.values().map(|container| &container.endpoint.network));
-    let reserved = registry.addresses.reserved().values().map(|claim| &claim.network);
+    let reserved = registry.addresses.reserved.values().map(|claim| &claim.network);
     let local_host = registry.this_host.as_ref().map(|(local_host, _)| local_host);
     let permanent = registry
         .networks
         .values()
         .filter(|n| local_host.is_some_and(|local_host| is_always_needed(n, local_host)))
         .map(|n| &n.id);
-    let runtimes = registry.runtimes.bindings().values().map(|binding| &binding.network).chain(permanent);
-    let needed = endpoints.chain(queued).chain(reserved).chain(registry.sync.pinned()).chain(runtimes);
-    needed.chain(registry.sync.watched().recent()).cloned().collect()
+    let runtimes = registry.runtimes.bindings.values().map(|binding| &binding.network).chain(permanent);
+    let needed = endpoints.chain(queued).chain(reserved).chain(&registry.sync.pinned).chain(runtimes);
+    needed.chain(registry.sync.watched.recent()).cloned().collect()
 }
 
 /// Returns whether the watch includes a network that this host no longer needs.
 pub(crate) fn watches_unused_network(registry: &Registry) -> bool {
-    registry.sync.watched().has_more_than(&needed_networks(registry))
+    registry.sync.watched.has_more_than(&needed_networks(registry))
 }

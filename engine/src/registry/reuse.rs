@@ -20,7 +20,7 @@ fn reusable(registry: &Registry, network: &Network, request: &EndpointRequest) -
         entry.departed.network == network.id
             && entry.is_vacant()
             && entry.reservation.is_none()
-            && iface.addresses().all(|a| registry.addresses.excluded().device_at(network, a.addr()).is_none())
+            && iface.addresses().all(|a| registry.addresses.excluded.device_at(network, a.addr()).is_none())
             // A static address is reused only on explicit request or by the same container.
             && (is_static || !entry.departed.fixed || is_same(entry))
             && satisfies(iface, network, request)

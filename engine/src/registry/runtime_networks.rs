@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 /// Returns the name of the runtime's network `id`, which maps to `network`, if it has been recorded.
 pub(crate) fn name_in_docker(registry: &Registry, id: &str, network: &Network) -> Option<Name> {
-    match registry.runtimes.bindings().get(id) {
+    match registry.runtimes.bindings.get(id) {
         Some(binding) => binding.name.clone(),
         None => Container::field(network.labels.get(DOCKER_NAME_LABEL)?),
     }
@@ -103,7 +103,7 @@ pub(crate) fn runtime_usage(
 ) -> Option<String> {
     let here = |(runtime, id): (Runtime, &String)| (runtime, id.clone(), String::new());
     let bound =
-        registry.runtimes.bindings().values().find(|bound| bound.network == network.id).map(|b| (b.runtime, &b.id));
+        registry.runtimes.bindings.values().find(|bound| bound.network == network.id).map(|b| (b.runtime, &b.id));
     let labeled = || {
         let id = network.labels.get(&label(Runtime::Docker))?;
         Some((Runtime::Docker, id.clone(), origin_suffix(registry, network)))

@@ -59,23 +59,17 @@ pub(crate) fn generated_name(id: &str) -> String {
 /// Endpoint handoffs, pending address pools and network bindings.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RuntimeObjects {
-    handoffs: BTreeMap<EndpointId, Handoff>,
-    pools: PendingPools,
-    bindings: BTreeMap<String, Binding>,
+    /// The progress of each endpoint whose interface a runtime moves and configures.
+    pub(crate) handoffs: BTreeMap<EndpointId, Handoff>,
+    /// The pools that do not belong to a network yet, by pool ID.
+    pub(crate) pools: PendingPools,
+    /// The network that each runtime network ID maps to.
+    pub(crate) bindings: BTreeMap<String, Binding>,
 }
 
 impl RuntimeObjects {
-    /// Returns the progress of each endpoint whose interface a runtime moves and configures.
-    pub(crate) fn handoffs(&self) -> &BTreeMap<EndpointId, Handoff> {
-        &self.handoffs
-    }
-
     pub(crate) fn put_handoff(&mut self, handoff: Handoff) {
         self.handoffs.insert(handoff.endpoint.clone(), handoff);
-    }
-
-    pub(crate) fn remove_handoff(&mut self, id: &EndpointId) {
-        self.handoffs.remove(id);
     }
 
     /// Records that the runtime has released an endpoint's addresses, so that they are freed with the endpoint.
@@ -85,26 +79,8 @@ impl RuntimeObjects {
         }
     }
 
-    /// Returns the pools that do not belong to a network yet.
-    pub(crate) fn pools(&self) -> &PendingPools {
-        &self.pools
-    }
-
     pub(crate) fn put_pool(&mut self, pool: PendingPool) {
         self.pools.insert(pool.id.to_string(), pool);
-    }
-
-    pub(crate) fn pool_mut(&mut self, id: &str) -> Option<&mut PendingPool> {
-        self.pools.get_mut(id)
-    }
-
-    pub(crate) fn remove_pool(&mut self, id: &str) -> Option<PendingPool> {
-        self.pools.remove(id)
-    }
-
-    /// Returns the network that each runtime network ID maps to.
-    pub(crate) fn bindings(&self) -> &BTreeMap<String, Binding> {
-        &self.bindings
     }
 
     pub(crate) fn bind(&mut self, binding: Binding) {
@@ -117,9 +93,5 @@ impl RuntimeObjects {
         self.bindings.values().any(|binding| binding.network == network.id && has_name(binding))
             || network.labels.get(DOCKER_NAME_LABEL).is_some_and(|own| own == name)
             || network.labels.get(&label(Runtime::Docker)).is_some_and(|id| generated_name(id) == name)
-    }
-
-    pub(crate) fn unbind(&mut self, id: &str) {
-        self.bindings.remove(id);
     }
 }

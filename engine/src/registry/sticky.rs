@@ -66,8 +66,8 @@ pub(crate) fn load_previous_assignments<'a>(
         }
         for address in addresses.into_iter().filter(|address| !is_leased(network, *address)) {
             match fixed {
-                true => registry.addresses.allocator_mut().deprioritize(&network.name, address),
-                false => registry.addresses.allocator_mut().mark_released(&network.name, address),
+                true => registry.addresses.allocator.deprioritize(&network.name, address),
+                false => registry.addresses.allocator.mark_released(&network.name, address),
             }
         }
     }
@@ -109,7 +109,7 @@ pub(crate) fn restorable_assignment<'a>(
 ) -> Option<&'a PreviousAssignment> {
     let is_available = |address: &IpAddr| {
         request.addresses().contains(address)
-            || !is_leased(network, *address) && registry.addresses.allocator().is_allocatable(&network.name, *address)
+            || !is_leased(network, *address) && registry.addresses.allocator.is_allocatable(&network.name, *address)
     };
     let is_usable = |old: &PreviousAssignment| old.addresses.is_empty() || old.addresses.iter().any(is_available);
     previous_assignment(registry, network, request, is_usable)
@@ -133,7 +133,7 @@ pub(crate) fn request_previous_addresses(
     let Some(assignment) = restorable_assignment(registry, network, request) else { return false };
     let original = (request.addresses(), request.mac);
     for address in &assignment.addresses {
-        let is_free = registry.addresses.allocator().is_allocatable(&network.name, *address);
+        let is_free = registry.addresses.allocator.is_allocatable(&network.name, *address);
         if is_free && request.has_room_for(network, *address) {
             request.add_address(*address);
         }

@@ -13,47 +13,30 @@ const MAX_REMOVED_ENDPOINTS: usize = 1024;
 /// The state of the store watch. Unused on a standalone host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SyncState {
-    /// The latest store revision received.
-    revision: u64,
-    watched: WatchSet,
+    /// The latest store revision received. It is reset after loading a snapshot or detecting a restored store.
+    pub(crate) revision: u64,
+    pub(crate) watched: WatchSet,
     /// Whether the first listing of the store is still pending.
     first_pending: bool,
     /// Local copies of this host's endpoints. The first listing loads those that the shared store also contains.
     local_copies: BTreeMap<EndpointId, Endpoint>,
     /// Keys of networks that failed to load and must be retried.
-    postponed_networks: BTreeSet<String>,
+    pub(crate) postponed_networks: BTreeSet<String>,
     /// The revision at which each removed network was deleted. Only a newer record can bring the network back.
     tombstones: BTreeMap<NetworkId, u64>,
     /// The local endpoints that were removed last, by the revision of their removal.
     removed_endpoints: BTreeMap<u64, EndpointId>,
     /// An eviction of this host that has not been processed yet.
-    pending_eviction: Option<Eviction>,
+    pub(crate) pending_eviction: Option<Eviction>,
     /// The key that signs gossip messages.
     gossip_key: Option<GossipKey>,
     /// Networks that a manager needs watched even without local endpoints.
-    pinned: BTreeSet<NetworkId>,
+    pub(crate) pinned: BTreeSet<NetworkId>,
     /// Keys of this host's network holds, if they have been verified in the store since the last listing.
     pub(crate) published_holds: Option<BTreeSet<String>>,
 }
 
 impl SyncState {
-    pub(crate) fn revision(&self) -> u64 {
-        self.revision
-    }
-
-    /// Overrides the latest known revision, after loading a snapshot or detecting a restored store.
-    pub(crate) fn set_revision(&mut self, revision: u64) {
-        self.revision = revision;
-    }
-
-    pub(crate) fn watched(&self) -> &WatchSet {
-        &self.watched
-    }
-
-    pub(crate) fn watched_mut(&mut self) -> &mut WatchSet {
-        &mut self.watched
-    }
-
     pub(crate) fn first_pending(&self) -> bool {
         self.first_pending
     }
@@ -66,14 +49,6 @@ impl SyncState {
     pub(crate) fn finish_listing(&mut self) {
         self.first_pending = false;
         self.local_copies.clear();
-    }
-
-    pub(crate) fn has_postponed_networks(&self) -> bool {
-        !self.postponed_networks.is_empty()
-    }
-
-    pub(crate) fn postponed_networks(&self) -> &BTreeSet<String> {
-        &self.postponed_networks
     }
 
     /// Marks records of `network` up to `revision` as obsolete.
@@ -95,29 +70,8 @@ impl SyncState {
         self.removed_endpoints.range(revision..).any(|(_, removed)| removed == endpoint)
     }
 
-    pub(crate) fn pending_eviction(&self) -> Option<Eviction> {
-        self.pending_eviction.clone()
-    }
-
-    pub(crate) fn set_pending_eviction(&mut self, eviction: Option<Eviction>) {
-        self.pending_eviction = eviction;
-    }
-
     pub(crate) fn gossip_key(&self) -> Option<GossipKey> {
         self.gossip_key
-    }
-
-    /// Keeps `network` watched until [`Self::unpin`] is called.
-    pub(crate) fn pin(&mut self, network: &NetworkId) {
-        self.pinned.insert(network.clone());
-    }
-
-    pub(crate) fn unpin(&mut self, network: &NetworkId) {
-        self.pinned.remove(network);
-    }
-
-    pub(super) fn pinned(&self) -> &BTreeSet<NetworkId> {
-        &self.pinned
     }
 
     pub(super) fn local_copies(&self) -> &BTreeMap<EndpointId, Endpoint> {
@@ -131,14 +85,6 @@ impl SyncState {
         self.removed_endpoints.clear();
         self.watched = watched;
         self.published_holds = None;
-    }
-
-    pub(super) fn postpone_network(&mut self, key: &str) {
-        self.postponed_networks.insert(key.to_owned());
-    }
-
-    pub(super) fn cancel_postponed_network(&mut self, key: &str) {
-        self.postponed_networks.remove(key);
     }
 
     /// Returns the revision at which `network` was removed, if it was.

@@ -26,7 +26,7 @@ pub(crate) fn adopt_update(registry: &mut Registry, recorded: &Network) {
         history: recorded.history.clone(),
         ..known.clone()
     };
-    if let Err(error) = registry.addresses.allocator_mut().update_network(&known.name, &pools::pools(&updated)) {
+    if let Err(error) = registry.addresses.allocator.update_network(&known.name, &pools::pools(&updated)) {
         return tracing::error!(network = %known.name, %error, "ignoring an invalid update");
     }
     if let Some(slot) = registry.networks.get_mut(&known.id) {

@@ -258,7 +258,7 @@ fn reserve_previous_address(registry: &mut Registry, endpoint: &EndpointId, befo
         return false;
     }
     registry.addresses.remove_remote_claim(&schema::claim_key(&network, address.into()));
-    registry.addresses.allocator_mut().replay(&network.name, address.into()).is_ok()
+    registry.addresses.allocator.replay(&network.name, address.into()).is_ok()
 }
 
 #[cfg(test)]
@@ -371,7 +371,7 @@ pub(crate) mod tests {
         };
         host.engine.cx.registry.lock().runtimes.put_handoff(handoff);
         assert!(is_reported());
-        host.engine.cx.registry.lock().runtimes.remove_handoff(&endpoint.id);
+        host.engine.cx.registry.lock().runtimes.handoffs.remove(&endpoint.id);
         server.lock().unwrap().silent = false;
         assert_eq!(renew_at_age(&host, &endpoint, 3700).1, None);
     }

@@ -168,7 +168,7 @@ fn record_change(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result
         if already_claimed {
             registry.addresses.remove_remote_claim(&claim);
         }
-        registry.addresses.allocator_mut().claim(&network.name, address).map_err(Error::ipam(&network.name))?;
+        registry.addresses.allocator.claim(&network.name, address).map_err(Error::ipam(&network.name))?;
     }
     let claimed = |txn: Txn| match already_claimed {
         true => txn,

@@ -46,7 +46,7 @@ pub(super) fn siblings<'a>(
     if !awaits_sandbox(cx, attachment) {
         all = registry.endpoints.inside(&attachment.namespace);
     }
-    let handoffs = registry.runtimes.handoffs();
+    let handoffs = &registry.runtimes.handoffs;
     if let Some(sandbox) = handoffs.get(id).and_then(|own| own.sandbox.as_ref()) {
         let joined = handoffs.values().filter(|other| other.sandbox.as_ref() == Some(sandbox));
         let joined = joined.filter(|other| matches!(other.stage, Stage::Staged | Stage::Live));

@@ -43,7 +43,7 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
         let mut subnet = [additional_subnet(cx, &changed, lease)?];
         choose(&cx.registry.lock(), cx.records.origin(), &NetworkPlacement::from(&changed), &mut subnet)?;
         // The store validates the record in isolation. This also catches conflicts with other networks.
-        let mut trial = cx.registry.lock().addresses.allocator().clone();
+        let mut trial = cx.registry.lock().addresses.allocator.clone();
         for pool in pools::pools(&Network { subnets: subnet.to_vec(), ..changed.clone() }) {
             match trial.add_pool(changed.name.clone(), pool) {
                 // A concurrent attach has just added the same subnet.

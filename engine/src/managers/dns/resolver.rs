@@ -58,7 +58,7 @@ fn own_servers(registry: &Registry, network: &Network, endpoint: &Endpoint) -> V
 
 /// Returns whether the host is in the lease's subnet. If it is not, it may be unable to reach the leased servers.
 fn host_shares_subnet(registry: &Registry, network: &Network, lease: &Lease) -> bool {
-    let excluded = registry.addresses.excluded();
+    let excluded = &registry.addresses.excluded;
     network.parent.as_ref().is_some_and(|parent| excluded.has_local_in(parent, lease.address.into()))
 }
 

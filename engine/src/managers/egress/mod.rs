@@ -2,7 +2,6 @@
 
 mod bridge;
 mod firewall;
-mod held_ports;
 mod hooks;
 mod link;
 mod pool;
@@ -12,10 +11,9 @@ mod state;
 pub(crate) mod subnets;
 mod update;
 
-use crate::managers::egress::held_ports::HeldPorts;
 use crate::managers::egress::pool::EgressPool;
 use crate::managers::egress::state::FirewallState;
-use kernel::LinkRef;
+use kernel::{LinkRef, PortReservation};
 use model::EndpointId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -28,17 +26,19 @@ pub(crate) struct EgressManager {
     firewall: Mutex<FirewallState>,
     /// The egress interface of each endpoint, as last observed.
     links: Mutex<BTreeMap<EndpointId, LinkRef>>,
-    held_ports: HeldPorts,
+    /// The sockets that keep other processes from binding each endpoint's published ports. `None` means that another
+    /// process is using one of them.
+    held_ports: Mutex<BTreeMap<EndpointId, Option<Vec<PortReservation>>>>,
 }
 
 impl EgressManager {
     /// Makes an endpoint's published ports available to other processes.
     pub(crate) fn release_ports(&self, endpoint: &EndpointId) {
-        self.held_ports.release(endpoint);
+        self.held_ports.lock().remove(endpoint);
     }
 
     /// Returns the endpoints that have a published port which another process is using.
     pub(crate) fn endpoints_awaiting_ports(&self) -> Vec<EndpointId> {
-        self.held_ports.waiting()
+        self.held_ports.lock().iter().filter(|(_, sockets)| sockets.is_none()).map(|(id, _)| id.clone()).collect()
     }
 }

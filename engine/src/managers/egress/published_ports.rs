@@ -69,13 +69,13 @@ impl EgressManager {
         };
         let each = endpoint.published.iter().flat_map(|ports| ports.host_ports().map(move |port| (ports, port)));
         let mut held = each.map(|(ports, port)| hold(ports, port)).collect::<Result<Vec<_>, _>>();
-        self.held_ports.set(&endpoint.id, held.as_mut().ok().map(std::mem::take));
+        self.held_ports.lock().insert(endpoint.id.clone(), held.as_mut().ok().map(std::mem::take));
         held.map(drop)
     }
 
     /// Returns whether the daemon still has to reserve the endpoint's published ports.
     pub(super) fn needs_port_reservation(&self, endpoint: &Endpoint) -> bool {
         let is_managed = !endpoint.published.is_empty() && endpoint.owner.is_none();
-        is_managed && !self.held_ports.has(&endpoint.id)
+        is_managed && self.held_ports.lock().get(&endpoint.id).is_none_or(Option::is_none)
     }
 }

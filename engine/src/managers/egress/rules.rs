@@ -65,7 +65,7 @@ pub(crate) fn closed_host_ports(cx: &Context, registry: &Registry) -> BTreeSet<u
     // Any host may run a server that its own daemon does not list. A well-known port of a remote store, such as 443,
     // probably belongs to another service here.
     let may_be_local = |server: &&SocketAddr| {
-        server.port() >= 1024 || server.ip().is_loopback() || registry.addresses.excluded().is_local(server.ip())
+        server.port() >= 1024 || server.ip().is_loopback() || registry.addresses.excluded.is_local(server.ip())
     };
     let store = cx.config.store_servers.iter().filter(may_be_local).map(SocketAddr::port);
     store.chain(cx.config.closed_host_ports.iter().copied()).chain([cx.config.wireguard.port]).collect()

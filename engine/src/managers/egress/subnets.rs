@@ -117,22 +117,9 @@ impl EgressManager {
         let prefixes = {
             let registry = cx.registry.lock();
             let ula = pools::ula_prefix(entropy()?);
-            Prefixes {
-                v4: Some(
-                    registry
-                        .addresses
-                        .allocator()
-                        .next_from(&pools(cx.config.egress_pool)?, &avoid)
-                        .map_err(Error::ipam_in("egress pool"))?,
-                ),
-                v6: Some(
-                    registry
-                        .addresses
-                        .allocator()
-                        .next_default_v6(ula, &avoid)
-                        .map_err(Error::ipam_in("egress pool"))?,
-                ),
-            }
+            let (allocator, failed) = (&registry.addresses.allocator, || Error::ipam_in("egress pool"));
+            let v4 = allocator.next_from(&pools(cx.config.egress_pool)?, &avoid).map_err(failed())?;
+            Prefixes { v4: Some(v4), v6: Some(allocator.next_default_v6(ula, &avoid).map_err(failed())?) }
         };
         self.replace_prefixes(cx, &prefixes)
     }

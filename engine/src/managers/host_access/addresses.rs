@@ -78,13 +78,9 @@ fn choose(registry: &mut Registry, network: &Network) -> Result<Vec<IpAddr>, Err
             continue;
         }
         let claimed =
-            registry.addresses.allocator_mut().claim_dynamic(&network.name, family).map_err(Error::ipam(&network.name));
+            registry.addresses.allocator.claim_dynamic(&network.name, family).map_err(Error::ipam(&network.name));
         let candidate = claimed.and_then(|claimed| {
-            registry
-                .addresses
-                .allocator_mut()
-                .release(&network.name, claimed.address)
-                .map_err(Error::ipam(&network.name))?;
+            registry.addresses.allocator.release(&network.name, claimed.address).map_err(Error::ipam(&network.name))?;
             Ok(claimed.address)
         });
         match candidate {
@@ -142,8 +138,7 @@ impl HostAccessManager {
         self.probe.reprobe_next(cx, &network)?;
         let name = network.name.clone();
         let mut registry = cx.registry.lock();
-        let kept =
-            previous.into_iter().filter(|address| registry.addresses.allocator_mut().replay(&name, *address).is_ok());
+        let kept = previous.into_iter().filter(|address| registry.addresses.allocator.replay(&name, *address).is_ok());
         network.host_access_addresses = kept.collect();
         let claimed = match network.host_access_addresses.is_empty() {
             true => registry.claim_host_access_addresses(&mut network),

@@ -59,10 +59,10 @@ impl HostAccessManager {
         let mut registry = cx.registry.lock();
         registry.overlay_hosts.set_local(network, addresses.clone());
         if let Some(addresses) = addresses {
-            registry.sync.pin(network);
+            registry.sync.pinned.insert(network.clone());
             self.addresses.lock().insert(network.clone(), addresses);
         } else {
-            registry.sync.unpin(network);
+            registry.sync.pinned.remove(network);
             self.addresses.lock().remove(network);
         }
     }

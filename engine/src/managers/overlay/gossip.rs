@@ -22,10 +22,10 @@ const MAX_GOSSIPED_ENDPOINTS: usize = 65_536;
 ///
 /// The event must come from a registered host, concern one of that host's endpoints, and not be stale.
 fn accept_event(tables: &mut PeerTables, registry: &Registry, hint: &PeerEvent) -> bool {
-    let vtep_of = |host: &HostId| registry.hosts().get(host).map(|h| h.host.vtep);
+    let vtep_of = |host: &HostId| registry.hosts.get(host).map(|h| h.host.vtep);
     let is_from_owner = match registry.remote.get(&hint.endpoint) {
         Some(endpoint) => vtep_of(&endpoint.host) == Some(hint.vtep),
-        None => registry.hosts().values().any(|h| h.host.vtep == hint.vtep),
+        None => registry.hosts.values().any(|h| h.host.vtep == hint.vtep),
     };
     let stored = tables.peers(&hint.network).and_then(|table| table.get(&hint.endpoint)).map(|peer| peer.revision);
     let is_known = tables.gossiped.contains_key(&hint.endpoint);
@@ -46,7 +46,7 @@ fn accept_event(tables: &mut PeerTables, registry: &Registry, hint: &PeerEvent) 
 
 /// Returns the host that advertises `vtep`, or `None` if several do, as hosts behind different NATs can.
 fn host_at(registry: &Registry, vtep: IpAddr) -> Option<&HostId> {
-    let mut hosts = registry.hosts().values().filter(|h| h.host.vtep == vtep).map(|h| &h.host.id);
+    let mut hosts = registry.hosts.values().filter(|h| h.host.vtep == vtep).map(|h| &h.host.id);
     hosts.next().filter(|_| hosts.next().is_none())
 }
 
@@ -54,7 +54,7 @@ fn host_at(registry: &Registry, vtep: IpAddr) -> Option<&HostId> {
 pub(crate) fn broadcast_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, action: &str) {
     let (Some(gossip), true) = (cx.gossip.get(), network.settings.driver.has_stored_peers()) else { return };
     let (Some(vtep), Some(mac)) = (endpoint.locator, endpoint.ep_iface.mac) else { return };
-    let revision = cx.registry.lock().sync.revision();
+    let revision = cx.registry.lock().sync.revision;
     for address in endpoint.ep_iface.addresses() {
         let number = cx.gossip.next_number();
         let payload = format!("{action} {} {} {mac}\n{revision} {number}", address.addr(), address.netmask());
@@ -108,7 +108,7 @@ impl OverlayManager {
         };
         let destination = |vtep| self.underlay.peer_address(network, host_at(&cx.registry.lock(), vtep), vtep);
         parse_lookup_response(&response)
-            .filter(|(_, vtep)| cx.registry.lock().hosts().values().any(|h| h.host.vtep == *vtep))
+            .filter(|(_, vtep)| cx.registry.lock().hosts.values().any(|h| h.host.vtep == *vtep))
             .and_then(|(mac, vtep)| Some((mac, destination(vtep)?)))
             .map(|(mac, vtep)| {
                 vec![PeerEntry::Neighbor { link: link.clone(), address, mac }, PeerEntry::Fdb { link, mac, vtep }]
@@ -142,7 +142,7 @@ pub(super) fn should_query_gossip(cx: &Context, network: &Network, address: IpAd
 pub(crate) fn reject_unrecorded_addresses(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Result<(), Error> {
     let is_needed = !addresses.is_empty() && network.settings.driver.has_stored_peers();
     let Some(gossip) = cx.gossip.get().filter(|_| is_needed) else { return Ok(()) };
-    let host = |id: &HostId| cx.registry.lock().hosts().get(id).map(|known| known.host.clone());
+    let host = |id: &HostId| cx.registry.lock().hosts.get(id).map(|known| known.host.clone());
     let late: Vec<Host> =
         cx.records.late_hosts().iter().filter_map(host).filter(|h| gossip.is_alive(&h.name)).collect();
     for address in addresses.iter().filter(|_| !late.is_empty()) {

@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 ///
 /// This does not detect a smaller MTU on the path between hosts; `check --peers` does.
 pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &Network) -> Vec<String> {
-    let Some(local) = registry.hosts().get(local_host).filter(|_| network.settings.driver.has_stored_peers()) else {
+    let Some(local) = registry.hosts.get(local_host).filter(|_| network.settings.driver.has_stored_peers()) else {
         return Vec::new();
     };
     let overhead = plan::overlay::network_overhead(network, local.host.vtep.is_ipv6());
     let sent = network.settings.mtu.map_or(local.host.underlay_mtu, |mtu| mtu + overhead);
-    let others = || registry.hosts().values().map(|h| &h.host).filter(|h| h.id != *local_host && h.underlay_mtu < sent);
+    let others = || registry.hosts.values().map(|h| &h.host).filter(|h| h.id != *local_host && h.underlay_mtu < sent);
     let Some(min_mtu) = others().map(|h| h.underlay_mtu).min() else { return Vec::new() };
     let fits = min_mtu.saturating_sub(overhead);
     let warning = |host: &model::Host| {

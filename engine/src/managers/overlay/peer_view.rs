@@ -43,7 +43,7 @@ impl OverlayManager {
         for (id, peer) in tables.peers(&network.id).into_iter().flat_map(plan::PeerTable::iter) {
             let endpoint = registry.remote.get(id);
             let host = endpoint.map(|endpoint| &endpoint.host).or(hosts.get(id).copied());
-            let host = host.and_then(|host| registry.hosts().get(host)).map(|state| state.host.name.clone());
+            let host = host.and_then(|host| registry.hosts.get(host)).map(|state| state.host.name.clone());
             let fdb = observed.fdb.remove(&peer.mac);
             for address in &peer.addresses {
                 let neighbor = observed.neighbors.remove(address);

@@ -180,7 +180,7 @@ impl OverlayManager {
         else {
             return;
         };
-        if registry.hosts().get(&endpoint.host).is_some_and(|host| host.failed) {
+        if registry.hosts.get(&endpoint.host).is_some_and(|host| host.failed) {
             return tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
         }
         let vtep =

@@ -107,7 +107,7 @@ impl OverlayManager {
 
 /// Returns the underlay addresses of the cluster's hosts. Failed hosts count, because their containers may be running.
 fn registered_members(registry: &Registry) -> BTreeSet<IpAddr> {
-    registry.hosts().values().map(|state| state.host.vtep).filter(|vtep| !vtep.is_unspecified()).collect()
+    registry.hosts.values().map(|state| state.host.vtep).filter(|vtep| !vtep.is_unspecified()).collect()
 }
 
 /// Returns the ports that must stay tracked for the host's firewall, and logs those that were not tracked `before`.

@@ -72,7 +72,7 @@ impl DockerFirewalls {
     /// Computes the rules from the beginning.
     pub(super) fn rebuild(&mut self, cx: &Context, compiled: &Arc<Compiled>) {
         self.ruleset.recompile(Arc::clone(compiled));
-        let handoffs: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs().keys().cloned().collect();
+        let handoffs: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
         let ids: BTreeSet<EndpointId> = handoffs.into_iter().chain(self.containers.keys().cloned()).collect();
         self.update(cx, &ids);
     }

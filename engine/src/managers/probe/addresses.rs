@@ -91,7 +91,7 @@ impl ProbeManager {
             return true;
         }
         let Some(lan) = self.ensure_listener(cx, network) else { return true };
-        let excluded = cx.registry.lock().addresses.excluded().on(network);
+        let excluded = cx.registry.lock().addresses.excluded.on(network);
         if excluded.len() >= MAX_EXCLUSIONS {
             discard_exclusions(cx, network, &lan, &excluded);
         }
@@ -145,7 +145,7 @@ impl ProbeManager {
     /// Frees the excluded addresses of devices that have left the LAN. Called when a pool is exhausted.
     pub(crate) fn free_abandoned(&self, cx: &Context, reference: &str) {
         let Ok(network) = cx.registry.lock().network(reference).cloned() else { return };
-        let excluded = cx.registry.lock().addresses.excluded().on(&network);
+        let excluded = cx.registry.lock().addresses.excluded.on(&network);
         self.exclude_used_addresses(cx, &network, &excluded);
     }
 
@@ -197,7 +197,7 @@ impl ProbeManager {
         replies.retain(|(address, mac)| !vacant.contains(&(*address, Some(*mac))));
         update_exclusions(cx, network, &lan, &excluded, &replies);
         let registry = cx.registry.lock();
-        let taken = requested.iter().find_map(|a| Some((a, registry.addresses.excluded().device_at(network, *a)?)));
+        let taken = requested.iter().find_map(|a| Some((a, registry.addresses.excluded.device_at(network, *a)?)));
         taken.map_or(Ok(()), |(address, owner)| {
             Err(Error::Conflict(
                 ErrorCode::AddressInUse,
@@ -224,7 +224,7 @@ pub(super) fn describe_occupied_range(network: &Network) -> String {
 
 /// Returns the next `count` addresses that the network will allocate from each subnet.
 pub(super) fn upcoming(cx: &Context, network: &Network, count: usize) -> Vec<IpAddr> {
-    let next = cx.registry.lock().addresses.allocator().upcoming(&network.name, count).unwrap_or_default();
+    let next = cx.registry.lock().addresses.allocator.upcoming(&network.name, count).unwrap_or_default();
     next.iter().map(|claim| claim.address).filter(|address| is_allocatable(network, *address)).collect()
 }
 
@@ -277,7 +277,7 @@ fn update_exclusions(cx: &Context, network: &Network, lan: &LanListener, exclude
 /// Returns the subset of `addresses` that are excluded because an external device was using them.
 pub(crate) fn filter_excluded(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Vec<IpAddr> {
     let registry = cx.registry.lock();
-    addresses.iter().copied().filter(|a| registry.addresses.excluded().device_at(network, *a).is_some()).collect()
+    addresses.iter().copied().filter(|a| registry.addresses.excluded.device_at(network, *a).is_some()).collect()
 }
 
 /// Returns whether `address` is in a subnet from which the network allocates.

@@ -37,7 +37,7 @@ impl ProbeManager {
 
     fn probe_in_background(&self, cx: &Context, network: &NetworkId) {
         let Ok(network) = cx.registry.lock().network(network.as_str()).cloned() else { return };
-        let excluded = cx.registry.lock().addresses.excluded().on(&network);
+        let excluded = cx.registry.lock().addresses.excluded.on(&network);
         if excluded.len() < MAX_TRACKED_ADDRESSES {
             self.probe_ahead(cx, &network, self.low_watermark(cx, &network));
             self.exclude_used_addresses(cx, &network, &excluded);
@@ -50,7 +50,7 @@ impl ProbeManager {
 
     /// Reports a network whose free addresses are all, or in implausible numbers, in use by other devices.
     pub(super) fn occupied_range(&self, cx: &Context, network: &Network) -> Option<Finding> {
-        let excluded = cx.registry.lock().addresses.excluded().on(network);
+        let excluded = cx.registry.lock().addresses.excluded.on(network);
         let is_full = || excluded.len() >= SAMPLE_SIZE && upcoming(cx, network, 1).is_empty() && !network.settings.dhcp;
         let is_occupied = (excluded.len() >= MAX_TRACKED_ADDRESSES || is_full())
             && still_respond(&self.ensure_listener(cx, network)?, network, &excluded);

@@ -89,7 +89,7 @@ impl WireguardManager {
         let Some(device) = link.and_then(|link| cx.kernel.wireguard(&link).ok()) else { return BTreeSet::new() };
         let (peers, registry) = (device.by_address(), cx.registry.lock());
         let source = |host: &HostId| peers.get(&address(host).into()).filter(|peer| peer.has_session(now()))?.endpoint;
-        let hosts = registry.hosts().values().map(|known| &known.host);
+        let hosts = registry.hosts.values().map(|known| &known.host);
         hosts
             .filter(|host| source(&host.id).is_some_and(|at| at.ip() != host.vtep))
             .map(|host| host.name.clone())
@@ -113,7 +113,7 @@ fn peer_findings(cx: &Context, members: &Members, device: &Device) -> Vec<Findin
     let (peers, registry) = (device.by_address(), cx.registry.lock());
     let has_session = |host: &HostId| peers.get(&address(host).into()).is_some_and(|peer| peer.has_session(now()));
     let overdue = members.configured.iter().filter(|(id, since)| since.elapsed() > HANDSHAKE_GRACE && !has_session(id));
-    let hosts = overdue.filter_map(|(id, _)| registry.hosts().get(id)).filter(|host| host.missing_since.is_none());
+    let hosts = overdue.filter_map(|(id, _)| registry.hosts.get(id)).filter(|host| host.missing_since.is_none());
     hosts.map(|h| unreachable_problem(members, &h.host.id).into_finding("host", &h.host.name)).collect()
 }
 

@@ -20,7 +20,7 @@ impl WireguardManager {
     pub(super) fn check_peers_can_follow(&self, cx: &Context) -> Result<(), Error> {
         let peers = self.members.lock().peers();
         let registry = cx.registry.lock();
-        let absent = peers.iter().filter_map(|id| registry.hosts().get(id)).filter(|h| h.missing_since.is_some());
+        let absent = peers.iter().filter_map(|id| registry.hosts.get(id)).filter(|h| h.missing_since.is_some());
         let names: Vec<&str> = absent.filter(|h| !h.failed).map(|h| h.host.name.as_str()).collect();
         if names.is_empty() {
             return Ok(());

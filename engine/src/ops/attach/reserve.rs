@@ -115,7 +115,7 @@ impl Allocation<'_> {
         for address in endpoint.ep_iface.addresses().filter(|_| self.reused.is_none()) {
             let key = schema::claim_key(network, address.addr());
             match self.bound.get(&key) {
-                Some(reserved) => registry.addresses.reserve(key, reserved.clone()),
+                Some(reserved) => _ = registry.addresses.reserved.insert(key, reserved.clone()),
                 None => registry.release_claim(&network.id, address.addr(), endpoint.fixed),
             }
         }

@@ -66,7 +66,7 @@ fn classify_store_conflict(
     if let Some(address) = schema::parse_claim(&key) {
         let mut registry = cx.registry.lock();
         // If the watch has passed this revision, the claim is already in the registry or has since been released.
-        if error.conflicting_revision().is_none_or(|found| found > registry.sync.revision()) {
+        if error.conflicting_revision().is_none_or(|found| found > registry.sync.revision) {
             registry.addresses.add_remote_claim(&key, &network.name, address);
         }
         drop(registry);

@@ -44,7 +44,7 @@ impl Reading {
 fn read_store(cx: &Context) -> Result<Reading, store::Error> {
     let own_write = cx.store.get(&epoch::host_key(&cx.this_host.id))?.map(|entry| entry.revision);
     let last_write = cx.store.get(LAST_WRITE)?;
-    let knows_networks = cx.registry.lock().addresses.revision().is_some();
+    let knows_networks = cx.registry.lock().addresses.revision.is_some();
     let is_wiped = knows_networks && cx.store.get(schema::ADDRESS_SPACE)?.is_none();
     // Read the epoch last. If another host starts one meanwhile, the values above are not compared with the old one.
     let (entries, revision) = cx.store.list(epoch::PREFIX)?;
@@ -109,7 +109,7 @@ fn enter_epoch(
         // The first listing of an epoch cannot be compared with the revisions of another store.
         let is_first_epoch = cluster.epoch.known().is_none() && epoch.number == 1;
         if !is_first_epoch {
-            cx.registry.lock().sync.set_revision(0);
+            cx.registry.lock().sync.revision = 0;
         }
         let progress = Progress { revision: 0, ..progress };
         let synced = verdict == Verdict::Join;
@@ -187,7 +187,7 @@ fn next_epoch(
     // Record only what this host saw in the earlier store itself. A copy does not show how far the original has come.
     let mut replaced = Vec::new();
     if let Some(known) = known {
-        let revision = if has_monotonic_revision(cx) { cx.registry.lock().sync.revision() } else { 0 };
+        let revision = if has_monotonic_revision(cx) { cx.registry.lock().sync.revision } else { 0 };
         replaced.extend(known.epoch.replaced.iter().copied().chain([Progress { revision, ..known.progress }]));
     }
     replaced.drain(..replaced.len().saturating_sub(MAX_REPLACED));
@@ -212,7 +212,7 @@ pub(super) fn accept_listing(cx: &Context, cluster: &ClusterRecords, listed: &Li
     if !known.as_ref().is_some_and(|known| is_same(known) && known.announced.is_none()) || reading.stored.is_promoted {
         return Ok(false);
     }
-    let has_rolled_back = listed.revision < cx.registry.lock().sync.revision();
+    let has_rolled_back = listed.revision < cx.registry.lock().sync.revision;
     if reading.stored.is_wiped || has_rolled_back && has_monotonic_revision(cx) {
         start_epoch(cx, cluster, known.as_ref(), &reading, false)?;
         return Ok(false);

@@ -165,7 +165,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
     let txn = txn.delete(wireguard::record::host_key(id));
     // The removed host knows the gossip key, so the same transaction replaces it.
     commit_release(cx, id, name, put_new_gossip_key(txn.put(tombstone_key, schema::json(&removal)))?)?;
-    cx.registry.lock().remove_host(id);
+    cx.registry.lock().hosts.remove(id);
     // Addresses that the host had reserved for Docker are now orphans.
     cx.registry.lock().sweeps.request();
     cx.events.emit(EventKind::HostRemove, id.as_str(), name, &[("endpoints", released.len().to_string())]);
@@ -189,10 +189,10 @@ fn commit_release(cx: &Context, id: &HostId, name: &str, txn: Txn) -> Result<(),
 /// stays pending and is retried.
 pub(super) fn handle_eviction(cx: &Context, managers: &Managers, cluster: &ClusterRecords, removed: Eviction) {
     match apply_eviction(cx, managers, cluster, &removed) {
-        Ok(()) => cx.registry.lock().sync.set_pending_eviction(None),
+        Ok(()) => cx.registry.lock().sync.pending_eviction = None,
         Err(error) => {
             tracing::error!(%error, "failed to release all resources after this host was removed from the cluster");
-            cx.registry.lock().sync.set_pending_eviction(Some(removed));
+            cx.registry.lock().sync.pending_eviction = Some(removed);
         }
     }
 }

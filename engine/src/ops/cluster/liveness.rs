@@ -26,7 +26,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Handles the creation, update or expiry of a host's registration.
 pub(super) fn host_changed(cx: &Context, managers: &Managers, id: &HostId) {
-    let Some(known) = cx.registry.lock().hosts().get(id).cloned() else { return };
+    let Some(known) = cx.registry.lock().hosts.get(id).cloned() else { return };
     let host = &known.host;
     match known.missing_since {
         None => {
@@ -58,7 +58,7 @@ fn check_liveness(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
     let overdue = |h: &&HostState| h.missing_since.is_some_and(|since| since.elapsed() > cx.config.lease_ttl);
     let suspects: Vec<Host> = {
         let registry = cx.registry.lock();
-        let others = registry.hosts().values().filter(|h| h.host.id != cx.this_host.id && !h.failed);
+        let others = registry.hosts.values().filter(|h| h.host.id != cx.this_host.id && !h.failed);
         others.filter(overdue).map(|h| h.host.clone()).collect()
     };
     for host in suspects {
@@ -81,7 +81,7 @@ fn probe_failed_host(cx: &Context, managers: &Managers) {
     }
     let failed: Vec<Host> = {
         let registry = cx.registry.lock();
-        registry.hosts().values().filter(|h| h.failed && h.missing_since.is_some()).map(|h| h.host.clone()).collect()
+        registry.hosts.values().filter(|h| h.failed && h.missing_since.is_some()).map(|h| h.host.clone()).collect()
     };
     let next = failed.get(seconds / RECOVERY_PROBE_INTERVAL_SECS % failed.len().max(1));
     if let Some(host) = next.filter(|host| is_reachable(cx, managers, host)) {
@@ -106,7 +106,7 @@ fn track_down_hosts(cx: &Context, managers: &Managers, cluster: &ClusterRecords,
     };
     let mut suspects: Vec<HostState> = {
         let registry = cx.registry.lock();
-        registry.hosts().values().filter(|h| h.host.id != cx.this_host.id && !has_lease(h)).cloned().collect()
+        registry.hosts.values().filter(|h| h.host.id != cx.this_host.id && !has_lease(h)).cloned().collect()
     };
     suspects.retain(|known| known.failed || !is_alive_in_gossip(cx, &known.host.name));
     down.retain(|id| suspects.iter().any(|known| known.host.id == *id));
@@ -129,7 +129,7 @@ fn is_reachable(cx: &Context, managers: &Managers, host: &Host) -> bool {
 /// Returns whether a host's VTEP responds to a probe. Returns `true` if the probe cannot be sent.
 pub(super) fn answers_probe(cx: &Context, id: &HostId) -> bool {
     let registry = cx.registry.lock();
-    let host = registry.hosts().get(id).map(|known| &known.host).filter(|host| !was_rebuilt(&registry, host));
+    let host = registry.hosts.get(id).map(|known| &known.host).filter(|host| !was_rebuilt(&registry, host));
     let Some(vtep) = host.map(|host| host.vtep) else { return false };
     drop(registry);
     cx.kernel.probe(vtep, PROBE_TIMEOUT).unwrap_or_else(|error| {

@@ -85,15 +85,15 @@ fn save_epoch(cx: &Context, cluster: &ClusterRecords) {
 /// among the lowest free ones, because it allocated them from the bottom.
 pub(super) fn update_allocation_order(cx: &Context) {
     let order = if cx.records.late_hosts().is_empty() { Order::Ascending } else { Order::Descending };
-    cx.registry.lock().addresses.allocator_mut().set_order(order);
+    cx.registry.lock().addresses.allocator.set_order(order);
 }
 
 /// Returns whether all hosts are registered, or `None` unless this host is the registered one with the lowest ID.
 fn leads_cluster(cx: &Context) -> Option<bool> {
     let has_late_hosts = !cx.records.late_hosts().is_empty();
     let registry = cx.registry.lock();
-    let lowest = registry.hosts().values().find(|known| known.missing_since.is_none())?;
-    let is_complete = || !has_late_hosts && registry.hosts().values().all(|known| known.missing_since.is_none());
+    let lowest = registry.hosts.values().find(|known| known.missing_since.is_none())?;
+    let is_complete = || !has_late_hosts && registry.hosts.values().all(|known| known.missing_since.is_none());
     (lowest.host.id == cx.this_host.id).then(is_complete)
 }
 

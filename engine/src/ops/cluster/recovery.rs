@@ -40,7 +40,7 @@ pub(super) fn recover_store(cx: &Context, managers: &Managers, cluster: &Cluster
     cluster.epoch.lock().resyncing = None;
     outcome?;
     reload_revisions(cx, &cx.store.list("")?.0);
-    cx.registry.lock().sync.set_revision(0);
+    cx.registry.lock().sync.revision = 0;
     cx.local.commit(Txn::new().put(SNAPSHOT_REVISION, "0"))?;
     cluster.epoch.update(cluster.epoch.id(), |known| known.synced = true);
     cluster.epoch.save(&*cx.local)
@@ -69,7 +69,7 @@ fn put_own_state(cx: &Context, cluster: &ClusterRecords, confirmed: bool) -> Res
 
 /// Returns the hosts that had failed before the restore, and are not worth waiting for.
 fn failed_hosts(cx: &Context) -> BTreeSet<HostId> {
-    cx.registry.lock().hosts().values().filter(|known| known.failed).map(|known| known.host.id.clone()).collect()
+    cx.registry.lock().hosts.values().filter(|known| known.failed).map(|known| known.host.id.clone()).collect()
 }
 
 /// Waits until the epoch is open. `entries` is the listing that showed which records were lost.

@@ -63,7 +63,7 @@ pub(crate) fn keep_registered(cx: &Context, cluster: &ClusterRecords) {
 /// find out that it is one.
 fn detect_clone(cx: &Context) {
     let (id, here) = (&cx.this_host.id, &cx.this_host.namespace);
-    let is_suspect = cx.registry.lock().hosts().get(id).is_some_and(|known| known.host.machine.as_ref() != Some(here));
+    let is_suspect = cx.registry.lock().hosts.get(id).is_some_and(|known| known.host.machine.as_ref() != Some(here));
     // The registry may still have this host's registration from before a reboot.
     let clone = is_suspect.then(|| registered_elsewhere(&*cx.store, id, here)).flatten();
     cx.registry.lock().twin = clone.map(|(host, _)| host);
@@ -92,6 +92,6 @@ pub(crate) fn set_address(cx: &Context, managers: &Managers, vtep: IpAddr, local
 
 /// Returns whether the underlay MTU differs from the one that this host registered.
 fn underlay_mtu_changed(cx: &Context) -> bool {
-    let registered = cx.registry.lock().hosts().get(&cx.this_host.id).map(|h| h.host.underlay_mtu);
+    let registered = cx.registry.lock().hosts.get(&cx.this_host.id).map(|h| h.host.underlay_mtu);
     registered.is_some_and(|mtu| mtu != underlay_mtu(cx))
 }

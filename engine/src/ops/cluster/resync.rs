@@ -127,7 +127,7 @@ fn restore_update(network: &Network, entries: &[Entry]) -> Option<Txn> {
 /// Rewrites the permanent records of the hosts that joined after the backup was made, so that all hosts wait for them.
 pub(super) fn restore_hosts(cx: &Context, entries: &[Entry]) -> Result<(), store::Error> {
     let stored = index(entries);
-    let hosts: Vec<_> = cx.registry.lock().hosts().values().map(|known| known.host.clone()).collect();
+    let hosts: Vec<_> = cx.registry.lock().hosts.values().map(|known| known.host.clone()).collect();
     for host in hosts.iter().filter(|host| !stored.contains_key(schema::known_key(&host.id).as_str())) {
         let key = schema::known_key(&host.id);
         let txn = Txn::new().absent(schema::removed_key(&host.id)).absent(&key).put(key, schema::json(host));
@@ -179,7 +179,7 @@ pub(super) fn reload_revisions(cx: &Context, entries: &[Entry]) {
     let now = |key: String| stored.get(key.as_str()).map(|entry| entry.revision);
     networks.reset_revisions(|id| now(schema::network_key(id)));
     endpoints.reset_revisions(|endpoint| now(schema::endpoint_key(endpoint)));
-    addresses.set_revision(now(schema::ADDRESS_SPACE.to_owned()));
+    addresses.revision = now(schema::ADDRESS_SPACE.to_owned());
 }
 
 /// Logs the outcome of restoring a record. Returns `false` after a conflict.

@@ -177,7 +177,7 @@ fn poll_watch(
             drain_outbox(cx, managers);
         }
         // Retry postponed networks with backoff, because the conflicting local network may have been removed.
-        let postponed = cx.registry.lock().sync.has_postponed_networks();
+        let postponed = !cx.registry.lock().sync.postponed_networks.is_empty();
         let tries = if postponed { cluster.reachability.load_failures.load(Ordering::SeqCst) } else { 0 };
         cluster.reachability.load_failures.store(tries, Ordering::SeqCst);
         if postponed && active.listed.elapsed() > INITIAL_BACKOFF * (1 << tries.min(7)) {
@@ -198,7 +198,7 @@ fn poll_watch(
             restore_lost_endpoints(cx, managers, cluster);
             cluster.expire_retained();
             renew_locators(cluster)?;
-            let removed = cx.registry.lock().sync.pending_eviction();
+            let removed = cx.registry.lock().sync.pending_eviction.clone();
             removed.into_iter().for_each(|removed| handle_eviction(cx, managers, cluster, removed));
         }
         return Ok(Some(active));
@@ -228,7 +228,7 @@ fn poll_watch(
 /// Reads the records of the networks that failed to load, and tries them again. Returns `true` if any of them no longer
 /// fails, in which case the caller must list the store to load its endpoints.
 fn retry_postponed_networks(cx: &Context) -> Result<bool, store::Error> {
-    let keys = cx.registry.lock().sync.postponed_networks().clone();
+    let keys = cx.registry.lock().sync.postponed_networks.clone();
     for key in keys {
         let Some(entry) = cx.store.get(&key)? else { return Ok(true) };
         if retry_network(&mut cx.registry.lock(), entry) {
@@ -313,7 +313,7 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
         registry.sync.await_first_listing(own.endpoints);
         // The returned actions can be ignored because a full reconciliation follows.
         adopt(&mut registry, &cx.this_host.id, &Listed { entries, revision: 0, parts: WatchSet::default() }, true);
-        registry.sync.set_revision(revision);
+        registry.sync.revision = revision;
     }
     load_outbox(cluster)?;
     managers.deliver_changes(cx);

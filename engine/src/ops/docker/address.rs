@@ -95,11 +95,10 @@ fn previous_address(
     let AddressRequest::In(subnet) = request else { return None };
     let address = {
         let registry = cx.registry.lock();
-        let is_free =
-            |a: &IpAddr| subnet.contains(a) && registry.addresses.allocator().is_allocatable(&network.name, *a);
+        let is_free = |a: &IpAddr| subnet.contains(a) && registry.addresses.allocator.is_allocatable(&network.name, *a);
         // A static address must not go to another container. Its assignment can also have a dynamic address of the
         // other family, which is restored once the sole candidate or a request for the static address identifies it.
-        let is_reserved = |a: &IpAddr| registry.addresses.reserved().contains_key(&schema::claim_key(network, *a));
+        let is_reserved = |a: &IpAddr| registry.addresses.reserved.contains_key(&schema::claim_key(network, *a));
         let is_restorable =
             |old: &PreviousAssignment| !old.fixed || candidates.len() == 1 || old.addresses.iter().any(is_reserved);
         let free =
@@ -136,14 +135,14 @@ fn try_claim(
     let (network, revision, claimed) = {
         let mut registry = cx.registry.lock();
         let network = registry.network(network.as_str())?.clone();
-        let preferred = preferred.filter(|a| registry.addresses.allocator().is_allocatable(&network.name, *a));
+        let preferred = preferred.filter(|a| registry.addresses.allocator.is_allocatable(&network.name, *a));
         let claimed = match (request, preferred) {
             (AddressRequest::Address(address), _) | (_, Some(address)) => {
                 claim_address(&mut registry, &network, address)
             }
             (AddressRequest::In(subnet), None) => {
                 let spread = claim_if_contended(&mut registry, &network, |claim| claim.subnet == subnet);
-                let next = || registry.addresses.allocator_mut().claim_dynamic_in(&network.name, &subnet);
+                let next = || registry.addresses.allocator.claim_dynamic_in(&network.name, &subnet);
                 spread.map_or_else(next, Ok).map_err(Error::ipam(&network.name))
             }
         };
@@ -151,7 +150,7 @@ fn try_claim(
         (network, revision, claimed?)
     };
     if matches!(request, AddressRequest::In(_)) && await_final_probe(cx, managers, &network, claimed.address).is_err() {
-        let _ = cx.registry.lock().addresses.allocator_mut().release(&network.name, claimed.address);
+        let _ = cx.registry.lock().addresses.allocator.release(&network.name, claimed.address);
         return Ok(None);
     }
     let (key, since) = (schema::claim_key(&network, claimed.address), now());
@@ -170,11 +169,11 @@ fn try_claim(
             let (network, address) = (network.id, claimed.address);
             let fixed = matches!(request, AddressRequest::Address(_));
             let claim = ReservedAddress { network, address, revision, since, fixed, container_name: None };
-            registry.addresses.reserve(key, claim);
+            registry.addresses.reserved.insert(key, claim);
             Ok(Some(claimed.cidr()))
         }
         Err(error) => {
-            let _ = registry.addresses.allocator_mut().release(&network.name, claimed.address);
+            let _ = registry.addresses.allocator.release(&network.name, claimed.address);
             if cx.records.contended_key(&error) == Some(&network_key) {
                 drop(registry);
                 std::thread::sleep(UPDATE_DELAY);
@@ -183,7 +182,7 @@ fn try_claim(
             if error.conflicting_key() != Some(key.as_str()) {
                 return Err(error);
             }
-            if error.conflicting_revision().is_none_or(|found| found > registry.sync.revision()) {
+            if error.conflicting_revision().is_none_or(|found| found > registry.sync.revision) {
                 registry.addresses.add_remote_claim(&key, &network.name, claimed.address);
             }
             match request {
@@ -210,7 +209,7 @@ fn commit_claim(cx: &Context, txn: Txn, key: &str, owner: &str) -> Result<u64, s
     // An earlier attempt of this host may have been applied although its response was lost.
     let is_ours = |claim: &store::Entry| {
         read_owner(&claim.value).is_some_and(|(host, _)| host == cx.this_host.id)
-            && !cx.registry.lock().addresses.reserved().contains_key(key)
+            && !cx.registry.lock().addresses.reserved.contains_key(key)
     };
     let is_doubtful = error.may_have_applied()
         || matches!(&error, store::Error::Conflict { condition, .. } if condition.key() == key);

@@ -23,13 +23,13 @@ fn key(id: &str) -> String {
 }
 
 pub(super) fn find_binding(cx: &Context, id: &str) -> Option<Binding> {
-    cx.registry.lock().runtimes.bindings().get(id).cloned()
+    cx.registry.lock().runtimes.bindings.get(id).cloned()
 }
 
 /// Returns the Trunkline network that the runtime's network `id` maps to.
 pub(super) fn bound_network(cx: &Context, id: &str) -> Result<Network, Error> {
     let registry = cx.registry.lock();
-    let found = match registry.runtimes.bindings().get(id) {
+    let found = match registry.runtimes.bindings.get(id) {
         Some(binding) => registry.networks.get(&binding.network).filter(|n| registry.networks.is_ready(&n.id)),
         None => created_for(&registry, id),
     };
@@ -49,7 +49,7 @@ pub(super) fn write_binding(cx: &Context, binding: Binding) -> Result<(), Error>
 /// Deletes a binding and its hold.
 pub(super) fn delete_binding(cx: &Context, Binding { id, .. }: &Binding) -> Result<(), Error> {
     commit_to(&*cx.local, "delete the Docker mapping of network", id, Txn::new().delete(key(id)))?;
-    cx.registry.lock().runtimes.unbind(id);
+    cx.registry.lock().runtimes.bindings.remove(id);
     publish_holds(cx);
     Ok(())
 }
@@ -130,8 +130,7 @@ pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
     let created_locally = |network: &Network| {
         network.labels.contains_key(&label(Runtime::Docker)) && originates_from(network, cx.records.origin())
     };
-    let is_bound =
-        |network: &Network| registry.runtimes.bindings().values().any(|binding| binding.network == network.id);
+    let is_bound = |network: &Network| registry.runtimes.bindings.values().any(|binding| binding.network == network.id);
     let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \
                    --docker`, or remove the Docker network";
     registry

@@ -207,7 +207,7 @@ pub(crate) fn delete_endpoint(cx: &Context, managers: &Managers, endpoint: &str)
 fn find_by_owner(cx: &Context, owner: &Owner) -> Option<Endpoint> {
     let registry = cx.registry.lock();
     let known = |id: &EndpointId| registry.endpoints.get(id).filter(|e| e.owner.as_ref() == Some(owner));
-    registry.runtimes.handoffs().keys().find_map(known).cloned()
+    registry.runtimes.handoffs.keys().find_map(known).cloned()
 }
 
 /// Returns the attachment of an endpoint that is in the host's namespace instead of a sandbox.

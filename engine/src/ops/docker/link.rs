@@ -73,7 +73,7 @@ pub(super) fn shared_routes(network: &Network, endpoint: &Endpoint) -> Vec<Route
 /// Returns the destinations of the [`shared_routes`] that other endpoints in `sandbox` already provide.
 pub(super) fn routed_by_others(cx: &Context, endpoint: &EndpointId, sandbox: &Path) -> Vec<IpNet> {
     let registry = cx.registry.lock();
-    let others = registry.runtimes.handoffs().values().filter(|other| other.endpoint != *endpoint);
+    let others = registry.runtimes.handoffs.values().filter(|other| other.endpoint != *endpoint);
     let inside = others.filter(|other| other.sandbox.as_deref() == Some(sandbox));
     let routes = inside.filter_map(|other| registry.endpoint_with_network(&other.endpoint));
     routes.flat_map(|(network, endpoint)| shared_routes(&network, &endpoint)).map(|route| route.destination).collect()
@@ -84,7 +84,7 @@ pub(super) fn restore_shared_routes(cx: &Context, sandbox: &Path) {
     let remaining: Vec<(Network, Endpoint)> = {
         let registry = cx.registry.lock();
         let is_inside = |other: &&Handoff| other.stage == Stage::Live && other.sandbox.as_deref() == Some(sandbox);
-        let inside = registry.runtimes.handoffs().values().filter(is_inside);
+        let inside = registry.runtimes.handoffs.values().filter(is_inside);
         inside.filter_map(|other| registry.endpoint_with_network(&other.endpoint)).collect()
     };
     for (network, endpoint) in &remaining {
@@ -140,7 +140,7 @@ pub(crate) fn follow_docker_port(cx: &Context, managers: &Managers, port: &LinkI
             let network = registry.networks.get(&registry.endpoints.get(id)?.network)?;
             network.settings.driver.is_overlay().then(|| (id.clone(), progress.egress_port))
         };
-        registry.runtimes.handoffs().keys().filter_map(entry).collect()
+        registry.runtimes.handoffs.keys().filter_map(entry).collect()
     };
     if configured.is_empty() || !docker_bridge(cx).is_ok_and(|bridge| bridge == port.master) {
         return;
@@ -257,8 +257,8 @@ pub(crate) fn sweep_handoff(
         };
         let is_idle = |id: &EndpointId| !registry.endpoints.is_changing(id);
         let known = |id: &&EndpointId| registry.endpoints.contains_key(id);
-        let old = registry.runtimes.handoffs().values().filter(stale).map(|h| &h.endpoint).filter(|id| is_idle(id));
-        let unknown = registry.runtimes.handoffs().values().filter(|h| !known(&&h.endpoint) && is_idle(&h.endpoint));
+        let old = registry.runtimes.handoffs.values().filter(stale).map(|h| &h.endpoint).filter(|id| is_idle(id));
+        let unknown = registry.runtimes.handoffs.values().filter(|h| !known(&&h.endpoint) && is_idle(&h.endpoint));
         (old.filter(known).cloned().collect(), unknown.cloned().collect())
     };
     let mut findings = Vec::new();
@@ -333,7 +333,7 @@ mod tests {
             host.engine.bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
             host.engine.create_endpoint(&id, &id, &RuntimeEndpoint::default()).unwrap();
             let mut registry = cx.registry.lock();
-            let handoff = registry.runtimes.handoffs().values().next().unwrap().clone();
+            let handoff = registry.runtimes.handoffs.values().next().unwrap().clone();
             if has_rebooted {
                 registry.endpoints.get_mut(&handoff.endpoint).unwrap().attachment.namespace.boot = "earlier".into();
             }

@@ -167,7 +167,7 @@ pub(super) fn resolved_network(cx: &Context, id: &str) -> Result<Network, Error>
         Some(binding) => binding.state == BindingState::Tentative,
         None => is_provisional(&network) && is_shared_overlay(cx, &network),
     };
-    let has_endpoints = || cx.registry.lock().runtimes.handoffs().values().any(|handoff| handoff.network == id);
+    let has_endpoints = || cx.registry.lock().runtimes.handoffs.values().any(|handoff| handoff.network == id);
     if !is_pending || has_endpoints() {
         return Ok(network);
     }

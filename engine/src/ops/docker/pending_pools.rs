@@ -41,18 +41,18 @@ pub(super) fn take_pools(cx: &Context, spec: &mut NetworkSpec) -> Result<Vec<Pen
             spec.gateways.iter().chain(spec.aux_addresses.values()).filter_map(|a| a.parse().ok()).collect();
         let fits = |p: &&PendingPool| p.taken.iter().all(|a| reserved.contains(a));
         let preference = |p: &&PendingPool| (fits(p), !p.taken.is_empty(), p.since);
-        let pool = registry.runtimes.pools().values().filter(same_subnet).max_by_key(preference).cloned();
+        let pool = registry.runtimes.pools.values().filter(same_subnet).max_by_key(preference).cloned();
         taken.extend(pool);
     }
     taken.sort_by_key(|pool| pool.since);
     *spec = merge_repeated_subnets(spec);
     for pool in &taken {
-        registry.runtimes.remove_pool(&pool.id.to_string());
+        registry.runtimes.pools.remove(&pool.id.to_string());
         let holder = pool.id.holder()?;
         for address in &pool.taken {
-            let _ = registry.addresses.allocator_mut().release(&holder, *address);
+            let _ = registry.addresses.allocator.release(&holder, *address);
         }
-        registry.addresses.allocator_mut().remove_network(&holder).map_err(Error::ipam(pool.id))?;
+        registry.addresses.allocator.remove_network(&holder).map_err(Error::ipam(pool.id))?;
         spec.ip_ranges.extend(pool.id.range.map(|r| r.to_string()));
     }
     Ok(taken)
@@ -110,11 +110,11 @@ pub(super) fn drop_pool(cx: &Context, pool: &PendingPool) -> Result<(), Error> {
     commit_to(&*cx.local, "delete pool", pool.id, Txn::new().delete(pool.id.key()))?;
     let holder = pool.id.holder()?;
     let mut registry = cx.registry.lock();
-    let Some(known) = registry.runtimes.remove_pool(&pool.id.to_string()) else { return Ok(()) };
+    let Some(known) = registry.runtimes.pools.remove(&pool.id.to_string()) else { return Ok(()) };
     for address in known.taken {
-        let _ = registry.addresses.allocator_mut().release(&holder, address);
+        let _ = registry.addresses.allocator.release(&holder, address);
     }
-    registry.addresses.allocator_mut().remove_network(&holder).map_err(Error::ipam(pool.id))
+    registry.addresses.allocator.remove_network(&holder).map_err(Error::ipam(pool.id))
 }
 
 /// Loads pending pools at startup, and deletes those that now belong to a network. Networks must be loaded first.
@@ -132,7 +132,7 @@ pub(crate) fn load_pools(cx: &Context) -> Result<(), Error> {
 /// Removes pending pools for which the runtime did not create a network within the grace period.
 pub(crate) fn sweep_pools(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
     let stale: Vec<PendingPool> =
-        cx.registry.lock().runtimes.pools().values().filter(|p| is_stale(cx, p.since)).cloned().collect();
+        cx.registry.lock().runtimes.pools.values().filter(|p| is_stale(cx, p.since)).cloned().collect();
     let mut findings = Vec::new();
     for pool in stale {
         findings.push(Finding::new(FindingCode::UnusedPool, "pool", pool.id, "unused address pool"));
@@ -153,8 +153,8 @@ pub(super) fn claim_static(
     address: IpAddr,
 ) -> ipam::Result<ipam::Claim> {
     // Docker requests a gateway for each range of a subnet, and they usually have the same one.
-    let is_pending = registry.runtimes.pools().values().any(|pool| pool.taken.contains(&address));
-    match registry.addresses.allocator_mut().claim(holder, address) {
+    let is_pending = registry.runtimes.pools.values().any(|pool| pool.taken.contains(&address));
+    match registry.addresses.allocator.claim(holder, address) {
         Err(ipam::Error::InUse { .. }) if is_pending => Ok(ipam::Claim { address, subnet: id.subnet }),
         Err(ipam::Error::InUse {
             by: Holder::Gateway(_) | Holder::Auxiliary { .. } | Holder::ExternalDevice(_),
@@ -168,7 +168,7 @@ pub(super) fn claim_static(
 fn register_pool(registry: &mut Registry, pool: PendingPool) {
     let spec = pool.id.spec();
     let Ok(holder) = pool.id.holder() else { return };
-    if let Err(error) = registry.addresses.allocator_mut().add_network(holder.clone(), &[spec]) {
+    if let Err(error) = registry.addresses.allocator.add_network(holder.clone(), &[spec]) {
         return tracing::warn!(pool = %pool.id, %error, "failed to restore an address pool");
     }
     for address in &pool.taken {

@@ -74,30 +74,26 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
         Some(id) => id,
         None => {
             let next = match request.ipv6 {
-                true => registry.addresses.allocator().next_default_v6(ula, &avoid),
+                true => registry.addresses.allocator.next_default_v6(ula, &avoid),
                 // Avoid Docker's local default pools, because Docker allocates from them without consulting plugins.
-                false => registry.addresses.allocator().next_default_global_v4(&avoid),
+                false => registry.addresses.allocator.next_default_global_v4(&avoid),
             };
             PoolId { subnet: next.map_err(Error::ipam_in("failed to choose a default subnet"))?, range: None }
         }
     };
-    if registry.runtimes.pools().contains_key(&id.to_string()) {
+    if registry.runtimes.pools.contains_key(&id.to_string()) {
         return Ok(Pool { id, gateway: None });
     }
     let holder = id.holder()?;
     let spec = id.spec();
-    registry
-        .addresses
-        .allocator_mut()
-        .add_network(holder.clone(), &[spec])
-        .map_err(Error::ipam_in(format!("pool {id}")))?;
+    registry.addresses.allocator.add_network(holder.clone(), &[spec]).map_err(Error::ipam_in(format!("pool {id}")))?;
     let pool = PendingPool { id, taken: BTreeSet::new(), since: now(), is_default: requested.is_none() };
     registry.runtimes.put_pool(pool.clone());
     drop(registry);
     if let Err(error) = save_pool(cx, &pool) {
         let mut registry = cx.registry.lock();
-        registry.runtimes.remove_pool(&id.to_string());
-        let _ = registry.addresses.allocator_mut().remove_network(&holder);
+        registry.runtimes.pools.remove(&id.to_string());
+        let _ = registry.addresses.allocator.remove_network(&holder);
         return Err(error);
     }
     Ok(Pool { id, gateway: None })
@@ -112,13 +108,13 @@ fn unavailable_subnets(cx: &Context) -> Result<Vec<IpNet>, Error> {
 /// Returns the next free default IPv4 subnet, without reserving it.
 pub(super) fn default_ipv4_subnet(cx: &Context) -> Result<IpNet, Error> {
     let avoid = unavailable_subnets(cx)?;
-    let next = cx.registry.lock().addresses.allocator().next_default_global_v4(&avoid);
+    let next = cx.registry.lock().addresses.allocator.next_default_global_v4(&avoid);
     next.map_err(Error::ipam_in("failed to choose a default subnet"))
 }
 
 /// Releases a pending pool. Does nothing if the pool belongs to a network.
 pub(crate) fn release_pool(cx: &Context, id: &PoolId) -> Result<(), Error> {
-    let pending = cx.registry.lock().runtimes.pools().get(&id.to_string()).cloned();
+    let pending = cx.registry.lock().runtimes.pools.get(&id.to_string()).cloned();
     pending.map_or(Ok(()), |pool| drop_pool(cx, &pool))
 }
 
@@ -167,7 +163,7 @@ pub(crate) fn request_container_address(
         return reserve_in_pending_pool(cx, id, address, false);
     };
     // While it creates a network that may join this one, Docker requests the auxiliary addresses in the same way.
-    let is_pending = cx.registry.lock().runtimes.pools().contains_key(&id.to_string());
+    let is_pending = cx.registry.lock().runtimes.pools.contains_key(&id.to_string());
     if let Some(address) = address.filter(|address| is_pending && is_reserved(&network, *address)) {
         return cidr(address, id.subnet.prefix_len());
     }
@@ -181,7 +177,8 @@ pub(crate) fn request_container_address(
     };
     // The later endpoint request does not name the container.
     if let [container] = candidates
-        && let Some(claim) = cx.registry.lock().addresses.reservation_mut(&schema::claim_key(&network, reserved.addr()))
+        && let Some(claim) =
+            cx.registry.lock().addresses.reserved.get_mut(&schema::claim_key(&network, reserved.addr()))
     {
         claim.container_name.clone_from(&container.name);
     }
@@ -195,12 +192,12 @@ pub(crate) fn release_address(cx: &Context, id: &PoolId, address: IpAddr) -> Res
     }
     let pool = {
         let mut registry = cx.registry.lock();
-        let Some(pool) = registry.runtimes.pool_mut(&id.to_string()) else { return Ok(()) };
+        let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else { return Ok(()) };
         if !pool.taken.remove(&address) {
             return Ok(());
         }
         let pool = pool.clone();
-        let _ = registry.addresses.allocator_mut().release(&id.holder()?, address);
+        let _ = registry.addresses.allocator.release(&id.holder()?, address);
         pool
     };
     save_pool(cx, &pool)
@@ -208,7 +205,7 @@ pub(crate) fn release_address(cx: &Context, id: &PoolId, address: IpAddr) -> Res
 
 /// Reserves an address in a pool that does not belong to a network yet.
 fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, gateway: bool) -> Result<IpNet, Error> {
-    if !cx.registry.lock().runtimes.pools().contains_key(&id.to_string()) {
+    if !cx.registry.lock().runtimes.pools.contains_key(&id.to_string()) {
         // Recreate the pool, which was garbage collected or lost with this host's state.
         let (subnet, range) = (Some(id.subnet.to_string()), id.range.map(|r| r.to_string()));
         request_pool(cx, &PoolRequest { subnet, range, ..PoolRequest::default() })?;
@@ -223,10 +220,10 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
     let (pool, claimed) = {
         let mut registry = cx.registry.lock();
         // If no gateway address was specified, use the LAN's router.
-        let router = || registry.addresses.excluded().routers().iter().find(|router| id.subnet.contains(*router));
+        let router = || registry.addresses.excluded.routers().iter().find(|router| id.subnet.contains(*router));
         let address = address.or_else(|| router().copied().filter(|_| gateway));
         let reserved =
-            address.filter(|a| registry.runtimes.pools().get(&id.to_string()).is_some_and(|p| p.taken.contains(a)));
+            address.filter(|a| registry.runtimes.pools.get(&id.to_string()).is_some_and(|p| p.taken.contains(a)));
         let claimed = match (reserved, address) {
             (Some(reserved), _) => return cidr(reserved, id.subnet.prefix_len()),
             (None, Some(address)) => claim_static(&mut registry, &holder, id, address),
@@ -234,11 +231,11 @@ fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, g
                 // Dynamic allocation would skip the subnet's first address once a probe has found the router there.
                 let first = model::Subnet::bare(id.subnet).presumed_router().filter(|_| gateway && id.range.is_none());
                 let claimed = first.and_then(|first| claim_static(&mut registry, &holder, id, first).ok());
-                claimed.map_or_else(|| registry.addresses.allocator_mut().claim_dynamic_in(&holder, &id.subnet), Ok)
+                claimed.map_or_else(|| registry.addresses.allocator.claim_dynamic_in(&holder, &id.subnet), Ok)
             }
         };
         let claimed = claimed.map_err(Error::ipam_in(format!("pool {id}")))?;
-        let Some(pool) = registry.runtimes.pool_mut(&id.to_string()) else {
+        let Some(pool) = registry.runtimes.pools.get_mut(&id.to_string()) else {
             return Err(Error::Conflict(
                 ErrorCode::Busy,
                 format!("pool {id} was released by a concurrent request; hint: try again"),

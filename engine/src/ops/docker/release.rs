@@ -21,7 +21,7 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Res
     // A runtime only removes empty networks, so any remaining endpoints are stale.
     let stale: Vec<EndpointId> = {
         let registry = cx.registry.lock();
-        registry.runtimes.handoffs().values().filter(|h| h.network == id).map(|h| h.endpoint.clone()).collect()
+        registry.runtimes.handoffs.values().filter(|h| h.network == id).map(|h| h.endpoint.clone()).collect()
     };
     for endpoint in stale {
         let _guard = cx.locks.endpoint(&endpoint);
@@ -69,7 +69,7 @@ fn collect_network(cx: &Context, managers: &Managers, network: &Network) {
 fn remove_if_unused(cx: &Context, managers: &Managers, network: &Network) -> Result<bool, Error> {
     let _guard = cx.locks.take([Lock::Definition(network.name.to_string())]);
     await_endpoints(cx, network);
-    let is_bound = cx.registry.lock().runtimes.bindings().values().any(|binding| binding.network == network.id);
+    let is_bound = cx.registry.lock().runtimes.bindings.values().any(|binding| binding.network == network.id);
     if is_bound || podman::networks()?.contains_key(network.name.as_str()) {
         return Ok(false);
     }
@@ -102,7 +102,7 @@ pub(crate) fn finish_removals(cx: &Context, managers: &Managers) {
     if cx.records.outage().is_some() {
         return;
     }
-    let bindings: Vec<Binding> = cx.registry.lock().runtimes.bindings().values().cloned().collect();
+    let bindings: Vec<Binding> = cx.registry.lock().runtimes.bindings.values().cloned().collect();
     for Binding { id, state, .. } in bindings {
         let provisional = || created_for(&cx.registry.lock(), &id).cloned();
         let finished = match state {
@@ -124,7 +124,7 @@ pub(crate) fn finish_removals(cx: &Context, managers: &Managers) {
 pub(crate) fn collect_networks(cx: &Context, managers: &Managers) {
     let released: Vec<Network> = {
         let registry = cx.registry.lock();
-        let is_bound = |n: &Network| registry.runtimes.bindings().values().any(|binding| binding.network == n.id);
+        let is_bound = |n: &Network| registry.runtimes.bindings.values().any(|binding| binding.network == n.id);
         let is_candidate = |n: &&Network| n.labels.contains_key(AUTO_REMOVE_LABEL) && !is_bound(n);
         registry.ready_networks().filter(is_candidate).cloned().collect()
     };

@@ -47,7 +47,7 @@ pub(crate) fn unrecorded_interfaces(cx: &Context) -> Vec<(EndpointId, bool)> {
         network.is_some_and(|network| !network.settings.driver.is_overlay())
     };
     let age = |handoff: &Handoff| now.0.abs_diff(handoff.since.0);
-    let all = registry.runtimes.handoffs().values().filter(|it| it.interface.is_none() && age(it) < SETTLING_MS.end);
+    let all = registry.runtimes.handoffs.values().filter(|it| it.interface.is_none() && age(it) < SETTLING_MS.end);
     let joined = all.filter(|it| matches!(it.stage, Stage::Staged | Stage::Live) && has_parent(&it.endpoint));
     joined.map(|it| (it.endpoint.clone(), SETTLING_MS.contains(&age(it)))).collect()
 }
@@ -94,7 +94,7 @@ fn parse_sysctl(setting: &str) -> Option<Sysctl> {
 fn default_routes_of_siblings(cx: &Context, own: &Handoff) -> Vec<IpNet> {
     let registry = cx.registry.lock();
     let is_sibling = |it: &&Handoff| it.stage == Stage::Live && it.attachment == own.attachment;
-    let siblings = registry.runtimes.handoffs().values().filter(is_sibling).filter_map(|it| it.interface.as_ref());
+    let siblings = registry.runtimes.handoffs.values().filter(is_sibling).filter_map(|it| it.interface.as_ref());
     let is_own = |to: &IpNet| own.interface.as_ref().is_some_and(|it| it.default_routes.contains(to));
     siblings.flat_map(|it| &it.default_routes).filter(|to| !is_own(to)).copied().collect()
 }

@@ -50,7 +50,7 @@ fn failed_holders(registry: &Registry, network: &Network, addresses: &[IpAddr], 
     let has_mac = mac.and_then(|mac| mac_holder(registry, network, mac)).map(|(holder, _)| &holder.id);
     let is_holder =
         |e: &&Endpoint| has_mac == Some(&e.id) || e.ep_iface.addresses().any(|own| addresses.contains(&own.addr()));
-    let has_failed = |e: &&Endpoint| registry.hosts().get(&e.host).is_some_and(|host| host.failed);
+    let has_failed = |e: &&Endpoint| registry.hosts.get(&e.host).is_some_and(|host| host.failed);
     registry.remote.on(&network.id).into_iter().filter(is_holder).filter(has_failed).cloned().collect()
 }
 

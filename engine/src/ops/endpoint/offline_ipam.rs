@@ -89,7 +89,7 @@ fn vacant(
     for entry in registry.outbox.values().filter(|entry| entry.is_vacant()).filter(fitting) {
         let reserved = entry.reservation.as_ref().map_or(&[][..], |reserved| &reserved.addresses);
         let is_free = |a: &IpNet| {
-            !reserved.contains(&a.addr()) && registry.addresses.excluded().device_at(&entry.network, a.addr()).is_none()
+            !reserved.contains(&a.addr()) && registry.addresses.excluded.device_at(&entry.network, a.addr()).is_none()
         };
         let free = entry.departed.ep_iface.addresses().find(|a| fits(a) && is_free(a));
         let may_be_owner = candidates.is_empty() || is_candidate(candidates, &entry.departed.container);

@@ -23,7 +23,7 @@ pub(crate) fn release_reservation(cx: &Context, network: &Network, address: IpAd
         if let Some(id) = holder {
             registry.runtimes.end_lease(&id);
         }
-        let Some(claim) = registry.addresses.reservation_mut(&key) else { return Ok(()) };
+        let Some(claim) = registry.addresses.reserved.get_mut(&key) else { return Ok(()) };
         // Mark the reservation as expired, so that garbage collection releases it if the store is unreachable now.
         claim.since = Timestamp(0);
         claim.clone()
@@ -41,8 +41,8 @@ fn drop_claim(cx: &Context, key: &str, claim: &ReservedAddress) -> Result<(), Er
         _ => {}
     }
     let mut registry = cx.registry.lock();
-    if registry.addresses.reserved().get(key).is_some_and(|known| known.revision == claim.revision) {
-        registry.addresses.unreserve(key);
+    if registry.addresses.reserved.get(key).is_some_and(|known| known.revision == claim.revision) {
+        registry.addresses.reserved.remove(key);
         registry.release_claim(&claim.network, claim.address, claim.fixed);
     }
     Ok(())
@@ -59,7 +59,7 @@ pub(crate) fn sweep_claims(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, 
     let old: BTreeMap<String, ReservedAddress> = {
         let registry = cx.registry.lock();
         let stale = |c: &ReservedAddress| is_stale(cx, c.since) || !registry.networks.contains_key(&c.network);
-        let all = registry.addresses.reserved().iter().filter(|(_, claim)| stale(claim));
+        let all = registry.addresses.reserved.iter().filter(|(_, claim)| stale(claim));
         all.map(|(key, claim)| (key.clone(), claim.clone())).collect()
     };
     let mut findings = Vec::new();
@@ -81,7 +81,7 @@ pub(crate) fn sweep_claims(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, 
 pub(crate) fn release_network_reservations(cx: &Context, network: &NetworkId) -> Result<(), Error> {
     let all: Vec<_> = {
         let registry = cx.registry.lock();
-        let on_network = registry.addresses.reserved().iter().filter(|(_, c)| c.network == *network);
+        let on_network = registry.addresses.reserved.iter().filter(|(_, c)| c.network == *network);
         on_network.map(|(key, claim)| (key.clone(), claim.clone())).collect()
     };
     all.iter().try_for_each(|(key, claim)| drop_claim(cx, key, claim))

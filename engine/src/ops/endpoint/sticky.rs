@@ -62,7 +62,7 @@ pub(crate) fn probe_sticky_addresses(cx: &Context, managers: &Managers, network:
         // Skip addresses that a static one replaces. Those have already been probed.
         let is_dynamic = |a: &&IpAddr| request.has_room_for(network, **a);
         let free =
-            |a: &&IpAddr| !is_leased(network, **a) && registry.addresses.allocator().is_allocatable(&network.name, **a);
+            |a: &&IpAddr| !is_leased(network, **a) && registry.addresses.allocator.is_allocatable(&network.name, **a);
         previous.addresses.iter().filter(is_dynamic).filter(free).copied().collect()
     };
     managers.probe.exclude_used_addresses(cx, network, &managers.probe.filter_unprobed(network, addresses));

@@ -60,7 +60,7 @@ fn teardown(
 /// Returns the claim value and timestamp that keep a removed endpoint's addresses reserved for its runtime. Returns
 /// `None` unless the runtime releases the addresses itself.
 fn runtime_reservation(cx: &Context, endpoint: &Endpoint) -> Option<(String, Timestamp)> {
-    let leased = cx.registry.lock().runtimes.handoffs().get(&endpoint.id).is_some_and(|h| h.leased);
+    let leased = cx.registry.lock().runtimes.handoffs.get(&endpoint.id).is_some_and(|h| h.leased);
     let (runtime, since) = (endpoint.owner.as_ref().filter(|_| leased)?.runtime, now());
     Some((reserved_addresses::owner(runtime, &cx.this_host.id, since), since))
 }

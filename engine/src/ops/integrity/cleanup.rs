@@ -136,7 +136,7 @@ fn reason_to_keep(cx: &Context, record: &InvalidRecord, entries: &[Entry]) -> Op
     // A running host writes its own records again when they are deleted. An unreachable one cannot.
     let owner_may_be_down = record.shared
         && matches!(kind(key), schema::ENDPOINTS | schema::HOST_ACCESS)
-        && registry.hosts().values().any(|host| host.missing_since.is_some() && host.host.id != cx.this_host.id);
+        && registry.hosts.values().any(|host| host.missing_since.is_some() && host.host.id != cx.this_host.id);
     in_use.then_some(IN_USE).or(owner_may_be_down.then_some(HOST_DOWN))
 }
 

@@ -78,7 +78,7 @@ impl Monitor {
     fn subjects(&self) -> BTreeSet<String> {
         let Self { cx, managers, .. } = self;
         match self.check {
-            Check::Tunnel => cx.registry.lock().hosts().keys().map(ToString::to_string).collect(),
+            Check::Tunnel => cx.registry.lock().hosts.keys().map(ToString::to_string).collect(),
             Check::MacFilter => lan::parents(cx),
             Check::DhcpServer => leased_networks(cx),
             Check::DnsUpstream => managers.dns.unresponsive_upstreams().iter().map(ToString::to_string).collect(),

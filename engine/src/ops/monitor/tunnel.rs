@@ -57,8 +57,8 @@ pub(super) fn check_tunnel(cx: &Context, managers: &Managers, query: &PeerQuery,
 
 fn tunnels_to(cx: &Context, id: &HostId) -> Option<Tunnels> {
     let registry = cx.registry.lock();
-    let remote = registry.hosts().get(id).filter(|state| state.missing_since.is_none())?.host.clone();
-    let local = registry.hosts().get(&cx.this_host.id)?.host.clone();
+    let remote = registry.hosts.get(id).filter(|state| state.missing_since.is_none())?.host.clone();
+    let local = registry.hosts.get(&cx.this_host.id)?.host.clone();
     let (mut vxlan, mut wireguard) = (BTreeMap::<u16, Demand>::new(), None);
     let accessed =
         registry.overlay_hosts.networks().filter(|network| registry.overlay_hosts.get(network, id).is_some());

@@ -64,7 +64,7 @@ fn await_removal(cx: &Context, name: &str) {
 /// would block them again.
 fn await_postponed_networks(cx: &Context) {
     for _ in 0..MAX_RETRIES {
-        if !cx.registry.lock().sync.has_postponed_networks() || cx.threads.is_stopping() {
+        if cx.registry.lock().sync.postponed_networks.is_empty() || cx.threads.is_stopping() {
             return;
         }
         std::thread::sleep(RETRY_DELAY);

@@ -109,5 +109,5 @@ fn is_chosen_by_docker(cx: &Context, subnet: &Subnet, lans: &[IpNet]) -> Result<
     }
     // The LAN is unknown, so reject only the subnet that Docker would choose first.
     let avoid = host_prefixes(cx)?;
-    Ok(cx.registry.lock().addresses.allocator().next_default_v4(&avoid).is_ok_and(|next| next == subnet.prefix))
+    Ok(cx.registry.lock().addresses.allocator.next_default_v4(&avoid).is_ok_and(|next| next == subnet.prefix))
 }

@@ -59,7 +59,7 @@ pub(super) fn build_draft(
     resolved: Resolved,
     spec: &NetworkSpec,
 ) -> Result<Draft, Error> {
-    let space_revision = registry.addresses.revision();
+    let space_revision = registry.addresses.revision;
     let Resolved { name, settings, mut subnets, mut warnings, default_ipv4, default_ipv6, .. } = resolved;
     let definition = Definition::new(&subnets, &spec.labels, &spec.options);
     reference::reject_id_as_name("network", &name)?;
@@ -79,15 +79,15 @@ pub(super) fn build_draft(
     let vni = choose_vni(registry, &settings, resolved.vni, records.first_vni(&host.id))?;
     if default_ipv4 {
         let next = match settings.driver.has_stored_peers() {
-            true => registry.addresses.allocator().next_default_global_v4(&host.avoid),
-            false => registry.addresses.allocator().next_default_v4(&host.avoid),
+            true => registry.addresses.allocator.next_default_global_v4(&host.avoid),
+            false => registry.addresses.allocator.next_default_v4(&host.avoid),
         };
         subnets.insert(0, Subnet::bare(next.map_err(Error::ipam(&name))?));
     }
     if default_ipv6 {
         let ula = ula_prefix(host.ula);
         subnets.push(Subnet::bare(
-            registry.addresses.allocator().next_default_v6(ula, &host.avoid).map_err(Error::ipam(&name))?,
+            registry.addresses.allocator.next_default_v6(ula, &host.avoid).map_err(Error::ipam(&name))?,
         ));
     }
     if settings.driver.is_overlay() {

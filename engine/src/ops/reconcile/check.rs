@@ -134,7 +134,7 @@ fn unknown_links(cx: &Context) -> Result<Vec<Finding>, Error> {
     tags.insert(plan::overlay::GATEWAY_TAG.0);
     tags.extend(registry.endpoints.values().map(|e| plan::overlay::egress_tag(e).0));
     // Include interfaces that are waiting for a container runtime to move them.
-    tags.extend(registry.runtimes.handoffs().keys().map(|id| plan::LinkTag::of(id.as_str()).0));
+    tags.extend(registry.runtimes.handoffs.keys().map(|id| plan::LinkTag::of(id.as_str()).0));
     tags.extend(registry.orphans.links().iter().map(|link| link.tag.0));
     let is_managed = |l: &&plan::LinkInfo| {
         let marked = l.alias.as_deref().is_some_and(|a| a.starts_with("trunkline "));

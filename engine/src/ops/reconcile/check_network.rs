@@ -91,7 +91,7 @@ fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
     let parent = reference::display_or_empty(network.parent.as_ref());
     found.extend(parent_problem(cx, network).map(|reason| reason.into_finding("parent", &parent)));
     // Use a copy, because `network` may have ranges that the next attach will apply.
-    let mut allocator = cx.registry.lock().addresses.allocator().clone();
+    let mut allocator = cx.registry.lock().addresses.allocator.clone();
     let _ = allocator.update_network(&network.name, &pools(network));
     for (ipv6, family) in [(false, "IPv4"), (true, "IPv6")] {
         let pools = network.subnets.iter().filter(|s| s.is_ipv6() == ipv6);

@@ -112,7 +112,7 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
     // A reserved address has no endpoint yet. Its host releases it, unless that host has left the cluster.
     let is_reserved = |claim: &Entry| {
         reserved_addresses::read_owner(&claim.value).is_some_and(|(host, _)| match host == cx.this_host.id {
-            true => cx.registry.lock().addresses.reserved().contains_key(&claim.key),
+            true => cx.registry.lock().addresses.reserved.contains_key(&claim.key),
             false => hosts.contains(host.as_str()),
         })
     };

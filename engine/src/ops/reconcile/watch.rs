@@ -30,7 +30,7 @@ const HANDOFF_POLL_INTERVAL: Duration = Duration::from_millis(300);
 fn link_left_host(cx: &Context, managers: &Managers, name: &str) {
     let waiting = {
         let registry = cx.registry.lock();
-        let staged = registry.runtimes.handoffs().values().filter(|h| h.stage == Stage::Staged);
+        let staged = registry.runtimes.handoffs.values().filter(|h| h.stage == Stage::Staged);
         staged.map(|h| h.endpoint.clone()).find(|id| staged_link_name(id) == name)
     };
     if let Some(id) = waiting.filter(|id| !follow_handoff(cx, managers, id))

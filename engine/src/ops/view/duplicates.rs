@@ -6,7 +6,7 @@ use model::{FindingCode, Host};
 use std::collections::BTreeMap;
 
 fn registered(registry: &Registry) -> impl Iterator<Item = &Host> {
-    registry.hosts().values().filter(|known| known.missing_since.is_none()).map(|known| &known.host)
+    registry.hosts.values().filter(|known| known.missing_since.is_none()).map(|known| &known.host)
 }
 
 /// Returns another registered host that has the name of `host`.

@@ -18,7 +18,7 @@ pub(crate) fn is_alive_in_gossip(cx: &Context, host: &str) -> bool {
 
 /// Reports hosts whose daemon is unreachable, and registered hosts that send no gossip heartbeat.
 pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
-    let hosts: Vec<HostState> = cx.registry.lock().hosts().values().cloned().collect();
+    let hosts: Vec<HostState> = cx.registry.lock().hosts.values().cloned().collect();
     // Expect a heartbeat only after both hosts have been registered for the grace period.
     let is_past_grace = |h: &HostState| now().0.saturating_sub(h.host.registered.0) > GRACE_PERIOD.as_millis() as u64;
     let too_early = !cx.gossip.is_attached() || hosts.iter().any(|h| h.host.id == cx.this_host.id && !is_past_grace(h));
@@ -99,7 +99,7 @@ pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<Hos
             endpoints: count(&h.host.id),
             version: h.host.version.clone(),
         };
-        registry.hosts().values().map(view).collect()
+        registry.hosts.values().map(view).collect()
     };
     if views.is_empty() {
         let host = local_host_record(cx);

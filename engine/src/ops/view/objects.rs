@@ -20,7 +20,7 @@ use std::net::IpAddr;
 fn refresh_link_names(cx: &Context) {
     let unnamed: Vec<Endpoint> = {
         let registry = cx.registry.lock();
-        let live = registry.runtimes.handoffs().values().filter(|h| h.stage == Stage::Live);
+        let live = registry.runtimes.handoffs.values().filter(|h| h.stage == Stage::Live);
         let first =
             |id: &&EndpointId| registry.endpoints.link(id).is_some_and(|link| link.name == staged_link_name(id));
         live.map(|h| &h.endpoint).filter(first).filter_map(|id| registry.endpoints.get(id).cloned()).collect()
@@ -153,7 +153,7 @@ fn health(fault: Option<&Problem>) -> Health {
 
 fn base_network_view(managers: &Managers, registry: &Registry, network: &Network) -> NetworkView {
     let usage = |subnet: &model::Subnet| {
-        let counts = registry.addresses.allocator().counts(&network.name, &subnet.prefix).ok();
+        let counts = registry.addresses.allocator.counts(&network.name, &subnet.prefix).ok();
         SubnetUse {
             subnet: subnet.clone(),
             ips_in_use: counts.as_ref().map_or(0, |c| c.in_use),

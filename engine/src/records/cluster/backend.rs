@@ -45,7 +45,7 @@ impl Records for ClusterRecords {
     fn late_hosts(&self) -> Vec<HostId> {
         let late = self.epoch.lock().late.clone();
         let registry = self.registry.lock();
-        late.into_iter().filter(|host| registry.hosts().contains_key(host)).collect()
+        late.into_iter().filter(|host| registry.hosts.contains_key(host)).collect()
     }
 
     fn handle_announcement(&self, payload: &[u8]) {
@@ -80,7 +80,7 @@ impl Records for ClusterRecords {
     }
 
     fn watched_revision(&self) -> Option<u64> {
-        Some(self.registry.lock().sync.revision())
+        Some(self.registry.lock().sync.revision)
     }
 
     fn watch_network(&self, network: &Network) -> Result<(), Error> {
@@ -224,7 +224,7 @@ impl Records for ClusterRecords {
 
 /// Returns the number of registered hosts whose ID is lower than `host`.
 fn rank(registry: &Registry, host: &HostId) -> usize {
-    registry.hosts().values().filter(|other| other.missing_since.is_none() && other.host.id < *host).count()
+    registry.hosts.values().filter(|other| other.missing_since.is_none() && other.host.id < *host).count()
 }
 
 /// Deletes an endpoint's records, or queues the deletion if the store is unreachable.

@@ -64,7 +64,7 @@ pub(super) fn displace_holder(
 /// The local copy alone does not show that, because an interrupted attach or detach leaves one behind.
 pub(super) fn is_running(cluster: &ClusterRecords, endpoint: &Endpoint) -> bool {
     let sandbox = SandboxPath { path: endpoint.attachment.path.clone(), id: endpoint.attachment.namespace.clone() };
-    let stage = cluster.registry.lock().runtimes.handoffs().get(&endpoint.id).map(|handoff| handoff.stage);
+    let stage = cluster.registry.lock().runtimes.handoffs.get(&endpoint.id).map(|handoff| handoff.stage);
     if let Some(stage) = stage {
         // The runtime moves and configures the interface, so its location may be unknown.
         let exists = || {

@@ -32,7 +32,7 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
     let podman_networks = podman::networks()?;
     let desired: BTreeMap<String, Binding> = {
         let registry = cluster.registry.lock();
-        let bound = registry.runtimes.bindings().values().map(|bound| (bound.runtime, &bound.id, &bound.network));
+        let bound = registry.runtimes.bindings.values().map(|bound| (bound.runtime, &bound.id, &bound.network));
         let bound = bound.filter(|(_, _, network)| registry.networks.contains_key(network));
         let defined = podman_networks
             .iter()
@@ -83,7 +83,7 @@ pub(super) fn remote_hold(cluster: &ClusterRecords, network: &Network) -> Result
     let other = |entry: &Entry| {
         let binding = schema::read::<Binding>(&entry.key, &entry.value).ok()?;
         let host = host(&entry.key).filter(|host| *host != cluster.this_host.id)?;
-        let name = registry.hosts().get(&host).map_or_else(|| host.short().to_owned(), |known| known.host.name.clone());
+        let name = registry.hosts.get(&host).map_or_else(|| host.short().to_owned(), |known| known.host.name.clone());
         let (network, runtime) = (&network.name, binding.runtime.product_name());
         Some(format!(
             "network {network} is in use by a {runtime} network on host {name}; hint: remove that network first, or \

@@ -46,8 +46,7 @@ impl ClusterRecords {
     /// Frees up to `count` addresses per subnet that other hosts retain, oldest first. Returns `false` if there are
     /// none, and fails with `PoolExhausted` if they all belong to hosts that do not answer.
     pub(super) fn recall_oldest_claims(&self, network: &Network, count: usize) -> Result<bool, Error> {
-        let is_missing =
-            |host: &HostId| self.registry.lock().hosts().get(host).is_none_or(|h| h.missing_since.is_some());
+        let is_missing = |host: &HostId| self.registry.lock().hosts.get(host).is_none_or(|h| h.missing_since.is_some());
         let mut chosen = Vec::new();
         for prefix in schema::claim_prefixes(network) {
             let (claims, _) = self.store.list(&prefix).map_err(|error| self.recall_error(network, error))?;
@@ -87,7 +86,7 @@ impl ClusterRecords {
     fn recall(&self, network: &Network, claims: &[Foreign]) -> Result<BTreeSet<HostId>, store::Error> {
         let (mut silent, mut asked) = (BTreeSet::new(), Vec::new());
         for (Entry { key, revision, .. }, host) in claims {
-            let has_failed = self.registry.lock().hosts().get(host).is_some_and(|known| known.failed);
+            let has_failed = self.registry.lock().hosts.get(host).is_some_and(|known| known.failed);
             let (txn, registration) = (Txn::new().unchanged(key, *revision), schema::host_key(host));
             let txn = match network.settings.failover && has_failed {
                 true => txn.absent(&registration).delete(key),

@@ -192,7 +192,7 @@ fn take_addresses(registry: &mut Registry, network: &Network, container: &Stoppe
     }
     for claim in &container.claims {
         // Docker could not release the address, or the cached snapshot predates that.
-        if let Some(reserved) = registry.addresses.unreserve(claim) {
+        if let Some(reserved) = registry.addresses.reserved.remove(claim) {
             registry.release_claim(&reserved.network, reserved.address, reserved.fixed);
             registry.sweeps.request();
         }

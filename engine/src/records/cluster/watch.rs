@@ -72,7 +72,7 @@ pub(crate) fn list_watched(
 pub(super) fn watch_network(cluster: &ClusterRecords, network: &Network) -> Result<(), Error> {
     let is_watched = || {
         let mut registry = cluster.registry.lock();
-        let watched = registry.sync.watched_mut();
+        let watched = &mut registry.sync.watched;
         watched.touch(&network.id);
         watched.covers_network(&network.id)
     };
@@ -88,7 +88,7 @@ pub(super) fn watch_network(cluster: &ClusterRecords, network: &Network) -> Resu
         Error::store("list the containers of network", &network.name)(error)
     };
     for prefix in network_prefixes(network, &cluster.this_host.id, &cluster.subscriptions) {
-        if cluster.registry.lock().sync.watched().covers(&prefix) {
+        if cluster.registry.lock().sync.watched.covers(&prefix) {
             continue;
         }
         let (entries, revision) = cluster.store.list(&prefix).map_err(failed)?;
@@ -104,8 +104,8 @@ pub(super) fn watch_network(cluster: &ClusterRecords, network: &Network) -> Resu
 fn load_prefix(cluster: &ClusterRecords, prefix: &str, entries: Vec<Entry>) {
     let mut registry = cluster.registry.lock();
     let put = |e: Entry| Event { key: e.key, kind: EventKind::Put(e.value), revision: e.revision };
-    let batch = Batch { revision: registry.sync.revision(), events: entries.into_iter().map(put).collect() };
-    registry.sync.watched_mut().add(prefix);
+    let batch = Batch { revision: registry.sync.revision, events: entries.into_iter().map(put).collect() };
+    registry.sync.watched.add(prefix);
     apply(&mut registry, &cluster.this_host.id, &batch.events, batch.revision);
     drop(registry);
     update_snapshot(cluster, &batch);
@@ -115,7 +115,7 @@ fn load_prefix(cluster: &ClusterRecords, prefix: &str, entries: Vec<Entry>) {
 pub(super) fn unwatched_endpoints(cluster: &ClusterRecords) -> Vec<Endpoint> {
     let is_partial = || {
         let registry = cluster.registry.lock();
-        registry.ready_networks().any(|network| !registry.sync.watched().covers_network(&network.id))
+        registry.ready_networks().any(|network| !registry.sync.watched.covers_network(&network.id))
     };
     if store_outage(cluster).is_some() || !is_partial() {
         return Vec::new();
@@ -125,6 +125,6 @@ pub(super) fn unwatched_endpoints(cluster: &ClusterRecords) -> Vec<Endpoint> {
         Vec::new()
     });
     let registry = cluster.registry.lock();
-    endpoints.retain(|e| e.host != cluster.this_host.id && !registry.sync.watched().covers_network(&e.network));
+    endpoints.retain(|e| e.host != cluster.this_host.id && !registry.sync.watched.covers_network(&e.network));
     endpoints
 }

@@ -99,13 +99,13 @@ fn apply_events(registry: &mut Registry, events: &[Event]) -> SyncActions {
 }
 
 fn is_free(registry: &Registry, last: u8) -> bool {
-    registry.addresses.allocator().holder(IpAddr::from([192, 168, 0, last])).is_none()
+    registry.addresses.allocator.holder(IpAddr::from([192, 168, 0, last])).is_none()
 }
 
 /// Simulates a local attach that was committed at `revision`.
 fn attach_local(registry: &mut Registry, endpoint: &Endpoint, revision: u64) {
     let address = endpoint.ep_iface.addr.unwrap().addr().into();
-    registry.addresses.allocator_mut().claim(&net().name, address).unwrap();
+    registry.addresses.allocator.claim(&net().name, address).unwrap();
     registry.add_endpoint(endpoint, Phase::Ready);
     registry.endpoints.set_written(&endpoint.id, revision);
 }
@@ -121,7 +121,7 @@ fn remote_endpoint_holds_its_address_until_removed() {
     apply_events(&mut registry, &[network_event(1)]);
     let remote = endpoint(7, remote_host(), 9);
     apply_events(&mut registry, &attached(&remote, 2));
-    assert!(!is_free(&registry, 9) && registry.remote.len() == 1 && registry.sync.revision() == 2);
+    assert!(!is_free(&registry, 9) && registry.remote.len() == 1 && registry.sync.revision == 2);
     apply_events(&mut registry, &detached(&remote, 3));
     assert!(is_free(&registry, 9) && registry.remote.len() == 0);
 }
@@ -213,11 +213,11 @@ fn conflicting_network_is_postponed_for_retry() {
     let local = network(9, "n", "192.168.0.0/25");
     registry.add_network(&local, Phase::Ready).unwrap();
     apply_events(&mut registry, &[network_event(1)]);
-    assert_eq!((registry.networks.len(), registry.sync.has_postponed_networks()), (1, true));
+    assert_eq!((registry.networks.len(), !registry.sync.postponed_networks.is_empty()), (1, true));
     registry.remove_network(&local);
-    registry.sync.cancel_postponed_network(&schema::network_key(&net().id));
+    registry.sync.postponed_networks.remove(&schema::network_key(&net().id));
     apply_events(&mut registry, &[network_event(1)]);
-    assert_eq!((registry.networks.len(), registry.sync.has_postponed_networks()), (1, false));
+    assert_eq!((registry.networks.len(), !registry.sync.postponed_networks.is_empty()), (1, false));
 }
 
 #[test]

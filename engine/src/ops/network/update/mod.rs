@@ -144,7 +144,7 @@ fn validate_on_host(cx: &Context, old: &Network, new: &Network) -> Result<(), Er
         if let Some(parent) = new.parent.as_ref().filter(|_| !old.settings.dns) {
             check_ipvlan_dns(&registry, parent, &new.settings)?;
         }
-        registry.addresses.allocator().clone()
+        registry.addresses.allocator.clone()
     };
     allocator.add_network(placeholder(&new.id)?, &placeholder_pools(old, new)).map_err(failed())?;
     allocator.update_network(&new.name, &pools(new)).map_err(failed())?;
@@ -185,7 +185,7 @@ fn advance_history(old: &Network, new: &mut Network) {
 /// Writes `new` to the store and the registry. Local attaches cannot take its reserved addresses in the meantime.
 fn commit(cx: &Context, managers: &Managers, old: &Network, new: &Network, entry: &Entry) -> Result<(), Error> {
     let holder = placeholder(&new.id)?;
-    let held = cx.registry.lock().addresses.allocator_mut().add_network(holder.clone(), &placeholder_pools(old, new));
+    let held = cx.registry.lock().addresses.allocator.add_network(holder.clone(), &placeholder_pools(old, new));
     held.map_err(Error::ipam(&new.name))?;
     let written = write_record(cx, old, new, entry);
     match &written {
@@ -196,7 +196,7 @@ fn commit(cx: &Context, managers: &Managers, old: &Network, new: &Network, entry
         // The response may have been lost, so take whichever version the store has.
         Err(_) => drop(read_current(cx, old)),
     }
-    let released = cx.registry.lock().addresses.allocator_mut().remove_network(&holder);
+    let released = cx.registry.lock().addresses.allocator.remove_network(&holder);
     managers.deliver_changes(cx);
     written.and(released.map_err(Error::ipam(&new.name)))
 }

@@ -99,7 +99,7 @@ fn exceeds_underlay(cx: &Context, old: &Network, new: &Network, endpoint: &Endpo
     let is_raised = |mtu: &u32| new.settings.driver.has_stored_peers() && old.settings.mtu.is_none_or(|old| *mtu > old);
     let Some(mtu) = new.settings.mtu.filter(is_raised) else { return false };
     let is_local = endpoint.host == cx.this_host.id;
-    let host = cx.registry.lock().hosts().get(&endpoint.host).map(|known| known.host.clone());
+    let host = cx.registry.lock().hosts.get(&endpoint.host).map(|known| known.host.clone());
     // An overlay on a standalone host has no underlay.
     host.is_some_and(|host| {
         let limit = if is_local { underlay_mtu(cx) } else { host.underlay_mtu };
