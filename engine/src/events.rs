@@ -14,115 +14,70 @@ use std::time::Duration;
 pub const EVENT_LOG_CAPACITY: usize = 4096;
 
 /// The type of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum EventKind {
-    EndpointReserve,
-    EndpointConnect,
-    EndpointDisconnect,
-    /// The DHCP server assigned the endpoint a different address.
-    EndpointRenumber,
-    /// Another device on the LAN uses the endpoint's address.
-    EndpointConflict,
-    /// The endpoint's routes or MTU followed an update of its network.
-    EndpointUpdate,
-    EndpointRepaired,
-    EndpointDegraded,
-    EndpointReady,
-    /// The endpoint's record was rewritten after the store lost it.
-    EndpointAssert,
-    /// The record of an endpoint on a failed host was deleted, so that a local endpoint can take its addresses.
-    EndpointFailover,
-    /// A background check found a problem.
-    FindingRaise,
-    /// A problem that a background check found no longer exists.
-    FindingClear,
-    HostRegister,
-    HostUnknown,
-    HostFailed,
-    HostReleased,
-    HostRemove,
-    NetworkCreate,
-    NetworkUpdate,
-    /// The network was mapped to a container runtime's network.
-    NetworkBind,
-    /// The network took the name of the container runtime's network.
-    NetworkRename,
-    NetworkDegraded,
-    NetworkReady,
-    NetworkAssert,
-    NetworkRemove,
-    /// A policy was created or updated through this host.
-    PolicyApply,
-    PolicyRemove,
-    SandboxStart,
-    SandboxExit,
-    SandboxRemove,
-    StoreUnreachable,
-    StoreReachable,
-    StoreFull,
-    /// The store was restored or replaced, and this host is rewriting its records.
-    StoreRestored,
-    /// A restored copy has replaced the store that this host is connected to.
-    StoreStale,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct EventKind {
+    /// The object type and action shown in `trunkline events` and in metrics.
+    labels: (&'static str, &'static str),
+    /// Whether the event needs an operator's attention.
+    is_warning: bool,
 }
 
 impl EventKind {
-    /// Returns the object type and action shown in `trunkline events` and in metrics.
-    pub(crate) fn labels(self) -> (&'static str, &'static str) {
-        match self {
-            Self::EndpointReserve => ("endpoint", "reserve"),
-            Self::EndpointConnect => ("endpoint", "connect"),
-            Self::EndpointDisconnect => ("endpoint", "disconnect"),
-            Self::EndpointRenumber => ("endpoint", "renumber"),
-            Self::EndpointConflict => ("endpoint", "conflict"),
-            Self::EndpointUpdate => ("endpoint", "update"),
-            Self::EndpointRepaired => ("endpoint", "repaired"),
-            Self::EndpointDegraded => ("endpoint", "degraded"),
-            Self::EndpointReady => ("endpoint", "ready"),
-            Self::EndpointAssert => ("endpoint", "assert"),
-            Self::EndpointFailover => ("endpoint", "failover"),
-            Self::FindingRaise => ("finding", "raise"),
-            Self::FindingClear => ("finding", "clear"),
-            Self::HostRegister => ("host", "register"),
-            Self::HostUnknown => ("host", "unknown"),
-            Self::HostFailed => ("host", "failed"),
-            Self::HostReleased => ("host", "released"),
-            Self::HostRemove => ("host", "remove"),
-            Self::NetworkCreate => ("network", "create"),
-            Self::NetworkRename => ("network", "rename"),
-            Self::NetworkUpdate => ("network", "update"),
-            Self::NetworkBind => ("network", "bind"),
-            Self::NetworkDegraded => ("network", "degraded"),
-            Self::NetworkReady => ("network", "ready"),
-            Self::NetworkAssert => ("network", "assert"),
-            Self::NetworkRemove => ("network", "remove"),
-            Self::PolicyApply => ("policy", "apply"),
-            Self::PolicyRemove => ("policy", "remove"),
-            Self::SandboxStart => ("sandbox", "start"),
-            Self::SandboxExit => ("sandbox", "exit"),
-            Self::SandboxRemove => ("sandbox", "remove"),
-            Self::StoreUnreachable => ("store", "unreachable"),
-            Self::StoreReachable => ("store", "reachable"),
-            Self::StoreFull => ("store", "full"),
-            Self::StoreRestored => ("store", "restored"),
-            Self::StoreStale => ("store", "stale"),
-        }
+    pub(crate) const ENDPOINT_RESERVE: Self = Self::info("endpoint", "reserve");
+    pub(crate) const ENDPOINT_CONNECT: Self = Self::info("endpoint", "connect");
+    pub(crate) const ENDPOINT_DISCONNECT: Self = Self::info("endpoint", "disconnect");
+    /// The DHCP server assigned the endpoint a different address.
+    pub(crate) const ENDPOINT_RENUMBER: Self = Self::info("endpoint", "renumber");
+    /// Another device on the LAN uses the endpoint's address.
+    pub(crate) const ENDPOINT_CONFLICT: Self = Self::warning("endpoint", "conflict");
+    /// The endpoint's routes or MTU followed an update of its network.
+    pub(crate) const ENDPOINT_UPDATE: Self = Self::info("endpoint", "update");
+    pub(crate) const ENDPOINT_REPAIRED: Self = Self::info("endpoint", "repaired");
+    pub(crate) const ENDPOINT_DEGRADED: Self = Self::warning("endpoint", "degraded");
+    pub(crate) const ENDPOINT_READY: Self = Self::info("endpoint", "ready");
+    /// The endpoint's record was rewritten after the store lost it.
+    pub(crate) const ENDPOINT_ASSERT: Self = Self::info("endpoint", "assert");
+    /// The record of an endpoint on a failed host was deleted, so that a local endpoint can take its addresses.
+    pub(crate) const ENDPOINT_FAILOVER: Self = Self::info("endpoint", "failover");
+    /// A background check found a problem.
+    pub(crate) const FINDING_RAISE: Self = Self::warning("finding", "raise");
+    /// A problem that a background check found no longer exists.
+    pub(crate) const FINDING_CLEAR: Self = Self::info("finding", "clear");
+    pub(crate) const HOST_REGISTER: Self = Self::info("host", "register");
+    pub(crate) const HOST_UNKNOWN: Self = Self::info("host", "unknown");
+    pub(crate) const HOST_FAILED: Self = Self::warning("host", "failed");
+    pub(crate) const HOST_RELEASED: Self = Self::info("host", "released");
+    pub(crate) const HOST_REMOVE: Self = Self::info("host", "remove");
+    pub(crate) const NETWORK_CREATE: Self = Self::info("network", "create");
+    pub(crate) const NETWORK_UPDATE: Self = Self::info("network", "update");
+    /// The network was mapped to a container runtime's network.
+    pub(crate) const NETWORK_BIND: Self = Self::info("network", "bind");
+    /// The network took the name of the container runtime's network.
+    pub(crate) const NETWORK_RENAME: Self = Self::info("network", "rename");
+    pub(crate) const NETWORK_DEGRADED: Self = Self::warning("network", "degraded");
+    pub(crate) const NETWORK_READY: Self = Self::info("network", "ready");
+    pub(crate) const NETWORK_ASSERT: Self = Self::info("network", "assert");
+    pub(crate) const NETWORK_REMOVE: Self = Self::info("network", "remove");
+    /// A policy was created or updated through this host.
+    pub(crate) const POLICY_APPLY: Self = Self::info("policy", "apply");
+    pub(crate) const POLICY_REMOVE: Self = Self::info("policy", "remove");
+    pub(crate) const SANDBOX_START: Self = Self::info("sandbox", "start");
+    pub(crate) const SANDBOX_EXIT: Self = Self::info("sandbox", "exit");
+    pub(crate) const SANDBOX_REMOVE: Self = Self::info("sandbox", "remove");
+    pub(crate) const STORE_UNREACHABLE: Self = Self::warning("store", "unreachable");
+    pub(crate) const STORE_REACHABLE: Self = Self::info("store", "reachable");
+    pub(crate) const STORE_FULL: Self = Self::warning("store", "full");
+    /// The store was restored or replaced, and this host is rewriting its records.
+    pub(crate) const STORE_RESTORED: Self = Self::warning("store", "restored");
+    /// A restored copy has replaced the store that this host is connected to.
+    pub(crate) const STORE_STALE: Self = Self::warning("store", "stale");
+
+    const fn info(object: &'static str, action: &'static str) -> Self {
+        Self { labels: (object, action), is_warning: false }
     }
 
-    /// Returns whether the event needs an operator's attention.
-    pub(crate) fn is_warning(self) -> bool {
-        matches!(
-            self,
-            Self::EndpointConflict
-                | Self::EndpointDegraded
-                | Self::NetworkDegraded
-                | Self::FindingRaise
-                | Self::HostFailed
-                | Self::StoreUnreachable
-                | Self::StoreFull
-                | Self::StoreRestored
-                | Self::StoreStale
-        )
+    const fn warning(object: &'static str, action: &'static str) -> Self {
+        Self { labels: (object, action), is_warning: true }
     }
 }
 
@@ -138,7 +93,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Inner {
-    counts: BTreeMap<EventKind, u64>,
+    counts: BTreeMap<(&'static str, &'static str), u64>,
     past: VecDeque<Arc<Event>>,
     /// Total number of events published, including those evicted from the buffer.
     published: u64,
@@ -181,7 +136,7 @@ impl EventLog {
     /// Appends an event and wakes the subscribers.
     pub(crate) fn push(&self, kind: EventKind, event: Event) {
         let mut inner = self.0.inner.lock();
-        *inner.counts.entry(kind).or_default() += 1;
+        *inner.counts.entry(kind.labels).or_default() += 1;
         if inner.past.len() == EVENT_LOG_CAPACITY {
             inner.past.pop_front();
         }
@@ -194,7 +149,7 @@ impl EventLog {
 
     /// Returns the number of events since startup, keyed by object type and action.
     pub(crate) fn counts(&self) -> BTreeMap<(&'static str, &'static str), u64> {
-        self.0.inner.lock().counts.iter().map(|(kind, count)| (kind.labels(), *count)).collect()
+        self.0.inner.lock().counts.clone()
     }
 
     /// Returns the buffered events that occurred at or after `since`.
@@ -217,12 +172,12 @@ impl EventLog {
 
     /// Logs an event and publishes it to subscribers.
     pub(crate) fn emit(&self, kind: EventKind, id: &str, name: &str, attributes: &[(&str, String)]) {
-        let (object, action) = kind.labels();
+        let (object, action) = kind.labels;
         let attributes: BTreeMap<_, _> = attributes.iter().map(|(k, v)| ((*k).to_owned(), v.clone())).collect();
         let short = id.get(..12).unwrap_or(id);
         // Quoting escapes control characters in the values.
         let details = || attributes.iter().map(|(key, value)| format!(" {key}={value:?}")).collect::<String>();
-        match kind.is_warning() {
+        match kind.is_warning {
             true => tracing::warn!(object, action, id = short, name, "event{}", details()),
             false => tracing::info!(object, action, id = short, name, "event{}", details()),
         }
@@ -267,7 +222,7 @@ mod tests {
             name: n.to_string(),
             attributes: BTreeMap::new(),
         };
-        log.push(EventKind::NetworkCreate, event);
+        log.push(EventKind::NETWORK_CREATE, event);
     }
 
     /// Reads all pending events. Returns their timestamps and the first result that was not an event.

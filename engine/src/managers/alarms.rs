@@ -70,8 +70,8 @@ impl AlarmManager {
         };
         // Emit under the lock, so that the events of one subject stay in order.
         if before.as_ref().map(|finding| finding.code) != reported.as_ref().map(|finding| finding.code) {
-            before.inspect(|finding| emit(cx, EventKind::FindingClear, subject, finding));
-            reported.as_ref().inspect(|finding| emit(cx, EventKind::FindingRaise, subject, finding));
+            before.inspect(|finding| emit(cx, EventKind::FINDING_CLEAR, subject, finding));
+            reported.as_ref().inspect(|finding| emit(cx, EventKind::FINDING_RAISE, subject, finding));
         }
         if failures > 0 {
             suspects.insert(key, Suspect { failures, checked: Instant::now(), reported });
@@ -102,7 +102,7 @@ impl AlarmManager {
 
 fn emit(cx: &Context, kind: EventKind, subject: &str, finding: &Finding) {
     let Finding { code, object, name, problem, hint } = finding.clone();
-    let hint = hint.filter(|_| kind == EventKind::FindingRaise);
+    let hint = hint.filter(|_| kind == EventKind::FINDING_RAISE);
     let mut attributes: Vec<(&str, String)> = Problem { code, reason: problem, hint }.into_attributes();
     attributes.push((object.as_str(), name.clone()));
     cx.events.emit(kind, subject, &name, &attributes);

@@ -61,7 +61,7 @@ pub(crate) fn create_sandbox(
         return Err(error);
     }
     cx.registry.lock().sandboxes.enter(&sandbox.id, Phase::Ready);
-    cx.events.emit(EventKind::SandboxStart, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
+    cx.events.emit(EventKind::SANDBOX_START, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
     get_sandbox(cx, managers, sandbox.id.as_str())
 }
 
@@ -176,7 +176,7 @@ fn handle_exit(
     }
     let status = SandboxStatus::Exited { code, at: now() };
     let attributes: Vec<_> = code.map(|c| ("code", c.to_string())).into_iter().collect();
-    cx.events.emit(EventKind::SandboxExit, sandbox.id.as_str(), sandbox.name.as_str(), &attributes);
+    cx.events.emit(EventKind::SANDBOX_EXIT, sandbox.id.as_str(), sandbox.name.as_str(), &attributes);
     if sandbox.remove {
         teardown_sandbox(cx, managers, sandbox)?;
         return Ok(status);
@@ -240,7 +240,7 @@ pub(crate) fn remove_sandbox(
     let view = get_sandbox(cx, managers, sandbox.id.as_str())?;
     teardown_sandbox(cx, managers, &sandbox)?;
     managers.dhcp.container_removed(cx, sandbox.id.as_str(), false);
-    cx.events.emit(EventKind::SandboxRemove, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
+    cx.events.emit(EventKind::SANDBOX_REMOVE, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
     Ok(view)
 }
 

@@ -165,8 +165,8 @@ impl DhcpManager {
         };
         if next.problem != held.problem {
             let (kind, reason) = match &next.problem {
-                Some(problem) => (EventKind::EndpointDegraded, problem.clone().into_attributes()),
-                None => (EventKind::EndpointReady, Vec::new()),
+                Some(problem) => (EventKind::ENDPOINT_DEGRADED, problem.clone().into_attributes()),
+                None => (EventKind::ENDPOINT_READY, Vec::new()),
             };
             cx.events.emit(kind, id.as_str(), &endpoint.display_name(), &reason);
         }

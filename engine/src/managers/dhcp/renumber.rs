@@ -111,7 +111,7 @@ impl DhcpManager {
             ("before", addresses(&from)),
             ("server", lease.server.to_string()),
         ];
-        cx.events.emit(EventKind::EndpointRenumber, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
+        cx.events.emit(EventKind::ENDPOINT_RENUMBER, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
         Ok(())
     }
 

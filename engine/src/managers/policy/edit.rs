@@ -69,7 +69,7 @@ impl PolicyManager {
             self.source.adopt(new);
             for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
                 let kind =
-                    if *action == PolicyAction::Removed { EventKind::PolicyRemove } else { EventKind::PolicyApply };
+                    if *action == PolicyAction::Removed { EventKind::POLICY_REMOVE } else { EventKind::POLICY_APPLY };
                 cx.events.emit(kind, "", name, &[]);
             }
         }

@@ -47,7 +47,7 @@ impl ProbeManager {
             if lan.mark_reported(&endpoint.id, &problem.reason) {
                 let attributes = problem.into_attributes();
                 cx.events.emit(
-                    EventKind::EndpointConflict,
+                    EventKind::ENDPOINT_CONFLICT,
                     endpoint.id.as_str(),
                     &endpoint.display_name(),
                     &attributes,

@@ -168,7 +168,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
     cx.registry.lock().hosts.remove(id);
     // Addresses that the host had reserved for Docker are now orphans.
     cx.registry.lock().sweeps.request();
-    cx.events.emit(EventKind::HostRemove, id.as_str(), name, &[("endpoints", released.len().to_string())]);
+    cx.events.emit(EventKind::HOST_REMOVE, id.as_str(), name, &[("endpoints", released.len().to_string())]);
     Ok(())
 }
 
@@ -218,7 +218,7 @@ fn apply_eviction(
         }
         outcome?;
         commit_to(&*cx.local, "process", "the removal of this host", Txn::new().put(processed_key, ""))?;
-        cx.events.emit(EventKind::HostReleased, cx.this_host.id.as_str(), &cx.this_host.name, &[]);
+        cx.events.emit(EventKind::HOST_RELEASED, cx.this_host.id.as_str(), &cx.this_host.name, &[]);
     }
     let key = schema::removed_key(&cx.this_host.id);
     match cx.store.commit(Txn::new().unchanged(key.clone(), removed.revision).delete(key)) {

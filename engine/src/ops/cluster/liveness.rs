@@ -31,12 +31,12 @@ pub(super) fn host_changed(cx: &Context, managers: &Managers, id: &HostId) {
     match known.missing_since {
         None => {
             restore_host(cx, managers, id);
-            cx.events.emit(EventKind::HostRegister, id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
+            cx.events.emit(EventKind::HOST_REGISTER, id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
             warn_of_mtu(cx, host);
             let duplicates = duplicate_findings(&cx.registry.lock(), Some(host));
             duplicates.iter().for_each(|finding| tracing::warn!(host = %finding.name, "{}", finding.message()));
         }
-        Some(_) => cx.events.emit(EventKind::HostUnknown, id.as_str(), &host.name, &[]),
+        Some(_) => cx.events.emit(EventKind::HOST_UNKNOWN, id.as_str(), &host.name, &[]),
     }
 }
 
@@ -141,7 +141,7 @@ pub(super) fn answers_probe(cx: &Context, id: &HostId) -> bool {
 fn mark_host_failed(cx: &Context, managers: &Managers, host: &Host) {
     if cx.registry.lock().set_host_failed(&host.id, true) {
         managers.deliver_changes(cx);
-        cx.events.emit(EventKind::HostFailed, host.id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
+        cx.events.emit(EventKind::HOST_FAILED, host.id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
     }
 }
 

@@ -139,7 +139,7 @@ fn apply_listing(
         changes.updated.drain(..).for_each(|network| defer_update(cx, &network));
     }
     update_allocation_order(cx);
-    let notify = || cx.events.emit(EventKind::StoreReachable, "", &cx.config.store_name, &[]);
+    let notify = || cx.events.emit(EventKind::STORE_REACHABLE, "", &cx.config.store_name, &[]);
     let reconnected = cluster.reachability.mark_reachable(notify);
     run_sync_actions(cx, managers, cluster, changes);
     save_snapshot(cluster, entries, listed.revision);
@@ -297,7 +297,7 @@ fn network_removed_elsewhere(cx: &Context, managers: &Managers, cluster: &Cluste
     if let Err(error) = teardown_local_network(cx, managers, network, &parents) {
         tracing::error!(network = %network.name, %error, "failed to clean up a network that another host removed");
     }
-    cx.events.emit(EventKind::NetworkRemove, network.id.as_str(), network.name.as_str(), &[]);
+    cx.events.emit(EventKind::NETWORK_REMOVE, network.id.as_str(), network.name.as_str(), &[]);
 }
 
 /// Loads the cached snapshot at startup, then the shared store if it is reachable.

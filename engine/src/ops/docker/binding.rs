@@ -67,7 +67,7 @@ pub(super) fn join_network(cx: &Context, network: &Network, binding: &Binding) -
         return delete_binding(cx, binding).map(|()| false);
     }
     let attributes = [("runtime", binding.runtime.to_string()), ("runtime_network", binding.id.clone())];
-    cx.events.emit(EventKind::NetworkBind, network.id.as_str(), network.name.as_str(), &attributes);
+    cx.events.emit(EventKind::NETWORK_BIND, network.id.as_str(), network.name.as_str(), &attributes);
     Ok(true)
 }
 

@@ -157,7 +157,7 @@ pub(crate) fn join_endpoint(
         }
     };
     let attributes = [("network", network.name.to_string()), ("sandbox", sandbox.display().to_string())];
-    cx.events.emit(EventKind::EndpointConnect, id.as_str(), &endpoint.display_name(), &attributes);
+    cx.events.emit(EventKind::ENDPOINT_CONNECT, id.as_str(), &endpoint.display_name(), &attributes);
     let driver = network.settings.driver;
     let mut routes = runtime_routes(&network, &endpoint);
     if !shared_routes(&network, &endpoint).is_empty() {
@@ -184,7 +184,7 @@ pub(crate) fn leave_endpoint(cx: &Context, endpoint: &str) -> Result<(), Error> 
     let Some((_, endpoint, handoff)) = find_handoff(cx, &id) else { return Ok(()) };
     if handoff.stage != Stage::Reserved {
         set_handoff(cx, Handoff { stage: Stage::Returned, ..handoff })?;
-        cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), &endpoint.display_name(), &[]);
+        cx.events.emit(EventKind::ENDPOINT_DISCONNECT, id.as_str(), &endpoint.display_name(), &[]);
     }
     Ok(())
 }

@@ -153,7 +153,7 @@ fn rename(cx: &Context, managers: &Managers, network: &Network, name: &Name, to:
     }
     if let Some(renamed) = renamed.filter(|renamed| renamed.name != network.name) {
         let attributes = [("previous", network.name.to_string())];
-        cx.events.emit(EventKind::NetworkRename, renamed.id.as_str(), renamed.name.as_str(), &attributes);
+        cx.events.emit(EventKind::NETWORK_RENAME, renamed.id.as_str(), renamed.name.as_str(), &attributes);
         managers.host_access.reconcile(cx);
     }
     Ok(true)

@@ -67,7 +67,7 @@ pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
     broadcast_endpoint(cx, &network, &endpoint, "leave");
     if !has_left {
         let attributes = [("network", network.name.to_string())];
-        cx.events.emit(EventKind::EndpointDisconnect, id.as_str(), &endpoint.display_name(), &attributes);
+        cx.events.emit(EventKind::ENDPOINT_DISCONNECT, id.as_str(), &endpoint.display_name(), &attributes);
     }
     Ok(())
 }

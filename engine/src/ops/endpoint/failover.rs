@@ -78,6 +78,6 @@ fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Err
         host_name(&registry, &holder.host).unwrap_or_default()
     };
     let attributes = [("network", network.name.to_string()), ("host", host)];
-    cx.events.emit(EventKind::EndpointFailover, holder.id.as_str(), &holder.display_name(), &attributes);
+    cx.events.emit(EventKind::ENDPOINT_FAILOVER, holder.id.as_str(), &holder.display_name(), &attributes);
     Ok(())
 }

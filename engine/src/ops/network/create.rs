@@ -102,7 +102,7 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
     cx.registry.lock().networks.enter(&network.id, Phase::Ready);
     let attributes =
         [("driver", network.settings.driver.kind().to_string()), ("parent", display_or_empty(network.parent.as_ref()))];
-    cx.events.emit(EventKind::NetworkCreate, network.id.as_str(), network.name.as_str(), &attributes);
+    cx.events.emit(EventKind::NETWORK_CREATE, network.id.as_str(), network.name.as_str(), &attributes);
     managers.probe.schedule_probes(cx, network);
     let mut warnings = [draft.warnings.clone(), current_mtu_warnings(cx, network)].concat();
     warnings.extend(managers.overlay_access.join_new_network(cx, network));

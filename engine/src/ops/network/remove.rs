@@ -83,7 +83,7 @@ pub(crate) fn remove(cx: &Context, managers: &Managers, reference: &str, force: 
         cx.registry.lock().networks.enter(&network.id, Phase::Removing);
     }
     teardown_network(cx, managers, &network, &parents)?;
-    cx.events.emit(EventKind::NetworkRemove, network.id.as_str(), network.name.as_str(), &[]);
+    cx.events.emit(EventKind::NETWORK_REMOVE, network.id.as_str(), network.name.as_str(), &[]);
     Ok(view)
 }
 

@@ -204,6 +204,6 @@ fn update_link(
         cx.registry.lock().endpoints.set_link(&endpoint.id, (&link.info).into());
     }
     let attributes = [("network", network.name.to_string())];
-    cx.events.emit(EventKind::EndpointUpdate, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
+    cx.events.emit(EventKind::ENDPOINT_UPDATE, endpoint.id.as_str(), &endpoint.display_name(), &attributes);
     Ok(())
 }

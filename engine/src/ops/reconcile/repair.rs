@@ -27,8 +27,9 @@ use model::{Endpoint, EndpointId, FindingCode, LinkName, Network, Problem, Provi
 use plan::{LinkPlan, ObservedLink};
 use std::collections::BTreeMap;
 
-const NETWORK: HealthEvents = HealthEvents { degraded: EventKind::NetworkDegraded, ready: EventKind::NetworkReady };
-const ENDPOINT: HealthEvents = HealthEvents { degraded: EventKind::EndpointDegraded, ready: EventKind::EndpointReady };
+const NETWORK: HealthEvents = HealthEvents { degraded: EventKind::NETWORK_DEGRADED, ready: EventKind::NETWORK_READY };
+const ENDPOINT: HealthEvents =
+    HealthEvents { degraded: EventKind::ENDPOINT_DEGRADED, ready: EventKind::ENDPOINT_READY };
 
 /// The events to emit when an object's health changes.
 #[derive(Clone, Copy)]
@@ -246,7 +247,7 @@ fn repair_endpoint(
                     restore_namespace_routes(cx, endpoint);
                 }
             }
-            cx.events.emit(EventKind::EndpointRepaired, endpoint.id.as_str(), &endpoint.display_name(), &[]);
+            cx.events.emit(EventKind::ENDPOINT_REPAIRED, endpoint.id.as_str(), &endpoint.display_name(), &[]);
             None
         }
         Err(problem) => {

@@ -82,10 +82,10 @@ pub(crate) fn set_outage(cluster: &ClusterRecords, outage: Outage) {
 
 fn notify(cluster: &ClusterRecords, outage: &Outage) {
     let kind = match outage.cause {
-        Cause::Unreachable => EventKind::StoreUnreachable,
-        Cause::Full => EventKind::StoreFull,
-        Cause::Recovering => EventKind::StoreRestored,
-        Cause::Stale => EventKind::StoreStale,
+        Cause::Unreachable => EventKind::STORE_UNREACHABLE,
+        Cause::Full => EventKind::STORE_FULL,
+        Cause::Recovering => EventKind::STORE_RESTORED,
+        Cause::Stale => EventKind::STORE_STALE,
     };
     cluster.events.emit(kind, "", &cluster.config.store_name, &[("reason", outage.reason.clone())]);
 }

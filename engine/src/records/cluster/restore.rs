@@ -76,7 +76,7 @@ fn try_restore_endpoint(
                 cluster.registry.lock().endpoints.set_written(&endpoint.id, revision);
                 save_local_copy(cluster, &endpoint).wait().map_err(failed)?;
                 tracing::warn!(endpoint = %endpoint.display_name(), "restored missing endpoint record");
-                cluster.events.emit(EventKind::EndpointAssert, endpoint.id.as_str(), &endpoint.display_name(), &[]);
+                cluster.events.emit(EventKind::ENDPOINT_ASSERT, endpoint.id.as_str(), &endpoint.display_name(), &[]);
                 return Ok(true);
             }
             RestoreOutcome::Taken(key)
@@ -177,7 +177,7 @@ fn restore_network_keys(cluster: &ClusterRecords, network: &Network) -> Result<R
             Some(RestoreOutcome::Written(revision)) => {
                 cluster.registry.lock().networks.set_revision(&network.id, revision);
                 tracing::warn!(network = %network.name, "restored missing network record");
-                cluster.events.emit(EventKind::NetworkAssert, network.id.as_str(), network.name.as_str(), &[]);
+                cluster.events.emit(EventKind::NETWORK_ASSERT, network.id.as_str(), network.name.as_str(), &[]);
                 return Ok(RestoreOutcome::Written(revision));
             }
             Some(done) => return Ok(done),

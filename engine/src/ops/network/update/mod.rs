@@ -99,7 +99,7 @@ fn try_edit(
         commit(cx, managers, &old, &new, &entry)?;
         let summary = changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         if !changes.is_empty() {
-            cx.events.emit(EventKind::NetworkUpdate, old.id.as_str(), old.name.as_str(), &[("changes", summary)]);
+            cx.events.emit(EventKind::NETWORK_UPDATE, old.id.as_str(), old.name.as_str(), &[("changes", summary)]);
         }
         // An endpoint may have been attached between the check and the commit. It keeps running.
         let late = list_endpoints(cx, &old).unwrap_or_default();
