@@ -1,8 +1,9 @@
 //! Records of a single host, which are all in its embedded store.
 
-use crate::records::{EndpointRemoval, EndpointWrite, Records, removed_at, store_health};
+use crate::records::{EndpointRemoval, EndpointWrite, Records, store_health};
 use crate::registry::Registry;
 use crate::registry::outbox::OutboxEntry;
+use crate::schema::access::unless_conflict;
 use crate::schema::export::to_cluster_layout;
 use crate::{Error, schema};
 use model::view::StoreState;
@@ -64,7 +65,7 @@ impl Records for LocalRecords {
         let unlinked = unlink();
         let deleted = pending.wait();
         unlinked?;
-        let revision = removed_at(deleted)
+        let revision = unless_conflict(deleted)
             .map_err(Error::store("delete the record of container", removal.endpoint.display_name()))?;
         removal.finish(&mut self.registry.lock(), revision);
         Ok(())

@@ -24,7 +24,7 @@ use model::{Endpoint, EndpointId, HostId, Network, NetworkId, ProvisionedLink, T
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::time::Instant;
-use store::{Commit, Entry, Pending, Store, Txn};
+use store::{Entry, Pending, Store, Txn};
 
 /// Detaches an endpoint whose lock the caller holds.
 pub(crate) type Detach<'a> = &'a dyn Fn(&EndpointId) -> Result<(), Error>;
@@ -276,11 +276,17 @@ fn timestamp_of(instant: Instant) -> Timestamp {
     Timestamp(now().0.saturating_sub(u64::try_from(instant.elapsed().as_millis()).unwrap_or(u64::MAX)))
 }
 
-/// Returns the revision of a deletion, or `None` if the record was already missing.
-pub(crate) fn removed_at(deleted: Result<Commit, store::Error>) -> Result<Option<u64>, store::Error> {
-    match deleted {
-        Ok(commit) => Ok(Some(commit.revision)),
-        Err(error) if error.is_conflict() => Ok(None),
-        Err(error) => Err(error),
+impl dyn Records {
+    /// Like [`Error::store`], but also starts an outage if the error means that the store cannot be used.
+    pub(crate) fn failed(&self, operation: &'static str, object: impl ToString) -> impl FnOnce(store::Error) -> Error {
+        move |error| {
+            self.report_failure(&error);
+            Error::store(operation, object)(error)
+        }
+    }
+
+    /// Fails during an outage, with an error that names `network`.
+    pub(crate) fn require_store(&self, network: impl ToString) -> Result<(), Error> {
+        self.outage().map_or(Ok(()), |reason| Err(Error::StoreUnreachable { network: network.to_string(), reason }))
     }
 }

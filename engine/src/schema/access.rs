@@ -6,7 +6,7 @@ use crate::{Error, schema};
 use model::{Endpoint, Network};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use store::{Store, Txn};
+use store::{Commit, Store, Txn};
 
 /// Commits `txn`. The error reads "failed to `operation` `object`".
 pub(crate) fn commit_to(
@@ -16,6 +16,15 @@ pub(crate) fn commit_to(
     txn: Txn,
 ) -> Result<(), Error> {
     store.commit(txn).map(drop).map_err(Error::store(operation, object))
+}
+
+/// Returns the revision of a commit, or `None` if one of its conditions failed.
+pub(crate) fn unless_conflict(outcome: Result<Commit, store::Error>) -> Result<Option<u64>, store::Error> {
+    match outcome {
+        Ok(commit) => Ok(Some(commit.revision)),
+        Err(error) if error.is_conflict() => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Serializes `record`, preserving the unknown fields of the value currently stored at `key`.

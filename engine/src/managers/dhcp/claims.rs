@@ -1,6 +1,7 @@
 //! Releases the claim on an address that an endpoint no longer leases.
 
 use crate::context::Context;
+use crate::schema::access::unless_conflict;
 use crate::{Error, schema};
 use model::{EndpointId, Network};
 use std::net::Ipv4Addr;
@@ -12,10 +13,7 @@ pub(super) fn release_claim(cx: &Context, network: &Network, id: &EndpointId, ad
     let Some(claim) = cx.store.get(&key).map_err(failed())?.filter(|claim| claim.value == owner(id)) else {
         return Ok(());
     };
-    match cx.store.commit(Txn::new().unchanged(key.clone(), claim.revision).delete(key)) {
-        Err(error) if !error.is_conflict() => Err(failed()(error)),
-        _ => Ok(()),
-    }
+    unless_conflict(cx.store.commit(Txn::new().unchanged(&key, claim.revision).delete(key))).map(drop).map_err(failed())
 }
 
 /// Returns the value stored in the address claims of endpoint `id`.

@@ -7,6 +7,7 @@ use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::keys::LEASES;
 use crate::managers::dhcp::lease::LeaseRecord;
 use crate::registry::learned_subnets::sync_learned_subnets;
+use crate::schema::access::unless_conflict;
 use crate::schema::rewrite::rewritten;
 use crate::schema::validate;
 use crate::{Error, schema};
@@ -73,10 +74,8 @@ impl DhcpManager {
         let failed = || Error::store("remove unused subnets from network", &stored.name);
         let mut changed = stored.clone();
         changed.subnets.retain(|subnet| !unused.contains(subnet));
-        let revision = match write(entry.revision, rewritten(&entry.value, &changed)) {
-            Err(error) if error.is_conflict() => return Ok(false),
-            written => written.map_err(failed())?.revision,
-        };
+        let written = unless_conflict(write(entry.revision, rewritten(&entry.value, &changed))).map_err(failed())?;
+        let Some(revision) = written else { return Ok(false) };
         // An attach commits only if the network's record is unchanged, so only one that just preceded the write is
         // missed.
         if unused.iter().any(|subnet| self.is_used(cx, stored, subnet).unwrap_or(true)) {

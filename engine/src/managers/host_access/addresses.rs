@@ -11,7 +11,7 @@ use crate::managers::host_access::permission::{authorize_host_access, is_created
 use crate::managers::host_access::{HostAccessManager, uses_macvlan};
 use crate::registry::Registry;
 use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
-use crate::schema::access::commit_to;
+use crate::schema::access::{commit_to, unless_conflict};
 use crate::schema::host_addresses::{addresses, delete, key, owner, parse_key, record};
 use crate::schema::rewrite::rewritten;
 use crate::schema::{SNAPSHOT, host_addresses};
@@ -250,14 +250,8 @@ impl HostAccessManager {
                 _ => txn.absent(key.clone()).put(key, owner.as_str()),
             };
         }
-        match cx.store.commit(txn) {
-            Ok(_) => Ok(true),
-            Err(error) if error.is_conflict() => Ok(false),
-            Err(error) => {
-                cx.records.report_failure(&error);
-                Err(error)
-            }
-        }
+        let committed = unless_conflict(cx.store.commit(txn)).inspect_err(|error| cx.records.report_failure(error))?;
+        Ok(committed.is_some())
     }
 
     /// Releases the host-access addresses of all hosts on a network that is being removed.
@@ -353,13 +347,8 @@ fn delete_records(cx: &Context, entries: &[Entry], networks: &[Network], unless:
         let Some((id, _)) = parse_key(&entry.key) else { continue };
         let Some(network) = networks.iter().find(|n| n.id == id) else { continue };
         let txn = unless.into_iter().fold(delete(network, entry)?, Txn::absent);
-        match cx.store.commit(txn) {
-            Err(error) if !error.is_conflict() => {
-                cx.records.report_failure(&error);
-                return Err(Error::store("release the host-access address of network", &network.name)(error));
-            }
-            _ => {}
-        }
+        let failed = cx.records.failed("release the host-access address of network", &network.name);
+        unless_conflict(cx.store.commit(txn)).map_err(failed)?;
     }
     Ok(())
 }

@@ -63,9 +63,7 @@ impl PolicyManager {
         let endpoints = affected(&before, &after, &members);
         if !dry_run && (is_invalid || new.policies != old.policies) {
             let committed = cx.store.commit(new.replace(entry.as_ref()));
-            committed
-                .inspect_err(|error| cx.records.report_failure(error))
-                .map_err(Error::store("write", "the policies"))?;
+            committed.map_err(cx.records.failed("write", "the policies"))?;
             self.source.adopt(new);
             for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
                 let kind =

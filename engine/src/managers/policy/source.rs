@@ -137,8 +137,8 @@ impl PolicySource {
 
     /// Reads the record from the store without waiting for the watch, and returns its entry.
     pub(super) fn refresh(&self, cx: &Context) -> Result<Option<Entry>, Error> {
-        let entry = cx.store.get(POLICY).inspect_err(|error| cx.records.report_failure(error));
-        let entry = entry.map_err(Error::store("read", "the policies"))?;
+        let entry = cx.store.get(POLICY);
+        let entry = entry.map_err(cx.records.failed("read", "the policies"))?;
         self.observe(entry.as_ref().map(|entry| entry.value.as_slice()));
         Ok(entry)
     }

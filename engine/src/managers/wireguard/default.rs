@@ -35,14 +35,14 @@ impl WireguardManager {
         if cx.records.outage().is_some() {
             return Ok(cached);
         }
-        let stored = cx.store.get(DEFAULT).inspect_err(|error| cx.records.report_failure(error));
-        let Some(entry) = stored.map_err(Error::store("read", SUBJECT))? else { return Ok(cached) };
+        let stored = cx.store.get(DEFAULT);
+        let Some(entry) = stored.map_err(cx.records.failed("read", SUBJECT))? else { return Ok(cached) };
         schema::read::<DefaultRecord>(DEFAULT, &entry.value).map(|record| record.encrypted)
     }
 
     pub(super) fn set_default(&self, cx: &Context, encrypted: bool) -> Result<(), Error> {
         let committed = cx.store.commit(Txn::new().put(DEFAULT, schema::json(&DefaultRecord { encrypted })));
-        committed.inspect_err(|error| cx.records.report_failure(error)).map_err(Error::store("change", SUBJECT))?;
+        committed.map_err(cx.records.failed("change", SUBJECT))?;
         *self.default.lock() = CachedDefault { encrypted, is_lost: false };
         Ok(())
     }

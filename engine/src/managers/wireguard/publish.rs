@@ -76,6 +76,6 @@ impl WireguardManager {
 }
 
 fn commit(cx: &Context, operation: &'static str, txn: Txn) -> Result<(), Error> {
-    let committed = cx.store.commit(txn).inspect_err(|error| cx.records.report_failure(error));
-    committed.map(drop).map_err(Error::store(operation, "this host's WireGuard public key"))
+    let committed = cx.store.commit(txn);
+    committed.map(drop).map_err(cx.records.failed(operation, "this host's WireGuard public key"))
 }

@@ -8,6 +8,7 @@ use crate::records::cluster::outage::set_outage;
 use crate::records::cluster::verdict::{Stored, Verdict, classify};
 use crate::registry::watch_scope::Listed;
 use crate::schema;
+use crate::schema::access::unless_conflict;
 use crate::schema::epoch::{self, CURRENT, Epoch, KnownEpoch, LAST_WRITE, OPEN, PROMOTE, Progress};
 use crate::system::{entropy, now};
 use model::HostId;
@@ -155,11 +156,7 @@ fn start_epoch(
     if reading.stored.is_wiped {
         txn = txn.put(schema::ADDRESS_SPACE, cx.this_host.id.as_str());
     }
-    let created = match cx.store.commit(txn) {
-        Ok(commit) => commit.revision,
-        Err(error) if error.is_conflict() => return Ok(()),
-        Err(error) => return Err(error),
-    };
+    let Some(created) = unless_conflict(cx.store.commit(txn))? else { return Ok(()) };
     if !is_first {
         tracing::warn!(epoch = epoch.number, "shared store was restored or replaced; starting a new epoch");
         let progress = Progress { id: epoch.id, created, last_write: created, revision: 0 };

@@ -14,7 +14,7 @@ use crate::records::cluster::gossip_key::put_new_gossip_key;
 use crate::records::cluster::local_copies::joined_at;
 use crate::registry::hosts::Eviction;
 use crate::registry::sticky::departure;
-use crate::schema::access::{commit_to, stored_endpoints, stored_networks};
+use crate::schema::access::{commit_to, stored_endpoints, stored_networks, unless_conflict};
 use crate::schema::retained::RetainedClaim;
 use crate::schema::{NETWORK_HOLDS, Removal, sticky};
 use crate::system::{entropy, now};
@@ -221,14 +221,9 @@ fn apply_eviction(
         cx.events.emit(EventKind::HOST_RELEASED, cx.this_host.id.as_str(), &cx.this_host.name, &[]);
     }
     let key = schema::removed_key(&cx.this_host.id);
-    match cx.store.commit(Txn::new().unchanged(key.clone(), removed.revision).delete(key)) {
-        // A conflict means that the tombstone changed. The watch will deliver the new one.
-        Err(error) if !error.is_conflict() => {
-            cx.records.report_failure(&error);
-            Err(failed()(error))
-        }
-        _ => Ok(()),
-    }
+    // A conflict means that the tombstone changed. The watch will deliver the new one.
+    let deleted = unless_conflict(cx.store.commit(Txn::new().unchanged(&key, removed.revision).delete(key)));
+    deleted.map(drop).map_err(cx.records.failed("process", "the removal of this host"))
 }
 
 /// Returns whether `entries` contains an unprocessed eviction tombstone for this host.

@@ -17,6 +17,7 @@ use crate::records::cluster::local_copies::SNAPSHOT_REVISION;
 use crate::records::cluster::outage::set_outage;
 use crate::registry::in_use::host_name;
 use crate::schema;
+use crate::schema::access::unless_conflict;
 use crate::schema::epoch::{self, HOST_EPOCHS, OPEN};
 use model::HostId;
 use std::collections::BTreeSet;
@@ -113,10 +114,7 @@ fn hold(cx: &Context, cluster: &ClusterRecords, entries: &[Entry]) -> Result<(),
                 continue;
             }
         };
-        match cx.store.commit(txn) {
-            Err(error) if !error.is_conflict() => return Err(error),
-            _ => {}
-        }
+        unless_conflict(cx.store.commit(txn))?;
     }
 }
 

@@ -79,12 +79,10 @@ pub(super) fn publish_holds(cx: &Context) {
 
 /// Reads the current record of `network`, which the registry may not have received yet.
 pub(super) fn read_record(cx: &Context, network: &Network) -> Result<Option<(Network, Entry)>, Error> {
-    if let Some(reason) = cx.records.outage() {
-        return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
-    }
+    cx.records.require_store(&network.name)?;
     let key = schema::network_key(&network.id);
-    let stored = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error));
-    let stored = stored.map_err(Error::store("read network", &network.name))?;
+    let stored = cx.store.get(&key);
+    let stored = stored.map_err(cx.records.failed("read network", &network.name))?;
     stored.map(|entry| Ok((schema::validate::network(&key, &entry.value)?, entry))).transpose()
 }
 
@@ -108,8 +106,8 @@ pub(super) fn rewrite_network(
             let (old, new) = (schema::network_name_key(&before), schema::network_name_key(&after));
             txn = txn.absent(new.clone()).put(new, after.id.as_str()).delete(old);
         }
-        let committed = cx.store.commit(txn).inspect_err(|error| cx.records.report_failure(error));
-        revision = committed.map_err(Error::store("update network", &network.name))?.revision;
+        let committed = cx.store.commit(txn);
+        revision = committed.map_err(cx.records.failed("update network", &network.name))?.revision;
     }
     let updated = {
         let mut registry = cx.registry.lock();

@@ -171,9 +171,7 @@ pub(super) fn resolved_network(cx: &Context, id: &str) -> Result<Network, Error>
     if !is_pending || has_endpoints() {
         return Ok(network);
     }
-    if let Some(reason) = cx.records.outage() {
-        return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
-    }
+    cx.records.require_store(&network.name)?;
     let message = "the network cannot join other hosts yet, because its name could not be read from Docker's socket; \
                    hint: try again, check the docker_socket setting, or recreate the network with -o name=NAME";
     Err(Error::Conflict(ErrorCode::Busy, message.into()))

@@ -90,8 +90,7 @@ fn has_remote_endpoints(cx: &Context, network: &Network) -> Result<bool, Error> 
         return Ok(false);
     }
     let listed = cx.store.list(&format!("{}{}/", schema::ENDPOINTS, network.id));
-    let listed = listed.inspect_err(|error| cx.records.report_failure(error));
-    let (entries, _) = listed.map_err(Error::store("list the containers of network", &network.name))?;
+    let (entries, _) = listed.map_err(cx.records.failed("list the containers of network", &network.name))?;
     let mut endpoints = entries.iter().filter_map(|entry| schema::validate::endpoint(&entry.key, &entry.value).ok());
     Ok(endpoints.any(|endpoint| endpoint.host != cx.this_host.id))
 }

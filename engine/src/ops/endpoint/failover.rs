@@ -11,6 +11,7 @@ use crate::registry::Registry;
 use crate::registry::in_use::host_name;
 use crate::registry::request::mac_holder;
 use crate::registry::sticky::{departure, remember};
+use crate::schema::access::unless_conflict;
 use crate::schema::sticky;
 use crate::system::now;
 use crate::{Error, schema};
@@ -59,14 +60,10 @@ fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Err
     // Remember the addresses, so that a container that specifies only some of them gets the others too.
     let departure = departure(&cx.registry.lock(), network, holder, now());
     let txn = schema::delete_endpoint(network, holder).absent(schema::host_key(&holder.host));
-    match cx.store.commit(sticky::add(txn, &network.id, departure.as_ref())) {
-        Ok(_) => {}
+    let failed = cx.records.failed("take over the addresses of container", holder.display_name());
+    if unless_conflict(cx.store.commit(sticky::add(txn, &network.id, departure.as_ref()))).map_err(failed)?.is_none() {
         // The attach reports the address as in use if it still is.
-        Err(error) if error.is_conflict() => return Ok(()),
-        Err(error) => {
-            cx.records.report_failure(&error);
-            return Err(Error::store("take over the addresses of container", holder.display_name())(error));
-        }
+        return Ok(());
     }
     let host = {
         let mut registry = cx.registry.lock();

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::ops::endpoint::offline_ipam::{is_stale, release_offline, release_offline_reservations};
 use crate::registry::reserved_addresses::ReservedAddress;
+use crate::schema::access::unless_conflict;
 use crate::{Error, schema};
 use model::view::Finding;
 use model::{FindingCode, Network, NetworkId, Timestamp};
@@ -32,14 +33,9 @@ pub(crate) fn release_reservation(cx: &Context, network: &Network, address: IpAd
 }
 
 fn drop_claim(cx: &Context, key: &str, claim: &ReservedAddress) -> Result<(), Error> {
-    match cx.store.commit(Txn::new().unchanged(key, claim.revision).delete(key)) {
-        Err(error) if !error.is_conflict() => {
-            cx.records.report_failure(&error);
-            return Err(Error::store("release", claim.address)(error));
-        }
-        // A conflict means that the claim has already been released.
-        _ => {}
-    }
+    let deleted = cx.store.commit(Txn::new().unchanged(key, claim.revision).delete(key));
+    // A conflict means that the claim has already been released.
+    unless_conflict(deleted).map_err(cx.records.failed("release", claim.address))?;
     let mut registry = cx.registry.lock();
     if registry.addresses.reserved.get(key).is_some_and(|known| known.revision == claim.revision) {
         registry.addresses.reserved.remove(key);

@@ -8,6 +8,7 @@ use crate::ops::integrity::scan::{InvalidRecord, scan_all, scan_embedded};
 use crate::ops::integrity::validate::{kind, subject};
 use crate::ops::orphans::refresh_unknown_links;
 use crate::records::cluster::outbox;
+use crate::schema::access::unless_conflict;
 use crate::schema::keys::network_id;
 use crate::schema::{SNAPSHOT, host_addresses, validate};
 use crate::{Error, schema};
@@ -69,10 +70,7 @@ pub(crate) fn collect_invalid(cx: &Context, managers: &Managers, dry_run: bool) 
 
 /// Commits a conditional change. A conflict means that the record was already replaced or removed.
 fn commit(store: &dyn Store, txn: Txn) -> Result<(), Error> {
-    match store.commit(txn) {
-        Err(error) if !error.is_conflict() => Err(Error::store("clean up", "an invalid record")(error)),
-        _ => Ok(()),
-    }
+    unless_conflict(store.commit(txn)).map(drop).map_err(Error::store("clean up", "an invalid record"))
 }
 
 fn is_newer(entry: &Entry) -> bool {

@@ -81,9 +81,7 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
     let (mut spec, mut resolved) = resolve_on_host(cx, spec)?;
     managers.wireguard.resolve_encryption(cx, &mut spec, &mut resolved)?;
     let spec = &spec;
-    if let Some(reason) = cx.records.outage() {
-        return Err(Error::StoreUnreachable { network: spec.name.clone(), reason });
-    }
+    cx.records.require_store(&spec.name)?;
     if resolved.learns_ipv4()
         && let Some(offer) = discover_offer(cx, &resolved)?
     {

@@ -5,8 +5,8 @@ use crate::host::links::remove_host_link;
 use crate::intent::Subject;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::sticky::delete_sticky_records;
-use crate::records::removed_at;
 use crate::registry::excluded_addresses;
+use crate::schema::access::unless_conflict;
 use crate::{Error, schema};
 use model::{Network, ProvisionedLink};
 use plan::LinkTag;
@@ -35,7 +35,7 @@ pub(crate) fn teardown_network(
     let deleted = pending.wait();
     links_removed?;
     let revision = deleted.as_ref().map_or(0, |commit| commit.revision);
-    removed_at(deleted).map_err(failed())?;
+    unless_conflict(deleted).map_err(failed())?;
     cx.records.delete_local_records(network, parents)?;
     forget_network(cx, network, parents, revision);
     delete_sticky_records(cx, &network.id);

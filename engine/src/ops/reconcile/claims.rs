@@ -6,6 +6,7 @@ use crate::managers::set::Managers;
 use crate::ops::endpoint::sticky::delete_orphaned_sticky_records;
 use crate::ops::integrity::validate::validate_record;
 use crate::registry::reserved_addresses;
+use crate::schema::access::unless_conflict;
 use crate::schema::host_addresses;
 use crate::schema::retained::RetainedClaim;
 use crate::{Error, schema};
@@ -172,12 +173,7 @@ pub(super) fn collect_orphans(cx: &Context, dry_run: bool) -> Result<Vec<Finding
     let mut done = Vec::new();
     for orphan in orphans(cx, &entries)? {
         if !dry_run {
-            match cx.store.commit(orphan.remove) {
-                Err(error) if !error.is_conflict() => {
-                    return Err(Error::store("release", &orphan.found.name)(error));
-                }
-                _ => {}
-            }
+            unless_conflict(cx.store.commit(orphan.remove)).map_err(Error::store("release", &orphan.found.name))?;
         }
         done.push(orphan.found);
     }

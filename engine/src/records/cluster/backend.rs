@@ -10,10 +10,10 @@ use crate::records::cluster::outbox::{flush, queue_departure, update};
 use crate::records::cluster::reachability::ConnectionState;
 use crate::records::cluster::snapshot::cache_network;
 use crate::records::cluster::watch::{unwatched_endpoints, watch_network};
-use crate::records::{Detach, EndpointRemoval, EndpointWrite, Records, removed_at, store_health, timestamp_of};
+use crate::records::{Detach, EndpointRemoval, EndpointWrite, Records, store_health, timestamp_of};
 use crate::registry::Registry;
 use crate::registry::outbox::{OfflineReservation, OutboxEntry};
-use crate::schema::access::commit_to;
+use crate::schema::access::{commit_to, unless_conflict};
 use crate::schema::origin::{delete_origin_marker, put_origin_marker};
 use crate::{Error, schema};
 use model::view::{StoreEpoch, StoreState};
@@ -241,7 +241,7 @@ fn release_endpoint(cluster: &ClusterRecords, removal: EndpointRemoval<'_>) -> R
     local.map_err(Error::store("delete the record of container", endpoint.display_name()))?;
     // An endpoint that is still in the outbox must also be removed through the outbox.
     let is_direct = store_outage(cluster).is_none() && !cluster.registry.lock().outbox.is_queued(&endpoint.id);
-    match is_direct.then(|| removed_at(cluster.store.commit(removal.txn()))) {
+    match is_direct.then(|| unless_conflict(cluster.store.commit(removal.txn()))) {
         Some(Ok(revision)) => {
             if is_retained && revision.is_none() {
                 // Another host deleted the record, so the claims may no longer be this host's.

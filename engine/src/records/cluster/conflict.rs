@@ -9,6 +9,7 @@ use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::local_copies::endpoint_record;
 use crate::registry::reserved_addresses::read_owner;
 use crate::schema;
+use crate::schema::access::unless_conflict;
 use crate::schema::{epoch, validate};
 use ipnet::IpNet;
 use kernel::{Netns, SandboxPath};
@@ -53,10 +54,8 @@ pub(super) fn displace_holder(
     txn.changes.retain(|change| change.key() != key);
     let owner = if is_claim { format!("endpoint {}", mine.id) } else { mine.id.to_string() };
     let txn = txn.absent(schema::removed_key(&mine.host)).put(key, owner);
-    match cluster.store.commit(txn.put(schema::endpoint_key(mine), endpoint_record(cluster, mine))) {
-        Err(error) if !error.is_conflict() => Err(error),
-        _ => Ok(true),
-    }
+    let txn = txn.put(schema::endpoint_key(mine), endpoint_record(cluster, mine));
+    unless_conflict(cluster.store.commit(txn)).map(|_| true)
 }
 
 /// Returns whether a container is using the endpoint's addresses. Returns `true` if that cannot be determined.

@@ -4,6 +4,7 @@
 //! gossip works after a restart during a store outage.
 
 use crate::records::cluster::ClusterRecords;
+use crate::schema::access::unless_conflict;
 use crate::system::entropy;
 use crate::{Error, schema};
 use store::{Entry, Txn};
@@ -28,10 +29,7 @@ pub(crate) fn ensure_gossip_key(cluster: &ClusterRecords, entries: &[Entry]) -> 
         return Ok(());
     }
     let Ok(txn) = put_new_gossip_key(Txn::new().absent(schema::GOSSIP_KEY)) else { return Ok(()) };
-    match cluster.store.commit(txn) {
-        Err(error) if !error.is_conflict() => return Err(error),
-        _ => {}
-    }
+    unless_conflict(cluster.store.commit(txn))?;
     if let Some(entry) = cluster.store.get(schema::GOSSIP_KEY)? {
         cluster.registry.lock().sync.put_gossip_key(&entry.value);
     }

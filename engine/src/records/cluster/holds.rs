@@ -6,6 +6,7 @@ use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::outage::{store_failed, store_outage};
 use crate::registry::runtime_networks::Binding;
 use crate::schema::NETWORK_HOLDS;
+use crate::schema::access::unless_conflict;
 use crate::{Error, podman, schema};
 use model::{HostId, Network, NetworkId, Runtime};
 use std::collections::BTreeMap;
@@ -63,14 +64,9 @@ pub(super) fn sync_holds(cluster: &ClusterRecords) -> Result<(), Error> {
 }
 
 fn write_hold(cluster: &ClusterRecords, txn: Txn) -> Result<(), Error> {
-    match cluster.store.commit(txn) {
-        Err(error) if !error.is_conflict() => {
-            store_failed(cluster, &error);
-            Err(Error::store("record", "the networks used by container runtimes")(error))
-        }
-        // A conflict means that the network was removed.
-        _ => Ok(()),
-    }
+    // A conflict means that the network was removed.
+    let written = unless_conflict(cluster.store.commit(txn)).inspect_err(|error| store_failed(cluster, error));
+    written.map(drop).map_err(Error::store("record", "the networks used by container runtimes"))
 }
 
 /// Returns an error message if a container runtime on another host uses `network`.

@@ -5,6 +5,7 @@
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::local_copies::{save_local_copy, stored_endpoint};
 use crate::schema;
+use crate::schema::access::unless_conflict;
 use crate::schema::rewrite::rewritten;
 use model::Endpoint;
 use std::net::IpAddr;
@@ -36,11 +37,7 @@ fn renew_locator(cluster: &ClusterRecords, mut endpoint: Endpoint, vtep: IpAddr)
     endpoint.locator = Some(vtep);
     let record = rewritten(&stored.value, stored_endpoint(&endpoint).as_ref());
     let txn = Txn::new().unchanged(stored.key.clone(), stored.revision).put(stored.key, record);
-    let revision = match cluster.store.commit(txn) {
-        Ok(commit) => commit.revision,
-        Err(error) if error.is_conflict() => return Ok(()),
-        Err(error) => return Err(error),
-    };
+    let Some(revision) = unless_conflict(cluster.store.commit(txn))? else { return Ok(()) };
     save_local_copy(cluster, &endpoint).wait()?;
     let mut registry = cluster.registry.lock();
     if let Some(known) = registry.endpoints.get_mut(&endpoint.id) {

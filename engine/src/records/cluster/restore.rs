@@ -11,6 +11,7 @@ use crate::records::cluster::local_copies::{endpoint_record, save_local_copy};
 use crate::records::cluster::outage::store_failed;
 use crate::records::cluster::snapshot::network_record;
 use crate::registry::reserved_addresses::read_owner;
+use crate::schema::access::unless_conflict;
 use crate::schema::retained::RetainedClaim;
 use crate::{Error, schema};
 use model::{Endpoint, EndpointId, ErrorCode, Name, Network};
@@ -225,11 +226,7 @@ fn write_missing(
     if !missing {
         return Ok(Some(RestoreOutcome::Intact));
     }
-    match cluster.store.commit(txn) {
-        Ok(commit) => Ok(Some(RestoreOutcome::Written(commit.revision))),
-        Err(error) if error.is_conflict() => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(unless_conflict(cluster.store.commit(txn))?.map(RestoreOutcome::Written))
 }
 
 /// Returns whether the owner of a claim, name or VNI key still exists.

@@ -14,6 +14,7 @@ use crate::records::cluster::outbox;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 use crate::registry::outbox::OutboxEntry;
+use crate::schema::access::unless_conflict;
 use crate::schema::retained::{PREFIX, RetainedClaim, StoppedContainer};
 use crate::system::now;
 use crate::{Error, schema};
@@ -129,10 +130,7 @@ impl ClusterRecords {
         if is_in_use(&self.registry.lock(), claim) {
             return Ok(false);
         }
-        match self.store.commit(Txn::new().unchanged(claim, stored.revision).delete(claim)) {
-            Err(error) if !error.is_conflict() => Err(error),
-            outcome => Ok(outcome.is_ok()),
-        }
+        Ok(unless_conflict(self.store.commit(Txn::new().unchanged(claim, stored.revision).delete(claim)))?.is_some())
     }
 
     /// Deletes the record of a stopped container. Returns `false` if the outbox still relies on its claims.

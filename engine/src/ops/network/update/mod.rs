@@ -114,12 +114,10 @@ fn rejected(network: &Network, reason: &str) -> Error {
 
 /// Reads a network's record, and returns it with the registry's copy after bringing that up to date.
 fn read_current(cx: &Context, network: &Network) -> Result<(Network, Entry), Error> {
-    if let Some(reason) = cx.records.outage() {
-        return Err(Error::StoreUnreachable { network: network.name.to_string(), reason });
-    }
+    cx.records.require_store(&network.name)?;
     let removing = || Error::Conflict(ErrorCode::Busy, format!("network {} is being removed", network.name));
-    let entry = cx.store.get(&schema::network_key(&network.id)).inspect_err(|error| cx.records.report_failure(error));
-    let entry = entry.map_err(Error::store("read network", &network.name))?.ok_or_else(removing)?;
+    let entry = cx.store.get(&schema::network_key(&network.id));
+    let entry = entry.map_err(cx.records.failed("read network", &network.name))?.ok_or_else(removing)?;
     let recorded = validate::network(&entry.key, &entry.value)?;
     if recorded.in_delete {
         return Err(removing());
@@ -214,8 +212,8 @@ fn write_record(cx: &Context, old: &Network, new: &Network, entry: &Entry) -> Re
     // Another host may have claimed one of the addresses since this host's watch last reported.
     let claims = newly_reserved(old, new).into_iter().map(|address| schema::claim_key(new, address));
     let committed = cx.store.commit(claims.take(MAX_SHARED_OPERATIONS - 2).fold(txn, Txn::absent));
-    let committed = committed.inspect_err(|error| cx.records.report_failure(error));
-    committed.map(|commit| commit.revision).map_err(Error::store("update network", &new.name)).map_err(|error| {
+    let committed = committed;
+    committed.map(|commit| commit.revision).map_err(cx.records.failed("update network", &new.name)).map_err(|error| {
         match error.conflicting_key().and_then(schema::parse_claim) {
             Some(address) => rejected(old, &format!("address {address} is in use on another host")),
             None => error,

@@ -18,8 +18,7 @@ const MAX_LISTED: usize = 5;
 /// Lists a network's endpoints on all hosts. The store is read, because the registry may lag behind it.
 pub(super) fn list_endpoints(cx: &Context, network: &Network) -> Result<Vec<Endpoint>, Error> {
     let listed = cx.store.list(&format!("{}{}/", schema::ENDPOINTS, network.id));
-    let listed = listed.inspect_err(|error| cx.records.report_failure(error));
-    let (entries, _) = listed.map_err(Error::store("list the containers of network", &network.name))?;
+    let (entries, _) = listed.map_err(cx.records.failed("list the containers of network", &network.name))?;
     let stored = entries.iter().filter_map(|entry| validate::endpoint(&entry.key, &entry.value).ok());
     let mut all: BTreeMap<EndpointId, Endpoint> =
         stored.filter(|endpoint| endpoint.host != cx.this_host.id).map(|e| (e.id.clone(), e)).collect();
