@@ -4,8 +4,9 @@ pub(crate) mod code;
 
 use crate::outage::Outage;
 use code::{ObjectKind, ipam_error_code, kernel_error_code, model_error_code, plan_error_code, store_error_code};
-use model::ErrorCode;
-use std::path::PathBuf;
+use model::{ErrorCode, Network};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 
 /// The category of an error, which frontends map to their own status codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -289,6 +290,17 @@ impl Error {
             text.chars().map(escaped).collect()
         };
         Self::Record { key: escape(key), reason: escape(reason) }
+    }
+
+    /// Returns the error for an address that another host has claimed.
+    pub(crate) fn claimed_elsewhere(network: &Network, address: IpAddr) -> Self {
+        let message = format!("network {}: address {address} is already in use on another host", network.name);
+        Self::Conflict(ErrorCode::AddressInUse, message)
+    }
+
+    /// Returns a function that wraps a failure to access the file at `path`.
+    pub(crate) fn file(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |error| Self::Intents { operation, path: path.to_owned(), reason: error.to_string() }
     }
 
     pub(crate) fn kernel(operation: &'static str, object: impl ToString) -> impl FnOnce(kernel::Error) -> Self {

@@ -1,7 +1,7 @@
 //! Builds the findings and hints that several modules report.
 
 use model::view::Finding;
-use model::{FindingCode, LinkName, Problem};
+use model::{Endpoint, FindingCode, LinkName, Problem};
 
 /// Advice for problems that the periodic audit repairs.
 pub(crate) const AUTO_REPAIR_HINT: &str = "the daemon should repair this within a minute; if not, check its log";
@@ -9,6 +9,11 @@ pub(crate) const AUTO_REPAIR_HINT: &str = "the daemon should repair this within 
 /// Adds the hint that `check` shows for resources that `gc` removes.
 pub(crate) fn with_gc_hint(finding: Finding) -> Finding {
     Finding { hint: Some("run `trunkline gc` to clean up".into()), ..finding }
+}
+
+/// Creates a finding about `endpoint`.
+pub(crate) fn endpoint_finding(code: FindingCode, endpoint: &Endpoint, message: impl ToString) -> Finding {
+    Finding::new(code, "endpoint", endpoint.display_name(), message)
 }
 
 /// Describes drift on a managed host interface.

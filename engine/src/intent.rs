@@ -89,10 +89,10 @@ impl Intents {
             files: Mutex::default(),
         };
         for path in [&dir.intents, &dir.exits] {
-            DirBuilder::new().recursive(true).mode(PRIVATE_MODE).create(path).map_err(failed("create", path))?;
+            DirBuilder::new().recursive(true).mode(PRIVATE_MODE).create(path).map_err(Error::file("create", path))?;
         }
-        for entry in fs::read_dir(&dir.intents).map_err(failed("read", &dir.intents))? {
-            let path = entry.map_err(failed("read", &dir.intents))?.path();
+        for entry in fs::read_dir(&dir.intents).map_err(Error::file("read", &dir.intents))? {
+            let path = entry.map_err(Error::file("read", &dir.intents))?.path();
             let obsolete = match read_intent(&path) {
                 // Two files for one object mean that a rewrite was interrupted. Either lists all that was created.
                 Ok(Some(intent)) => dir.files.lock().insert(intent.subject(), path),
@@ -102,7 +102,7 @@ impl Intents {
                     None
                 }
             };
-            obsolete.iter().try_for_each(|path| fs::remove_file(path).map_err(failed("remove", path)))?;
+            obsolete.iter().try_for_each(|path| fs::remove_file(path).map_err(Error::file("remove", path)))?;
         }
         Ok(dir)
     }
@@ -118,7 +118,7 @@ impl Intents {
         let subject = intent.subject();
         let path = self.intents.join(format!("{:016x}.json", u64::from_ne_bytes(entropy()?)));
         let file = File::options().write(true).create_new(true).mode(PRIVATE_MODE & 0o666).open(&path);
-        let mut written = file.map_err(failed("create", &path))?.write_all(&schema::json(intent));
+        let mut written = file.map_err(Error::file("create", &path))?.write_all(&schema::json(intent));
         if written.is_ok() {
             let mut files = self.files.lock();
             match files.get(&subject) {
@@ -127,7 +127,7 @@ impl Intents {
                 None => drop(files.insert(subject, path.clone())),
             }
         }
-        written.inspect_err(|_| drop(fs::remove_file(&path))).map_err(failed("write", &path))
+        written.inspect_err(|_| drop(fs::remove_file(&path))).map_err(Error::file("write", &path))
     }
 
     /// Returns whether `subject` has a pending intent.
@@ -141,7 +141,7 @@ impl Intents {
         match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 self.files.lock().insert(subject, path.clone());
-                Err(failed("remove", &path)(error))
+                Err(Error::file("remove", &path)(error))
             }
             _ => Ok(()),
         }
@@ -172,14 +172,9 @@ impl Intents {
     }
 }
 
-fn failed(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
-    let path = path.to_owned();
-    move |error| Error::Intents { operation, path, reason: error.to_string() }
-}
-
 /// Reads an intent file. Returns `None` if it is empty or incomplete.
 fn read_intent(path: &Path) -> Result<Option<Intent<'static>>, Error> {
-    let content = fs::read(path).map_err(failed("read", path))?;
+    let content = fs::read(path).map_err(Error::file("read", path))?;
     let path = path.display();
     let parsed = serde_json::from_slice(&content).inspect_err(|error| {
         tracing::warn!(%path, %error, "ignoring an incomplete intent record; its operation never started");

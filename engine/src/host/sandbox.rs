@@ -65,6 +65,11 @@ fn observe_links(cx: &Context, endpoint: &Endpoint, netns: Netns) -> Result<Opti
     Ok(Some(SandboxLinks { netns, link: link.info, egress, others }))
 }
 
+/// Reads the links in an endpoint's namespace that have its tag, of which there is normally one.
+pub(crate) fn observe_endpoint(cx: &Context, endpoint: &Endpoint) -> Result<Vec<ObservedLink>, kernel::Error> {
+    cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[LinkTag::of(endpoint.id.as_str())]))
+}
+
 /// Removes the link with `tag` from `links`. A container can copy the tag, but only to links of its own.
 fn take_tagged(links: &mut Vec<ObservedLink>, tag: LinkTag) -> Option<ObservedLink> {
     let tagged = links.iter().enumerate().filter(|(_, link)| link.info.has_tag(tag));

@@ -6,6 +6,7 @@ use crate::ops::cluster::migration::{delete_snapshot, migrate_to_standalone};
 use crate::ops::docker::binding::load_bindings;
 use crate::ops::network::rollout::load_pending_updates;
 use crate::persist::load_handoff;
+use crate::registry::apply::claims_of;
 use crate::registry::phase::Phase;
 use crate::registry::sticky::load_previous_assignments;
 use crate::registry::{Registry, network_record, reserved_addresses};
@@ -71,13 +72,10 @@ fn release_orphaned_claims(cx: &Context) -> Result<(), Error> {
         let registry = cx.registry.lock();
         let of_network =
             |n: &Network| n.host_access_addresses.iter().map(|a| schema::claim_key(n, *a)).collect::<Vec<_>>();
-        let of_endpoint = |e: &Endpoint| -> Vec<String> {
-            let Some(network) = registry.networks.get(&e.network) else { return Vec::new() };
-            e.ep_iface.addresses().map(|a| schema::claim_key(network, a.addr())).collect()
-        };
+
         let networks =
             registry.networks.values().flat_map(of_network).chain(registry.addresses.reserved.keys().cloned());
-        networks.chain(registry.endpoints.values().flat_map(of_endpoint)).collect()
+        networks.chain(registry.endpoints.values().flat_map(|e| claims_of(&registry, e))).collect()
     };
     let (claims, _) = cx.store.list(schema::CLAIMS).map_err(Error::store("list", schema::CLAIMS))?;
     for claim in claims {

@@ -9,11 +9,11 @@ use crate::locks::Lock;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
 use crate::ops::attach::pipeline::attach;
-use crate::ops::endpoint::detach::detach;
+use crate::ops::endpoint::detach::{detach, lock_and_detach};
 use crate::ops::endpoint::links::endpoint_has_link;
 use crate::ops::endpoint::permission::{authorize_target, check_sandbox_owner};
 use crate::ops::endpoint::retained::release_removed;
-use crate::ops::endpoint::target::{locate, locate_process, locate_registered};
+use crate::ops::endpoint::target::{locate, locate_process, locate_registered, process_gone};
 use crate::ops::view::objects::get_sandbox;
 use crate::registry::phase::Phase;
 use crate::schema::access::{commit_to, merged_record};
@@ -26,12 +26,7 @@ use store::Txn;
 
 /// Detaches a sandbox's endpoints and deletes its record.
 pub(super) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
-    let endpoints: Vec<_> =
-        cx.registry.lock().endpoints.of_sandbox(&sandbox.id).into_iter().map(|e| e.id.clone()).collect();
-    for id in endpoints {
-        let _guard = cx.locks.endpoint(&id);
-        detach(cx, managers, &id)?;
-    }
+    detach_all(cx, managers, sandbox)?;
     release_removed(cx, &|endpoint| endpoint.attachment.sandbox.as_ref() == Some(&sandbox.id));
     // Only `remove_sandbox` knows that the user has no more use for the sandbox.
     managers.dhcp.container_removed(cx, sandbox.id.as_str(), true);
@@ -41,6 +36,11 @@ pub(super) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sand
     drop(registry);
     cx.intents.remove_exit_file(&sandbox.id);
     cx.intents.clear(Subject::Sandbox(sandbox.id.clone()))
+}
+
+fn detach_all(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
+    let endpoints: Vec<_> = cx.registry.lock().endpoints.of_sandbox(&sandbox.id).iter().map(|e| e.id.clone()).collect();
+    endpoints.iter().try_for_each(|id| lock_and_detach(cx, managers, id))
 }
 
 /// Registers a running process as a sandbox and attaches its endpoints. Rolls back on failure.
@@ -77,16 +77,11 @@ fn reserve_sandbox(cx: &Context, caller: Caller, id: SandboxId, request: &Sandbo
     reference::reject_id_as_name("container", &name)?;
     let found = locate(cx, &model::request::Target::Pid(request.pid))?;
     authorize_target(cx, caller, &found)?;
-    let gone = || Error::NotFound {
-        object: ObjectKind::Process,
-        name: request.pid.to_string(),
-        hint: "; hint: check that it is still running",
-    };
     let sandbox = Sandbox {
         id,
         name,
         uid: caller.uid,
-        process: found.process.ok_or_else(gone)?,
+        process: found.process.ok_or_else(|| process_gone(request.pid))?,
         namespace: found.namespace,
         command: request.command.clone(),
         log: request.log.clone(),
@@ -181,11 +176,7 @@ fn handle_exit(
         teardown_sandbox(cx, managers, sandbox)?;
         return Ok(status);
     }
-    let endpoints: Vec<_> = cx.registry.lock().endpoints.of_sandbox(&sandbox.id).iter().map(|e| e.id.clone()).collect();
-    for id in endpoints {
-        let _endpoint = cx.locks.endpoint(&id);
-        detach(cx, managers, &id)?;
-    }
+    detach_all(cx, managers, sandbox)?;
     record_exit(cx, sandbox, status)
 }
 

@@ -5,7 +5,7 @@ use crate::registry::networks::KnownNetworks;
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::{Error, schema};
 use ipam::AddressSpace;
-use model::{Endpoint, ErrorCode, Name, Network, NetworkId};
+use model::{Endpoint, Name, Network, NetworkId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -51,13 +51,7 @@ impl Addresses {
             let elsewhere =
                 self.remote_claims.get(&schema::claim_key(network, address)).is_some_and(|other| other.allocated);
             match error {
-                ipam::Error::InUse { .. } if elsewhere => {
-                    let name = &network.name;
-                    Error::Conflict(
-                        ErrorCode::AddressInUse,
-                        format!("network {name}: address {address} is already in use on another host"),
-                    )
-                }
+                ipam::Error::InUse { .. } if elsewhere => Error::claimed_elsewhere(network, address),
                 error => Error::ipam(&network.name)(error),
             }
         })

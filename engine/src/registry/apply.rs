@@ -404,7 +404,7 @@ fn local_endpoint_put(registry: &mut Registry, id: &EndpointId, revision: u64) {
 }
 
 /// Returns the store keys of an endpoint's claims.
-fn claims_of(registry: &Registry, endpoint: &Endpoint) -> Vec<String> {
+pub(crate) fn claims_of(registry: &Registry, endpoint: &Endpoint) -> Vec<String> {
     let Some(network) = registry.networks.get(&endpoint.network) else { return Vec::new() };
     endpoint.ep_iface.addresses().map(|a| schema::claim_key(network, a.addr())).collect()
 }

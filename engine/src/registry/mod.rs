@@ -139,6 +139,11 @@ impl Registry {
         &self.parents
     }
 
+    /// Returns the managed link named `top`, if there is one, followed by the managed links below it.
+    pub(crate) fn parent_chain(&self, top: Option<&LinkName>) -> impl Iterator<Item = &ProvisionedLink> + use<'_> {
+        std::iter::successors(top.and_then(|name| self.parents.get(name)), |link| self.parents.get(link.lower()?))
+    }
+
     pub(crate) fn add_parents(&mut self, links: &[ProvisionedLink]) {
         self.parents.extend(links.iter().map(|link| (link.name.clone(), link.clone())));
     }
@@ -151,6 +156,11 @@ impl Registry {
     pub(crate) fn endpoint_with_network(&self, id: &EndpointId) -> Option<(Network, Endpoint)> {
         let endpoint = self.endpoints.get(id)?;
         Some((self.networks.get(&endpoint.network)?.clone(), endpoint.clone()))
+    }
+
+    /// Like [`Self::endpoint_with_network`], but skips endpoints that are changing or still queued in the outbox.
+    pub(crate) fn committed_endpoint(&self, id: &EndpointId) -> Option<(Network, Endpoint)> {
+        self.endpoint_with_network(id).filter(|_| !self.endpoints.is_changing(id) && !self.outbox.is_queued(id))
     }
 
     /// Returns copies of the local endpoints on `network` that are not being created or removed.
@@ -407,19 +417,18 @@ impl Registry {
         )
     }
 
-    /// Returns the managed parent interfaces that only `leaving` uses, upper devices first.
+    /// Returns the managed parent interfaces that only `leaving` uses, lower devices first.
     pub(crate) fn unneeded_parents(&self, leaving: &Network) -> Vec<ProvisionedLink> {
         let mut unneeded: Vec<ProvisionedLink> = Vec::new();
-        let mut next = leaving.parent.as_ref().filter(|_| !self.quarantine.may_need_parents(&self.networks));
-        while let Some(record) = next.and_then(|name| self.parents.get(name)) {
+        let top = leaving.parent.as_ref().filter(|_| !self.quarantine.may_need_parents(&self.networks));
+        for record in self.parent_chain(top) {
             let used = self.networks.values().any(|n| n.id != leaving.id && n.parent.as_ref() == Some(&record.name));
             let gone = |r: &ProvisionedLink| unneeded.iter().any(|u| u.name == r.name);
             let stacked = self.parents.values().any(|r| r.lower() == Some(&record.name) && !gone(r));
             if used || stacked {
                 break;
             }
-            unneeded.push(record.clone());
-            next = record.lower();
+            unneeded.insert(0, record.clone());
         }
         unneeded
     }

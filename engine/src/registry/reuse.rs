@@ -55,11 +55,16 @@ pub(crate) fn reuse_addresses<'a>(
     locks: &'a Locks,
     network: &Network,
     request: &EndpointRequest,
-) -> Option<(OutboxEntry, LockGuard<'a>)> {
+) -> Option<LockedEntry<'a>> {
     // Skip locked entries, because a flush may be releasing their addresses.
-    let (id, lock) = reusable(registry, network, request).into_iter().find_map(|id| {
-        let lock = locks.try_endpoint(&id)?;
-        Some((id, lock))
-    })?;
+    lock_first(registry, locks, reusable(registry, network, request))
+}
+
+/// The outbox entry of a detached endpoint, and its lock.
+pub(crate) type LockedEntry<'a> = (OutboxEntry, LockGuard<'a>);
+
+/// Locks and returns the first outbox entry in `ids` that is not already locked.
+pub(crate) fn lock_first<'a>(registry: &Registry, locks: &'a Locks, ids: Vec<EndpointId>) -> Option<LockedEntry<'a>> {
+    let (id, lock) = ids.into_iter().find_map(|id| Some((id.clone(), locks.try_endpoint(&id)?)))?;
     Some((registry.outbox.get(&id)?.clone(), lock))
 }

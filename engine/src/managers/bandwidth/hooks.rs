@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::AUTO_REPAIR_HINT;
+use crate::findings::{AUTO_REPAIR_HINT, endpoint_finding};
 use crate::host::sandbox::{SandboxLinks, observe_sandbox};
 use crate::managers::bandwidth::{BandwidthManager, limits};
 use crate::managers::{Manager, Repair, SandboxNeed};
@@ -99,7 +99,7 @@ impl BandwidthManager {
     fn check_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<Finding> {
         // The endpoint's own check reports an interface that is missing or cannot be inspected.
         let links = observe_sandbox(cx, endpoint).ok()??;
-        let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
+        let finding = |code, problem: String| endpoint_finding(code, endpoint, problem);
         let namespaces = match self.drifted_shapers(cx, network, endpoint, &links) {
             Ok(namespaces) => Some(namespaces).filter(|namespaces| !namespaces.is_empty())?,
             Err(error) if error.is_namespace_gone() => return None,

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::{host_drift_problem, with_gc_hint};
+use crate::findings::{endpoint_finding, host_drift_problem, with_gc_hint};
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::bridge::is_bridge_idle;
 use crate::managers::{Manager, Repair};
@@ -108,7 +108,7 @@ impl Manager for EgressManager {
                  it, or publish a different port",
                 ports.join(", ")
             );
-            Finding::new(FindingCode::PublishedPortInUse, "endpoint", endpoint.display_name(), problem)
+            endpoint_finding(FindingCode::PublishedPortInUse, endpoint, problem)
         };
         Ok(endpoints.iter().filter(|endpoint| self.needs_port_reservation(endpoint)).map(finding).collect())
     }

@@ -2,7 +2,8 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::{AUTO_REPAIR_HINT, changes};
+use crate::findings::{AUTO_REPAIR_HINT, changes, endpoint_finding};
+use crate::host::sandbox::observe_endpoint;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay::namespace::namespace_exists;
 use crate::managers::overlay::peers::peer_drift;
@@ -49,9 +50,10 @@ impl OverlayManager {
             });
         }
         for endpoint in endpoints {
-            findings.extend(changed_mac(cx, endpoint).map(|problem| {
-                Finding::new(FindingCode::MacAddressChanged, "endpoint", endpoint.display_name(), problem)
-            }));
+            findings.extend(
+                changed_mac(cx, endpoint)
+                    .map(|problem| endpoint_finding(FindingCode::MacAddressChanged, endpoint, problem)),
+            );
             let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
                 .map(|plan| ("overlay bridge port", overlay_ns.netns(), plan));
             let egress = (!endpoint.egress.is_empty()).then(|| {
@@ -63,20 +65,10 @@ impl OverlayManager {
                 match plan_drift(cx, &netns, plan) {
                     Ok(problem) => {
                         findings.extend(problem.map(|p| {
-                            Finding::new(
-                                FindingCode::OverlayInterfaceDrift,
-                                "endpoint",
-                                endpoint.display_name(),
-                                format!("{title}: {p}"),
-                            )
+                            endpoint_finding(FindingCode::OverlayInterfaceDrift, endpoint, format!("{title}: {p}"))
                         }));
                     }
-                    Err(error) => findings.push(Finding::new(
-                        FindingCode::InspectionFailed,
-                        "endpoint",
-                        endpoint.display_name(),
-                        error,
-                    )),
+                    Err(error) => findings.push(endpoint_finding(FindingCode::InspectionFailed, endpoint, error)),
                 }
             }
         }
@@ -86,8 +78,8 @@ impl OverlayManager {
 
 /// Reports an endpoint whose MAC address was changed, because the bridge's anti-spoofing filter drops its frames.
 fn changed_mac(cx: &Context, endpoint: &Endpoint) -> Option<String> {
-    let (planned, tag) = (endpoint.ep_iface.mac?, plan::LinkTag::of(endpoint.id.as_str()));
-    let link = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).ok()?.pop()?.info;
+    let planned = endpoint.ep_iface.mac?;
+    let link = observe_endpoint(cx, endpoint).ok()?.pop()?.info;
     let now = link.mac.filter(|now| *now != planned)?;
     Some(format!(
         "MAC address was changed to {now}, so the container is unreachable; hint: run `ip link set {} address \

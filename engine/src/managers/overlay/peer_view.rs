@@ -66,26 +66,14 @@ impl OverlayManager {
             }
         }
         drop(registry);
-        let unknown = || Some("stale kernel entry".to_owned());
+        let stale = |address: Option<IpAddr>, mac, fdb| {
+            let (neighbor, drift) = (address.map(|_| mac), Some("stale kernel entry".to_owned()));
+            PeerView { endpoint: None, host: None, address, mac, vtep: None, neighbor, fdb, drift }
+        };
         for (address, mac) in observed.neighbors {
-            let fdb = observed.fdb.remove(&mac);
-            let (endpoint, host, vtep) = (None, None, None);
-            let address = Some(address);
-            views.push(PeerView { endpoint, host, address, mac, vtep, neighbor: Some(mac), fdb, drift: unknown() });
+            views.push(stale(Some(address), mac, observed.fdb.remove(&mac)));
         }
-        for (mac, vtep) in observed.fdb {
-            let (endpoint, host, address) = (None, None, None);
-            views.push(PeerView {
-                endpoint,
-                host,
-                address,
-                mac,
-                vtep: None,
-                neighbor: None,
-                fdb: Some(vtep),
-                drift: unknown(),
-            });
-        }
+        views.extend(observed.fdb.into_iter().map(|(mac, vtep)| stale(None, mac, Some(vtep))));
         views.sort_by_key(|view| (view.address, view.mac));
         views
     }

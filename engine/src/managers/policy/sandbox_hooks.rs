@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::findings::endpoint_finding;
 use crate::host::sandbox::{SandboxLinks, docker_bridge, observe_sandbox};
 use crate::managers::SandboxNeed;
 use crate::managers::policy::PolicyManager;
@@ -120,8 +121,7 @@ impl PolicyManager {
         for endpoint in endpoints.iter().filter(|it| self.need(cx, network, it) != SandboxNeed::None) {
             // Other checks report an interface that is missing or cannot be read.
             let Ok(Some(links)) = observe_sandbox(cx, endpoint) else { continue };
-            let mut report =
-                |code, message: String| findings.push(Finding::new(code, "endpoint", endpoint.display_name(), message));
+            let mut report = |code, message: String| findings.push(endpoint_finding(code, endpoint, message));
             if let Err(error) = check_driver(network) {
                 report(FindingCode::PolicyNotEnforced, error.to_string());
             }

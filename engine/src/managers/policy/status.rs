@@ -1,6 +1,7 @@
 //! Reports which endpoints are isolated, and those that policies cannot identify.
 
 use crate::context::Context;
+use crate::findings::endpoint_finding;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::identity::identity;
 use model::view::{EndpointPolicy, Finding};
@@ -46,9 +47,7 @@ impl PolicyManager {
         let problem = "the container's name and labels are unknown, so network policies deny its traffic; hint: check \
                        that the daemon can reach Docker's API, and that the container has at most 8 KiB of labels";
         let unknown = endpoints.iter().filter(|endpoint| identity(network, endpoint).container.is_none());
-        unknown
-            .map(|it| Finding::new(FindingCode::PolicyIdentityUnknown, "endpoint", it.display_name(), problem))
-            .collect()
+        unknown.map(|it| endpoint_finding(FindingCode::PolicyIdentityUnknown, it, problem)).collect()
     }
 }
 

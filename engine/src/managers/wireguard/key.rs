@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 
 /// The age at which a key is replaced automatically: 30 days.
 const MAX_AGE_MS: u64 = 30 * 24 * 60 * 60 * 1000;
@@ -49,7 +48,7 @@ impl HostKey {
         let path = &cx.config.wireguard.key_file;
         let bytes = match fs::read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            bytes => bytes.map_err(failed("read", path))?,
+            bytes => bytes.map_err(Error::file("read", path))?,
         };
         let file = serde_json::from_slice::<KeyFile>(&bytes).ok().filter(|file| file.host == cx.this_host.id);
         Ok(file.and_then(|file| Some(Self::new(decode_key(&file.private_key)?, file.created, file.reused))))
@@ -67,14 +66,14 @@ impl HostKey {
             file.sync_all()?;
             fs::rename(&temporary, path)
         };
-        write().map_err(failed("write", path))
+        write().map_err(Error::file("write", path))
     }
 
     pub(super) fn delete(cx: &Context) -> Result<(), Error> {
         let path = &cx.config.wireguard.key_file;
         match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result.map_err(failed("remove", path)),
+            result => result.map_err(Error::file("remove", path)),
         }
     }
 
@@ -82,9 +81,4 @@ impl HostKey {
     pub(super) fn is_due(&self) -> bool {
         self.is_reused || now().0.abs_diff(self.created.0) > MAX_AGE_MS
     }
-}
-
-fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-    let path = path.to_owned();
-    move |error| Error::Intents { operation, path, reason: error.to_string() }
 }

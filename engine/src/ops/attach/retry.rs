@@ -71,11 +71,7 @@ fn classify_store_conflict(
         }
         drop(registry);
         if requested.contains(&address) {
-            return Error::Conflict(
-                ErrorCode::AddressInUse,
-                format!("network {}: address {address} is already in use on another host", network.name),
-            )
-            .into();
+            return Error::claimed_elsewhere(network, address).into();
         }
         cx.registry.lock().contention.record_lost_race(&network.id);
     } else if key == schema::endpoint_name_key(endpoint) {

@@ -89,13 +89,7 @@ fn superseded_networks(registry: &Registry, entries: &[Entry]) -> Vec<Txn> {
 /// Writes a local endpoint's missing or outdated record. Returns `false` if its name or a claim needs attention.
 fn restore_uncontested(cx: &Context, id: &EndpointId, stored: &Index<'_>) -> Result<bool, store::Error> {
     let _guard = cx.locks.endpoint(id);
-    let known = {
-        let registry = cx.registry.lock();
-        registry
-            .endpoint_with_network(id)
-            .filter(|_| !registry.endpoints.is_changing(id) && !registry.outbox.is_queued(id))
-    };
-    let Some((network, endpoint)) = known else { return Ok(true) };
+    let Some((network, endpoint)) = cx.registry.lock().committed_endpoint(id) else { return Ok(true) };
     let (endpoint, name) = (cx.records.stored_form(&endpoint), endpoint.display_name());
     let Some(record) = stored.get(schema::endpoint_key(&endpoint).as_str()) else {
         return check_restore(&name, cx.store.commit(schema::put_endpoint(&network, &endpoint, None)));

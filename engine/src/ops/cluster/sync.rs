@@ -290,9 +290,7 @@ fn network_removed_elsewhere(cx: &Context, managers: &Managers, cluster: &Cluste
         if !registry.networks.contains_key(&network.id) {
             return;
         }
-        let mut parents = registry.unneeded_parents(network);
-        parents.reverse();
-        parents
+        registry.unneeded_parents(network)
     };
     if let Err(error) = teardown_local_network(cx, managers, network, &parents) {
         tracing::error!(network = %network.name, %error, "failed to clean up a network that another host removed");

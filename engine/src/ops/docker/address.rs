@@ -190,10 +190,7 @@ fn try_claim(
                     registry.contention.record_lost_race(&network.id);
                     Ok(None)
                 }
-                AddressRequest::Address(address) => Err(Error::Conflict(
-                    ErrorCode::AddressInUse,
-                    format!("network {}: address {address} is already in use on another host", network.name),
-                )),
+                AddressRequest::Address(address) => Err(Error::claimed_elsewhere(&network, address)),
             }
         }
     }

@@ -71,7 +71,7 @@ pub(super) fn join_network(cx: &Context, network: &Network, binding: &Binding) -
     Ok(true)
 }
 
-pub(super) fn publish_holds(cx: &Context) {
+pub(crate) fn publish_holds(cx: &Context) {
     if let Err(error) = cx.records.publish_holds() {
         tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
     }

@@ -5,11 +5,11 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::findings::repair_failed;
+use crate::findings::{endpoint_finding, repair_failed};
 use crate::host::links::{
     apply_skipping_existing_routes, converge_port, staged_link, staged_link_name, watch_and_announce,
 };
-use crate::host::sandbox::{candidate_sandboxes, docker_bridge};
+use crate::host::sandbox::{candidate_sandboxes, docker_bridge, observe_endpoint};
 use crate::managers::SandboxNeed;
 use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::set::Managers;
@@ -193,9 +193,8 @@ fn reconcile_live(
     endpoint: &Endpoint,
     handoff: &Handoff,
 ) -> Result<(), Problem> {
-    let tag = LinkTag::of(endpoint.id.as_str());
     let failed = Error::kernel("inspect container", endpoint.display_name());
-    let observed = match cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])) {
+    let observed = match observe_endpoint(cx, endpoint) {
         // The runtime may delete a namespace without calling the plugin.
         Err(error) if error.is_namespace_gone() => return detach(cx, managers, &endpoint.id).map_err(repair_failed),
         observed => observed.map_err(|error| Problem::new(FindingCode::InspectionFailed, failed(error)))?,
@@ -218,20 +217,13 @@ fn reconcile_live(
 
 /// Reports a live handoff endpoint whose link is missing or cannot be inspected.
 pub(crate) fn check_handoff(cx: &Context, network: &Network, endpoint: &Endpoint, stage: Stage) -> Option<Finding> {
-    let found = match stage {
-        Stage::Live => check_live(cx, network, endpoint).err()?,
-        // The link does not exist yet, or the runtime may be moving it.
-        Stage::Reserved | Stage::Staged | Stage::Returned => return None,
+    let failed = Error::kernel("inspect container", endpoint.display_name());
+    // In the other stages, the link does not exist yet, or the runtime may be moving it.
+    let problem = match (stage == Stage::Live).then(|| observe_endpoint(cx, endpoint))? {
+        Ok(observed) => observed.is_empty().then(|| interface_missing(network))?,
+        Err(error) => Problem::new(FindingCode::InspectionFailed, failed(error)),
     };
-    Some(found.into_finding("endpoint", endpoint.display_name()))
-}
-
-fn check_live(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Problem> {
-    let tag = LinkTag::of(endpoint.id.as_str());
-    let failed = || Error::kernel("inspect container", endpoint.display_name());
-    let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag]));
-    let observed = observed.map_err(|error| Problem::new(FindingCode::InspectionFailed, failed()(error)))?;
-    if observed.is_empty() { Err(interface_missing(network)) } else { Ok(()) }
+    Some(problem.into_finding("endpoint", endpoint.display_name()))
 }
 
 /// Removes endpoints that their runtime has abandoned, and handoff records that have no endpoint.
@@ -273,10 +265,9 @@ pub(crate) fn sweep_handoff(
         if handoff_stage(cx, &id) == Some(Stage::Live) || may_be_in_unreadable_sandbox(cx, &handoff) {
             continue;
         }
-        findings.push(Finding::new(
+        findings.push(endpoint_finding(
             FindingCode::AbandonedEndpoint,
-            "endpoint",
-            endpoint.display_name(),
+            &endpoint,
             "interface was abandoned by the container runtime",
         ));
         if !dry_run {

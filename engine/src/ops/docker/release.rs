@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
 use crate::ops::docker::binding::{delete_binding, find_binding, read_record, rewrite_network, write_binding};
-use crate::ops::endpoint::detach::detach;
+use crate::ops::endpoint::detach::lock_and_detach;
 use crate::ops::network::remove::{await_endpoints, remove};
 use crate::registry::runtime_networks::{AUTO_REMOVE_LABEL, Binding, BindingState, created_for, is_docker_label};
 use crate::{Error, podman, schema};
@@ -24,8 +24,7 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Res
         registry.runtimes.handoffs.values().filter(|h| h.network == id).map(|h| h.endpoint.clone()).collect()
     };
     for endpoint in stale {
-        let _guard = cx.locks.endpoint(&endpoint);
-        detach(cx, managers, &endpoint)?;
+        lock_and_detach(cx, managers, &endpoint)?;
     }
     if let Some(binding) = find_binding(cx, id) {
         delete_binding(cx, &binding)?;

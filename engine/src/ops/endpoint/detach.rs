@@ -27,8 +27,7 @@ pub(crate) fn detach_stale(cx: &Context, managers: &Managers, endpoints: Vec<End
         let Netns::Sandbox(at) = netns_of(&endpoint.attachment) else { continue };
         // If the lookup fails, assume that the namespace still exists.
         if matches!(cx.kernel.sandbox_exists(&at), Ok(false)) {
-            let _lock = cx.locks.endpoint(&endpoint.id);
-            detach(cx, managers, &endpoint.id)?;
+            lock_and_detach(cx, managers, &endpoint.id)?;
         }
     }
     Ok(())
@@ -49,6 +48,12 @@ pub(crate) fn disconnect_for(
     let view = endpoint_view(cx, managers, &id)?;
     detach(cx, managers, &id)?;
     Ok(view)
+}
+
+/// Takes an endpoint's lock and calls [`detach`].
+pub(crate) fn lock_and_detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Result<(), Error> {
+    let _guard = cx.locks.endpoint(id);
+    detach(cx, managers, id)
 }
 
 /// Removes an endpoint if it exists. The caller must hold the endpoint's lock.

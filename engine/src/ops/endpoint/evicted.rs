@@ -5,6 +5,7 @@
 //! runtime would not learn of new ones.
 
 use crate::context::Context;
+use crate::findings::endpoint_finding;
 use crate::netns::netns_of;
 use crate::schema::access::commit_to;
 use crate::{Error, schema};
@@ -47,7 +48,7 @@ pub(crate) fn check_evicted(cx: &Context) -> Result<Vec<Finding>, Error> {
              host has its IP address; hint: restart the container, or connect it again",
             lost_network(cx, endpoint)?
         );
-        Some(Finding::new(FindingCode::EndpointEvicted, "endpoint", endpoint.display_name(), problem))
+        Some(endpoint_finding(FindingCode::EndpointEvicted, endpoint, problem))
     };
     Ok(schema::list(&*cx.local, schema::EVICTED)?.iter().filter_map(finding).collect())
 }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::{ADDRESS_IN_USE, staged_link, staged_link_name};
-use crate::host::sandbox::candidate_sandboxes;
+use crate::host::sandbox::{candidate_sandboxes, observe_endpoint};
 use crate::managers::overlay::links::remove_overlay_links;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
@@ -134,8 +134,7 @@ pub(crate) fn endpoint_has_link(cx: &Context, endpoint: &Endpoint) -> bool {
     if cx.registry.lock().endpoints.is_changing(&endpoint.id) {
         return true;
     }
-    let tag = plan::LinkTag::of(endpoint.id.as_str());
-    match cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])) {
+    match observe_endpoint(cx, endpoint) {
         Ok(links) => !links.is_empty(),
         // If the lookup fails for another reason, assume that the link still exists.
         Err(error) => !error.is_namespace_gone(),

@@ -6,11 +6,12 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::locks::{LockGuard, Locks};
+use crate::locks::Locks;
 use crate::registry::Registry;
 use crate::registry::docker_assignments::is_candidate;
 use crate::registry::outbox::{OfflineReservation, OutboxEntry};
 use crate::registry::reserved_addresses::AddressRequest;
+use crate::registry::reuse::{LockedEntry, lock_first};
 use crate::system::now;
 use ipnet::IpNet;
 use model::{Container, EndpointId, MacAddr, Network, NetworkId, Timestamp};
@@ -19,15 +20,6 @@ use std::net::IpAddr;
 /// Returns whether the grace period for a runtime's next request, counted from `since`, has expired.
 pub(crate) fn is_stale(cx: &Context, since: Timestamp) -> bool {
     u128::from(now().0.saturating_sub(since.0)) > cx.config.runtime_grace_period.as_millis()
-}
-
-/// The outbox entry of a detached endpoint, and its lock.
-type LockedEntry<'a> = (OutboxEntry, LockGuard<'a>);
-
-/// Locks and returns the first outbox entry in `ids` that is not already locked.
-fn lock_first<'a>(registry: &Registry, locks: &'a Locks, ids: Vec<EndpointId>) -> Option<LockedEntry<'a>> {
-    let (id, lock) = ids.into_iter().find_map(|id| Some((id.clone(), locks.try_endpoint(&id)?)))?;
-    Some((registry.outbox.get(&id)?.clone(), lock))
 }
 
 /// Locks and returns a vacant outbox entry that holds all of `addresses`. Returns `None` if `addresses` is empty.

@@ -22,10 +22,7 @@ pub(crate) fn locate(cx: &Context, target: &Target) -> Result<Attachment, Error>
             let sandbox = find_sandbox(&cx.registry.lock(), &cx.this_host.id, reference)?.clone();
             let found = locate_registered(cx, &sandbox)?;
             if found.namespace != sandbox.namespace {
-                return Err(Error::Conflict(
-                    ErrorCode::SandboxNotRunning,
-                    format!("container {} is not running", sandbox.name),
-                ));
+                return Err(not_running(&sandbox));
             }
             Attachment { sandbox: Some(sandbox.id), ..found }
         }
@@ -59,20 +56,23 @@ fn locate_path(cx: &Context, path: &Path) -> Result<Attachment, Error> {
 pub(crate) fn locate_registered(cx: &Context, sandbox: &Sandbox) -> Result<Attachment, Error> {
     let found = locate_process(cx, sandbox.process.pid)?;
     if found.process != Some(sandbox.process) {
-        return Err(Error::Conflict(
-            ErrorCode::SandboxNotRunning,
-            format!("container {} is not running", sandbox.name),
-        ));
+        return Err(not_running(sandbox));
     }
     Ok(found)
 }
 
+fn not_running(sandbox: &Sandbox) -> Error {
+    Error::Conflict(ErrorCode::SandboxNotRunning, format!("container {} is not running", sandbox.name))
+}
+
+/// Returns the error for a process that does not exist.
+pub(crate) fn process_gone(pid: u32) -> Error {
+    let hint = "; hint: check that it is still running";
+    Error::NotFound { object: ObjectKind::Process, name: pid.to_string(), hint }
+}
+
 pub(crate) fn locate_process(cx: &Context, pid: u32) -> Result<Attachment, Error> {
-    let gone = || Error::NotFound {
-        object: ObjectKind::Process,
-        name: pid.to_string(),
-        hint: "; hint: check that it is still running",
-    };
+    let gone = || process_gone(pid);
     let failed =
         |error: std::io::Error| Error::Invalid(ErrorCode::IoError, format!("failed to inspect process {pid}: {error}"));
     let started = start_time(pid).map_err(failed)?.ok_or_else(gone)?;

@@ -3,8 +3,8 @@
 use crate::context::Context;
 use crate::host::lan::{is_connected, lan_interface};
 use crate::host::mac_filter::{find_gateway, test_mac_address};
+use crate::host::sandbox::observe_endpoint;
 use crate::managers::alarms::Verdict;
-use crate::netns::netns_of;
 use crate::registry::Registry;
 use crate::registry::excluded_addresses::probed_lan;
 use kernel::LanInterface;
@@ -35,7 +35,7 @@ pub(super) fn check_parent(cx: &Context, parent: &str) -> Option<Verdict> {
     let lan = lan_interface(cx, &network).filter(|lan| lan.use_macvlan && is_connected(cx, &lan.parent))?;
     let gateway = find_gateway(cx, &lan.parent, &network.subnets)?;
     // The container may have changed its MAC address, and the NIC accepts replies only for the current one.
-    let links = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[plan::LinkTag::of(endpoint.id.as_str())]));
+    let links = observe_endpoint(cx, &endpoint);
     let mac = links.ok().and_then(|mut links| links.pop()).filter(|link| link.info.up).and_then(|link| link.info.mac);
     let tested = mac.and_then(|mac| test_mac_address(cx, &LanInterface { use_macvlan: false, mac, ..lan }, gateway));
     Some(match tested {

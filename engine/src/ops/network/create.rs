@@ -177,10 +177,7 @@ fn apply_draft(cx: &Context, managers: &Managers, draft: &mut Draft) -> Result<(
     } else {
         provision_parents(cx, draft)
     };
-    let committed = pending.wait();
-    if let Err(error) = &committed {
-        cx.records.report_failure(error);
-    }
+    let committed = pending.wait().inspect_err(|error| cx.records.report_failure(error));
     created?;
     let revision = committed.map_err(failed())?.revision;
     cx.records.confirm_network(&draft.network, revision);

@@ -65,11 +65,7 @@ fn check_tags(cx: &Context, managers: &Managers, network: &Network) -> Result<()
             return link.name == plan::host_access_name(network) && managers.host_access.has_record(&network.id);
         }
         // Parents that this host has already provisioned are allowed to have the tag.
-        let mut chain = network.parent.as_ref().and_then(|parent| registry.parents().get(parent));
-        while let Some(record) = chain.filter(|record| record.name.as_str() != link.name) {
-            chain = record.lower().and_then(|lower| registry.parents().get(lower));
-        }
-        chain.is_some()
+        registry.parent_chain(network.parent.as_ref()).any(|record| record.name.as_str() == link.name)
     };
     match observed.iter().map(|link| &link.info).find(|link| !is_managed(link)) {
         None => Ok(()),

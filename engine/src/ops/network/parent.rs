@@ -94,15 +94,7 @@ pub(super) fn create_parents(cx: &Context, network: &Network, parents: &[Provisi
 /// Raises the MTU of the network's provisioned parents to the network's MTU, lowest link first.
 pub(crate) fn raise_parent_mtus(cx: &Context, network: &Network) -> Result<(), Error> {
     let Some(mtu) = network.settings.mtu else { return Ok(()) };
-    let mut chain = Vec::new();
-    {
-        let registry = cx.registry.lock();
-        let mut next = network.parent.as_ref().and_then(|parent| registry.parents().get(parent));
-        while let Some(record) = next {
-            chain.push(record.clone());
-            next = record.lower().and_then(|lower| registry.parents().get(lower));
-        }
-    }
+    let chain: Vec<ProvisionedLink> = cx.registry.lock().parent_chain(network.parent.as_ref()).cloned().collect();
     for record in chain.iter().rev() {
         let failed = || Error::kernel("raise the MTU of", &record.name);
         if cx.kernel.host_link(&record.name).map_err(failed())?.is_some_and(|link| link.mtu < mtu) {
@@ -132,11 +124,6 @@ pub(super) fn parent_locks(cx: &Context, parent: &Parent) -> Vec<Lock> {
 /// Returns the locks for `parent` and the links below it in its provisioned chain.
 pub(crate) fn chain_locks(cx: &Context, parent: &LinkName) -> Vec<Lock> {
     let registry = cx.registry.lock();
-    let mut locks = vec![Lock::Parent(parent.clone())];
-    let mut next = registry.parents().get(parent);
-    while let Some(lower) = next.and_then(ProvisionedLink::lower) {
-        locks.push(Lock::Parent(lower.clone()));
-        next = registry.parents().get(lower);
-    }
-    locks
+    let lower = registry.parent_chain(Some(parent)).filter_map(ProvisionedLink::lower);
+    [parent].into_iter().chain(lower).cloned().map(Lock::Parent).collect()
 }

@@ -60,8 +60,7 @@ pub(crate) fn remove(cx: &Context, managers: &Managers, reference: &str, force: 
             ));
         }
         let view = network_view(cx, managers, &registry, &network);
-        let mut parents = registry.unneeded_parents(&network);
-        parents.reverse();
+        let parents = registry.unneeded_parents(&network);
         registry.networks.enter(&network.id, Phase::Removing);
         (view, network, parents)
     };

@@ -2,13 +2,15 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::findings::endpoint_finding;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
+use crate::ops::docker::binding::publish_holds;
 use crate::ops::docker::link::sweep_handoff;
 use crate::ops::docker::pending_pools::sweep_pools;
 use crate::ops::docker::release::{collect_networks, finish_removals};
-use crate::ops::endpoint::detach::detach;
+use crate::ops::endpoint::detach::lock_and_detach;
 use crate::ops::endpoint::evicted::sweep_evicted;
 use crate::ops::endpoint::reservations::sweep_claims;
 use crate::ops::integrity::cleanup::collect_invalid;
@@ -74,15 +76,9 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
                 continue;
             }
         }
-        done.push(Finding::new(
-            FindingCode::OrphanedEndpoint,
-            "endpoint",
-            endpoint.display_name(),
-            "network namespace no longer exists",
-        ));
+        done.push(endpoint_finding(FindingCode::OrphanedEndpoint, &endpoint, "network namespace no longer exists"));
         if !dry_run {
-            let _guard = cx.locks.endpoint(&endpoint.id);
-            detach(cx, managers, &endpoint.id)?;
+            lock_and_detach(cx, managers, &endpoint.id)?;
         }
     }
     outcome.map(|()| done)
@@ -137,9 +133,7 @@ pub(super) fn audit(cx: &Context, managers: &Managers, round: Option<usize>) {
     if let Err(error) = collected {
         tracing::warn!(%error, "periodic cleanup failed; will retry");
     }
-    if let Err(error) = cx.records.publish_holds() {
-        tracing::warn!(%error, "failed to record which networks this host's container runtimes use; will retry");
-    }
+    publish_holds(cx);
 
     match round {
         Some(round) => reconcile_selected(cx, managers, |registry| networks_due(registry, round)),

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::failed_starts::FailedStarts;
-use crate::findings::{container_drift_problem, host_drift_problem, with_gc_hint};
+use crate::findings::{container_drift_problem, endpoint_finding, host_drift_problem, with_gc_hint};
 use crate::host::drift::host_drift;
 use crate::managers::set::Managers;
 use crate::nftables::Owner;
@@ -87,9 +87,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
                 Ok(Some(drift)) => {
                     found.push(container_drift_problem(&drift.ops).into_finding("endpoint", endpoint.display_name()))
                 }
-                Err(error) => {
-                    found.push(Finding::new(FindingCode::InspectionFailed, "endpoint", endpoint.display_name(), error))
-                }
+                Err(error) => found.push(endpoint_finding(FindingCode::InspectionFailed, &endpoint, error)),
             }
         }
     }

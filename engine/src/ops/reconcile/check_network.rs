@@ -2,7 +2,7 @@
 //! endpoints.
 
 use crate::context::Context;
-use crate::findings::{container_drift_problem, parent_down};
+use crate::findings::{container_drift_problem, endpoint_finding, parent_down};
 use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach;
@@ -121,7 +121,7 @@ fn check_endpoint(
     network: &Network,
     endpoint: &Endpoint,
 ) -> Result<Vec<Finding>, Error> {
-    let finding = |code, problem: String| Finding::new(code, "endpoint", endpoint.display_name(), problem);
+    let finding = |code, problem: String| endpoint_finding(code, endpoint, problem);
     let plan = endpoint_plan(network, endpoint, managers.overlay.segment_of(network).as_ref());
     let netns = netns::netns_of(&endpoint.attachment);
     let observed = match cx.kernel.observe(&netns, Some(&[plan.link.tag])) {

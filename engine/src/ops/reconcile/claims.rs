@@ -1,7 +1,7 @@
 //! Finds missing and orphaned claims and endpoint records.
 
 use crate::context::Context;
-use crate::findings::with_gc_hint;
+use crate::findings::{endpoint_finding, with_gc_hint};
 use crate::managers::set::Managers;
 use crate::ops::endpoint::sticky::delete_orphaned_sticky_records;
 use crate::ops::integrity::validate::validate_record;
@@ -147,10 +147,9 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
         // The endpoint may have been detached since the store was listed.
         if cx.store.get(&entry.key).map_err(Error::store("read", &entry.key))?.is_some() {
             found.push(Orphan {
-                found: Finding::new(
+                found: endpoint_finding(
                     FindingCode::OrphanedRecord,
-                    "endpoint",
-                    endpoint.display_name(),
+                    &endpoint,
                     "container is in the store but does not exist on this host",
                 ),
                 remove: schema::delete_endpoint(&network, &endpoint),

@@ -23,9 +23,8 @@ use crate::persist::handoff_stage;
 use crate::registry::Registry;
 use crate::registry::request::unsupported;
 use kernel::Netns;
-use model::{Endpoint, EndpointId, FindingCode, LinkName, Network, Problem, ProvisionedLink};
+use model::{Endpoint, EndpointId, FindingCode, Network, Problem, ProvisionedLink};
 use plan::{LinkPlan, ObservedLink};
-use std::collections::BTreeMap;
 
 const NETWORK: HealthEvents = HealthEvents { degraded: EventKind::NETWORK_DEGRADED, ready: EventKind::NETWORK_READY };
 const ENDPOINT: HealthEvents =
@@ -266,16 +265,11 @@ fn is_in_use(registry: &Registry, link: &ProvisionedLink) -> bool {
         || registry.parents().values().any(|upper| upper.lower() == Some(&link.name) && is_in_use(registry, upper))
 }
 
-/// Returns the number of managed parent interfaces stacked under `link`.
-fn depth(all: &BTreeMap<LinkName, ProvisionedLink>, link: &ProvisionedLink) -> usize {
-    link.lower().and_then(|lower| all.get(lower)).map_or(0, |lower| 1 + depth(all, lower))
-}
-
 /// Returns the desired state of the parent interfaces that Trunkline created, lowest first.
 pub(super) fn parent_plans(cx: &Context) -> Vec<(Lock, LinkPlan)> {
     let registry = cx.registry.lock();
     let mut parents: Vec<&ProvisionedLink> = registry.parents().values().filter(|p| is_in_use(&registry, p)).collect();
-    parents.sort_by_key(|p| depth(registry.parents(), p));
+    parents.sort_by_key(|p| registry.parent_chain(p.lower()).count());
     parents.into_iter().map(|p| (Lock::Parent(p.name.clone()), plan::provisioned(p))).collect()
 }
 

@@ -15,7 +15,7 @@ use crate::ops::sandbox::namespace_gone;
 use crate::persist::find_handoff;
 use crate::registry::Registry;
 use kernel::{Events, KernelEvent};
-use model::{LinkName, Network, Stage};
+use model::{Network, Stage};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
@@ -237,12 +237,6 @@ fn supersedes(event: &KernelEvent, earlier: &KernelEvent) -> bool {
 
 /// Returns whether `link` is the network's parent or lies under it in a stack of managed parents.
 fn depends_on(registry: &Registry, network: &Network, link: &str) -> bool {
-    let mut next: Option<&LinkName> = network.parent.as_ref();
-    while let Some(name) = next {
-        if name.as_str() == link {
-            return true;
-        }
-        next = registry.parents().get(name).and_then(|p| p.lower());
-    }
-    false
+    let lower = registry.parent_chain(network.parent.as_ref()).filter_map(|parent| parent.lower());
+    network.parent.iter().chain(lower).any(|name| name.as_str() == link)
 }

@@ -2,16 +2,15 @@
 
 use crate::context::Context;
 use crate::host::links::staged_link_name;
+use crate::host::sandbox::observe_endpoint;
 use crate::managers::overlay::limits::mtu_warnings;
 use crate::managers::set::Managers;
-use crate::netns::netns_of;
 use crate::registry::Registry;
 use crate::registry::in_use::host_name;
 use crate::{Error, ObjectKind};
 use kernel::LinkRef;
 use model::view::{EgressView, EndpointView, Health, NetworkView, SandboxView, SubnetUse};
 use model::{Container, Endpoint, EndpointId, EndpointRoute, Network, Problem, Resolver, Sandbox, Stage};
-use plan::LinkTag;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -26,9 +25,8 @@ fn refresh_link_names(cx: &Context) {
         live.map(|h| &h.endpoint).filter(first).filter_map(|id| registry.endpoints.get(id).cloned()).collect()
     };
     for endpoint in unnamed {
-        let tag = LinkTag::of(endpoint.id.as_str());
         // If the lookup fails, keep the cached name until the next audit.
-        for link in cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).unwrap_or_default() {
+        for link in observe_endpoint(cx, &endpoint).unwrap_or_default() {
             cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
         }
     }

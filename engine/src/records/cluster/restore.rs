@@ -36,12 +36,7 @@ enum RestoreOutcome {
 /// Restores a local endpoint's missing record, name or claims. On failure, marks the endpoint for a later retry.
 pub(crate) fn restore_lost_endpoint(cluster: &ClusterRecords, id: &EndpointId, detach: Detach<'_>) {
     let _guard = cluster.locks.endpoint(id);
-    let known = {
-        let registry = cluster.registry.lock();
-        let is_committed = !registry.endpoints.is_changing(id) && !registry.outbox.is_queued(id);
-        registry.endpoint_with_network(id).filter(|_| is_committed)
-    };
-    let Some((network, endpoint)) = known else { return };
+    let Some((network, endpoint)) = cluster.registry.lock().committed_endpoint(id) else { return };
     match try_restore_endpoint(cluster, &network, endpoint, detach) {
         Ok(true) => cluster.registry.lock().endpoints.set_found(id),
         Ok(false) => cluster.registry.lock().endpoints.set_lost(id),
