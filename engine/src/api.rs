@@ -39,7 +39,7 @@ use crate::ops::metrics::{Gauges, gauges};
 use crate::ops::monitor::{PeerQuery, start_monitor};
 use crate::ops::network::create::{create_network, plan_network};
 use crate::ops::network::define::ensure_network;
-use crate::ops::network::remove::{force_remove_network, prune_networks, remove_network};
+use crate::ops::network::remove::{prune_networks, remove, remove_network};
 use crate::ops::network::update::update_network;
 use crate::ops::reconcile::audit::gc;
 use crate::ops::reconcile::check::check;
@@ -279,7 +279,7 @@ impl Engine {
     ///
     /// Fails if the network does not exist or has endpoints, or if the store is unreachable.
     pub fn force_remove_network(&self, reference: &str) -> Result<NetworkView, Error> {
-        force_remove_network(&self.cx, &self.managers, reference)
+        remove(&self.cx, &self.managers, reference, true)
     }
 
     /// Removes all networks without endpoints. Networks that back a container runtime's network are kept, because

@@ -9,7 +9,7 @@ use crate::registry::address_space::originates_from;
 use crate::registry::docker_assignments::docker_assignments;
 use crate::registry::pools::PoolId;
 use crate::registry::runtime_networks::{
-    Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name, label, listed_pools, name_in_docker,
+    Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name, listed_pools, name_in_docker,
 };
 use model::{Container, Endpoint, Name, Network, Runtime, Stage};
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub struct BoundContainer {
 
 /// Lists the runtime's networks on this host.
 pub(crate) fn bound_networks(cx: &Context) -> Vec<BoundNetwork> {
-    let (registry, label) = (cx.registry.lock(), label(Runtime::Docker));
+    let (registry, label) = (cx.registry.lock(), Runtime::Docker.network_label());
     let describe = |id: &String, network: &Network, binding: Option<&Binding>| {
         let endpoints = registry.endpoints.on(&network.id);
         let is_own = |e: &&&Endpoint| e.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker);

@@ -1,7 +1,6 @@
 //! Selects the networks whose endpoints and claims this host must watch.
 
 use crate::registry::Registry;
-use crate::registry::runtime_networks::label;
 use model::{HostId, Network, NetworkId, Runtime};
 use std::collections::BTreeSet;
 
@@ -9,7 +8,8 @@ use std::collections::BTreeSet;
 /// overlay with host access, and on a network that Docker created on this host.
 pub(crate) fn is_always_needed(network: &Network, local_host: &HostId) -> bool {
     let created_locally = network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(local_host));
-    plan::overlay_access::is_enabled(network) || created_locally && network.labels.contains_key(&label(Runtime::Docker))
+    plan::overlay_access::is_enabled(network)
+        || created_locally && network.labels.contains_key(&Runtime::Docker.network_label())
 }
 
 /// Returns the networks that this host uses or recently accessed, and must therefore watch.

@@ -1,7 +1,6 @@
 //! Maps container runtime networks to the Trunkline networks that they use.
 
 pub(crate) use crate::registry::runtimes::{Binding, BindingState, DOCKER_NAME_LABEL, generated_name};
-pub(crate) use crate::schema::origin::label;
 
 use crate::Error;
 use crate::registry::Registry;
@@ -68,7 +67,7 @@ pub(crate) fn listed_pools(network: &Network, label: &str) -> Vec<PoolId> {
 
 /// Returns the network that was created for the runtime's network `id`.
 pub(crate) fn created_for<'a>(registry: &'a Registry, id: &str) -> Option<&'a Network> {
-    let label = label(Runtime::Docker);
+    let label = Runtime::Docker.network_label();
     registry.ready_networks().find(|network| network.labels.get(&label).is_some_and(|own| own == id))
 }
 
@@ -82,7 +81,7 @@ pub(crate) fn uses_docker_ipam(network: &Network) -> bool {
 /// # Errors
 /// Fails if there are none.
 pub(crate) fn with_cni_siblings<'a>(registry: &'a Registry, reference: &str) -> Result<Vec<&'a Network>, Error> {
-    let key = label(Runtime::Cni);
+    let key = Runtime::Cni.network_label();
     let is_sibling = |n: &&Network| n.name.as_str() != reference && n.labels.get(&key).is_some_and(|l| l == reference);
     let mut networks: Vec<&Network> = registry.ready_networks().filter(is_sibling).collect();
     match registry.network(reference) {
@@ -105,7 +104,7 @@ pub(crate) fn runtime_usage(
     let bound =
         registry.runtimes.bindings.values().find(|bound| bound.network == network.id).map(|b| (b.runtime, &b.id));
     let labeled = || {
-        let id = network.labels.get(&label(Runtime::Docker))?;
+        let id = network.labels.get(&Runtime::Docker.network_label())?;
         Some((Runtime::Docker, id.clone(), origin_suffix(registry, network)))
     };
     let defined = || podman_networks.get(network.name.as_str()).map(|name| here((Runtime::Podman, name)));

@@ -1,7 +1,6 @@
 //! The objects that container runtimes hold on this host.
 
 use crate::registry::pools::{PendingPool, PendingPools, PoolId};
-use crate::schema::origin::label;
 use model::{EndpointId, Handoff, Name, Network, NetworkId, Runtime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,6 +91,6 @@ impl RuntimeObjects {
         let has_name = |binding: &Binding| binding.name.as_ref().is_some_and(|own| own.as_str() == name);
         self.bindings.values().any(|binding| binding.network == network.id && has_name(binding))
             || network.labels.get(DOCKER_NAME_LABEL).is_some_and(|own| own == name)
-            || network.labels.get(&label(Runtime::Docker)).is_some_and(|id| generated_name(id) == name)
+            || network.labels.get(&Runtime::Docker.network_label()).is_some_and(|id| generated_name(id) == name)
     }
 }

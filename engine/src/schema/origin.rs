@@ -5,14 +5,9 @@ use model::{Network, NetworkId, Runtime};
 use std::collections::BTreeMap;
 use store::Txn;
 
-/// Returns the key of the network label that holds the runtime's network ID.
-pub(crate) fn label(runtime: Runtime) -> String {
-    runtime.network_label()
-}
-
 /// Returns whether a CNI configuration defined the network that has `labels`.
 pub(crate) fn is_defined_by_cni(labels: &BTreeMap<String, String>) -> bool {
-    labels.contains_key(&label(Runtime::Cni))
+    labels.contains_key(&Runtime::Cni.network_label())
 }
 
 /// Returns the local store key that marks a host-access or passthru network as created on this host.

@@ -4,7 +4,7 @@
 //! containers attached before Docker reported it. A policy for that name must cover the network all the same.
 
 use crate::registry::Registry;
-use crate::registry::runtime_networks::{DOCKER_NAME_LABEL, generated_name, label};
+use crate::registry::runtime_networks::{DOCKER_NAME_LABEL, generated_name};
 use model::{Network, Runtime};
 use policy::Policy;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub(super) fn docker_name(network: &Network) -> Option<&String> {
 
 fn is_unnamed(network: &Network) -> bool {
     let is_generated = |id: &String| network.name.as_str() == generated_name(id);
-    docker_name(network).is_none() && network.labels.get(&label(Runtime::Docker)).is_some_and(is_generated)
+    docker_name(network).is_none() && network.labels.get(&Runtime::Docker.network_label()).is_some_and(is_generated)
 }
 
 impl DockerNames {
@@ -95,7 +95,7 @@ mod tests {
             let host = TestHost::new();
             let mut registry = host.engine.cx.registry.lock().clone();
             let mut network = crate::schema::tests::network(1, name, "192.168.0.0/24");
-            network.labels.insert(label(Runtime::Docker), id.into());
+            network.labels.insert(Runtime::Docker.network_label(), id.into());
             network.labels.extend(alias.map(|alias| (DOCKER_NAME_LABEL.into(), alias.to_owned())));
             registry.networks.insert(network, Phase::Ready);
             registry.networks.insert(crate::schema::tests::network(2, "other", "192.168.0.0/24"), Phase::Ready);

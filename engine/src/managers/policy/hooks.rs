@@ -51,7 +51,9 @@ impl Manager for PolicyManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<(), Error> {
-        self.protect_sandbox(cx, network, endpoint, links)
+        self.enforce_sandbox(cx, network, endpoint, !links.link.up)?;
+        self.record_unprotected(cx, endpoint, links);
+        Ok(())
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {

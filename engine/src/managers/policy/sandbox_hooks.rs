@@ -59,19 +59,13 @@ impl PolicyManager {
         }
     }
 
-    pub(super) fn protect_sandbox(
+    pub(super) fn enforce_sandbox(
         &self,
         cx: &Context,
         network: &Network,
         endpoint: &Endpoint,
-        links: &SandboxLinks,
+        is_new: bool,
     ) -> Result<(), Error> {
-        self.enforce_sandbox(cx, network, endpoint, !links.link.up)?;
-        self.record_unprotected(cx, endpoint, links);
-        Ok(())
-    }
-
-    fn enforce_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint, is_new: bool) -> Result<(), Error> {
         let mut state = self.advance(cx);
         let firewalls = &mut state.firewalls;
         let compiled = Arc::clone(firewalls.compiled());
@@ -148,7 +142,7 @@ impl PolicyManager {
     }
 
     /// Returns the names of the sandbox's interfaces that no policy can cover, and keeps them for the endpoint's view.
-    fn record_unprotected(&self, cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> Vec<String> {
+    pub(super) fn record_unprotected(&self, cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> Vec<String> {
         let (managed, has_egress): (Vec<LinkTag>, bool) = {
             let registry = cx.registry.lock();
             let endpoints = registry.endpoints.inside(&endpoint.attachment.namespace);

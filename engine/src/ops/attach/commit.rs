@@ -9,7 +9,7 @@ use crate::managers::set::Managers;
 use crate::ops::attach::reserve::{Allocation, Reservation};
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint::links::{create_endpoint_links, remove_endpoint_links};
-use crate::ops::endpoint::teardown::teardown_unclaimed;
+use crate::ops::endpoint::teardown::teardown_endpoint;
 use crate::persist::{delete_handoff, set_handoff, write_bound_endpoint};
 use crate::records::EndpointWrite;
 use crate::registry::phase::Phase;
@@ -113,7 +113,7 @@ fn create_link_and_record(
 /// Undoes a failed commit. If this fails too, the intent remains and the audit retries.
 pub(super) fn roll_back(cx: &Context, managers: &Managers, reservation: &Reservation<'_>) -> Result<(), Error> {
     let Reservation { network, endpoint, allocation, .. } = reservation;
-    let Some((entry, _)) = &allocation.reused else { return teardown_unclaimed(cx, managers, network, endpoint) };
+    let Some((entry, _)) = &allocation.reused else { return teardown_endpoint(cx, managers, network, endpoint, false) };
     remove_endpoint_links(cx, managers, network, endpoint)?;
     cx.records.update_outbox(entry)?;
     cx.registry.lock().remove_endpoint_keeping_addresses(endpoint);
@@ -131,7 +131,7 @@ pub(super) fn roll_back_handoff(cx: &Context, managers: &Managers, reservation: 
         cx.intents
             .write(&Intent::endpoint(network, endpoint))
             .inspect_err(|_| cx.registry.lock().endpoints.enter(&endpoint.id, Phase::Ready))?;
-        return teardown_unclaimed(cx, managers, network, endpoint);
+        return teardown_endpoint(cx, managers, network, endpoint, false);
     }
     registry.remove_endpoint_keeping_addresses(endpoint);
     allocation.release(&mut registry, network, endpoint);

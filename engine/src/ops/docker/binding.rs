@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::events::EventKind;
 use crate::locks::Lock;
 use crate::registry::address_space::originates_from;
-use crate::registry::runtime_networks::{Binding, adopt_names, created_for, label};
+use crate::registry::runtime_networks::{Binding, adopt_names, created_for};
 use crate::registry::updates::adopt_update;
 use crate::schema::access::commit_to;
 use crate::schema::rewrite::rewritten;
@@ -126,7 +126,7 @@ pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
     }
     let registry = cx.registry.lock();
     let created_locally = |network: &Network| {
-        network.labels.contains_key(&label(Runtime::Docker)) && originates_from(network, cx.records.origin())
+        network.labels.contains_key(&Runtime::Docker.network_label()) && originates_from(network, cx.records.origin())
     };
     let is_bound = |network: &Network| registry.runtimes.bindings.values().any(|binding| binding.network == network.id);
     let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \

@@ -24,7 +24,7 @@ use crate::ops::network::define::trust_definition;
 use crate::ops::runtime_names::bound_networks;
 use crate::registry::pools::PendingPool;
 use crate::registry::runtime_networks::{
-    Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name, label,
+    Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name,
 };
 use ipnet::IpNet;
 use model::option::{ENCRYPTED, canonical_key};
@@ -167,7 +167,7 @@ fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
     if spec.name.is_empty() {
         spec.name = generated_name(id);
     }
-    spec.labels.insert(label(Runtime::Docker), (*id).to_owned());
+    spec.labels.insert(Runtime::Docker.network_label(), (*id).to_owned());
     if let Some(given) = spec.labels.get_mut(DOCKER_PROVISIONAL_LABEL) {
         let is_given = definition.spec.options.keys().any(|key| canonical_key(key) == ENCRYPTED.key);
         let encrypted = is_given.then(|| ENCRYPTED.key.to_owned());
@@ -233,7 +233,7 @@ fn join_tentatively(cx: &Context, request: &Request<'_>, conflict: Error) -> Att
     let is_open = definition.given_subnets().next().is_none();
     // Names are unique within a runtime.
     let is_name_taken = |n: &Network| known.iter().any(|own| own.name.as_ref() == Some(&n.name));
-    let is_own = |n: &Network| known.iter().any(|own| n.labels.get(&label(Runtime::Docker)) == Some(&own.id));
+    let is_own = |n: &Network| known.iter().any(|own| n.labels.get(&Runtime::Docker.network_label()) == Some(&own.id));
     candidates.retain(|n| (is_open || has_subnet(n)) && !is_name_taken(n) && !is_own(n));
     if let Some(twin) = candidates.iter().find(|network| definition.check_join(cx, network).is_ok()) {
         return join(cx, request, twin, BindingState::Tentative);

@@ -68,7 +68,7 @@ pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
     }
     // If the runtime called `Leave`, the disconnect event has already been emitted.
     let has_left = handoff_stage(cx, id) == Some(Stage::Returned);
-    teardown_endpoint(cx, managers, &network, &endpoint)?;
+    teardown_endpoint(cx, managers, &network, &endpoint, true)?;
     broadcast_endpoint(cx, &network, &endpoint, "leave");
     if !has_left {
         let attributes = [("network", network.name.to_string())];

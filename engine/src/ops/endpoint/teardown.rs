@@ -17,26 +17,9 @@ use model::{Endpoint, Network, Timestamp};
 ///
 /// Its addresses must not be reused until its links are deleted. On a single host, the in-memory IPAM state ensures
 /// this, so the store write overlaps the kernel work. In a cluster only the claims do, so they are released last.
-pub(super) fn teardown_endpoint(
-    cx: &Context,
-    managers: &Managers,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    teardown(cx, managers, network, endpoint, true)
-}
-
-/// Tears down the endpoint of a failed attach, whose address claims may belong to another host.
-pub(crate) fn teardown_unclaimed(
-    cx: &Context,
-    managers: &Managers,
-    network: &Network,
-    endpoint: &Endpoint,
-) -> Result<(), Error> {
-    teardown(cx, managers, network, endpoint, false)
-}
-
-fn teardown(
+///
+/// `claimed` is false for the endpoint of a failed attach, whose address claims may belong to another host.
+pub(crate) fn teardown_endpoint(
     cx: &Context,
     managers: &Managers,
     network: &Network,

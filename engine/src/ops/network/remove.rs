@@ -32,11 +32,6 @@ pub(crate) fn remove_network(cx: &Context, managers: &Managers, reference: &str)
     }
 }
 
-/// Removes a network even if a runtime's network depends on it. Still fails if it has endpoints.
-pub(crate) fn force_remove_network(cx: &Context, managers: &Managers, reference: &str) -> Result<NetworkView, Error> {
-    remove(cx, managers, reference, true)
-}
-
 /// Removes a network that has no endpoints. Unless `force` is set, fails if another host's runtime uses it.
 pub(crate) fn remove(cx: &Context, managers: &Managers, reference: &str, force: bool) -> Result<NetworkView, Error> {
     let network = cx.registry.lock().network(reference)?.clone();

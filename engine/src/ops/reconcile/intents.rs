@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::intent::Intent;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
-use crate::ops::endpoint::teardown::teardown_unclaimed;
+use crate::ops::endpoint::teardown::teardown_endpoint;
 use crate::ops::network::teardown::teardown_network;
 use crate::ops::sandbox::teardown_sandbox;
 use model::FindingCode;
@@ -15,7 +15,7 @@ use model::view::Finding;
 pub(super) fn roll_back_intent(cx: &Context, managers: &Managers, intent: &Intent<'_>) -> Result<(), Error> {
     match intent {
         // The attach may have been interrupted before it claimed its addresses.
-        Intent::Endpoint { network, endpoint } => teardown_unclaimed(cx, managers, network, endpoint),
+        Intent::Endpoint { network, endpoint } => teardown_endpoint(cx, managers, network, endpoint, false),
         Intent::Network { network, parents } => teardown_network(cx, managers, network, parents),
         Intent::Sandbox { sandbox } => teardown_sandbox(cx, managers, sandbox),
     }

@@ -20,7 +20,7 @@ use crate::ops::network::inspect::resolve_parent_altname;
 use crate::ops::network::parent::track_parent_altname;
 use crate::ops::network::remove::remove_network;
 use crate::ops::network::update::edit_network;
-use crate::registry::runtime_networks::{label, with_cni_siblings};
+use crate::registry::runtime_networks::with_cni_siblings;
 use model::update::Definition;
 use model::view::NetworkCreated;
 use model::{ErrorCode, Name, Network, NetworkSpec, Resolved, Runtime};
@@ -45,7 +45,8 @@ pub(crate) enum Action {
 /// Returns `spec` with the label that allows `runtime` to change the network later.
 pub(crate) fn labeled(spec: &NetworkSpec, runtime: Option<Runtime>) -> NetworkSpec {
     let mut spec = spec.clone();
-    spec.labels.extend(runtime.filter(|r| *r != Runtime::Docker).map(|runtime| (label(runtime), spec.name.clone())));
+    spec.labels
+        .extend(runtime.filter(|r| *r != Runtime::Docker).map(|runtime| (runtime.network_label(), spec.name.clone())));
     spec
 }
 
@@ -143,10 +144,10 @@ fn resolve(cx: &Context, spec: &NetworkSpec) -> Result<(NetworkSpec, Resolved), 
 }
 
 fn choose_action(cx: &Context, spec: &NetworkSpec, resolved: &Resolved) -> Result<Action, Error> {
-    let runtime = [Runtime::Cni, Runtime::Podman].into_iter().find(|r| spec.labels.contains_key(&label(*r)));
+    let runtime = [Runtime::Cni, Runtime::Podman].into_iter().find(|r| spec.labels.contains_key(&r.network_label()));
     let Some(network) = find_network(cx, runtime, resolved) else { return Ok(Action::Create(spec.clone())) };
     let network = track_parent_altname(cx, network);
-    let is_owned = runtime.is_some_and(|runtime| network.labels.contains_key(&label(runtime)));
+    let is_owned = runtime.is_some_and(|runtime| network.labels.contains_key(&runtime.network_label()));
     if let Some(difference) = fixed_difference(cx, &network, resolved) {
         let is_cni = runtime == Some(Runtime::Cni);
         let has_other_subnets = subnet_difference(&network, resolved).is_some();
@@ -184,7 +185,7 @@ fn find_network(cx: &Context, runtime: Option<Runtime>, resolved: &Resolved) -> 
     if runtime != Some(Runtime::Cni) || named.filter(has_subnets).is_some() {
         return named.cloned();
     }
-    let is_sibling = |network: &&Network| network.labels.contains_key(&label(Runtime::Cni));
+    let is_sibling = |network: &&Network| network.labels.contains_key(&Runtime::Cni.network_label());
     let siblings = with_cni_siblings(&registry, name).unwrap_or_default();
     siblings.into_iter().filter(is_sibling).find(has_subnets).or(named).cloned()
 }
@@ -261,7 +262,8 @@ fn is_idle(cx: &Context, network: &Network) -> bool {
 /// Returns an unused network from a CNI configuration that is on the parent interface that `error` is about.
 fn idle_tenant(cx: &Context, error: &plan::Error) -> Option<Network> {
     let plan::Error::ParentTaken { parent, .. } = error else { return None };
-    let is_tenant = |n: &&Network| n.parent.as_ref() == Some(parent) && n.labels.contains_key(&label(Runtime::Cni));
+    let is_tenant =
+        |n: &&Network| n.parent.as_ref() == Some(parent) && n.labels.contains_key(&Runtime::Cni.network_label());
     let tenants: Vec<Network> = cx.registry.lock().ready_networks().filter(is_tenant).cloned().collect();
     tenants.into_iter().find(|network| is_idle(cx, network))
 }

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::host::addresses::underlay_mtu;
 use crate::registry::in_use::host_name;
 use crate::registry::pools::pools;
-use crate::registry::runtime_networks::{label, uses_docker_ipam};
+use crate::registry::runtime_networks::uses_docker_ipam;
 use crate::schema::validate;
 use crate::{Error, schema};
 use model::update::offline_option;
@@ -149,7 +149,7 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
              address, recreate it with the new gateway",
         ),
         (
-            old.labels.contains_key(&label(Runtime::Docker)),
+            old.labels.contains_key(&Runtime::Docker.network_label()),
             "`docker network inspect` keeps showing the original settings; hint: use `trunkline network inspect`",
         ),
         (
