@@ -72,7 +72,6 @@ fn release_orphaned_claims(cx: &Context) -> Result<(), Error> {
         let registry = cx.registry.lock();
         let of_network =
             |n: &Network| n.host_access_addresses.iter().map(|a| schema::claim_key(n, *a)).collect::<Vec<_>>();
-
         let networks =
             registry.networks.values().flat_map(of_network).chain(registry.addresses.reserved.keys().cloned());
         networks.chain(registry.endpoints.values().flat_map(|e| claims_of(&registry, e))).collect()

@@ -5,6 +5,7 @@
 
 use crate::context::Context;
 use crate::host::lan::lan_interface;
+use crate::host::sandbox::observe_endpoint;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::client::{run_exchange, xid};
 use crate::managers::dhcp::keys::{LEASES6, lease6_key, parse_lease_key};
@@ -40,9 +41,8 @@ impl DhcpManager {
 
     /// Reads an endpoint's interface and caches its SLAAC addresses. Returns `None` if the interface cannot be read.
     fn observe_link(&self, cx: &Context, endpoint: &Endpoint) -> Option<ObservedLink> {
-        let tag = LinkTag::of(endpoint.id.as_str());
         // Ignore errors, because deleted sandboxes are detected elsewhere.
-        let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).ok()?.pop()?;
+        let observed = observe_endpoint(cx, endpoint).ok()?.pop()?;
         self.set_advertised(&endpoint.id, observed.advertised.addresses.clone());
         Some(observed)
     }

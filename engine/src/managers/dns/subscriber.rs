@@ -1,6 +1,7 @@
 //! Streams endpoint records to the DNS server.
 
 use crate::context::Context;
+use crate::host::sandbox::observe_endpoint;
 use crate::managers::dns::DnsManager;
 use crate::managers::dns::names::{listeners_of, ready_endpoints};
 use crate::managers::dns::records::ObservedAddresses;
@@ -12,7 +13,6 @@ use ipnet::IpNet;
 use kernel::Netns;
 use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId, Settings};
-use plan::LinkTag;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -172,9 +172,8 @@ impl DnsSubscriber {
         };
         let ipv6 = |all: &[IpNet]| all.iter().map(IpNet::addr).filter(IpAddr::is_ipv6).collect();
         for endpoint in due.iter().filter(|endpoint| netns_of(&endpoint.attachment) != Netns::Host) {
-            let tag = LinkTag::of(endpoint.id.as_str());
             // Ignore errors, because deleted sandboxes are detected elsewhere.
-            for link in self.cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[tag])).unwrap_or_default() {
+            for link in observe_endpoint(&self.cx, endpoint).unwrap_or_default() {
                 let (autoconfigured, others) = (ipv6(&link.advertised.addresses), ipv6(&link.addresses));
                 self.observed.insert(endpoint.id.clone(), ObservedAddresses { autoconfigured, others });
             }

@@ -50,10 +50,8 @@ impl OverlayManager {
             });
         }
         for endpoint in endpoints {
-            findings.extend(
-                changed_mac(cx, endpoint)
-                    .map(|problem| endpoint_finding(FindingCode::MacAddressChanged, endpoint, problem)),
-            );
+            let changed = changed_mac(cx, endpoint);
+            findings.extend(changed.map(|problem| endpoint_finding(FindingCode::MacAddressChanged, endpoint, problem)));
             let port = plan::overlay::port(network, endpoint, overlay_ns.mtu)
                 .map(|plan| ("overlay bridge port", overlay_ns.netns(), plan));
             let egress = (!endpoint.egress.is_empty()).then(|| {

@@ -62,8 +62,7 @@ impl PolicyManager {
         }
         let endpoints = affected(&before, &after, &members);
         if !dry_run && (is_invalid || new.policies != old.policies) {
-            let committed = cx.store.commit(new.replace(entry.as_ref()));
-            committed.map_err(cx.records.failed("write", "the policies"))?;
+            cx.store.commit(new.replace(entry.as_ref())).map_err(cx.records.failed("write", "the policies"))?;
             self.source.adopt(new);
             for PolicyChange { name, action, .. } in changes.iter().filter(|it| it.action != PolicyAction::Unchanged) {
                 let kind =

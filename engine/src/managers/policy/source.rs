@@ -137,8 +137,7 @@ impl PolicySource {
 
     /// Reads the record from the store without waiting for the watch, and returns its entry.
     pub(super) fn refresh(&self, cx: &Context) -> Result<Option<Entry>, Error> {
-        let entry = cx.store.get(POLICY);
-        let entry = entry.map_err(cx.records.failed("read", "the policies"))?;
+        let entry = cx.store.get(POLICY).map_err(cx.records.failed("read", "the policies"))?;
         self.observe(entry.as_ref().map(|entry| entry.value.as_slice()));
         Ok(entry)
     }

@@ -35,8 +35,7 @@ impl WireguardManager {
         if cx.records.outage().is_some() {
             return Ok(cached);
         }
-        let stored = cx.store.get(DEFAULT);
-        let Some(entry) = stored.map_err(cx.records.failed("read", SUBJECT))? else { return Ok(cached) };
+        let Some(entry) = cx.store.get(DEFAULT).map_err(cx.records.failed("read", SUBJECT))? else { return Ok(cached) };
         schema::read::<DefaultRecord>(DEFAULT, &entry.value).map(|record| record.encrypted)
     }
 

@@ -76,6 +76,5 @@ impl WireguardManager {
 }
 
 fn commit(cx: &Context, operation: &'static str, txn: Txn) -> Result<(), Error> {
-    let committed = cx.store.commit(txn);
-    committed.map(drop).map_err(cx.records.failed(operation, "this host's WireGuard public key"))
+    cx.store.commit(txn).map(drop).map_err(cx.records.failed(operation, "this host's WireGuard public key"))
 }

@@ -44,8 +44,7 @@ impl WireguardManager {
             return Err(Error::Conflict(reason.error_code(), message));
         }
         // Traffic would stop while a write waits for a store that has just failed, so try a read first.
-        let reached = cx.store.get(&host_key(&cx.this_host.id));
-        reached.map_err(cx.records.failed("replace", "the WireGuard key"))?;
+        cx.store.get(&host_key(&cx.this_host.id)).map_err(cx.records.failed("replace", "the WireGuard key"))?;
         let key = HostKey::generate()?;
         if let Err(error) = self.switch_key(cx, &key).and_then(|()| self.publish(cx, &key)) {
             // If this fails too, the next repair installs and publishes `previous`.

@@ -81,8 +81,7 @@ pub(crate) fn publish_holds(cx: &Context) {
 pub(super) fn read_record(cx: &Context, network: &Network) -> Result<Option<(Network, Entry)>, Error> {
     cx.records.require_store(&network.name)?;
     let key = schema::network_key(&network.id);
-    let stored = cx.store.get(&key);
-    let stored = stored.map_err(cx.records.failed("read network", &network.name))?;
+    let stored = cx.store.get(&key).map_err(cx.records.failed("read network", &network.name))?;
     stored.map(|entry| Ok((schema::validate::network(&key, &entry.value)?, entry))).transpose()
 }
 
@@ -106,8 +105,7 @@ pub(super) fn rewrite_network(
             let (old, new) = (schema::network_name_key(&before), schema::network_name_key(&after));
             txn = txn.absent(new.clone()).put(new, after.id.as_str()).delete(old);
         }
-        let committed = cx.store.commit(txn);
-        revision = committed.map_err(cx.records.failed("update network", &network.name))?.revision;
+        revision = cx.store.commit(txn).map_err(cx.records.failed("update network", &network.name))?.revision;
     }
     let updated = {
         let mut registry = cx.registry.lock();

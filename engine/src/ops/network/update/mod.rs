@@ -212,7 +212,6 @@ fn write_record(cx: &Context, old: &Network, new: &Network, entry: &Entry) -> Re
     // Another host may have claimed one of the addresses since this host's watch last reported.
     let claims = newly_reserved(old, new).into_iter().map(|address| schema::claim_key(new, address));
     let committed = cx.store.commit(claims.take(MAX_SHARED_OPERATIONS - 2).fold(txn, Txn::absent));
-    let committed = committed;
     committed.map(|commit| commit.revision).map_err(cx.records.failed("update network", &new.name)).map_err(|error| {
         match error.conflicting_key().and_then(schema::parse_claim) {
             Some(address) => rejected(old, &format!("address {address} is in use on another host")),
