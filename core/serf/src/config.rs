@@ -1,7 +1,6 @@
 //! Member configuration and protocol timing.
 
 use crate::error::{Error, Result};
-use crate::message::event;
 use crate::secret::Secret;
 use crate::swim::origin;
 use crate::tags::Tags;
@@ -35,12 +34,6 @@ pub struct Config {
     pub compress: bool,
     /// Shared secret that authenticates the cluster's hosts. Members without it can join only as listeners.
     pub secret: Option<Secret>,
-    /// Maximum encoded size of an outgoing user event, in bytes.
-    pub user_event_size: usize,
-    /// Maximum encoded size of an outgoing query, in bytes.
-    pub query_size: usize,
-    /// Maximum encoded size of a query response, in bytes.
-    pub response_size: usize,
     /// Maximum size of the node table, including the local member.
     pub max_members: usize,
     /// Intervals and timeouts.
@@ -89,7 +82,7 @@ pub struct Timing {
     pub reap_interval: Duration,
     /// How long to buffer join and leave intents for unknown members.
     pub intent_timeout: Duration,
-    /// Maximum time to wait for a leave broadcast to finish transmitting.
+    /// Maximum time for which a leaving member transmits its leave broadcast.
     pub broadcast_timeout: Duration,
     /// How long a leaving member continues to respond while its leave propagates.
     pub leave_propagate: Duration,
@@ -141,9 +134,6 @@ impl Config {
             keyring: None,
             compress: true,
             secret: None,
-            user_event_size: 512,
-            query_size: 1024,
-            response_size: 1024,
             max_members: 1 << 16,
             timing: Timing::default(),
         }
@@ -167,10 +157,5 @@ impl Config {
     /// Encodes the tags as node metadata, signing them if a secret is configured.
     pub(crate) fn metadata(&self) -> Result<Vec<u8>> {
         origin::metadata(self.secret.as_ref(), &self.name, self.advertise, &self.tags)
-    }
-
-    /// Caps a configured message size, in bytes, so that the broadcast fits in one datagram.
-    pub(crate) fn broadcast_limit(&self, configured: usize, envelope: &Envelope) -> usize {
-        configured.min(event::MAX_EVENT_BYTES).min(MAX_DATAGRAM_BYTES - envelope.overhead() - 8)
     }
 }

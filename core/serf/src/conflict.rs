@@ -2,7 +2,6 @@
 
 use crate::error::{Result, malformed};
 use crate::event::Event;
-use crate::leave::Stage;
 use crate::message::kind;
 use crate::msgpack::Writer;
 use crate::query::Query;
@@ -21,9 +20,7 @@ impl Serf {
     /// Serf holds a vote and shuts down the loser. This implementation only reports the conflict, because forged votes
     /// would let an attacker shut down any host.
     pub(crate) fn report_name_conflict(&mut self, now: Duration, address: SocketAddr) {
-        if self.stage == Stage::Member
-            && self.last_conflict_report.is_none_or(|reported| now.saturating_sub(reported) >= REPORT_INTERVAL)
-        {
+        if self.last_conflict_report.is_none_or(|reported| now.saturating_sub(reported) >= REPORT_INTERVAL) {
             self.last_conflict_report = Some(now);
             self.events.push_back(Event::NameTaken { address });
         }

@@ -96,9 +96,6 @@ pub enum Error {
         /// Maximum allowed count.
         limit: usize,
     },
-    /// This member has left, or is leaving.
-    #[error("this member has left the cluster")]
-    Left,
     /// The peer's `cluster` tag identifies a different cluster.
     #[error("the peer belongs to a different cluster")]
     OtherCluster,

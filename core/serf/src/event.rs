@@ -56,13 +56,6 @@ pub enum Event {
         /// Response payload.
         payload: Vec<u8>,
     },
-    /// A member acknowledged receipt of a locally issued query.
-    Ack {
-        /// ID of the acknowledged query.
-        query: QueryId,
-        /// Name of the acknowledging member.
-        from: String,
-    },
     /// A locally issued query ended and accepts no more responses.
     QueryFinished {
         /// ID of the finished query.
@@ -80,8 +73,6 @@ pub enum Event {
         /// Address of the conflicting member.
         address: SocketAddr,
     },
-    /// The local member finished leaving and can be shut down.
-    Left,
     /// A key query modified the keyring. The caller should persist [`crate::Serf::keyring`].
     KeysChanged,
 }

@@ -21,7 +21,7 @@ pub(crate) struct BufferedEvent {
 }
 
 /// Recent user events, indexed by Lamport time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct EventBuffer {
     times: BTreeMap<u64, Vec<BufferedEvent>>,
     /// Events with an earlier Lamport time are rejected.
@@ -32,21 +32,12 @@ pub(crate) struct EventBuffer {
 }
 
 impl EventBuffer {
-    pub(crate) fn new() -> Self {
-        Self { times: BTreeMap::new(), min_time: 0, size: 0, round: 0 }
-    }
-
     /// Drops events older than `time` and rejects them from now on.
     pub(crate) fn raise_min_time(&mut self, time: u64) {
         self.min_time = self.min_time.max(time);
         while let Some(first) = self.times.first_entry().filter(|first| *first.key() < self.min_time) {
             self.size -= first.remove().iter().map(cost).sum::<usize>();
         }
-    }
-
-    /// Clears the buffer after the Lamport clock was rewound.
-    pub(crate) fn reset(&mut self) {
-        *self = Self::new();
     }
 
     /// Records an event. Returns `false` if it is a duplicate or too old relative to the current Lamport time `clock`.
@@ -96,7 +87,7 @@ mod tests {
 
     #[test]
     fn insert_rejects_duplicate_and_stale_events() {
-        let mut buffer = EventBuffer::new();
+        let mut buffer = EventBuffer::default();
         assert!(buffer.insert(10, 5, "a", b"1"));
         assert!(!buffer.insert(11, 5, "a", b"1"));
         assert!(buffer.insert(11, 5, "a", b"2"));
@@ -111,7 +102,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded() {
-        let mut buffer = EventBuffer::new();
+        let mut buffer = EventBuffer::default();
         for n in 0..20_000u32 {
             buffer.insert(600, 100 + u64::from(n % 400), "name", &[n as u8; 1000]);
             assert!(buffer.size <= MAX_BYTES);

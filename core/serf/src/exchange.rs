@@ -2,7 +2,6 @@
 
 use crate::error::{Error, Result, malformed};
 use crate::event::Event;
-use crate::leave::Stage;
 use crate::member::Status;
 use crate::message::event::UserEventMessage;
 use crate::message::intent::Intent;
@@ -60,8 +59,8 @@ pub(crate) enum Purpose {
     Incoming,
     /// Periodic push/pull.
     Sync,
-    /// Push/pull to join a cluster. `ignore_old` suppresses user events that predate the join.
-    Join { ignore_old: bool },
+    /// Push/pull to join a cluster.
+    Join,
     /// Push/pull to reconnect to a failed member.
     Reconnect,
     /// Push/pull with a member listed in the snapshot, after a restart.
@@ -78,17 +77,11 @@ pub(crate) struct Stream {
 }
 
 impl Serf {
-    /// Joins a cluster by starting a push/pull with each address. Each attempt emits an [`Event::Joined`]. If
-    /// `ignore_old` is set, user events that predate the join are not delivered.
-    ///
-    /// # Errors
-    /// Returns [`Error::Left`] if this member is leaving or has left.
-    pub fn join(&mut self, now: Duration, addresses: &[SocketAddr], ignore_old: bool) -> Result<()> {
-        self.check_stage()?;
+    /// Joins a cluster by starting a push/pull with each address. Each attempt emits an [`Event::Joined`].
+    pub fn join(&mut self, now: Duration, addresses: &[SocketAddr]) {
         for address in addresses {
-            self.push_pull(now, *address, Purpose::Join { ignore_old });
+            self.push_pull(now, *address, Purpose::Join);
         }
-        Ok(())
     }
 
     /// Opens a stream for a full state sync with the member at `to`.
@@ -113,11 +106,11 @@ impl Serf {
         self.open_stream(now, to, Purpose::Ping { sequence, message }, deadline);
     }
 
-    /// Registers an incoming connection. Returns `None` if the stream limit is reached or this member has left, in
-    /// which case the caller must close the connection.
+    /// Registers an incoming connection. Returns `None` if the stream limit is reached, in which case the caller must
+    /// close the connection.
     pub fn handle_stream_accepted(&mut self, now: Duration, from: SocketAddr) -> Option<StreamId> {
         let incoming = self.streams.values().filter(|stream| stream.purpose == Purpose::Incoming).count();
-        if incoming >= MAX_INCOMING || self.stage == Stage::Left {
+        if incoming >= MAX_INCOMING {
             return None;
         }
         let id = StreamId(self.next_stream);
@@ -187,14 +180,14 @@ impl Serf {
         self.end_stream(now, id, Err("timed out waiting for a response".to_owned()));
     }
 
-    pub(crate) fn end_stream(&mut self, now: Duration, id: StreamId, result: std::result::Result<(), String>) {
+    fn end_stream(&mut self, now: Duration, id: StreamId, result: std::result::Result<(), String>) {
         let Some(stream) = self.streams.remove(&id) else { return };
         self.actions.push_back(StreamAction::Close { id });
         if result.is_err() {
             self.swim.stats.stream_failures += 1;
         }
         match stream.purpose {
-            Purpose::Join { .. } => {
+            Purpose::Join => {
                 if result.is_ok() {
                     self.broadcast_join(now);
                 }
@@ -212,9 +205,7 @@ impl Serf {
 
     /// Attempts to rejoin through the next member listed in the snapshot.
     pub(crate) fn rejoin_next(&mut self, now: Duration) {
-        if self.stage == Stage::Member
-            && let Some(address) = self.rejoin.pop_front()
-        {
+        if let Some(address) = self.rejoin.pop_front() {
             self.push_pull(now, address, Purpose::Rejoin);
         }
     }
@@ -248,15 +239,14 @@ impl Serf {
                 let join = remote.join;
                 let local = self.local_state(join);
                 self.send_stream(id, local);
-                self.merge(now, &remote, &state, None, false);
+                self.merge(now, &remote, &state, None);
                 Ok(())
             }
-            (kind::PUSH_PULL, purpose) => {
-                let ignore_old = matches!(purpose, Purpose::Join { ignore_old: true });
+            (kind::PUSH_PULL, _) => {
                 let (peer, remote) = (stream.peer, PushPull::decode(body)?);
                 let state = UserState::decode(remote.user_state)?;
                 self.check_cluster(&remote, peer)?;
-                self.merge(now, &remote, &state, Some(peer), ignore_old);
+                self.merge(now, &remote, &state, Some(peer));
                 Ok(())
             }
             _ => malformed("stream: unexpected message type"),
@@ -301,22 +291,12 @@ impl Serf {
         PushPull { join, nodes: nodes.collect(), user_state: &user_state }.encode()
     }
 
-    fn merge(
-        &mut self,
-        now: Duration,
-        remote: &PushPull<'_>,
-        state: &UserState<'_>,
-        dialed: Option<SocketAddr>,
-        ignore_old: bool,
-    ) {
+    fn merge(&mut self, now: Duration, remote: &PushPull<'_>, state: &UserState<'_>, dialed: Option<SocketAddr>) {
         self.swim.stats.exchanges += 1;
         self.swim.merge(now, &remote.nodes, dialed);
         self.process_notifications(now);
         self.merge_clocks(state);
         self.merge_intents(now, state);
-        if ignore_old {
-            self.event_buffer.raise_min_time(state.event_time.min(self.event_clock.time()));
-        }
         for at in &state.events {
             for (name, payload) in &at.events {
                 if self.event_clock.witness(at.time) {
@@ -333,10 +313,10 @@ impl Serf {
             self.intents.values_mut().for_each(|intent| intent.time = intent.time.min(now));
         }
         if self.event_clock.merge(state.event_time) {
-            self.event_buffer.reset();
+            self.event_buffer = Default::default();
         }
         if self.query_clock.merge(state.query_time) {
-            self.query_buffer.reset();
+            self.query_buffer = Default::default();
         }
     }
 
@@ -360,9 +340,7 @@ impl Serf {
         self.timers.set(now + self.push_pull_interval(), Timer::PushPull);
         self.event_buffer.next_round();
         let picked = self.swim.pick(1, |node| node.state == State::Alive);
-        if let Some(to) = picked.first().map(|node| node.address)
-            && self.stage == Stage::Member
-        {
+        if let Some(to) = picked.first().map(|node| node.address) {
             self.push_pull(now, to, Purpose::Sync);
         }
     }

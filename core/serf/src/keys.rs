@@ -1,47 +1,13 @@
-//! Cluster-wide key rotation through Serf's internal queries.
+//! Handles the internal queries with which `serf keys` rotates the cluster's encryption keys.
 
 use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::message::key::{KeyResponse, base64, decode_request, encode_request};
-use crate::query::{Query, QueryId, QueryOptions};
+use crate::message::key::{KeyResponse, base64, decode_request};
+use crate::query::Query;
 use crate::serf::Serf;
 use std::time::Duration;
 
-/// A keyring operation to apply on every member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyChange<'a> {
-    /// Install a key for decryption.
-    Install(&'a [u8]),
-    /// Make an installed key the primary (encryption) key.
-    Use(&'a [u8]),
-    /// Remove a key other than the primary key.
-    Remove(&'a [u8]),
-    /// List the installed keys.
-    List,
-}
-
 impl Serf {
-    /// Broadcasts a keyring operation. Each member replies with a [`KeyResponse`].
-    ///
-    /// # Errors
-    /// Returns [`Error::KeyLength`] for an invalid key, [`Error::NoKeyring`] if encryption is disabled, or any error
-    /// from [`Serf::query`].
-    pub fn change_keys(&mut self, now: Duration, change: KeyChange<'_>) -> Result<QueryId> {
-        if self.swim.envelope.keyring.is_none() {
-            return Err(Error::NoKeyring);
-        }
-        let (name, key) = match change {
-            KeyChange::Install(key) => ("_serf_install-key", key),
-            KeyChange::Use(key) => ("_serf_use-key", key),
-            KeyChange::Remove(key) => ("_serf_remove-key", key),
-            KeyChange::List => ("_serf_list-keys", &[][..]),
-        };
-        if change != KeyChange::List {
-            crate::Keyring::new(key)?;
-        }
-        self.query(now, name, &encode_request(key), &QueryOptions::default())
-    }
-
     pub(crate) fn handle_key_query(&mut self, now: Duration, name: &str, query: &Query) -> Result<()> {
         let mut response = match self.change_keyring(name, query) {
             Ok(response) => KeyResponse { result: true, ..response },

@@ -5,6 +5,9 @@
 //! datagrams, stream actions and events. The caller owns the sockets, threads and clock, so tests can simulate a
 //! thousand members in virtual time.
 //!
+//! The local member never announces a leave, because its containers outlive it. Other members can leave gracefully,
+//! and [`Serf::force_leave`] removes one that is gone.
+//!
 //! Network input is untrusted: it cannot cause a panic or unbounded memory use. Members that authenticate with the
 //! shared [`Secret`] are called *hosts*, and all other members are *listeners*. Hosts recover from forged messages
 //! once the attack stops (see `tests/attacks.rs`).
@@ -17,7 +20,7 @@
 //! let now = Duration::ZERO;
 //! let config = Config::new("host1", "192.0.2.1:7946".parse().unwrap());
 //! let mut serf = Serf::new(now, config, Box::new(Seeded::new(7)), None)?;
-//! serf.join(now, &["192.0.2.2:7946".parse().unwrap()], false)?;
+//! serf.join(now, &["192.0.2.2:7946".parse().unwrap()]);
 //! serf.user_event(now, "hello", b"world", true)?;
 //! while let Some(event) = serf.poll_event() {
 //!     if let Event::User(event) = event {
@@ -39,7 +42,6 @@ mod exchange;
 #[cfg(test)]
 mod golden;
 mod keys;
-mod leave;
 mod member;
 mod membership;
 mod message;
@@ -64,10 +66,9 @@ pub use config::{Config, PORT, Timing};
 pub use error::Error;
 pub use event::{Change, Event, UserEvent};
 pub use exchange::{StreamAction, StreamId};
-pub use keys::KeyChange;
 pub use member::{Member, Status};
 pub use message::filter::Filter;
-pub use message::key::{KeyResponse, base64, from_base64};
+pub use message::key::{base64, from_base64};
 pub use query::{Query, QueryId, QueryOptions};
 pub use random::{Random, Seeded};
 pub use secret::{Purpose, Secret};

@@ -2,7 +2,6 @@
 
 use crate::error::{Error, Result};
 use crate::event::{Change, Event};
-use crate::leave::Stage;
 use crate::member::{MemberState, Status};
 use crate::message::intent::Intent;
 use crate::serf::{Serf, Timer};
@@ -173,11 +172,9 @@ impl Serf {
     }
 
     fn leave_intent(&mut self, now: Duration, intent: &Intent<'_>) -> bool {
-        let is_local = *intent.node == *self.swim.name;
-        let Some((name, _)) = self.members.get_key_value(intent.node) else { return false };
-        let name = name.clone();
-        let Some(record) = self.members.get_mut(&name) else { return false };
-        if is_local && self.stage == Stage::Member {
+        let name = intent.node;
+        let Some(record) = self.members.get_mut(name) else { return false };
+        if *name == *self.swim.name {
             // Refute a leave intent about the local member. It predates a restart or comes from a force-leave.
             self.broadcast_join(now);
             return false;
@@ -191,22 +188,22 @@ impl Serf {
             }
             Status::Failed => {
                 record.status = Status::Left;
-                self.emit_member_event(Change::Leave, &name);
+                self.emit_member_event(Change::Leave, name);
             }
             Status::Leaving | Status::Left => {}
         }
         if intent.prune {
-            self.prune(now, &name);
+            self.prune(now, name);
         }
         true
     }
 
     /// Removes a member after a force-leave. If it is still leaving, waits for the leave to propagate first.
-    fn prune(&mut self, now: Duration, name: &Arc<str>) {
+    fn prune(&mut self, now: Duration, name: &str) {
         let Some(record) = self.members.get(name) else { return };
         if record.status == Status::Leaving {
             let timing = &self.config.timing;
-            self.timers.set(now + timing.broadcast_timeout + timing.leave_propagate, Timer::Prune(name.clone()));
+            self.timers.set(now + timing.broadcast_timeout + timing.leave_propagate, Timer::Prune(name.into()));
         } else {
             self.erase(name);
         }
@@ -239,9 +236,8 @@ impl Serf {
     /// A live member refutes the leave and stays in the cluster.
     ///
     /// # Errors
-    /// Returns [`Error::UnknownMember`] if `name` is unknown, or [`Error::Left`] if this member is leaving or has left.
+    /// Returns [`Error::UnknownMember`] if `name` is unknown.
     pub fn force_leave(&mut self, now: Duration, name: &str, prune: bool) -> Result<()> {
-        self.check_stage()?;
         if !self.members.contains_key(name) {
             return Err(Error::UnknownMember { name: name.to_owned() });
         }
@@ -284,7 +280,7 @@ impl Serf {
             .map(|record| record.address)
             .collect();
         let present = self.count(Status::Alive) + self.count(Status::Leaving);
-        if self.stage == Stage::Member && !failed.is_empty() && self.swim.random.below(present.max(1)) < failed.len() {
+        if !failed.is_empty() && self.swim.random.below(present.max(1)) < failed.len() {
             let to = failed[self.swim.random.below(failed.len())];
             self.push_pull(now, to, crate::exchange::Purpose::Reconnect);
         }

@@ -45,23 +45,15 @@ impl Writer {
 
     /// Writes an unsigned integer in its shortest encoding.
     pub(crate) fn uint(&mut self, value: u64) -> &mut Self {
-        let bytes = value.to_be_bytes();
-        match value {
-            0..=0x7f => self.0.push(bytes[7]),
-            0x80..=0xff => self.0.extend([0xcc, bytes[7]]),
-            0x100..=0xffff => {
-                self.0.push(0xcd);
-                self.0.extend_from_slice(&bytes[6..]);
-            }
-            0x1_0000..=0xffff_ffff => {
-                self.0.push(0xce);
-                self.0.extend_from_slice(&bytes[4..]);
-            }
-            _ => {
-                self.0.push(0xcf);
-                self.0.extend_from_slice(&bytes);
-            }
-        }
+        let (marker, width) = match value {
+            0..=0x7f => (None, 1),
+            0x80..=0xff => (Some(0xcc), 1),
+            0x100..=0xffff => (Some(0xcd), 2),
+            0x1_0000..=0xffff_ffff => (Some(0xce), 4),
+            _ => (Some(0xcf), 8),
+        };
+        self.0.extend(marker);
+        self.0.extend_from_slice(&value.to_be_bytes()[8 - width..]);
         self
     }
 

@@ -6,6 +6,7 @@ use crate::member::Status;
 use crate::message::filter::Filter;
 use crate::message::query::{ACK, NO_BROADCAST, QueryMessage, Response};
 use crate::message::relay::Relay;
+use crate::msgpack::check_len;
 use crate::serf::{Serf, Timer};
 use crate::swim::Topic;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +16,11 @@ use std::time::Duration;
 /// Maximum number of concurrent locally issued queries.
 const MAX_QUERIES: usize = 1024;
 
-/// Maximum number of responses delivered per query. The same limit applies separately to acks.
+/// Maximum number of responses delivered per query.
 const MAX_RESPONSES: usize = 4096;
 
+/// Maximum encoded size of an outgoing query or response, in bytes. It fits in one datagram with any envelope.
+const MAX_MESSAGE_BYTES: usize = 1024;
 /// Maximum number of query IDs recorded per Lamport time.
 const MAX_IDS_PER_TIME: usize = 1024;
 
@@ -48,8 +51,6 @@ pub struct QueryId(pub(crate) u64);
 pub struct QueryOptions {
     /// Filters that a member must all match. An empty list selects every member.
     pub filters: Vec<Filter>,
-    /// Whether members should acknowledge receipt of the query.
-    pub acks: bool,
     /// Number of members that relay a redundant copy of each response.
     pub relay_factor: u8,
     /// How long to accept responses. `None` scales with the cluster size (3.2 s for up to nine members).
@@ -76,36 +77,26 @@ pub struct Query {
     relay_factor: u8,
 }
 
-/// Tracks the acks and responses received for a locally issued query.
+/// Tracks the responses received for a locally issued query.
 #[derive(Debug)]
 pub(crate) struct PendingQuery {
     id: u32,
-    acks: BTreeSet<String>,
     /// Sender name and payload checksum of each response. Including the checksum prevents a forged response from
     /// suppressing the real one as a duplicate.
     responses: BTreeSet<(String, u32)>,
 }
 
 /// Recently received query IDs, used for deduplication.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct QueryBuffer {
     times: BTreeMap<u64, BTreeSet<u32>>,
     min_time: u64,
 }
 
 impl QueryBuffer {
-    pub(crate) fn new() -> Self {
-        Self { times: BTreeMap::new(), min_time: 0 }
-    }
-
     pub(crate) fn raise_min_time(&mut self, time: u64) {
         self.min_time = self.min_time.max(time);
         self.times = self.times.split_off(&self.min_time);
-    }
-
-    /// Clears the buffer after the Lamport clock was rewound.
-    pub(crate) fn reset(&mut self) {
-        *self = Self::new();
     }
 
     fn insert(&mut self, clock: u64, time: u64, id: u32) -> bool {
@@ -121,10 +112,9 @@ impl Serf {
     /// Broadcasts a query. Responses are delivered as events until [`Event::QueryFinished`].
     ///
     /// # Errors
-    /// Returns [`Error::TooLong`] if the query exceeds the size limit, [`Error::TooMany`] if too many queries are
-    /// pending, or [`Error::Left`] if this member is leaving or has left.
+    /// Returns [`Error::TooLong`] if the query exceeds the size limit, or [`Error::TooMany`] if too many queries are
+    /// pending.
     pub fn query(&mut self, now: Duration, name: &str, payload: &[u8], options: &QueryOptions) -> Result<QueryId> {
-        self.check_stage()?;
         if self.pending_queries.len() >= MAX_QUERIES {
             return Err(Error::TooMany { what: "queries", limit: MAX_QUERIES });
         }
@@ -137,21 +127,17 @@ impl Serf {
             source: self.config.advertise,
             source_node: &source_node,
             filters: filters.iter().map(Vec::as_slice).collect(),
-            flags: if options.acks { ACK } else { 0 } | if options.direct.is_some() { NO_BROADCAST } else { 0 },
+            flags: if options.direct.is_some() { NO_BROADCAST } else { 0 },
             relay_factor: options.relay_factor,
             timeout,
             name,
             payload,
         };
         let bytes = message.encode();
-        let limit = self.config.broadcast_limit(self.config.query_size, &self.swim.envelope);
-        if bytes.len() > limit {
-            return Err(Error::TooLong { what: "encoded query", limit });
-        }
+        check_len(&bytes, "encoded query", MAX_MESSAGE_BYTES)?;
         let time =
             if options.direct.is_some() { pending_key(DIRECT_TIME, message.id) } else { self.query_clock.tick() };
-        self.pending_queries
-            .insert(time, PendingQuery { id: message.id, acks: BTreeSet::new(), responses: BTreeSet::new() });
+        self.pending_queries.insert(time, PendingQuery { id: message.id, responses: BTreeSet::new() });
         self.timers.set(now + timeout, Timer::QueryEnd(time));
         if let Some(address) = options.direct {
             self.swim.send(address, Self::wrap_user_message(&bytes), false);
@@ -251,17 +237,14 @@ impl Serf {
     /// Returns whether a response with this payload is within the size limit.
     pub(crate) fn response_fits(&self, query: &Query, payload: &[u8]) -> bool {
         let response = Response { time: query.time, id: query.id, from: &self.swim.name, ack: false, payload }.encode();
-        response.len() <= self.config.broadcast_limit(self.config.response_size, &self.swim.envelope)
+        response.len() <= MAX_MESSAGE_BYTES
     }
 
     fn send_response(&mut self, query: &Query, ack: bool, payload: &[u8]) -> Result<()> {
         let from = self.swim.name.clone();
         let response = Response { time: query.time, id: query.id, from: &from, ack, payload };
         let bytes = response.encode();
-        let limit = self.config.broadcast_limit(self.config.response_size, &self.swim.envelope);
-        if bytes.len() > limit {
-            return Err(Error::TooLong { what: "encoded query response", limit });
-        }
+        check_len(&bytes, "encoded query response", MAX_MESSAGE_BYTES)?;
         if query.address == self.config.advertise {
             self.handle_response(&response);
             return Ok(());
@@ -314,20 +297,12 @@ impl Serf {
             return;
         };
         let from = response.from.to_owned();
-        let is_new = match response.ack {
-            true => pending.acks.len() < MAX_RESPONSES && pending.acks.insert(from.clone()),
-            false => {
-                let key = (from.clone(), crc32fast::hash(response.payload));
-                pending.responses.len() < MAX_RESPONSES && pending.responses.insert(key)
-            }
-        };
-        if !is_new {
-            return;
+        // Local queries never request acks.
+        if !response.ack
+            && pending.responses.len() < MAX_RESPONSES
+            && pending.responses.insert((from.clone(), crc32fast::hash(response.payload)))
+        {
+            self.events.push_back(Event::Response { query, from, payload: response.payload.to_vec() });
         }
-        self.events.push_back(if response.ack {
-            Event::Ack { query, from }
-        } else {
-            Event::Response { query, from, payload: response.payload.to_vec() }
-        });
     }
 }

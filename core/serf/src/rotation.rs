@@ -24,10 +24,8 @@ impl Serf {
     /// longer valid. Any other host needs the new secret to join.
     ///
     /// # Errors
-    /// Returns [`Error::TooLong`](crate::Error::TooLong) if the signed tags exceed the size limit, or
-    /// [`Error::Left`](crate::Error::Left) if this member is leaving or has left.
+    /// Returns [`Error::TooLong`](crate::Error::TooLong) if the signed tags exceed the size limit.
     pub fn set_secret(&mut self, now: Duration, secret: Option<Secret>) -> Result<()> {
-        self.check_stage()?;
         if self.secret().map(Secret::current) == secret {
             return Ok(());
         }
@@ -66,7 +64,7 @@ impl Serf {
     pub(crate) fn retire_keys(&mut self, now: Duration) {
         let current = self.secret().map(Secret::current);
         // A later rotation has its own timer.
-        if now < self.retire_keys_at || current == self.config.secret || self.check_stage().is_err() {
+        if now < self.retire_keys_at || current == self.config.secret {
             return;
         }
         if !self.swim.outdated_hosts().is_empty() || self.apply_secret(now, current).is_err() {

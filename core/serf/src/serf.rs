@@ -2,7 +2,7 @@
 
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::event::Event;
 use crate::event_buffer::EventBuffer;
 use crate::exchange::{Stream, StreamAction, StreamId};
@@ -19,7 +19,6 @@ use crate::tags::Tags;
 use crate::timers::Timers;
 use crate::wire::keyring::Keyring;
 use crate::wire::{self, compound};
-use crate::{leave::Stage, wire::kind as outer};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,8 +29,6 @@ pub(crate) enum Timer {
     PushPull,
     Reap,
     Reconnect,
-    /// Advances the graceful leave.
-    Leave,
     /// Expires the local query with this Lamport time.
     QueryEnd(u64),
     /// Times out a stream.
@@ -50,7 +47,6 @@ pub(crate) enum Timer {
 pub struct Serf {
     pub(crate) config: Config,
     pub(crate) swim: Swim,
-    pub(crate) stage: Stage,
     pub(crate) members: NameMap<MemberState>,
     pub(crate) intents: NameMap<BufferedIntent>,
     pub(crate) clock: Clock,
@@ -79,7 +75,8 @@ impl Serf {
     /// `random` must be cryptographically secure if a keyring is configured.
     ///
     /// # Errors
-    /// Returns [`Error::Name`], [`Error::Advertise`] or [`Error::TooLong`] if the configuration is invalid.
+    /// Returns [`crate::Error::Name`], [`crate::Error::Advertise`] or [`crate::Error::TooLong`] if the configuration
+    /// is invalid.
     pub fn new(now: Duration, config: Config, random: Box<dyn Random>, snapshot: Option<&Snapshot>) -> Result<Self> {
         let envelope = config.check()?;
         let meta = config.metadata()?;
@@ -88,14 +85,13 @@ impl Serf {
         let hasher = SeededState::new(&mut *swim.random);
         let mut serf = Self {
             swim,
-            stage: Stage::Member,
             members: NameMap::with_hasher(hasher),
             intents: NameMap::with_hasher(hasher),
             clock: Clock::new(),
             event_clock: Clock::new(),
             query_clock: Clock::new(),
-            event_buffer: EventBuffer::new(),
-            query_buffer: QueryBuffer::new(),
+            event_buffer: EventBuffer::default(),
+            query_buffer: QueryBuffer::default(),
             pending_queries: BTreeMap::new(),
             streams: BTreeMap::new(),
             next_stream: 0,
@@ -124,9 +120,6 @@ impl Serf {
     pub fn handle_datagram(&mut self, now: Duration, from: SocketAddr, datagram: &[u8]) {
         self.swim.stats.datagrams_in += 1;
         self.swim.stats.bytes_in += datagram.len() as u64;
-        if self.stage == Stage::Left {
-            return;
-        }
         if self.try_datagram(now, from, datagram).is_err() {
             self.swim.stats.rejected += 1;
         }
@@ -138,7 +131,7 @@ impl Serf {
         let mut refused = 0;
         let result = compound::for_each(&message, &mut |message| {
             let done = match message.split_first() {
-                Some((&outer::USER, message)) => self.handle_user_message(now, message),
+                Some((&wire::kind::USER, message)) => self.handle_user_message(now, message),
                 _ => self.swim.handle_message(now, from, message),
             };
             refused += u64::from(done.is_err());
@@ -164,9 +157,6 @@ impl Serf {
 
     /// Runs all timers that are due at `now`.
     pub fn handle_timeout(&mut self, now: Duration) {
-        if self.stage == Stage::Left {
-            return;
-        }
         self.swim.handle_timeout(now);
         self.process_notifications(now);
         while let Some(timer) = self.timers.due(now) {
@@ -174,7 +164,6 @@ impl Serf {
                 Timer::PushPull => self.push_pull_tick(now),
                 Timer::Reap => self.reap_tick(now),
                 Timer::Reconnect => self.reconnect_tick(now),
-                Timer::Leave => self.leave_step(now),
                 Timer::QueryEnd(time) => self.query_end(time),
                 Timer::Stream(id) => self.stream_timeout(now, id),
                 Timer::Prune(name) => self.prune_due(&name),
@@ -184,11 +173,8 @@ impl Serf {
         self.process_pending(now);
     }
 
-    /// Returns the time at which to call [`Self::handle_timeout`], or `None` if this member has left.
+    /// Returns the time at which to call [`Self::handle_timeout`].
     pub fn poll_timeout(&self) -> Option<Duration> {
-        if self.stage == Stage::Left {
-            return None;
-        }
         [self.swim.poll_timeout(), self.timers.next()].into_iter().flatten().min()
     }
 
@@ -210,19 +196,7 @@ impl Serf {
     /// Applies pending memberlist notifications and schedules gossip. Must run after every state change.
     pub(crate) fn process_pending(&mut self, now: Duration) {
         self.process_notifications(now);
-        if self.stage != Stage::Left {
-            self.swim.schedule_gossip(now);
-        }
-    }
-
-    /// Returns the local member's name.
-    pub fn name(&self) -> &str {
-        &self.config.name
-    }
-
-    /// Returns the address advertised to other members.
-    pub fn advertise(&self) -> SocketAddr {
-        self.config.advertise
+        self.swim.schedule_gossip(now);
     }
 
     /// Returns all known members, including the local one, sorted by name.
@@ -245,10 +219,8 @@ impl Serf {
     /// Replaces the local member's tags and broadcasts the update.
     ///
     /// # Errors
-    /// Returns [`Error::TooLong`] if the tags exceed the size limit, or [`Error::Left`] if this member is leaving or
-    /// has left.
+    /// Returns [`crate::Error::TooLong`] if the tags exceed the size limit.
     pub fn set_tags(&mut self, now: Duration, tags: Tags) -> Result<()> {
-        self.check_stage()?;
         let old = std::mem::replace(&mut self.config.tags, tags);
         let meta = self.config.metadata().inspect_err(|_| self.config.tags = old)?;
         self.swim.announce(now, meta);
@@ -276,10 +248,6 @@ impl Serf {
             left: self.count(Status::Left),
             ..self.swim.stats
         }
-    }
-
-    pub(crate) fn check_stage(&self) -> Result<()> {
-        if self.stage == Stage::Member { Ok(()) } else { Err(Error::Left) }
     }
 
     /// Wraps a Serf message in a memberlist user message.

@@ -100,29 +100,22 @@ fn member(value: &mut Reader<'_>) -> Result<(String, SocketAddr)> {
 }
 
 impl Serf {
-    /// Returns the state to persist for the next start. After a leave the member list is empty, which prevents an
-    /// automatic rejoin.
+    /// Returns the state to persist for the next start.
     pub fn snapshot(&self) -> Snapshot {
-        let members = match self.stage {
-            crate::leave::Stage::Member => {
-                let known = self.members.iter().filter(|(name, record)| {
-                    **name != self.swim.name && matches!(record.status, Status::Alive | Status::Failed)
-                });
-                let mut known: Vec<_> = known.collect();
-                // List authenticated and alive members first, because they are the most likely to be reachable.
-                known.sort_by_key(|(name, record)| (!self.is_host(name), record.status, (*name).clone()));
-                known.truncate(MAX_MEMBERS);
-                known.into_iter().map(|(name, record)| (name.to_string(), record.address)).collect()
-            }
-            _ => Vec::new(),
-        };
+        let known = self.members.iter().filter(|(name, record)| {
+            **name != self.swim.name && matches!(record.status, Status::Alive | Status::Failed)
+        });
+        let mut known: Vec<_> = known.collect();
+        // List authenticated and alive members first, because they are the most likely to be reachable.
+        known.sort_by_key(|(name, record)| (!self.is_host(name), record.status, (*name).clone()));
+        known.truncate(MAX_MEMBERS);
         Snapshot {
             cluster: self.cluster(),
             incarnation: self.swim.incarnation(),
             time: self.clock.time(),
             event_time: self.event_clock.time(),
             query_time: self.query_clock.time(),
-            members,
+            members: known.into_iter().map(|(name, record)| (name.to_string(), record.address)).collect(),
         }
     }
 

@@ -1,27 +1,26 @@
 //! Sending and receiving user events.
 
-use crate::error::{Error, Result, malformed};
+use crate::error::{Result, malformed};
 use crate::event::{Event, UserEvent};
 use crate::message::event::UserEventMessage;
+use crate::msgpack::check_len;
 use crate::serf::Serf;
 use crate::swim::Topic;
 use std::time::Duration;
+
+/// Maximum encoded size of an outgoing user event, in bytes.
+const MAX_OUTGOING_BYTES: usize = 512;
 
 impl Serf {
     /// Broadcasts an event to all members, including the local one, and returns its Lamport time. If `coalesce` is set,
     /// receivers may drop all but the latest event in a burst with the same name.
     ///
     /// # Errors
-    /// Returns [`Error::TooLong`] if the event exceeds the size limit, or [`Error::Left`] if this member is leaving or
-    /// has left.
+    /// Returns [`crate::Error::TooLong`] if the event exceeds the size limit.
     pub fn user_event(&mut self, now: Duration, name: &str, payload: &[u8], coalesce: bool) -> Result<u64> {
-        self.check_stage()?;
         let message = UserEventMessage { time: self.event_clock.time(), name, payload, coalesce };
         let bytes = message.encode();
-        let limit = self.config.broadcast_limit(self.config.user_event_size, &self.swim.envelope);
-        if bytes.len() > limit {
-            return Err(Error::TooLong { what: "encoded user event", limit });
-        }
+        check_len(&bytes, "encoded user event", MAX_OUTGOING_BYTES)?;
         self.event_clock.tick();
         self.handle_user_event(&message);
         self.swim.broadcast_local(Topic::Event, Self::wrap_user_message(&bytes));

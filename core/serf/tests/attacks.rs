@@ -172,12 +172,7 @@ fn host_identity_cannot_be_forged() {
     run(&mut simulation, 60, HOSTS);
     assert!(simulation.converged() && simulation.false_failures() == 0);
     let is_name_conflict = |event: &Event| matches!(event, Event::NameTaken { .. });
-    assert!(
-        simulation
-            .hosts
-            .iter()
-            .all(|host| !host.serf.as_ref().unwrap().has_left() && !host.other_events.iter().any(is_name_conflict))
-    );
+    assert!(simulation.hosts.iter().all(|host| !host.other_events.iter().any(is_name_conflict)));
     // A listener can take a dead host's name, but the host reclaims it after restarting.
     simulation.crash(1);
     simulation.run(s(60));

@@ -4,7 +4,8 @@
 
 mod simulator;
 
-use serf::{Event, KeyChange, KeyResponse, Keyring, QueryOptions, Status};
+use serf::{Event, Keyring, QueryOptions, Status};
+use simulator::forge::{self, Value};
 use simulator::{LOSSY, LinkFaults, RELIABLE, Simulation, address, config, ms, name, s, seeds};
 
 /// No member is declared failed at 5% packet loss with delays, duplication and reordering.
@@ -100,7 +101,6 @@ fn graceful_leave_is_not_reported_as_failure() {
         let mut simulation = Simulation::cluster(seed, LOSSY, 10, |_| ());
         simulation.leave(4);
         simulation.until("the leave propagates", s(30), Simulation::converged);
-        simulation.until("the leave completes", s(12), |it| it.hosts[4].other_events.contains(&Event::Left));
         assert!(simulation.hosts.iter().all(|host| host.false_failures.is_empty()));
         simulation.run(s(60));
         simulation.start(4, None);
@@ -189,33 +189,30 @@ fn run_and_respond(simulation: &mut Simulation, time: std::time::Duration) -> Ve
     received
 }
 
-/// Returns the number of acks and responses that `host` received for a finished query.
-fn count_replies(simulation: &Simulation, host: usize, query: serf::QueryId) -> (usize, usize) {
+/// Returns the number of responses that `host` received for a finished query.
+fn count_responses(simulation: &Simulation, host: usize, query: serf::QueryId) -> usize {
     let events = &simulation.hosts[host].other_events;
     assert_eq!(events.last(), Some(&Event::QueryFinished { query }));
-    let acks = events.iter().filter(|event| matches!(event, Event::Ack { query: q, .. } if *q == query)).count();
-    let responses =
-        events.iter().filter(|event| matches!(event, Event::Response { query: q, .. } if *q == query)).count();
-    (acks, responses)
+    events.iter().filter(|event| matches!(event, Event::Response { query: q, .. } if *q == query)).count()
 }
 
 /// Relaying delivers responses despite packet loss, and neither queries nor responses are duplicated.
 #[test]
 fn queries_and_responses_are_delivered_once() {
-    let options = QueryOptions { acks: true, relay_factor: 3, timeout: Some(s(5)), ..QueryOptions::default() };
+    let options = QueryOptions { relay_factor: 3, timeout: Some(s(5)), ..QueryOptions::default() };
     for seed in seeds(10) {
         // With four members, the first gossip round reaches all of them.
         let mut simulation = Simulation::cluster(seed, RELIABLE, 4, |_| ());
         let query = simulation.with(2, |serf, now| serf.query(now, "who", b"?", &options)).unwrap();
         assert_eq!(run_and_respond(&mut simulation, s(6)), [1; 4]);
-        assert_eq!(count_replies(&simulation, 2, query), (4, 4));
+        assert_eq!(count_responses(&simulation, 2, query), 4);
 
         let mut simulation = Simulation::cluster(seed, LOSSY, 12, |_| ());
         let query = simulation.with(2, |serf, now| serf.query(now, "who", b"?", &options)).unwrap();
         let received = run_and_respond(&mut simulation, s(6));
         let recipients: usize = received.iter().sum();
         assert!(received.iter().all(|times| *times <= 1) && recipients >= 11, "{received:?}");
-        assert_eq!(count_replies(&simulation, 2, query), (recipients, recipients));
+        assert_eq!(count_responses(&simulation, 2, query), recipients);
     }
 }
 
@@ -227,7 +224,7 @@ fn direct_queries_reach_only_their_recipient_and_leave_broadcasts_working() {
     for _ in 0..1100 {
         let query = simulation.with(2, |serf, now| serf.query(now, "who", b"?", &options)).unwrap();
         assert_eq!(run_and_respond(&mut simulation, ms(500)), [0, 1, 0, 0]);
-        assert_eq!(count_replies(&simulation, 2, query), (0, 1));
+        assert_eq!(count_responses(&simulation, 2, query), 1);
     }
     simulation.with(0, |serf, now| serf.query(now, "who", b"?", &QueryOptions::default())).unwrap();
     assert_eq!(run_and_respond(&mut simulation, s(4)), [1; 4]);
@@ -239,24 +236,13 @@ fn key_rotation_keeps_cluster_connected() {
     let mut simulation = Simulation::cluster(1, RELIABLE, 5, |config| {
         config.keyring = Some(Keyring::new(&old).unwrap());
     });
-    for change in [KeyChange::Install(&new), KeyChange::Use(&new), KeyChange::Remove(&old), KeyChange::List] {
-        let query = simulation.with(3, |serf, now| serf.change_keys(now, change)).unwrap();
+    for (name, key) in [("_serf_install-key", &new[..]), ("_serf_use-key", &new), ("_serf_remove-key", &old)] {
+        let request = forge::message(&[7], &[("Key", Value::Bytes(key))]);
+        let query = simulation.with(3, |serf, now| serf.query(now, name, &request, &QueryOptions::default())).unwrap();
         simulation.run(s(5));
-        let mut responses = 0;
-        for event in std::mem::take(&mut simulation.hosts[3].other_events) {
-            if let Event::Response { query: q, payload, .. } = event {
-                assert_eq!(q, query);
-                let response = KeyResponse::decode(&payload).unwrap();
-                assert!(response.result, "{change:?}: {response:?}");
-                if change == KeyChange::List {
-                    assert_eq!(response.keys, [serf::base64(&new)]);
-                    assert_eq!(response.primary, serf::base64(&new));
-                }
-                responses += 1;
-            }
-        }
-        assert_eq!(responses, 5, "{change:?}");
+        assert_eq!(count_responses(&simulation, 3, query), 5, "{name}");
     }
+    assert!((0..5).all(|host| simulation.serf(host).keyring().unwrap().keys().eq([&new[..]])));
     simulation.run(s(60));
     assert!(simulation.converged() && simulation.false_failures() == 0);
 }
@@ -274,7 +260,7 @@ fn duplicate_name_does_not_displace_owner() {
     };
     simulation.until("the impostor detects the conflict", s(60), |it| conflicts(it, impostor) > 0);
     simulation.run(s(30));
-    assert!(conflicts(&simulation, impostor) <= 2 && !simulation.serf(impostor).has_left());
+    assert!(conflicts(&simulation, impostor) <= 2);
     let owner = |host: usize| simulation.serf(host).member(&name(2)).unwrap().address;
     assert!((0..6).all(|host| owner(host) == address(2) && sees_alive(&simulation, host, 2)));
 }

@@ -99,7 +99,7 @@ impl Pair {
     /// Makes each host join the other, as the daemon does when a host is missing.
     fn join(&mut self) {
         for (n, other) in [(0, host(12)), (1, host(11))] {
-            let _ = self.hosts[n].join(self.now, &[other], false);
+            self.hosts[n].join(self.now, &[other]);
             self.run(Duration::from_millis(500));
         }
     }
@@ -182,7 +182,7 @@ pub(super) fn stream(input: &[u8]) {
     let id = if first & 1 == 0 {
         serf.handle_stream_accepted(Duration::ZERO, host(12))
     } else {
-        let _ = serf.join(Duration::ZERO, &[host(12)], first & 2 == 0);
+        serf.join(Duration::ZERO, &[host(12)]);
         let id = serf.poll_stream().and_then(|action| match action {
             StreamAction::Connect { id, .. } => Some(id),
             _ => None,

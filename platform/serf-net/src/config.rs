@@ -1,6 +1,6 @@
 //! Gossip transport configuration.
 
-use serf::{Keyring, PORT, Secret, Tags, Timing};
+use serf::{PORT, Secret, Tags};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -15,26 +15,14 @@ pub struct Config {
     pub advertise: Option<SocketAddr>,
     /// Seed addresses (`host`, `host:port` or `[v6]:port`). Each is retried whenever it is not an alive member.
     pub join: Vec<String>,
-    /// Whether to suppress user events that predate a join.
-    pub ignore_old: bool,
     /// Key-value metadata to publish for this member.
     pub tags: Tags,
-    /// Cluster label that all members must share. Empty disables labeling.
-    pub label: String,
     /// Shared secret that authenticates the cluster's hosts. Members without it can join only as listeners.
     pub secret: Option<Secret>,
-    /// Gossip encryption keys. Ignored if `keyring_file` exists.
-    pub keyring: Option<Keyring>,
-    /// Path of a keyring in the format of `serf agent -keyring-file`. Rewritten on key rotation.
+    /// Path of the encryption keys, in the format of `serf agent -keyring-file`. Rewritten on key rotation.
     pub keyring_file: Option<PathBuf>,
     /// Path of the file that preserves members and Lamport clocks across restarts.
     pub snapshot: Option<PathBuf>,
-    /// Whether to compress outgoing messages.
-    pub compress: bool,
-    /// Maximum encoded size of an outgoing user event, in bytes.
-    pub user_event_size: usize,
-    /// Intervals and timeouts.
-    pub timing: Timing,
 }
 
 impl Config {
@@ -45,16 +33,10 @@ impl Config {
             bind: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), PORT),
             advertise: None,
             join: Vec::new(),
-            ignore_old: false,
             tags: Tags::new(),
-            label: String::new(),
             secret: None,
-            keyring: None,
             keyring_file: None,
             snapshot: None,
-            compress: true,
-            user_event_size: 512,
-            timing: Timing::default(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Connects the Serf state machine to its sockets and event channels.
 
-use crate::event::{Event, Reply};
+use crate::event::Event;
 use crate::sockets::{Sockets, canonical};
 use crate::streams::Streams;
 use serf::{QueryId, Serf, StreamAction, StreamId};
@@ -25,7 +25,7 @@ pub(crate) struct Core {
     streams: Streams,
     /// Addresses whose last join attempt failed. Used to warn only once across retries.
     unreachable: BTreeSet<SocketAddr>,
-    queries: BTreeMap<QueryId, Sender<Reply>>,
+    queries: BTreeMap<QueryId, Sender<Vec<u8>>>,
     events: SyncSender<Event>,
     missed: u64,
     start: Instant,
@@ -68,8 +68,8 @@ impl Core {
         self.accept_paused_until.is_none()
     }
 
-    pub(crate) fn register_query(&mut self, query: QueryId, replies: Sender<Reply>) {
-        self.queries.insert(query, replies);
+    pub(crate) fn register_query(&mut self, query: QueryId, responses: Sender<Vec<u8>>) {
+        self.queries.insert(query, responses);
     }
 
     /// Returns the earliest timer deadline, relative to `start`.
@@ -122,10 +122,7 @@ impl Core {
             }
             serf::Event::User(event) => Event::User(event),
             serf::Event::Query(query) => Event::Query(query),
-            serf::Event::Ack { query, from } => return self.deliver_reply(query, Reply::Ack { from }),
-            serf::Event::Response { query, from, payload } => {
-                return self.deliver_reply(query, Reply::Response { from, payload });
-            }
+            serf::Event::Response { query, payload, .. } => return self.deliver_response(query, payload),
             serf::Event::QueryFinished { query } => return drop(self.queries.remove(&query)),
             serf::Event::Joined { address, result: Ok(()) } => {
                 self.unreachable.remove(&address);
@@ -138,7 +135,6 @@ impl Core {
                 };
             }
             serf::Event::NameTaken { address } => Event::NameTaken { address },
-            serf::Event::Left => Event::Left,
             serf::Event::KeysChanged => {
                 self.keys_changed = true;
                 return;
@@ -148,8 +144,8 @@ impl Core {
         self.emit(event);
     }
 
-    fn deliver_reply(&mut self, query: QueryId, reply: Reply) {
-        let delivered = self.queries.get(&query).is_some_and(|sender| sender.send(reply).is_ok());
+    fn deliver_response(&mut self, query: QueryId, payload: Vec<u8>) {
+        let delivered = self.queries.get(&query).is_some_and(|sender| sender.send(payload).is_ok());
         if !delivered {
             self.queries.remove(&query);
             self.serf.cancel_query(query);

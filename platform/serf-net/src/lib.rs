@@ -1,7 +1,7 @@
 //! Runs a [`serf::Serf`] state machine on real sockets, behind a thread-safe handle.
 //!
 //! Datagrams are sent without blocking from the calling thread, a background thread drives TCP, and events arrive on a
-//! channel. Only [`Transport::leave`] and name resolution in [`Transport::join`] wait for the network.
+//! channel. Only name resolution in [`Transport::join`] waits for the network.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -16,7 +16,6 @@
 //!     match event {
 //!         Event::User(event) => println!("{}: {:?}", event.name, event.payload),
 //!         Event::Query(query) if query.name == "load" => gossip.respond(&query, b"0.1")?,
-//!         Event::Left => break,
 //!         _ => {}
 //!     }
 //! }
@@ -38,11 +37,8 @@ mod streams;
 
 pub use config::Config;
 pub use error::Error;
-pub use event::{Event, Replies, Reply};
-pub use serf::{
-    Change, Filter, KeyChange, KeyResponse, Keyring, Member, PORT, Purpose, Query, QueryOptions, Secret, Status, Tags,
-    Timing, UserEvent,
-};
+pub use event::Event;
+pub use serf::{Change, Filter, Member, PORT, Purpose, Query, QueryOptions, Secret, Status, Tags, UserEvent};
 
 use core::Core;
 use run::Shared;
@@ -88,6 +84,7 @@ impl Random for OsRandom {
 }
 
 /// Handle to a running cluster member. Dropping it stops the member without leaving, so peers detect a failure.
+/// Pending changes to the snapshot and keyring are saved first.
 pub struct Transport {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -104,22 +101,11 @@ impl Transport {
     pub fn start(config: Config) -> Result<(Self, Receiver<Event>), Error> {
         let sockets = Sockets::open(config.bind)?;
         let advertise = sockets.advertise(&config)?;
-        let snapshot = match &config.snapshot {
-            Some(path) => files::read_snapshot(path)?,
-            None => None,
-        };
-        let saved_keys = match &config.keyring_file {
-            Some(path) => files::read_keyring(path)?,
-            None => None,
-        };
+        let snapshot = config.snapshot.as_deref().map(files::read_snapshot).transpose()?.flatten();
         let member = serf::Config {
             tags: config.tags.clone(),
-            label: config.label.clone(),
             secret: config.secret.clone(),
-            keyring: saved_keys.or_else(|| config.keyring.clone()),
-            compress: config.compress,
-            user_event_size: config.user_event_size,
-            timing: config.timing.clone(),
+            keyring: config.keyring_file.as_deref().map(files::read_keyring).transpose()?.flatten(),
             ..serf::Config::new(config.name.clone(), advertise)
         };
         let mut random = OsRandom { block: [0; 256], used: 0 };
@@ -145,7 +131,7 @@ impl Transport {
             self.thread("gossip-files", move |shared| shared.persist(snapshot, keyring))?;
         }
         if !config.join.is_empty() {
-            self.thread("gossip-join", move |shared| shared.join(&config.join, config.ignore_old))?;
+            self.thread("gossip-join", move |shared| shared.join(&config.join))?;
         }
         Ok(())
     }
@@ -166,30 +152,23 @@ impl Transport {
     /// receivers may drop all but the latest event in a burst with the same name.
     ///
     /// # Errors
-    /// Fails if the event is too large, or this member has left or stopped.
+    /// Fails if the event is too large, or this member has stopped.
     pub fn user_event(&self, name: &str, payload: &[u8], coalesce: bool) -> Result<u64, Error> {
         self.shared.with(|core, now| core.serf.user_event(now, name, payload, coalesce))
     }
 
-    /// Sends a query to all members that match its filters and returns an iterator over the replies.
+    /// Sends a query to all members that match its filters and returns a channel with the payloads of their responses.
+    /// The channel closes when the query times out.
     ///
     /// # Errors
-    /// Fails if the query is too large, too many queries are pending, or this member has left or stopped.
-    pub fn query(&self, name: &str, payload: &[u8], options: &QueryOptions) -> Result<Replies, Error> {
-        self.start_query(|serf, now| serf.query(now, name, payload, options))
-    }
-
-    fn start_query(
-        &self,
-        send: impl FnOnce(&mut Serf, Duration) -> Result<serf::QueryId, serf::Error>,
-    ) -> Result<Replies, Error> {
-        let (sender, receiver) = channel();
+    /// Fails if the query is too large, too many queries are pending, or this member has stopped.
+    pub fn query(&self, name: &str, payload: &[u8], options: &QueryOptions) -> Result<Receiver<Vec<u8>>, Error> {
+        let (sender, responses) = channel();
         self.shared.with(|core, now| {
-            let query = send(&mut core.serf, now)?;
+            let query = core.serf.query(now, name, payload, options)?;
             core.register_query(query, sender);
-            Ok(())
-        })?;
-        Ok(Replies { receiver })
+            Ok(responses)
+        })
     }
 
     /// Sends a response to a query.
@@ -198,14 +177,6 @@ impl Transport {
     /// Fails if the query has expired, the response is too large, or this member has stopped.
     pub fn respond(&self, query: &Query, payload: &[u8]) -> Result<(), Error> {
         self.shared.with(|core, now| core.serf.respond(now, query, payload))
-    }
-
-    /// Broadcasts a keyring operation. Each member replies with a [`KeyResponse`].
-    ///
-    /// # Errors
-    /// Fails if encryption is disabled, the key length is invalid, or [`Self::query`] would fail.
-    pub fn change_keys(&self, change: KeyChange<'_>) -> Result<Replies, Error> {
-        self.start_query(|serf, now| serf.change_keys(now, change))
     }
 
     /// Returns all known members, including the local one, sorted by name.
@@ -222,38 +193,21 @@ impl Transport {
     /// [`Self::members`].
     ///
     /// # Errors
-    /// Fails if an address cannot be resolved, or this member has left or stopped.
+    /// Fails if an address cannot be resolved, or this member has stopped.
     pub fn join(&self, addresses: &[String]) -> Result<(), Error> {
         let addresses = addresses.iter().map(|address| resolve(address)).collect::<Result<Vec<_>, _>>()?;
-        self.shared.with(|core, now| core.serf.join(now, &addresses, false))
-    }
-
-    /// Leaves the cluster gracefully, which takes 1 to 11 s. Returns whether the leave completed within `timeout`.
-    ///
-    /// # Errors
-    /// Returns [`Error::Stopped`] after shutdown.
-    pub fn leave(&self, timeout: Duration) -> Result<bool, Error> {
         self.shared.with(|core, now| {
-            core.serf.leave(now);
+            core.serf.join(now, &addresses);
             Ok(())
-        })?;
-        Ok(self.shared.wait_until(timeout, |core| core.serf.has_left()))
+        })
     }
 
     /// Marks a failed member as left, which stops reconnection attempts. `prune` also removes it from the member list.
     ///
     /// # Errors
-    /// Fails if `name` is unknown, or this member has left or stopped.
+    /// Fails if `name` is unknown, or this member has stopped.
     pub fn force_leave(&self, name: &str, prune: bool) -> Result<(), Error> {
         self.shared.with(|core, now| core.serf.force_leave(now, name, prune))
-    }
-
-    /// Replaces the local member's tags and broadcasts the update.
-    ///
-    /// # Errors
-    /// Fails if the tags are too large, or this member has left or stopped.
-    pub fn set_tags(&self, tags: Tags) -> Result<(), Error> {
-        self.shared.with(|core, now| core.serf.set_tags(now, tags))
     }
 
     /// Returns the cluster secret, including the previous keys during a rotation.
@@ -275,7 +229,7 @@ impl Transport {
     /// Replaces the cluster secret. See [`Serf::set_secret`].
     ///
     /// # Errors
-    /// Fails if the signed tags are too large, or this member has left or stopped.
+    /// Fails if the signed tags are too large, or this member has stopped.
     pub fn set_secret(&self, secret: Secret) -> Result<(), Error> {
         self.shared.with(|core, now| core.serf.set_secret(now, Some(secret)))
     }
@@ -289,11 +243,6 @@ impl Transport {
     pub fn stats(&self) -> Stats {
         let core = self.shared.lock();
         Stats { serf: core.serf.stats(), send_failures: core.send_failures }
-    }
-
-    /// Stops the member without leaving the cluster, and saves pending snapshot and keyring changes.
-    pub fn shutdown(self) {
-        drop(self);
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     core: Mutex<Core>,
     /// An eventfd that wakes the I/O thread.
     wake: OwnedFd,
-    /// Signaled when the member has stopped or left.
+    /// Signaled when the member has stopped.
     pub(crate) finished: Condvar,
 }
 
@@ -62,11 +62,11 @@ impl Shared {
         let _ = write(&self.wake, &1u64.to_ne_bytes());
     }
 
-    /// Blocks until `condition` holds, the transport stops or `timeout` elapses. Returns whether `condition` holds.
-    pub(crate) fn wait_until(&self, timeout: Duration, condition: impl Fn(&Core) -> bool) -> bool {
+    /// Blocks until the transport stops or `timeout` elapses. Returns whether it has stopped.
+    fn wait_for_stop(&self, timeout: Duration) -> bool {
         let mut core = self.lock();
-        self.finished.wait_while_for(&mut core, |core| !condition(core) && !core.stopped, timeout);
-        condition(&core)
+        self.finished.wait_while_for(&mut core, |core| !core.stopped, timeout);
+        core.stopped
     }
 
     /// Runs the I/O loop until the transport stops.
@@ -92,9 +92,6 @@ impl Shared {
             }
             ready.streams.into_iter().for_each(|id| core.stream_ready(id));
             core.run();
-            if core.serf.has_left() {
-                self.finished.notify_all();
-            }
         }
     }
 
@@ -131,7 +128,7 @@ impl Shared {
     pub(crate) fn persist(&self, snapshot: Option<PathBuf>, keyring: Option<PathBuf>) {
         let (mut saved_revision, mut stopped) = (None, false);
         while !stopped {
-            stopped = self.wait_until(CHECK_INTERVAL, |core| core.stopped);
+            stopped = self.wait_for_stop(CHECK_INTERVAL);
             let mut core = self.lock();
             let keys = core.keys_changed.then(|| core.serf.keyring().cloned()).flatten();
             core.keys_changed = false;
@@ -152,17 +149,14 @@ impl Shared {
         }
     }
 
-    /// Repeatedly joins the seeds that are not alive members, until this member leaves or stops.
-    pub(crate) fn join(&self, seeds: &[String], ignore_old: bool) {
+    /// Repeatedly joins the seeds that are not alive members, until this member stops.
+    pub(crate) fn join(&self, seeds: &[String]) {
         let mut delay = JOIN_BACKOFF.0;
         loop {
             let start = Instant::now();
             let addresses: Vec<SocketAddr> =
                 seeds.iter().filter_map(|address| resolve(address).inspect_err(|error| warn!(%error)).ok()).collect();
             let alive_count = self.with(|core, now| {
-                if core.serf.has_left() {
-                    return Err(serf::Error::Left);
-                }
                 let present: Vec<SocketAddr> = core
                     .serf
                     .members()
@@ -172,7 +166,7 @@ impl Shared {
                     .collect();
                 let absent: Vec<SocketAddr> =
                     addresses.into_iter().filter(|address| !present.contains(address)).collect();
-                core.serf.join(now, &absent, ignore_old)?;
+                core.serf.join(now, &absent);
                 Ok(present.len())
             });
             delay = match alive_count {
@@ -183,7 +177,7 @@ impl Shared {
             };
             // Sleep in short steps so that losing the last peer switches back to fast retries.
             while start.elapsed() < delay {
-                if self.wait_until(CHECK_INTERVAL.min(delay), |core| core.stopped || core.serf.has_left()) {
+                if self.wait_for_stop(CHECK_INTERVAL.min(delay)) {
                     return;
                 }
                 if delay == REJOIN_INTERVAL && self.lock().serf.count(Status::Alive) <= 1 {

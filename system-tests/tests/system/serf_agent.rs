@@ -1,7 +1,7 @@
 //! Interoperability tests between Trunkline's Serf implementation and Debian's `serf agent`.
 
 use crate::fixtures::agent::{Agent, Net, TestMember};
-use serf_net::{Change, Event, Filter, KeyChange, KeyResponse, Keyring, QueryOptions, Reply, Status, Tags};
+use serf_net::{Change, Event, Filter, QueryOptions, Status, Tags};
 use std::time::Duration;
 use testkit::wait_for;
 
@@ -23,8 +23,6 @@ fn agent_joins_and_exchanges_tags() {
     // An unfiltered handler also receives member events, which contain the name, address, role and tags.
     agent.wait_for_member_event("ours 10.9.0.1 trunkline", &["role=trunkline", "vtep=10.9.0.1"]);
 
-    node.gossip.set_tags(tags(&[("vtep", "10.9.0.1"), ("load", "low")])).unwrap();
-    agent.wait_for_status("ours", "alive", "load=low");
     agent.cli(&["tags", "-set", "c=d"]);
     wait_for("the agent's new tag", || (node.gossip.member("agent")?.tags.get("c")? == "d").then_some(()));
 }
@@ -74,18 +72,12 @@ fn queries_work_in_both_directions() {
 
     let only = |expression: &str| QueryOptions {
         filters: vec![Filter::Tag { name: "role".into(), expression: expression.into() }],
-        acks: true,
         timeout: Some(Duration::from_secs(2)),
         ..QueryOptions::default()
     };
-    let mut answers: Vec<Reply> = node.gossip.query("echo", b"hello", &only("^ec")).unwrap().collect();
-    answers.sort_by_key(|answer| matches!(answer, Reply::Response { .. }));
-    let from = "agent".to_owned();
-    assert_eq!(
-        answers,
-        [Reply::Ack { from: from.clone() }, Reply::Response { from, payload: b"you said hello".to_vec() }]
-    );
-    assert_eq!(node.gossip.query("echo", b"hello", &only("^other")).unwrap().count(), 0);
+    let answers: Vec<Vec<u8>> = node.gossip.query("echo", b"hello", &only("^ec")).unwrap().iter().collect();
+    assert_eq!(answers, [b"you said hello"]);
+    assert_eq!(node.gossip.query("echo", b"hello", &only("^other")).unwrap().iter().count(), 0);
     // Trunkline honors the node filter in the agent's query.
     let answer = agent.cli(&["query", "-timeout=1s", "-node=agent", "peerlookup", "x"]);
     assert!(!answer.contains("ours"), "{answer}");
@@ -103,9 +95,11 @@ fn leaves_and_failures_are_detected() {
     for name in ["first", "second"] {
         agent.wait_for_status(name, "alive", "");
     }
-    assert!(second.gossip.leave(Duration::from_secs(20)).unwrap());
+    first.wait_for_status(&[("first", Status::Alive), ("second", Status::Alive), ("agent", Status::Alive)]);
+    drop(second);
+    agent.wait_for_status("second", "failed", "");
+    first.gossip.force_leave("second", false).unwrap();
     agent.wait_for_status("second", "left", "");
-    second.gossip.shutdown();
     agent.kill();
     first.wait_for_status(&[("first", Status::Alive), ("second", Status::Left), ("agent", Status::Failed)]);
     first.next("the failure", |event| {
@@ -130,13 +124,13 @@ fn member_rejoins_from_snapshot() {
     let node = start();
     let agent = Agent::start(&net.hosts[1], "agent", "10.9.0.2", 7373, &["-join=10.9.0.1"]);
     agent.wait_for_status("ours", "alive", "");
-    node.gossip.shutdown();
+    drop(node);
     agent.wait_for_status("ours", "failed", "");
     // With no join addresses configured, the member rejoins from its snapshot.
     let node = start();
     agent.wait_for_status("ours", "alive", "");
     node.wait_for_status(&[("ours", Status::Alive), ("agent", Status::Alive)]);
-    node.gossip.shutdown();
+    drop(node);
     agent.wait_for_status("ours", "failed", "");
     agent.cli(&["force-leave", "ours"]);
     agent.wait_for_status("ours", "left", "");
@@ -147,7 +141,7 @@ const NEXT_KEY: &str = "Dw4NDAsKCQgHBgUEAwIBAA8ODQwLCgkIBwYFBAMCAQA=";
 
 /// Both implementations use the same keyring file format.
 #[test]
-fn key_rotation_works_in_both_directions() {
+fn agent_rotates_keys() {
     let net = Net::new(3);
     let directory = tempfile::tempdir().unwrap();
     let (node_file, agent_file) = (directory.path().join("ours"), directory.path().join("agent"));
@@ -176,14 +170,6 @@ fn key_rotation_works_in_both_directions() {
     });
     node.gossip.user_event("secret", b"kept", false).unwrap();
     agent.wait_for_event("user secret kept");
-    // Trunkline can also rotate the agent's keys.
-    for change in [KeyChange::Install(&[9; 32]), KeyChange::Use(&[9; 32])] {
-        let answers: Vec<Reply> = node.gossip.change_keys(change).unwrap().collect();
-        let results = answers.iter().filter(
-            |answer| matches!(answer, Reply::Response { payload, .. } if KeyResponse::decode(payload).unwrap().result),
-        );
-        assert_eq!(results.count(), 2, "{answers:?}");
-    }
     node.wait_for_status(&[("ours", Status::Alive), ("agent", Status::Alive)]);
     assert!(!keyless.cli(&["members"]).contains("ours"));
 }
@@ -191,8 +177,11 @@ fn key_rotation_works_in_both_directions() {
 #[test]
 fn agent_joins_with_encrypt_flag() {
     let net = Net::new(2);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("ours");
+    std::fs::write(&file, format!("[\"{KEY}\"]")).unwrap();
     let node = TestMember::start(&net.hosts[0], "ours", "10.9.0.1:7946", |config| {
-        config.keyring = Some(Keyring::new(&(0..16).collect::<Vec<u8>>()).unwrap());
+        config.keyring_file = Some(file);
     });
     let agent = Agent::start(&net.hosts[1], "agent", "10.9.0.2", 7373, &["-join=10.9.0.1", &format!("-encrypt={KEY}")]);
     agent.wait_for_status("ours", "alive", "");

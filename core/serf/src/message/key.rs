@@ -9,13 +9,6 @@ use base64::{Engine, alphabet};
 /// Padded base64 that accepts nonzero trailing bits, like Go's `base64.StdEncoding`.
 const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
-/// Encodes the payload of a key query. `key` is empty for a list request.
-pub(crate) fn encode_request(key: &[u8]) -> Vec<u8> {
-    let mut writer = Writer::message(kind::KEY_REQUEST);
-    writer.map(1).str("Key").raw(key);
-    writer.0
-}
-
 pub(crate) fn decode_request(payload: &[u8]) -> Result<&[u8]> {
     let Some((&kind::KEY_REQUEST, body)) = payload.split_first() else { return malformed("key request") };
     let mut key = &[][..];
@@ -24,42 +17,19 @@ pub(crate) fn decode_request(payload: &[u8]) -> Result<&[u8]> {
 }
 
 /// A member's response to a keyring operation.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KeyResponse {
+#[derive(Debug, Default)]
+pub(crate) struct KeyResponse {
     /// Whether the operation succeeded.
-    pub result: bool,
+    pub(crate) result: bool,
     /// Error message, or a warning that the key list was truncated.
-    pub message: String,
+    pub(crate) message: String,
     /// Installed keys in base64. Set only for list requests.
-    pub keys: Vec<String>,
+    pub(crate) keys: Vec<String>,
     /// Primary key in base64. Set only for list requests.
-    pub primary: String,
+    pub(crate) primary: String,
 }
 
 impl KeyResponse {
-    /// Decodes the payload of a query response.
-    ///
-    /// # Errors
-    /// Returns [`crate::Error::Malformed`] if the payload is not a key response.
-    pub fn decode(payload: &[u8]) -> Result<Self> {
-        let Some((&kind::KEY_RESPONSE, body)) = payload.split_first() else { return malformed("key response") };
-        let mut response = Self::default();
-        Reader(body).fields(|name, value| {
-            match name {
-                b"Result" => response.result = value.bool()?,
-                b"Message" => response.message = value.str()?.to_owned(),
-                b"PrimaryKey" => response.primary = value.str()?.to_owned(),
-                b"Keys" => {
-                    let keys = (0..value.array()?).map(|_| value.str().map(str::to_owned));
-                    response.keys = keys.collect::<Result<_>>()?;
-                }
-                _ => value.skip()?,
-            }
-            Ok(())
-        })?;
-        Ok(response)
-    }
-
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::message(kind::KEY_RESPONSE);
         writer.map(4).str("Keys").array(self.keys.len());
@@ -102,13 +72,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn key_messages_round_trip(bytes: Vec<u8>, result: bool, message: String, keys: Vec<String>) {
-            let text = base64(&bytes);
-            prop_assert_eq!(from_base64(&text), Some(bytes.clone()));
-            let request = encode_request(&bytes);
-            prop_assert_eq!(decode_request(&request), Ok(&bytes[..]));
-            let response = KeyResponse { result, message, keys, primary: text };
-            prop_assert_eq!(KeyResponse::decode(&response.encode()), Ok(response));
+        fn base64_round_trips(bytes: Vec<u8>) {
+            prop_assert_eq!(from_base64(&base64(&bytes)), Some(bytes));
         }
     }
 }

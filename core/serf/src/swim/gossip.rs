@@ -28,18 +28,13 @@ impl Swim {
         self.queues[Topic::Membership as usize].push(Some(name), alive);
     }
 
-    pub(super) fn broadcast_suspect_or_dead(&mut self, name: Arc<str>, kind: u8, message: &SuspectOrDead<'_>) -> u64 {
-        self.queues[Topic::Membership as usize].push(Some(name), message.encode(kind))
+    pub(super) fn broadcast_suspect_or_dead(&mut self, name: Arc<str>, kind: u8, message: &SuspectOrDead<'_>) {
+        self.queues[Topic::Membership as usize].push(Some(name), message.encode(kind));
     }
 
-    /// Queues a user message, which must include its type byte, and returns the broadcast ID.
-    pub(crate) fn broadcast(&mut self, topic: Topic, message: Vec<u8>) -> u64 {
-        self.queues[topic as usize].push(None, message)
-    }
-
-    /// Returns whether the broadcast has transmissions remaining.
-    pub(crate) fn is_queued(&self, topic: Topic, id: u64) -> bool {
-        self.queues[topic as usize].contains(id)
+    /// Queues a user message, which must include its type byte.
+    pub(crate) fn broadcast(&mut self, topic: Topic, message: Vec<u8>) {
+        self.queues[topic as usize].push(None, message);
     }
 
     fn space(&self) -> usize {

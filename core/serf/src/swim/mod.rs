@@ -87,8 +87,6 @@ pub(crate) struct Swim {
     pub(crate) random: Box<dyn Random>,
     pub(crate) table: Table,
     pub(crate) stats: Stats,
-    /// Whether the local node has announced its leave and stopped refuting messages about itself.
-    pub(crate) leaving: bool,
     pub(crate) notifications: VecDeque<Notification>,
     max_members: usize,
     incarnation: u32,
@@ -131,7 +129,6 @@ impl Swim {
             random,
             table: Table::new(hasher),
             stats: Stats::default(),
-            leaving: false,
             notifications: VecDeque::new(),
             max_members: config.max_members.max(1),
             incarnation,

@@ -45,9 +45,6 @@ impl Swim {
             Some(probe) => self.probe_end(now, probe.sequence),
             None => {}
         }
-        if self.leaving {
-            return;
-        }
         // Bound the search, because the table may contain no node to probe.
         for _ in 0..=self.table.len() {
             if self.probe_position >= self.table.len() {

@@ -45,8 +45,8 @@ impl Queue {
         Self { waiting: BTreeMap::new(), about: NameMap::with_hasher(hasher), next: 0 }
     }
 
-    /// Queues a broadcast and returns its ID. Replaces any queued broadcast about the same node.
-    pub(crate) fn push(&mut self, about: Option<Arc<str>>, bytes: Vec<u8>) -> u64 {
+    /// Queues a broadcast. Replaces any queued broadcast about the same node.
+    pub(crate) fn push(&mut self, about: Option<Arc<str>>, bytes: Vec<u8>) {
         let id = self.next;
         self.next += 1;
         let key = Key { transmits: 0, length: Reverse(bytes.len()), id: Reverse(id) };
@@ -61,7 +61,6 @@ impl Queue {
                 self.unindex(key, &last);
             }
         }
-        id
     }
 
     fn unindex(&mut self, key: Key, broadcast: &Broadcast) {
@@ -83,11 +82,6 @@ impl Queue {
     /// Returns whether any queued broadcast has never been sent.
     pub(crate) fn has_fresh(&self) -> bool {
         self.waiting.first_key_value().is_some_and(|(key, _)| key.transmits == 0)
-    }
-
-    /// Returns whether the broadcast with this ID is still queued.
-    pub(crate) fn contains(&self, id: u64) -> bool {
-        self.waiting.keys().any(|key| key.id == Reverse(id))
     }
 
     /// Appends broadcasts that fit in `space` bytes to `into` and returns the remaining space. A broadcast is dropped
@@ -153,16 +147,16 @@ mod tests {
         let mut queue = Queue::new(SeededState::new(&mut crate::Seeded::new(1)));
         queue.push(Some("a".into()), vec![1; 10]);
         queue.push(None, vec![2; 20]);
-        let newer = queue.push(Some("a".into()), vec![3; 10]);
+        queue.push(Some("a".into()), vec![3; 10]);
         assert_eq!((queue.len(), queue.has_fresh()), (2, true));
         // The queue returns the longest broadcast that fits first.
         assert_eq!(taken(&mut queue, 15), [vec![3; 10]]);
         assert_eq!(taken(&mut queue, 30), [vec![2; 20]]);
         assert!(!queue.has_fresh());
         assert_eq!(taken(&mut queue, 100), [vec![2; 20], vec![3; 10]]);
-        assert!(queue.contains(newer));
+        assert!(!queue.is_empty());
         assert_eq!(taken(&mut queue, 100).len(), 2);
-        assert!(queue.is_empty() && !queue.contains(newer) && queue.about.is_empty());
+        assert!(queue.is_empty() && queue.about.is_empty());
     }
 
     #[test]

@@ -212,9 +212,6 @@ impl Swim {
 
     /// Handles an alive message with the local name: an echo, a message from before a restart, or a name conflict.
     fn handle_local_alive(&mut self, alive: &Alive<'_>, address: SocketAddr, is_host: bool) {
-        if self.leaving {
-            return;
-        }
         if address != self.advertise {
             self.stats.conflicts += 1;
             if is_host || self.secret.is_none() {
@@ -247,10 +244,7 @@ impl Swim {
             return;
         }
         if Arc::ptr_eq(&name, &self.name) {
-            if !self.leaving {
-                self.refute(message.incarnation);
-            }
-            return;
+            return self.refute(message.incarnation);
         }
         let timing = &self.timing;
         let min = min_timeout(timing.suspicion_factor, size, timing.probe_interval);
@@ -308,7 +302,7 @@ impl Swim {
             return;
         }
         let name = node.name.clone();
-        if Arc::ptr_eq(&name, &self.name) && !self.leaving {
+        if Arc::ptr_eq(&name, &self.name) {
             return self.refute(message.incarnation);
         }
         node.incarnation = message.incarnation;
@@ -316,18 +310,6 @@ impl Swim {
         node.since = now;
         self.broadcast_suspect_or_dead(name.clone(), kind::DEAD, message);
         self.notifications.push_back(Notification::Gone(name));
-    }
-
-    /// Marks the local node as left, broadcasts its dead message and returns the broadcast ID.
-    pub(crate) fn leave(&mut self, now: Duration) -> u64 {
-        self.leaving = true;
-        let (name, incarnation) = (self.name.clone(), self.incarnation);
-        let message = SuspectOrDead { incarnation, node: &name, from: &name };
-        if let Some(local) = self.table.get_mut(&name) {
-            (local.state, local.since) = (State::Left, now);
-            self.notifications.push_back(Notification::Gone(name.clone()));
-        }
-        self.broadcast_suspect_or_dead(name.clone(), kind::DEAD, &message)
     }
 
     /// Rewinds a node's recorded incarnation so that its alive message at `incarnation` is accepted. Used after dialing

@@ -104,7 +104,7 @@ impl Keyring {
     ///
     /// # Errors
     /// Returns [`Error::UnknownKey`] if the key is not installed.
-    pub fn use_key(&mut self, key: &[u8]) -> Result<()> {
+    pub(crate) fn use_key(&mut self, key: &[u8]) -> Result<()> {
         let at = self.position(key).ok_or(Error::UnknownKey)?;
         self.keys[..=at].rotate_right(1);
         Ok(())

@@ -58,19 +58,12 @@ pub(crate) struct Alive<'a> {
     pub(crate) versions: Option<Versions>,
 }
 
-/// Returns an address in Go's `net.IP` layout, as a buffer and its used length (4 or 16 bytes).
-pub(crate) fn octets(address: IpAddr) -> ([u8; 16], usize) {
-    let mut bytes = [0; 16];
-    match address {
-        IpAddr::V4(v4) => bytes[..4].copy_from_slice(&v4.octets()),
-        IpAddr::V6(v6) => bytes = v6.octets(),
-    }
-    (bytes, if address.is_ipv4() { 4 } else { 16 })
-}
-
+/// Writes an address in Go's `net.IP` layout, which has 4 or 16 bytes.
 pub(crate) fn write_ip(writer: &mut Writer, address: IpAddr) {
-    let (bytes, length) = octets(address);
-    writer.raw(&bytes[..length]);
+    match address {
+        IpAddr::V4(v4) => writer.raw(&v4.octets()),
+        IpAddr::V6(v6) => writer.raw(&v6.octets()),
+    };
 }
 
 /// Decodes a 4-byte or 16-byte IP address, converting IPv4-mapped addresses to IPv4.

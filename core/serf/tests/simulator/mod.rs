@@ -201,14 +201,21 @@ impl Simulation {
         self.drop_links(host);
     }
 
+    /// Stops a host, and sends every other host the two messages with which a `serf agent` leaves.
     pub(crate) fn leave(&mut self, host: usize) {
-        self.with(host, |serf, now| serf.leave(now));
+        self.crash(host);
         self.hosts[host].expected = ExpectedState::Left;
+        let (now, node) = (self.now, name(host));
+        for message in [forge::intent(0, &node, 1000), forge::suspect_or_dead(forge::DEAD, &node, &node, 1000)] {
+            for other in 0..self.hosts.len() {
+                self.with_running(other, |serf| serf.handle_datagram(now, address(host), &message));
+            }
+        }
     }
 
     pub(crate) fn join(&mut self, host: usize, other: usize) {
         let to = self.hosts[other].config.advertise;
-        self.with(host, |serf, now| serf.join(now, &[to], false).unwrap());
+        self.with(host, |serf, now| serf.join(now, &[to]));
     }
 
     /// Runs `change` on a host's [`Serf`] and processes the resulting output.

@@ -7,7 +7,7 @@ use crate::Error;
 use engine::GossipKey;
 use model::view::MemberView;
 use parking_lot::RwLock;
-use serf_net::{Filter, Purpose, Query, QueryOptions, Reply, Secret, Stats, Status, Transport};
+use serf_net::{Filter, Purpose, Query, QueryOptions, Secret, Stats, Status, Transport};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -181,10 +181,8 @@ impl Membership {
         };
         let deadline = Instant::now() + timeout;
         loop {
-            let response = responses.next_within(deadline.saturating_duration_since(Instant::now()))?;
-            if let Reply::Response { payload, .. } = response
-                && let Some(response) = secret.open(Purpose::Response, &request, &payload)
-            {
+            let payload = responses.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()?;
+            if let Some(response) = secret.open(Purpose::Response, &request, &payload) {
                 return Some(response.to_vec());
             }
         }
