@@ -122,25 +122,14 @@ pub fn link(
         _ => (LinkKind::Macvlan(MacvlanMode::Bridge), Some(MacAddr([0x02, 0x55, a, b, c, d]))),
     };
     let scope = if network.settings.internal || network.has_own_dummy() { "internal " } else { "" };
+    let alias = format!("trunkline DNS server of {scope}network {}", network.name);
+    let title = LinkNameSpec::Exact(LINK.parse().ok()?);
+    let link =
+        Link { lower: network.parent.clone(), mac, mtu: network.settings.mtu, ..Link::new(title, kind, tag, alias) };
     let base = LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Exact(LINK.parse().ok()?),
-            kind,
-            lower: network.parent.clone(),
-            mac,
-            mtu: network.settings.mtu,
-            broadcast_queue: None,
-            origin: None,
-            tag,
-            alias: format!("trunkline DNS server of {scope}network {}", network.name),
-        },
-        master: None,
-        neighbors: Vec::new(),
-        sysctls: Vec::new(),
         addresses: listen_addresses(network).into_iter().map(Into::into).collect(),
-        dad: false,
-        routes: Vec::new(),
         exclusive: true,
+        ..LinkPlan::new(link)
     };
     // Routed links need no neighbor entries (`IFF_NOARP`).
     let shared_mac = parent_mac.filter(|_| mac.is_none() && !network.settings.driver.is_routed());

@@ -15,25 +15,23 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
         Driver::Overlay { .. } => LinkKind::Veth(None),
     };
     let title = endpoint.ifname.clone().map_or_else(|| LinkNameSpec::Numbered("eth".into()), LinkNameSpec::Exact);
+    let link = Link {
+        title,
+        kind,
+        lower: network.parent.clone().filter(|_| !settings.driver.is_overlay()),
+        mac: endpoint.ep_iface.mac,
+        mtu: settings.mtu.or(endpoint.mtu),
+        broadcast_queue: settings.broadcast_queue,
+        origin: None,
+        tag: LinkTag::of(endpoint.id.as_str()),
+        alias: format!("trunkline endpoint {} network {}", endpoint.id.short(), network.name),
+    };
     LinkPlan {
-        link: Link {
-            title,
-            kind,
-            lower: network.parent.clone().filter(|_| !settings.driver.is_overlay()),
-            mac: endpoint.ep_iface.mac,
-            mtu: settings.mtu.or(endpoint.mtu),
-            broadcast_queue: settings.broadcast_queue,
-            origin: None,
-            tag: LinkTag::of(endpoint.id.as_str()),
-            alias: format!("trunkline endpoint {} network {}", endpoint.id.short(), network.name),
-        },
-        master: None,
-        neighbors: Vec::new(),
         sysctls: ipv6_sysctls(wants_ipv6(network, endpoint), settings.accept_ra),
         addresses: endpoint.ep_iface.addresses().collect(),
         dad: settings.dad,
         routes: routes(network, endpoint),
-        exclusive: false,
+        ..LinkPlan::new(link)
     }
 }
 

@@ -12,27 +12,11 @@ pub fn provisioned(record: &ProvisionedLink) -> LinkPlan {
         ProvisionedKind::Dummy => LinkKind::Dummy,
     };
     let link = Link {
-        title: LinkNameSpec::Exact(record.name.clone()),
-        kind,
         lower: record.lower().cloned(),
-        mac: None,
-        mtu: None,
-        broadcast_queue: None,
-        origin: None,
-        tag: LinkTag(record.group),
-        alias: record.alias.clone(),
+        ..Link::new(LinkNameSpec::Exact(record.name.clone()), kind, LinkTag(record.group), record.alias.clone())
     };
     // The plan is not exclusive, so addresses that an administrator adds to the parent are preserved.
-    LinkPlan {
-        link,
-        master: None,
-        neighbors: Vec::new(),
-        sysctls: Vec::new(),
-        addresses: Vec::new(),
-        dad: false,
-        routes: Vec::new(),
-        exclusive: false,
-    }
+    LinkPlan::new(link)
 }
 
 /// Returns the name of a network's host-access interface.
@@ -77,28 +61,23 @@ pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr
     let route = |to: &IpAddr| Route { source: source(to), ..Route::new(IpNet::from(*to), None) };
     let mut routes: Vec<Route> = endpoints.iter().map(route).collect();
     routes.sort();
+    let alias = format!("trunkline host access to network {}", network.name);
+    let title = LinkNameSpec::Exact(name);
+    let link = Link {
+        lower: network.parent.clone(),
+        mac: host_access_mac(local),
+        mtu: network.settings.mtu,
+        ..Link::new(title, LinkKind::Macvlan(MacvlanMode::Bridge), host_access_tag(&network.id), alias)
+    };
     Some(LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Exact(name),
-            kind: LinkKind::Macvlan(MacvlanMode::Bridge),
-            lower: network.parent.clone(),
-            mac: host_access_mac(local),
-            mtu: network.settings.mtu,
-            broadcast_queue: None,
-            origin: None,
-            tag: host_access_tag(&network.id),
-            alias: format!("trunkline host access to network {}", network.name),
-        },
-        master: None,
-        neighbors: Vec::new(),
         sysctls: vec![
             Sysctl { family: SysctlFamily::Ipv4, key: "arp_filter".into(), value: "1".into() },
             Sysctl { family: SysctlFamily::Ipv6, key: "accept_ra".into(), value: "0".into() },
             Sysctl { family: SysctlFamily::Ipv6, key: "autoconf".into(), value: "0".into() },
         ],
         addresses,
-        dad: false,
         routes,
         exclusive: true,
+        ..LinkPlan::new(link)
     })
 }

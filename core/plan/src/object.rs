@@ -72,6 +72,14 @@ pub struct VethPeer {
 }
 
 impl LinkNameSpec {
+    /// Returns the name to request from the kernel, which is a `%d` pattern unless it is exact.
+    pub fn pattern(&self) -> String {
+        match self {
+            Self::Exact(name) => name.to_string(),
+            Self::Numbered(prefix) => format!("{prefix}%d"),
+        }
+    }
+
     /// Returns the exact name, or `None` for a pattern.
     pub fn exact(&self) -> Option<&LinkName> {
         match self {
@@ -147,6 +155,13 @@ pub struct Link {
     pub tag: LinkTag,
     /// A human-readable description of the owner, set as the interface alias.
     pub alias: String,
+}
+
+impl Link {
+    /// Creates a link without a lower link, whose other settings the kernel chooses.
+    pub fn new(title: LinkNameSpec, kind: LinkKind, tag: LinkTag, alias: String) -> Self {
+        Self { title, kind, lower: None, mac: None, mtu: None, broadcast_queue: None, origin: None, tag, alias }
+    }
 }
 
 /// A route through a link.
@@ -291,6 +306,14 @@ pub struct LinkPlan {
     pub routes: Vec<Route>,
     /// Whether to remove addresses and routes that are not in the plan. False for links that users may customize.
     pub exclusive: bool,
+}
+
+impl LinkPlan {
+    /// Creates a plan that configures nothing on `link` and is not exclusive.
+    pub(crate) fn new(link: Link) -> Self {
+        let (neighbors, sysctls, addresses, routes) = Default::default();
+        Self { link, master: None, neighbors, sysctls, addresses, dad: false, routes, exclusive: false }
+    }
 }
 
 /// A single change to a link.

@@ -75,27 +75,17 @@ pub fn segment(
     let gateways = network.subnets.iter().filter(|_| stored);
     let gateways = gateways.filter_map(|s| IpNet::new(s.gateway?, s.prefix.prefix_len()).ok());
     let link = |title: &str, kind, tag| {
-        Some(Link {
-            title: LinkNameSpec::Exact(name(title)?),
-            kind,
-            lower: None,
-            mac: None,
-            mtu: Some(mtu),
-            broadcast_queue: None,
-            origin: None,
-            tag,
-            alias: format!("trunkline {title} of network {}", network.name),
-        })
+        let alias = format!("trunkline {title} of network {}", network.name);
+        let title = LinkNameSpec::Exact(name(title)?);
+        Some(Link { mtu: Some(mtu), ..Link::new(title, kind, tag, alias) })
     };
+    let device = Link { mac: Some(bridge_mac(network)), ..link(BRIDGE, LinkKind::Bridge, bridge_tag(network))? };
     let bridge = LinkPlan {
-        link: Link { mac: Some(bridge_mac(network)), ..link(BRIDGE, LinkKind::Bridge, bridge_tag(network))? },
-        master: None,
         neighbors: local_endpoints.iter().flat_map(|endpoint| neighbors(endpoint)).collect(),
         sysctls: bridge_sysctls(network),
         addresses: gateways.chain(crate::dns::well_known(network).map(IpNet::from)).collect(),
-        dad: false,
-        routes: Vec::new(),
         exclusive: true,
+        ..LinkPlan::new(device)
     };
     let vxlan = Vxlan {
         vni: network.vni?,
@@ -113,20 +103,16 @@ pub fn segment(
     device.lower = network.parent.clone();
     device.origin = origin;
     let vxlan = LinkPlan {
-        link: device,
         // Store-backed overlays need no learning because unknown unicast frames are flooded only to this port.
         master: Some(Port {
             learning: !stored,
             multicast_router: network.settings.multicast,
             ..Port::open(name(BRIDGE)?)
         }),
-        neighbors: Vec::new(),
         // The VXLAN device needs no sysctls: it has no addresses, and only br0 has IPv6 enabled.
         sysctls: Vec::new(),
-        addresses: Vec::new(),
-        dad: false,
-        routes: Vec::new(),
         exclusive: true,
+        ..LinkPlan::new(device)
     };
     Some([bridge, vxlan])
 }
@@ -188,26 +174,12 @@ pub fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> IpAddr {
 }
 
 pub(crate) fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: String) -> LinkPlan {
+    let link = Link { mtu, ..Link::new(LinkNameSpec::Numbered(PORT_PREFIX.into()), LinkKind::Veth(None), tag, alias) };
     LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Numbered(PORT_PREFIX.into()),
-            kind: LinkKind::Veth(None),
-            lower: None,
-            mac: None,
-            mtu,
-            broadcast_queue: None,
-            origin: None,
-            tag,
-            alias,
-        },
         master: Some(port),
-        neighbors: Vec::new(),
         // A port needs no IP addresses. With IPv6, each would add routes that make adding the next one slower.
         sysctls: ipv6_sysctls(false, false),
-        addresses: Vec::new(),
-        dad: false,
-        routes: Vec::new(),
-        exclusive: false,
+        ..LinkPlan::new(link)
     }
 }
 
@@ -226,26 +198,18 @@ pub const GATEWAY_TAG: LinkTag = LinkTag(0x7472_6775);
 /// published, so that they are also reachable through the host's loopback addresses.
 pub fn gateway_bridge(prefixes: &[IpNet], neighbors: Vec<Neighbor>, publishes: bool) -> Option<LinkPlan> {
     let addresses: Vec<IpNet> = prefixes.iter().filter_map(gateway_address).collect();
+    let title = LinkNameSpec::Exact(name(GATEWAY_BRIDGE)?);
+    let link = Link {
+        // Endpoints cache this MAC address, so it must not change when the bridge is re-created.
+        mac: derived_mac(&addresses),
+        ..Link::new(title, LinkKind::Bridge, GATEWAY_TAG, "trunkline egress".into())
+    };
     Some(LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Exact(name(GATEWAY_BRIDGE)?),
-            kind: LinkKind::Bridge,
-            lower: None,
-            // Endpoints cache this MAC address, so it must not change when the bridge is re-created.
-            mac: derived_mac(&addresses),
-            mtu: None,
-            broadcast_queue: None,
-            origin: None,
-            tag: GATEWAY_TAG,
-            alias: "trunkline egress".into(),
-        },
-        master: None,
         neighbors,
         sysctls: gateway_sysctls(addresses.iter().any(|a| a.addr().is_ipv6()), publishes),
         addresses,
-        dad: false,
-        routes: Vec::new(),
         exclusive: true,
+        ..LinkPlan::new(link)
     })
 }
 
@@ -321,29 +285,16 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
     };
     // A caller that chooses interface names may request `eth1` later, so avoid the `eth` prefix in that case.
     let name = if endpoint.ifname.is_some() { "gw" } else { "eth" };
+    let alias = format!("trunkline egress of endpoint {} network {}", endpoint.id.short(), network.name);
+    let title = LinkNameSpec::Numbered(name.into());
+    let kind =
+        LinkKind::Veth(Some(VethPeer { netns: None, title: LinkNameSpec::Numbered(GATEWAY_PORT_PREFIX.into()), tag }));
+    let link = Link { mac: derived_mac(addresses), ..Link::new(title, kind, tag, alias) };
     LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Numbered(name.into()),
-            kind: LinkKind::Veth(Some(VethPeer {
-                netns: None,
-                title: LinkNameSpec::Numbered(GATEWAY_PORT_PREFIX.into()),
-                tag,
-            })),
-            lower: None,
-            mac: derived_mac(addresses),
-            mtu: None,
-            broadcast_queue: None,
-            origin: None,
-            tag,
-            alias: format!("trunkline egress of endpoint {} network {}", endpoint.id.short(), network.name),
-        },
-        master: None,
-        neighbors: Vec::new(),
         sysctls: ipv6_sysctls(addresses.iter().any(|a| a.addr().is_ipv6()), false),
         addresses: addresses.to_vec(),
-        dad: false,
         routes: addresses.iter().filter_map(route).collect(),
-        exclusive: false,
+        ..LinkPlan::new(link)
     }
 }
 

@@ -44,25 +44,16 @@ pub fn links(network: &Network, addresses: &[IpAddr], netns: NetnsRef, mtu: u32)
     // The bridge and the VXLAN device use the first two parts of the ID.
     let port_tag = LinkTag::of(&network.id.as_str()[16..]);
     let with_prefix = |address: &IpAddr| IpNet::new(*address, network.subnet_of(*address)?.prefix.prefix_len()).ok();
+    let alias = format!("{ALIAS_PREFIX}{}", network.name);
+    let title = LinkNameSpec::Exact(host_access_name(network).parse().ok()?);
+    let kind = LinkKind::Veth(Some(VethPeer { netns: Some(netns), title: port_name.clone(), tag: port_tag }));
+    let device = Link { mac: Some(mac), mtu: Some(mtu), ..Link::new(title, kind, host_access_tag(&network.id), alias) };
     let link = LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Exact(host_access_name(network).parse().ok()?),
-            kind: LinkKind::Veth(Some(VethPeer { netns: Some(netns), title: port_name.clone(), tag: port_tag })),
-            lower: None,
-            mac: Some(mac),
-            mtu: Some(mtu),
-            broadcast_queue: None,
-            origin: None,
-            tag: host_access_tag(&network.id),
-            alias: format!("{ALIAS_PREFIX}{}", network.name),
-        },
-        master: None,
-        neighbors: Vec::new(),
         sysctls: sysctls(addresses.iter().any(IpAddr::is_ipv6)),
         addresses: addresses.iter().filter_map(with_prefix).collect(),
-        dad: false,
         routes: routes(network, addresses),
         exclusive: true,
+        ..LinkPlan::new(device)
     };
     let allowed = neighbors(addresses).map(|entry| entry.address).collect();
     let port = Port { station: Some(mac), addresses: allowed, ..Port::open(BRIDGE.parse().ok()?) };

@@ -5,10 +5,7 @@ use model::LinkName;
 
 /// Returns shell commands equivalent to `ops`. `sandbox` is the namespace name, or `None` for the host namespace.
 pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
-    let name = match &link.title {
-        LinkNameSpec::Exact(name) => name.to_string(),
-        LinkNameSpec::Numbered(prefix) => format!("{prefix}0"),
-    };
+    let name = new_name(&link.title, None);
     let ip = sandbox.map_or_else(|| "ip".to_owned(), |s| format!("ip -n {s}"));
     let line = |op: &Op| match op {
         Op::AddLink(link) => add_link(link, &new_name(&link.title, sandbox), sandbox),
@@ -114,10 +111,7 @@ fn vxlan_args(vxlan: &Vxlan, lower: Option<&LinkName>) -> String {
 }
 
 fn peer_args(peer: &VethPeer) -> String {
-    let name = match &peer.title {
-        LinkNameSpec::Exact(name) => name.to_string(),
-        LinkNameSpec::Numbered(prefix) => format!("{prefix}0"),
-    };
+    let name = new_name(&peer.title, None);
     let netns = peer.netns.as_ref().map(|(path, _)| format!(" netns {}", path.display())).unwrap_or_default();
     format!("peer name {name} group {}{netns}", peer.tag.0)
 }

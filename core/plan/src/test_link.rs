@@ -34,24 +34,11 @@ pub fn test_link(end: &TestEnd) -> Option<LinkPlan> {
         proxy: false,
         misses: false,
     };
-    Some(LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Exact("test0".parse::<LinkName>().ok()?),
-            kind: LinkKind::Vxlan(vxlan),
-            lower: None,
-            mac: None,
-            mtu: Some(end.path_mtu.saturating_sub(overhead(end.remote.is_ipv6()))),
-            broadcast_queue: None,
-            origin: None,
-            tag: LinkTag::of("test of the underlay"),
-            alias: "trunkline check --peers".into(),
-        },
-        master: None,
-        neighbors: Vec::new(),
-        sysctls: Vec::new(),
-        addresses: vec![end.address],
-        dad: false,
-        routes: Vec::new(),
-        exclusive: false,
-    })
+    let alias = "trunkline check --peers".into();
+    let title = LinkNameSpec::Exact("test0".parse::<LinkName>().ok()?);
+    let link = Link {
+        mtu: Some(end.path_mtu.saturating_sub(overhead(end.remote.is_ipv6()))),
+        ..Link::new(title, LinkKind::Vxlan(vxlan), LinkTag::of("test of the underlay"), alias)
+    };
+    Some(LinkPlan { addresses: vec![end.address], ..LinkPlan::new(link) })
 }

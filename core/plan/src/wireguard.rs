@@ -48,24 +48,13 @@ pub fn link_name(host: &HostId) -> Option<LinkName> {
 
 /// Plans a host's WireGuard interface. `userspace` selects wireguard-go instead of the kernel module.
 pub fn link(host: &HostId, userspace: bool) -> Option<LinkPlan> {
+    let alias = "trunkline tunnel of encrypted overlays".into();
+    let title = LinkNameSpec::Exact(link_name(host)?);
+    let link = Link { mtu: Some(MTU), ..Link::new(title, LinkKind::Wireguard { userspace }, TAG, alias) };
     Some(LinkPlan {
-        link: Link {
-            title: LinkNameSpec::Exact(link_name(host)?),
-            kind: LinkKind::Wireguard { userspace },
-            lower: None,
-            mac: None,
-            mtu: Some(MTU),
-            broadcast_queue: None,
-            origin: None,
-            tag: TAG,
-            alias: "trunkline tunnel of encrypted overlays".into(),
-        },
-        master: None,
-        neighbors: Vec::new(),
         sysctls: ipv6_sysctls(true, false),
         addresses: vec![Ipv6Net::new(address(host), PREFIX.prefix_len()).ok()?.into()],
-        dad: false,
-        routes: Vec::new(),
         exclusive: true,
+        ..LinkPlan::new(link)
     })
 }

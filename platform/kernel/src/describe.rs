@@ -1,19 +1,13 @@
 //! Formats operations for error messages.
 
-use plan::{Link, LinkKind, LinkNameSpec, Op, PeerEntry, PeerOp, Route};
+use plan::{Link, LinkKind, Op, PeerEntry, PeerOp, Route};
 use std::fmt::Write;
 
 fn link(link: &Link) -> String {
-    let name = match &link.title {
-        LinkNameSpec::Exact(name) => name.to_string(),
-        LinkNameSpec::Numbered(prefix) => format!("{prefix}%d"),
-    };
+    let name = link.title.pattern();
     let kind = match &link.kind {
         LinkKind::Vxlan(vxlan) => format!("vxlan {} port {}", vxlan.vni, vxlan.port),
-        LinkKind::Veth(Some(peer)) => match &peer.title {
-            LinkNameSpec::Exact(name) => format!("veth with peer {name}"),
-            LinkNameSpec::Numbered(prefix) => format!("veth with peer {prefix}%d"),
-        },
+        LinkKind::Veth(Some(peer)) => format!("veth with peer {}", peer.title.pattern()),
         kind => kind.as_str().to_owned(),
     };
     match &link.lower {

@@ -10,13 +10,7 @@ use std::os::fd::OwnedFd;
 /// A reservation that prevents other processes from binding a host port until dropped. The socket is never read.
 #[derive(Debug)]
 pub struct PortReservation {
-    _socket: Option<Socket>,
-}
-
-#[derive(Debug)]
-enum Socket {
-    Tcp { _socket: OwnedFd },
-    Udp { _socket: UdpSocket },
+    _socket: Option<OwnedFd>,
 }
 
 impl PortReservation {
@@ -27,8 +21,8 @@ impl PortReservation {
     /// Reserves a port in the calling thread's namespace.
     pub(crate) fn take(at: SocketAddr, protocol: PortProtocol) -> io::Result<Self> {
         let socket = match protocol {
-            PortProtocol::Tcp => Some(Socket::Tcp { _socket: bind_tcp(at)? }),
-            PortProtocol::Udp => Some(Socket::Udp { _socket: UdpSocket::bind(at)? }),
+            PortProtocol::Tcp => Some(bind_tcp(at)?),
+            PortProtocol::Udp => Some(UdpSocket::bind(at)?.into()),
             // SCTP ports are not reserved, because opening a socket would load the SCTP kernel module.
             PortProtocol::Sctp => None,
         };

@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeSet, VecDeque},
     sync::{
         Arc, Weak,
-        mpsc::{RecvError, RecvTimeoutError, TryRecvError},
+        mpsc::{RecvError, RecvTimeoutError},
     },
     time::{Duration, Instant},
 };
@@ -94,22 +94,9 @@ impl Events {
         }
     }
 
-    /// Returns the next event without blocking.
-    ///
-    /// # Errors
-    /// Fails if no event is queued. The error indicates whether the stream is closed.
-    pub fn try_recv(&self) -> Result<KernelEvent, TryRecvError> {
-        let mut queue = self.0.queue.lock();
-        match queue.pop() {
-            Some(event) => Ok(event),
-            None if queue.closed => Err(TryRecvError::Disconnected),
-            None => Err(TryRecvError::Empty),
-        }
-    }
-
     /// Iterates over the queued events without blocking.
     pub fn try_iter(&self) -> impl Iterator<Item = KernelEvent> {
-        std::iter::from_fn(|| self.try_recv().ok())
+        std::iter::from_fn(|| self.0.queue.lock().pop())
     }
 
     /// Iterates over events, blocking for each, until the stream closes.
@@ -235,7 +222,7 @@ mod tests {
         assert_eq!(events.try_iter().collect::<Vec<_>>(), [miss(1), other, miss(2)]);
         publisher.publish(&miss(1));
         assert_eq!(events.recv(), Ok(miss(1)));
-        assert_eq!(events.try_recv(), Err(TryRecvError::Empty));
+        assert_eq!(events.try_iter().next(), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A thread pool for system calls that block for an RCU grace period.
 
-use crate::{Error, namespace::Namespace};
+use crate::namespace::Namespace;
 use parking_lot::{Condvar, Mutex};
 use std::{collections::VecDeque, sync::Arc, thread, time::Duration};
 
@@ -68,7 +68,7 @@ impl Drop for Workers {
 
 impl Shared {
     fn work(&self) {
-        if let Err(error) = self.enter_host() {
+        if let Err(error) = self.host.enter_permanently() {
             tracing::error!(%error, "worker thread failed to enter the host network namespace");
         }
         let mut queue = self.queue.lock();
@@ -90,9 +90,5 @@ impl Shared {
             }
         }
         queue.threads -= 1;
-    }
-
-    fn enter_host(&self) -> Result<(), Error> {
-        self.host.enter_permanently()
     }
 }

@@ -228,7 +228,7 @@ fn veth_pair_is_deleted_with_either_end_or_its_namespace() {
     let events = kernel.events().unwrap();
     kernel.destroy_namespace(&sandbox.id);
     let gone = KernelEvent::OverlayLinkGone { namespace: ov.id.clone(), name: "veth0".into() };
-    assert_eq!(events.try_recv(), Ok(gone));
+    assert_eq!(events.try_iter().next(), Some(gone));
     assert_eq!(ends()[0], 0);
 
     assert_eq!(kernel.namespaces(Path::new("/run/netns")).unwrap(), std::slice::from_ref(&ov.path));

@@ -5,7 +5,7 @@ use model::Vni;
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkInfo as Info, LinkMessage,
 };
-use plan::{LinkNameSpec, ObservedKind, VethPeer, Vxlan};
+use plan::{ObservedKind, VethPeer, Vxlan};
 use std::{
     net::IpAddr,
     os::fd::{AsRawFd, BorrowedFd},
@@ -55,12 +55,8 @@ pub(super) fn veth(
     namespace: Option<BorrowedFd<'_>>,
 ) -> (InfoKind, Option<InfoData>) {
     let data = peer.map(|peer| {
-        let name = match &peer.title {
-            LinkNameSpec::Exact(name) => name.to_string(),
-            LinkNameSpec::Numbered(prefix) => format!("{prefix}%d"),
-        };
         let mut message = LinkMessage::default();
-        message.attributes = vec![LinkAttribute::IfName(name), LinkAttribute::Group(peer.tag.0)];
+        message.attributes = vec![LinkAttribute::IfName(peer.title.pattern()), LinkAttribute::Group(peer.tag.0)];
         message.attributes.extend(namespace.map(|fd| LinkAttribute::NetNsFd(fd.as_raw_fd())));
         message.attributes.extend(mtu.map(LinkAttribute::Mtu));
         InfoData::Veth(InfoVeth::Peer(message))

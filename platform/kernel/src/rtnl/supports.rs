@@ -30,7 +30,6 @@ pub(super) fn probe(kind: &str) -> Result<(), Error> {
         return match create(&mut socket, links::create_plain("new", kind)) {
             Ok(()) => Ok(()),
             Err(error) => match new_link_error(error, kind, op.into()) {
-                missing @ Error::MissingModule { .. } => Err(missing),
                 // The kind is supported but requires more attributes, such as a VNI.
                 Error::Rejected { errno: libc::EINVAL, .. } => Ok(()),
                 other => Err(other),
@@ -40,15 +39,8 @@ pub(super) fn probe(kind: &str) -> Result<(), Error> {
     let lower = lower_link(&mut socket).map_err(|error| error.with_op(format!("{op}: create parent interface")))?;
     let name = |text: &str| text.parse::<LinkName>().map_err(|_| Error::refused(op, libc::EINVAL));
     let link = Link {
-        title: LinkNameSpec::Exact(name("new")?),
-        kind: upper,
         lower: Some(name("lower")?),
-        mac: None,
-        mtu: None,
-        broadcast_queue: None,
-        origin: None,
-        tag: LinkTag(1),
-        alias: String::new(),
+        ..Link::new(LinkNameSpec::Exact(name("new")?), upper, LinkTag(1), String::new())
     };
     create(&mut socket, links::create(&link, "new", Some(lower), None))
         .map_err(|error| new_link_error(error, kind, op.into()))

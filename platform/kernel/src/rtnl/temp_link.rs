@@ -93,16 +93,11 @@ impl TempLink {
             let _ = std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1");
             (Namespace::current()?, host::open_socket()?)
         };
+        let title = LinkNameSpec::Exact(NAME.parse().map_err(|_| Error::refused(op(), libc::EINVAL))?);
         let link = Link {
-            title: LinkNameSpec::Exact(NAME.parse().map_err(|_| Error::refused(op(), libc::EINVAL))?),
-            kind: LinkKind::Macvlan(MacvlanMode::Bridge),
             lower: Some(parent.clone()),
             mac: Some(mac),
-            mtu: None,
-            broadcast_queue: None,
-            origin: None,
-            tag: LinkTag(1),
-            alias: String::new(),
+            ..Link::new(title, LinkKind::Macvlan(MacvlanMode::Bridge), LinkTag(1), String::new())
         };
         let message = links::create(&link, NAME, Some(parent_index), Some(namespace.as_fd()));
         context.sockets.with(|socket| create(socket, message).map_err(|error| error.with_op(op())))?;

@@ -12,10 +12,7 @@ const TEMPORARY_NAME: &str = "trunkline%d";
 
 impl LinkEditor<'_> {
     pub(super) fn add_link(&mut self, link: &Link, op: &Op) -> Result<(), Error> {
-        let name = match &link.title {
-            LinkNameSpec::Exact(name) => name.to_string(),
-            LinkNameSpec::Numbered(prefix) => format!("{prefix}%d"),
-        };
+        let name = link.title.pattern();
         let operation = describe::op(op, &name);
         if self.create_first(link, &name, &operation)? {
             return Ok(());
