@@ -25,18 +25,7 @@ impl Family {
 
     /// Returns the family of a prefix.
     pub fn of_net(net: &IpNet) -> Self {
-        match net {
-            IpNet::V4(_) => Family::V4,
-            IpNet::V6(_) => Family::V6,
-        }
-    }
-
-    /// Returns the address width in bits: 32 or 128.
-    pub fn bits(self) -> u8 {
-        match self {
-            Family::V4 => 32,
-            Family::V6 => 128,
-        }
+        Self::of(net.addr())
     }
 
     /// Converts an integer to an address, truncating it to the family's width.

@@ -75,7 +75,7 @@ pub(crate) fn first_free(pool: &SplitPool, taken: &[IpNet]) -> Option<IpNet> {
     let family = Family::of_net(&pool.base);
     let (mut first, end) = bounds(&pool.base);
     // `host` is the host mask, which is also the offset of a subnet's last address.
-    let host_bits = u32::from(family.bits() - pool.size);
+    let host_bits = u32::from(pool.base.max_prefix_len() - pool.size);
     let host = 1u128.checked_shl(host_bits).map_or(u128::MAX, |size| size - 1);
 
     let mut taken: Vec<(u128, u128)> = taken.iter().filter(|net| overlap(net, &pool.base)).map(bounds).collect();

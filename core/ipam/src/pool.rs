@@ -9,7 +9,6 @@ use model::AddressRange;
 
 use crate::address::{Family, bounds, number};
 use crate::dynamic::{Bounds, DynamicRange, Intervals, MAX_RELEASE_HISTORY, Order};
-use crate::spec::Role;
 use crate::{NetworkKey, PoolSpec};
 
 /// The owner of a claimed or reserved address. `N` is the network key type.
@@ -91,7 +90,7 @@ pub struct Counts {
 }
 
 /// Added to a release sequence number so that the address sorts after all normally released addresses.
-const LOW_PRIORITY_OFFSET: u64 = 1 << 62;
+pub(crate) const LOW_PRIORITY_OFFSET: u64 = 1 << 62;
 
 /// Why an address is in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -222,20 +221,12 @@ impl<N: NetworkKey> Pool<N> {
     fn reservation(&self, n: u128) -> Option<Reservation<N>> {
         let address = self.family.address(n);
         let mut static_only = None;
-        for ((network, subnet), member) in &self.members {
-            let holder = match member.spec.role(address) {
-                None => continue,
-                Some(Role::StaticOnly) => {
-                    static_only = Some(Reservation::StaticOnly);
-                    continue;
-                }
-                Some(Role::NetworkAddress) => Holder::NetworkAddress(*subnet),
-                Some(Role::Broadcast) => Holder::Broadcast(*subnet),
-                Some(Role::SubnetRouterAnycast) => Holder::SubnetRouterAnycast(*subnet),
-                Some(Role::Gateway) => Holder::Gateway(network.clone()),
-                Some(Role::Auxiliary(name)) => Holder::Auxiliary { network: network.clone(), name },
-            };
-            return Some(Reservation::Strict(holder));
+        for ((network, _), member) in &self.members {
+            match member.spec.reservation(network, address) {
+                Some(Reservation::StaticOnly) => static_only = Some(Reservation::StaticOnly),
+                Some(strict) => return Some(strict),
+                None => {}
+            }
         }
         match self.external.get(&n) {
             Some(device) if device.strict => {
@@ -251,7 +242,7 @@ impl<N: NetworkKey> Pool<N> {
         let reserved = self.reservation(n).is_some();
         match self.in_use.get(&n) {
             None if reserved => self.occupy(n, Use::Reserved),
-            Some(Use::Reserved) if !reserved => self.vacate(n),
+            Some(Use::Reserved) if !reserved => self.vacate(n, 0),
             _ => {}
         }
     }
@@ -354,12 +345,12 @@ impl<N: NetworkKey> Pool<N> {
         self.member(network, subnet).is_some_and(|member| member.range.contains(n)) && !self.in_use.contains_key(&n)
     }
 
-    /// Marks a free address as just released, which delays its reuse.
-    pub(crate) fn mark_released(&mut self, address: IpAddr) {
+    /// Marks a free address as just released, adding `offset` to its release sequence number.
+    pub(crate) fn mark_released(&mut self, address: IpAddr, offset: u64) {
         let n = number(address);
         if !self.in_use.contains_key(&n) {
             self.occupy(n, Use::Reserved);
-            self.vacate(n);
+            self.vacate(n, offset);
         }
     }
 
@@ -369,15 +360,6 @@ impl<N: NetworkKey> Pool<N> {
         let (first, last) = bounds(subnet);
         let in_use = self.in_use.range(first..=last).map(|_| 1).sum();
         Some(Counts { in_use, dynamic_available: member.range.available() })
-    }
-
-    /// Gives a free address the lowest allocation priority until it is next used.
-    pub(crate) fn deprioritize(&mut self, address: IpAddr) {
-        let n = number(address);
-        if !self.in_use.contains_key(&n) {
-            self.occupy(n, Use::Reserved);
-            self.vacate_at(n, LOW_PRIORITY_OFFSET);
-        }
     }
 
     fn occupy(&mut self, n: u128, by: Use<N>) {
@@ -392,12 +374,8 @@ impl<N: NetworkKey> Pool<N> {
         }
     }
 
-    fn vacate(&mut self, n: u128) {
-        self.vacate_at(n, 0);
-    }
-
     /// Frees address `n`, adding `offset` to its release sequence number to delay reuse.
-    fn vacate_at(&mut self, n: u128, offset: u64) {
+    fn vacate(&mut self, n: u128, offset: u64) {
         self.in_use.remove(&n);
         self.frees += 1;
         let at = self.frees + offset;
@@ -427,7 +405,7 @@ fn spans(ranges: &[AddressRange]) -> Vec<Bounds> {
 }
 
 /// The strength of an address reservation.
-enum Reservation<N> {
+pub(crate) enum Reservation<N> {
     /// The address cannot be claimed.
     Strict(Holder<N>),
     /// The address can be claimed statically but is never allocated dynamically.

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use model::AddressRange;
 
+use crate::pool::Reservation;
 use crate::{Error, Holder, Result};
 
 /// The IPAM configuration for one subnet of a network.
@@ -72,16 +73,6 @@ impl PoolSpec {
         self.gateway.into_iter().filter(|g| self.subnet.contains(g)).chain(self.aux.values().copied())
     }
 
-    /// Returns a holder if `address` is the subnet's network, broadcast or subnet-router anycast address.
-    pub(crate) fn subnet_holder(&self, address: IpAddr) -> Option<Holder<String>> {
-        match self.subnet_role(address)? {
-            Role::NetworkAddress => Some(Holder::NetworkAddress(self.subnet)),
-            Role::Broadcast => Some(Holder::Broadcast(self.subnet)),
-            Role::SubnetRouterAnycast => Some(Holder::SubnetRouterAnycast(self.subnet)),
-            Role::Gateway | Role::Auxiliary(_) | Role::StaticOnly => None,
-        }
-    }
-
     /// Returns all reserved addresses, starting with the network and broadcast addresses.
     pub(crate) fn reservations(&self) -> Vec<IpAddr> {
         let implicit = [self.subnet.network(), self.subnet.broadcast()];
@@ -89,55 +80,41 @@ impl PoolSpec {
             .into_iter()
             .chain(self.named())
             .chain(self.presumed_router)
-            .filter(|a| self.role(*a).is_some())
+            .filter(|a| self.reservation(&(), *a).is_some())
             .collect()
     }
 
-    /// Returns the reason that `address` is reserved, or `None` if it is not.
-    pub(crate) fn role(&self, address: IpAddr) -> Option<Role> {
+    /// Returns how `network`, which has this subnet, reserves `address`, or `None` if it does not.
+    pub(crate) fn reservation<N: Clone>(&self, network: &N, address: IpAddr) -> Option<Reservation<N>> {
         if !self.subnet.contains(&address) {
             return None;
         }
-        if let Some(role) = self.subnet_role(address) {
-            return Some(role);
-        }
-        if self.gateway == Some(address) {
-            return Some(Role::Gateway);
-        }
-        let named = self.aux.iter().find(|(_, a)| **a == address).map(|(name, _)| Role::Auxiliary(name.clone()));
-        named.or_else(|| (self.presumed_router == Some(address)).then_some(Role::StaticOnly))
+        let gateway = || (self.gateway == Some(address)).then(|| Holder::Gateway(network.clone()));
+        let auxiliary = || {
+            let (name, _) = self.aux.iter().find(|(_, a)| **a == address)?;
+            Some(Holder::Auxiliary { network: network.clone(), name: name.clone() })
+        };
+        let strict = self.subnet_holder(address).or_else(gateway).or_else(auxiliary).map(Reservation::Strict);
+        strict.or_else(|| (self.presumed_router == Some(address)).then_some(Reservation::StaticOnly))
     }
 
-    /// Returns the role of `address` if the IP protocol reserves it.
+    /// Returns the holder of `address` if the IP protocol reserves it.
     ///
     /// IPv4 reserves the network and broadcast addresses, except in a /31 (RFC 3021) or /32. IPv6 reserves the
     /// subnet-router anycast address, except in a /127 (RFC 6164 section 5) or /128. Moby does not make the IPv6
     /// exceptions.
-    pub(crate) fn subnet_role(&self, address: IpAddr) -> Option<Role> {
-        let subnet = &self.subnet;
+    pub(crate) fn subnet_holder<N>(&self, address: IpAddr) -> Option<Holder<N>> {
+        let subnet = self.subnet;
         let (ipv4, tiny) = (address.is_ipv4(), subnet.max_prefix_len() - subnet.prefix_len() < 2);
         match address {
             _ if tiny => None,
             _ if address == subnet.network() => {
-                Some(if ipv4 { Role::NetworkAddress } else { Role::SubnetRouterAnycast })
+                Some(if ipv4 { Holder::NetworkAddress(subnet) } else { Holder::SubnetRouterAnycast(subnet) })
             }
-            _ if ipv4 && address == subnet.broadcast() => Some(Role::Broadcast),
+            _ if ipv4 && address == subnet.broadcast() => Some(Holder::Broadcast(subnet)),
             _ => None,
         }
     }
-}
-
-/// The reason that a network reserves an address.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Role {
-    NetworkAddress,
-    Broadcast,
-    SubnetRouterAnycast,
-    Gateway,
-    /// An auxiliary address, with its name.
-    Auxiliary(String),
-    /// The presumed router address, which can only be claimed statically.
-    StaticOnly,
 }
 
 fn validate_range(subnet: IpNet, range: AddressRange) -> Result<()> {
