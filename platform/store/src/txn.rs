@@ -163,6 +163,11 @@ impl Txn {
         self
     }
 
+    /// Returns the leases to which the changes attach keys.
+    pub(crate) fn leases(&self) -> impl Iterator<Item = LeaseId> {
+        self.changes.iter().filter_map(|change| if let Change::Put { lease, .. } = change { *lease } else { None })
+    }
+
     /// Returns [`Error::Invalid`] if a key is malformed or changed twice, or if the transaction exceeds [`MAX_KEY`],
     /// [`MAX_OPERATIONS`] or [`MAX_BYTES`]. Backends call this in [`Store::submit`](crate::Store::submit).
     pub fn validate(&self) -> Result<(), Error> {

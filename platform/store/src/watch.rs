@@ -115,21 +115,6 @@ impl Watch {
     }
 }
 
-/// Yields batches until the store is closed. Any other error is yielded as the last item.
-impl Iterator for Watch {
-    type Item = Result<Batch, Error>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.ended.is_some() {
-            return None;
-        }
-        match self.recv() {
-            Err(Error::Closed) => None,
-            other => Some(other),
-        }
-    }
-}
-
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watch").field("ended", &self.ended).finish_non_exhaustive()

@@ -2,7 +2,7 @@
 
 use crate::packet::{self, TRANSFER_BYTES};
 use crate::probes::{self, Fragmentation, PROBE_WAIT, SMALL_PROBE_BYTES};
-use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, parse_hex, parse_results, random};
+use crate::protocol::{Nonce, READY, Request, Start, parse_hex, parse_results};
 use crate::tunnel::{self, OpenTunnel};
 use model::{FindingCode, Problem};
 use socket2::Socket;
@@ -145,7 +145,7 @@ pub(crate) fn start_session(
     challenge: u64,
     query: &mut impl FnMut(&[u8]) -> Option<Vec<u8>>,
 ) -> Result<Nonce, Problem> {
-    let nonce = random().map_err(|error| test_error(format!("failed to generate a test ID: {error}")))?;
+    let nonce = getrandom::u64().map_err(|error| test_error(format!("failed to generate a test ID: {error}")))?;
     let request = Request::Start(Start { challenge, nonce, from: local_vtep, port: peer.port }).to_string();
     match query(request.as_bytes()) {
         Some(response) if response == READY => Ok(nonce),
@@ -225,7 +225,7 @@ pub(crate) fn largest_arrival(
             .map_err(|error| test_error(format!("failed to send from {local_vtep} to {}: {error}", peer.vtep)))?;
         thread::sleep(PROBE_WAIT);
         let received = query(Request::Results(nonce).to_string().as_bytes()).and_then(|text| parse_results(&text));
-        let largest = received.map(|received| received.into_iter().map(|ReceivedProbe { size }| size).max());
+        let largest = received.map(|received| received.into_iter().max());
         largest.ok_or_else(|| test_error("the remote daemon returned no results; hint: check its log"))
     };
     let full = u16::try_from(peer.mtu).unwrap_or(u16::MAX);

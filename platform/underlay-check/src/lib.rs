@@ -19,7 +19,7 @@ mod tunnel;
 pub use client::{COMMON_MTUS, Outcome, Peer, check_gossip, check_peer, check_port};
 pub use path::{Path, measure_path};
 pub use plan::TestEnd;
-pub use protocol::{ReceivedProbe, Request, Start, parse_request, parse_results};
+pub use protocol::{Request, Start, parse_request, parse_results};
 pub use responder::Responder;
 pub use tunnel::{OpenTunnel, Tunnel};
 

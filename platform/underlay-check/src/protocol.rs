@@ -39,13 +39,6 @@ pub struct Start {
     pub port: u16,
 }
 
-/// A probe packet that reached the responder.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ReceivedProbe {
-    /// Packet size in bytes, including the outer IP header.
-    pub size: u16,
-}
-
 impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -59,13 +52,6 @@ impl fmt::Display for Request {
             Self::End(nonce) => write!(f, "end {nonce:016x}"),
         }
     }
-}
-
-/// Returns a cryptographically random number.
-pub(crate) fn random() -> Result<u64, getrandom::Error> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes)?;
-    Ok(u64::from_be_bytes(bytes))
 }
 
 /// Parses a 16-digit hexadecimal number.
@@ -94,17 +80,14 @@ pub fn parse_request(payload: &[u8]) -> Option<Request> {
 }
 
 /// Encodes the sizes of the received probes, separated by spaces.
-pub(crate) fn encode_results(received: impl IntoIterator<Item = ReceivedProbe>) -> String {
-    received.into_iter().map(|s| s.size.to_string()).collect::<Vec<_>>().join(" ")
+pub(crate) fn encode_results(received: impl IntoIterator<Item = u16>) -> String {
+    received.into_iter().map(|size| size.to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// Parses the response to [`Request::Results`]. Returns `None` if the payload is malformed.
-pub fn parse_results(payload: &[u8]) -> Option<Vec<ReceivedProbe>> {
+/// Parses the response to [`Request::Results`] into IP packet sizes in bytes. Returns `None` if it is malformed.
+pub fn parse_results(payload: &[u8]) -> Option<Vec<u16>> {
     let text = std::str::from_utf8(payload).ok()?;
-    text.split(' ')
-        .filter(|field| !field.is_empty())
-        .map(|field| field.parse().ok().map(|size| ReceivedProbe { size }))
-        .collect()
+    text.split(' ').filter(|field| !field.is_empty()).map(|field| field.parse().ok()).collect()
 }
 
 #[cfg(test)]
@@ -130,8 +113,7 @@ mod tests {
         fn control_messages_round_trip(challenge: u64, nonce: u64, from: IpAddr, port: u16, sizes: Vec<u16>) {
             let request = Request::Start(Start { challenge, nonce, from, port });
             prop_assert_eq!(parse_request(request.to_string().as_bytes()), Some(request));
-            let received: Vec<ReceivedProbe> = sizes.into_iter().map(|size| ReceivedProbe { size }).collect();
-            prop_assert_eq!(parse_results(encode_results(received.clone()).as_bytes()), Some(received));
+            prop_assert_eq!(parse_results(encode_results(sizes.clone()).as_bytes()), Some(sizes));
         }
     }
 }

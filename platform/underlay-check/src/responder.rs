@@ -2,7 +2,7 @@
 
 use crate::packet::TRANSFER_BYTES;
 use crate::probes::{self, Fragmentation, Receiver, SMALL_PROBE_BYTES};
-use crate::protocol::{Nonce, READY, ReceivedProbe, Request, Start, encode_results, parse_request, random};
+use crate::protocol::{Nonce, READY, Request, Start, encode_results, parse_request};
 use crate::tunnel::{self, OpenTunnel, Tunnel};
 use parking_lot::Mutex;
 use socket2::Socket;
@@ -73,8 +73,7 @@ impl Responder {
             Request::Results(nonce) => {
                 let mut sessions = self.sessions.lock();
                 let session = sessions.iter_mut().find(|session| session.request.nonce == nonce)?;
-                let sizes = session.receiver.sizes().iter().map(|size| ReceivedProbe { size: *size });
-                Some(encode_results(sizes).into_bytes())
+                Some(encode_results(session.receiver.sizes().iter().copied()).into_bytes())
             }
             Request::Reflect(nonce) => {
                 let sessions = self.sessions.lock();
@@ -94,7 +93,7 @@ impl Responder {
     fn challenge(&self) -> Option<u64> {
         let mut challenges = self.challenges.lock();
         if challenges.back().is_none_or(|current| current.used_nonces.len() >= MAX_TESTS_PER_CHALLENGE) {
-            challenges.push_back(Challenge { value: random().ok()?, used_nonces: BTreeSet::new() });
+            challenges.push_back(Challenge { value: getrandom::u64().ok()?, used_nonces: BTreeSet::new() });
             if challenges.len() > 2 {
                 challenges.pop_front();
             }

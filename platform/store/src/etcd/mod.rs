@@ -262,11 +262,7 @@ fn is_put(change: &Change) -> bool {
 
 /// Builds a `NoLease` error for the first lease in `txn`, because etcd does not report which lease is missing.
 fn no_lease(txn: &Txn) -> RequestError {
-    let mut leases = txn.changes.iter().filter_map(|change| match change {
-        Change::Put { lease, .. } => *lease,
-        Change::Delete(_) => None,
-    });
-    let lease = leases.next().unwrap_or(LeaseId(0));
+    let lease = txn.leases().next().unwrap_or(LeaseId(0));
     RequestError::Final(Error::NoLease { lease })
 }
 

@@ -154,11 +154,7 @@ impl<'t> Tables<'t> {
                 return Ok(Some(Error::Conflict { condition: condition.clone(), found }));
             }
         }
-        let required = txn.changes.iter().filter_map(|change| match change {
-            Change::Put { lease, .. } => *lease,
-            Change::Delete(_) => None,
-        });
-        let mut expired = required.filter(|lease| ended.contains(lease) || !leases.is_alive(*lease));
+        let mut expired = txn.leases().filter(|lease| ended.contains(lease) || !leases.is_alive(*lease));
         Ok(expired.next().map(|lease| Error::NoLease { lease }))
     }
 

@@ -194,12 +194,13 @@ pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
         Ok(Some(0)) => return Err(foreign("invalid schema version 0".into())),
         Ok(Some(found)) => check_format(path.display(), found.div_ceil(2))?,
         Ok(None) => {
-            let stamp = |txn: &::redb::WriteTransaction| {
-                apply::drop_leased(txn)?;
+            let initialize = || -> Result<(), DbError> {
+                let txn = database.begin_write()?;
+                apply::drop_leased(&txn)?;
                 txn.open_table(apply::META)?.insert(apply::SCHEMA, VERSION)?;
-                Ok(())
+                Ok(txn.commit()?)
             };
-            write(database, stamp).map_err(|error| db_error(path, error))?;
+            initialize().map_err(|error| db_error(path, error))?;
         }
         Err(DbError::TableTypeMismatch { table, .. } | DbError::TableIsMultimap(table)) => {
             return Err(foreign(format!("database belongs to another application (found table {table})")));
@@ -222,17 +223,6 @@ fn schema(database: &Database) -> Result<Option<u64>, DbError> {
         },
         Err(error) => Err(error.into()),
     }
-}
-
-/// Runs `f` in a new write transaction and commits it durably.
-fn write<T>(
-    database: &Database,
-    f: impl FnOnce(&::redb::WriteTransaction) -> Result<T, DbError>,
-) -> Result<T, DbError> {
-    let txn = database.begin_write()?;
-    let result = f(&txn)?;
-    txn.commit()?;
-    Ok(result)
 }
 
 pub(super) fn open_error(path: &Path, error: &io::Error) -> Error {

@@ -16,7 +16,6 @@ mod writer;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -50,20 +49,13 @@ struct Shared {
     database: RwLock<Result<Database, String>>,
     history: Arc<History>,
     leases: Leases,
-    counters: Counters,
+    stats: Mutex<Stats>,
     /// The result of the last call to [`Store::health`].
     health: Mutex<Health>,
 }
 
-#[derive(Debug, Default)]
-struct Counters {
-    commits: AtomicU64,
-    transactions: AtomicU64,
-    largest: AtomicU64,
-}
-
 /// Commit statistics since the store was opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Number of durable writes, to the journal or the redb file, that contained transactions.
     pub commits: u64,
@@ -103,12 +95,7 @@ impl Redb {
 
     /// Returns commit statistics since the store was opened.
     pub fn stats(&self) -> Stats {
-        let counters = &self.shared.counters;
-        Stats {
-            commits: counters.commits.load(Ordering::Relaxed),
-            transactions: counters.transactions.load(Ordering::Relaxed),
-            largest: counters.largest.load(Ordering::Relaxed),
-        }
+        *self.shared.stats.lock()
     }
 
     fn start(name: String, opened: Opened, reopen: Opener) -> Result<Redb, Error> {
@@ -117,7 +104,7 @@ impl Redb {
             database: RwLock::new(Ok(opened.database)),
             history: Arc::new(History::new(opened.revision)),
             leases: Leases::default(),
-            counters: Counters::default(),
+            stats: Mutex::default(),
             health: Mutex::new(Health {
                 reachable: true,
                 since: Instant::now(),

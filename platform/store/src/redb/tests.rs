@@ -145,7 +145,7 @@ fn watch_ends_when_store_is_dropped() {
     let mut watch = store.watch("", None).unwrap();
     drop(store.submit(Txn::new().put("a", "")));
     let waiting = std::thread::spawn(move || {
-        let events: Vec<_> = watch.by_ref().map(|batch| batch.unwrap().events).collect();
+        let events: Vec<_> = std::iter::from_fn(|| watch.recv().ok()).map(|batch| batch.events).collect();
         (events.len(), watch.recv())
     });
     drop(store);

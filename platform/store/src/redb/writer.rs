@@ -10,7 +10,6 @@
 //! a caller that starts waiting before that thread has begun performs the commit itself.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ::redb::{Database, Durability, WriteTransaction};
@@ -233,10 +232,10 @@ impl Writer {
     }
 
     pub(super) fn count(&self, applied: &Applied) {
-        let (counters, carried) = (&self.shared.counters, applied.batches.len() as u64);
-        counters.commits.fetch_add(1, Ordering::Relaxed);
-        counters.transactions.fetch_add(carried, Ordering::Relaxed);
-        counters.largest.fetch_max(carried, Ordering::Relaxed);
+        let (mut stats, carried) = (self.shared.stats.lock(), applied.batches.len() as u64);
+        stats.commits += 1;
+        stats.transactions += carried;
+        stats.largest = stats.largest.max(carried);
     }
 }
 

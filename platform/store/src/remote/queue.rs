@@ -12,7 +12,7 @@ use crate::{Batch, Error, Feed, Scope};
 /// Maximum number of queued batches. When the queue is full, the task stops reading from the server.
 const CAPACITY: usize = 1024;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Queue {
     state: Mutex<State>,
     filled: Condvar,
@@ -21,7 +21,7 @@ struct Queue {
     prefix_added: Notify,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     batches: VecDeque<Batch>,
     ended: Option<Error>,
@@ -43,15 +43,7 @@ pub(super) struct Receiver {
 }
 
 pub(super) fn queue(extensible: bool) -> (Sender, Receiver) {
-    let state =
-        State { batches: VecDeque::new(), ended: None, disconnected_since: None, dropped: false, added: Vec::new() };
-    let queue = Arc::new(Queue {
-        state: Mutex::new(state),
-        filled: Condvar::new(),
-        drained: Notify::new(),
-        closed: Notify::new(),
-        prefix_added: Notify::new(),
-    });
+    let queue = Arc::<Queue>::default();
     (Sender(Arc::clone(&queue)), Receiver { queue, extensible })
 }
 

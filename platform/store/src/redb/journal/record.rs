@@ -153,12 +153,12 @@ pub(super) fn transactions(mut body: &[u8]) -> Option<Vec<Vec<Change>>> {
 
 fn change(kind: u8, body: &mut &[u8]) -> Option<Change> {
     let length = usize::from(u16::from_le_bytes(take(body)?));
-    let key = String::from_utf8(slice(body, length)?.to_vec()).ok().filter(|key| key.len() <= MAX_KEY)?;
+    let key = String::from_utf8(body.split_off(..length)?.to_vec()).ok().filter(|key| key.len() <= MAX_KEY)?;
     if kind == DELETE {
         return Some(Change::Delete(key));
     }
     let length = u32::from_le_bytes(take(body)?) as usize;
-    let value = slice(body, length)?.to_vec();
+    let value = body.split_off(..length)?.to_vec();
     let lease = match kind {
         PUT => None,
         PUT_LEASED => Some(LeaseId(u128::from_le_bytes(take(body)?))),
@@ -167,14 +167,8 @@ fn change(kind: u8, body: &mut &[u8]) -> Option<Change> {
     Some(Change::Put { key, value, lease })
 }
 
-fn slice<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (first, rest) = bytes.split_at_checked(length)?;
-    *bytes = rest;
-    Some(first)
-}
-
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
-    slice(bytes, N)?.try_into().ok()
+    bytes.split_off(..N)?.try_into().ok()
 }
 
 #[cfg(test)]
