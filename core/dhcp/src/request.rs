@@ -98,7 +98,7 @@ fn common_options(client: &LeaseClient, kind: MessageType) -> Vec<DhcpOption> {
 }
 
 /// Converts a host name to a valid DNS label, because servers may register it in DNS.
-fn label(name: &str) -> String {
+pub(crate) fn label(name: &str) -> String {
     let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let label: String = name.chars().map(sanitize).take(MAX_LABEL_LEN).collect();
     label.trim_matches('-').to_owned()

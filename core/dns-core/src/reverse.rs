@@ -11,14 +11,7 @@ pub(crate) fn address(name: &str) -> Option<IpAddr> {
 }
 
 fn ipv4(text: &str) -> Option<Ipv4Addr> {
-    let mut octets = [0; 4];
-    let mut parts = text.split('.');
-    for octet in octets.iter_mut().rev() {
-        let part = parts.next()?;
-        let plain = part.bytes().all(|b| b.is_ascii_digit()) && (part == "0" || !part.starts_with('0'));
-        *octet = part.parse().ok().filter(|_| plain)?;
-    }
-    parts.next().is_none().then(|| octets.into())
+    text.parse().ok().map(|reversed: Ipv4Addr| reversed.to_bits().swap_bytes().into())
 }
 
 fn ipv6(text: &str) -> Option<Ipv6Addr> {

@@ -27,26 +27,21 @@ impl FromStr for LinkName {
     type Err = Error;
     fn from_str(text: &str) -> Result<Self, Error> {
         let reason = if text.is_empty() {
-            Some("must not be empty")
+            "must not be empty"
         } else if text.len() > Self::MAX {
-            Some(
-                "must be at most 15 characters; hint: to give a VLAN interface a shorter name, use -o parent=NAME -o \
-                 link=INTERFACE -o vlan=ID",
-            )
+            "must be at most 15 characters; hint: to give a VLAN interface a shorter name, use -o parent=NAME -o \
+             link=INTERFACE -o vlan=ID"
         } else if text == "." || text == ".." {
-            Some("must not be '.' or '..'")
+            "must not be '.' or '..'"
         } else if text == "all" || text == "default" {
             // These names are reserved for sysctl directories (`sysctl_dev_name_is_allowed` in include/net/ip.h).
-            Some("the name is reserved by the kernel")
+            "the name is reserved by the kernel"
         } else if text.chars().any(|c| !c.is_ascii_graphic() || matches!(c, '/' | ':' | '%')) {
-            Some("must not contain whitespace, '/', ':', '%' or control characters")
+            "must not contain whitespace, '/', ':', '%' or control characters"
         } else {
-            None
+            return Ok(Self(text.to_owned()));
         };
-        match reason {
-            None => Ok(Self(text.to_owned())),
-            Some(reason) => Err(Error::LinkName { name: text.to_owned(), reason }),
-        }
+        Err(Error::LinkName { name: text.to_owned(), reason })
     }
 }
 

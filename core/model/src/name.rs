@@ -42,20 +42,17 @@ impl Name {
     /// Returns [`Error::Name`] if `text` is empty, too long or contains an invalid character.
     pub fn new(kind: NameKind, text: &str) -> Result<Self, Error> {
         let reason = if text.is_empty() {
-            Some("must not be empty")
+            "must not be empty"
         } else if text.len() > Self::MAX {
-            Some("must be at most 128 characters")
+            "must be at most 128 characters"
         } else if !text.starts_with(|c: char| c.is_ascii_alphanumeric()) {
-            Some("must start with a letter or a digit")
+            "must start with a letter or a digit"
         } else if !text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-')) {
-            Some("only letters, digits, '_', '.' and '-' are allowed")
+            "only letters, digits, '_', '.' and '-' are allowed"
         } else {
-            None
+            return Ok(Self(text.into()));
         };
-        match reason {
-            None => Ok(Self(text.into())),
-            Some(reason) => Err(Error::Name { kind: kind.as_str(), name: text.to_owned(), reason }),
-        }
+        Err(Error::Name { kind: kind.as_str(), name: text.to_owned(), reason })
     }
 
     /// Derives a fallback name from the ID, for an endpoint whose preferred name is unavailable.

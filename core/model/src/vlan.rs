@@ -62,16 +62,6 @@ pub enum VlanProtocol {
     Dot1Ad,
 }
 
-impl VlanProtocol {
-    /// Returns the EtherType (TPID).
-    pub fn ethertype(self) -> u16 {
-        match self {
-            Self::Dot1Q => 0x8100,
-            Self::Dot1Ad => 0x88a8,
-        }
-    }
-}
-
 impl FromStr for VlanProtocol {
     type Err = Error;
     fn from_str(text: &str) -> Result<Self, Error> {

@@ -15,50 +15,49 @@ fn ethernet(destination: [u8; 6], source: MacAddr, ethertype: u16) -> Vec<u8> {
     frame
 }
 
-/// Builds an ARP announcement (RFC 5227 section 2.3), which updates stale cache entries for `address` to `mac`.
-pub fn gratuitous_arp(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
+fn arp_request(mac: MacAddr, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     let mut frame = ethernet([0xff; 6], mac, ethertype::ARP);
     // RFC 826: Ethernet, IPv4, address lengths 6 and 4, request.
     frame.extend([0x00, 0x01, 0x08, 0x00, 6, 4, 0x00, 0x01]);
     frame.extend(mac.0);
-    frame.extend(address.octets());
+    frame.extend(sender.octets());
     frame.extend([0; 6]);
-    frame.extend(address.octets());
+    frame.extend(target.octets());
     frame
+}
+
+/// Builds a frame to a multicast group from an NDP message whose checksum is still zero.
+fn ndp(mac: MacAddr, source: Ipv6Addr, group: Ipv6Addr, mut message: Vec<u8>) -> Vec<u8> {
+    let checksum = icmpv6_checksum(source, group, &message);
+    message[2..4].copy_from_slice(&checksum.to_be_bytes());
+    // The destination is 33:33 followed by the last four bytes of the group address (RFC 2464 section 7).
+    let [.., a, b, c, d] = group.octets();
+    let mut frame = ethernet([0x33, 0x33, a, b, c, d], mac, ethertype::IPV6);
+    frame.extend([0x60, 0, 0, 0]);
+    frame.extend((message.len() as u16).to_be_bytes());
+    // Receivers drop NDP messages unless the hop limit is 255.
+    frame.extend([58, 255]);
+    frame.extend(source.octets());
+    frame.extend(group.octets());
+    frame.extend(message);
+    frame
+}
+
+/// Builds an ARP announcement (RFC 5227 section 2.3), which updates stale cache entries for `address` to `mac`.
+pub fn gratuitous_arp(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
+    arp_request(mac, address, address)
 }
 
 /// Builds an unsolicited neighbor advertisement to all nodes (RFC 4861 sections 4.4 and 7.2.6).
 ///
 /// Only the Override flag is set, and `mac` is included as the target link-layer address.
 pub fn unsolicited_advertisement(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
-    let mut message = Vec::with_capacity(32);
-    message.extend([136, 0, 0, 0, 0x20, 0, 0, 0]);
-    message.extend(address.octets());
-    message.extend([2, 1]);
-    message.extend(mac.0);
-    let checksum = icmpv6_checksum(address, ALL_NODES, &message);
-    message[2..4].copy_from_slice(&checksum.to_be_bytes());
-
-    // The destination is 33:33 followed by the last four bytes of the group address (RFC 2464 section 7).
-    let mut frame = ethernet([0x33, 0x33, 0, 0, 0, 1], mac, ethertype::IPV6);
-    frame.extend([0x60, 0, 0, 0]);
-    frame.extend((message.len() as u16).to_be_bytes());
-    // Receivers drop NDP messages unless the hop limit is 255.
-    frame.extend([58, 255]);
-    frame.extend(address.octets());
-    frame.extend(ALL_NODES.octets());
-    frame.extend(message);
-    frame
+    ndp(mac, address, ALL_NODES, [&[136, 0, 0, 0, 0x20, 0, 0, 0][..], &address.octets(), &[2, 1], &mac.0].concat())
 }
 
 /// Builds an ARP probe (RFC 5227 section 2.1.1). The sender address is 0.0.0.0 so that ARP caches are not updated.
 pub fn arp_probe(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
-    let mut frame = ethernet([0xff; 6], mac, ethertype::ARP);
-    frame.extend([0x00, 0x01, 0x08, 0x00, 6, 4, 0x00, 0x01]);
-    frame.extend(mac.0);
-    frame.extend([0; 4 + 6]);
-    frame.extend(address.octets());
-    frame
+    arp_request(mac, Ipv4Addr::UNSPECIFIED, address)
 }
 
 /// Builds a neighbor solicitation for duplicate address detection (RFC 4862 section 5.4.2).
@@ -67,19 +66,7 @@ pub fn arp_probe(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
 pub fn neighbor_probe(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
     let [.., x, y, z] = address.octets();
     let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(x), u16::from_be_bytes([y, z]));
-    let mut message = Vec::with_capacity(24);
-    message.extend([135, 0, 0, 0, 0, 0, 0, 0]);
-    message.extend(address.octets());
-    let checksum = icmpv6_checksum(Ipv6Addr::UNSPECIFIED, group, &message);
-    message[2..4].copy_from_slice(&checksum.to_be_bytes());
-    let mut frame = ethernet([0x33, 0x33, 0xff, x, y, z], mac, ethertype::IPV6);
-    frame.extend([0x60, 0, 0, 0]);
-    frame.extend((message.len() as u16).to_be_bytes());
-    frame.extend([58, 255]);
-    frame.extend(Ipv6Addr::UNSPECIFIED.octets());
-    frame.extend(group.octets());
-    frame.extend(message);
-    frame
+    ndp(mac, Ipv6Addr::UNSPECIFIED, group, [&[135, 0, 0, 0, 0, 0, 0, 0][..], &address.octets()].concat())
 }
 
 /// Builds an ARP or NDP probe that checks whether `address` is in use.

@@ -9,9 +9,6 @@ use std::net::Ipv6Addr;
 /// The `All_DHCP_Relay_Agents_and_Servers` multicast address (RFC 8415 section 7.1).
 const ALL_SERVERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 1, 2);
 
-/// The maximum length of a DNS label, in bytes.
-const MAX_LABEL_LEN: usize = 63;
-
 /// A DHCPv6 client message, optionally for a specific server and address.
 pub(super) struct ClientMessage<'a> {
     pub(super) kind: MessageType,
@@ -68,9 +65,7 @@ fn association(client: &LeaseClient) -> u32 {
 
 /// Builds the Client FQDN option for DNS registration. A partial name has no terminating root label (RFC 4704).
 fn name(name: &str) -> Option<DhcpOption> {
-    let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
-    let label: String = name.chars().map(sanitize).take(MAX_LABEL_LEN).collect();
-    let label = label.trim_matches('-');
+    let label = crate::request::label(name);
     let data = [&[0, label.len() as u8], label.as_bytes()].concat();
     (!label.is_empty()).then(|| DhcpOption::Unknown(UnknownOption::new(OptionCode::ClientFqdn, data)))
 }
