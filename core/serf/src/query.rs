@@ -21,6 +21,7 @@ const MAX_RESPONSES: usize = 4096;
 
 /// Maximum encoded size of an outgoing query or response, in bytes. It fits in one datagram with any envelope.
 const MAX_MESSAGE_BYTES: usize = 1024;
+
 /// Maximum number of query IDs recorded per Lamport time.
 const MAX_IDS_PER_TIME: usize = 1024;
 

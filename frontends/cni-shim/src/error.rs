@@ -109,6 +109,7 @@ impl Error {
             Self::Configuration(_) | Self::InvalidResponse(_) => 6,
             Self::IpamFailed { code: Some(code), .. } => *code,
             Self::TooLarge { .. } => 7,
+            // For STATUS, all remaining errors mean that the plugin is not available.
             _ if verb == b"STATUS" => 50,
             Self::IpamNotFound { .. } => 7,
             Self::IpamFailed { .. } => 999,

@@ -37,6 +37,7 @@ pub(crate) fn call(
         "CreateEndpoint" => return endpoint::create_endpoint(engine, lookup, kind, body),
         "EndpointOperInfo" => return Ok(endpoint::describe(engine, body)),
         "Join" => return endpoint::join(engine, lookup, kind, body),
+        // The remaining methods return an empty object.
         "CreateNetwork" => create_network(engine, lookup, kind, body)?,
         "DeleteNetwork" => engine.unbind_network(&read::<Reference>(body)?.network)?,
         "DeleteEndpoint" => engine.delete_endpoint(&read::<Reference>(body)?.endpoint)?,

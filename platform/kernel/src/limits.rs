@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn errors_name_the_limit_and_a_fix() {
         for (op, errno, limit) in [
-            ("link set veth1022 master br0", libc::EXFULL, "1,022 endpoints"),
+            ("link set veth1022 master br0", libc::EXFULL, "1,022 containers"),
             ("link set tl-gw1023 master trunkline-gw", libc::EXFULL, "--internal"),
             ("open rtnetlink socket", libc::EMFILE, "LimitNOFILE"),
             ("open rtnetlink socket", libc::ENFILE, "fs.file-max"),

@@ -61,6 +61,7 @@ impl Port {
     ) -> Result<Self> {
         let requests = Arc::new(Requests { identity, queries });
         let (mut last_tried, mut server) = (None, None::<Server>);
+        // The closure owns the server, which therefore stops when the thread ends.
         let mut listen = move || {
             let address = address();
             let is_new = std::mem::replace(&mut last_tried, address) != address;

@@ -1,7 +1,7 @@
 //! Declares the anti-spoofing rules of overlays.
 //!
 //! A kernel without the necessary nftables modules can still run overlays, so failures are logged and reported by
-//! `check` instead of failing the attach. A missing `nft` does fail it, because the user can fix that.
+//! `check` instead of failing the attach. It does fail if `nft` cannot be started, which the user can fix.
 
 use crate::Error;
 use crate::context::Context;
