@@ -95,8 +95,8 @@ fn static_mac_address_stays_with_its_container_without_the_store() {
         start(name, mac);
     }
     boot_alone(host);
-    for stranger in ["a", "b"] {
-        assert!(!start(stranger, None).starts_with("02:00:00:00:00:"));
+    for other in ["a", "b"] {
+        assert!(!start(other, None).starts_with("02:00:00:00:00:"));
     }
     assert_eq!(start("owner", Some(MAC)), MAC);
 }
