@@ -18,6 +18,8 @@ use tempfile::TempDir;
 /// The path from Debian's docker.io package. Paths are absolute because `PATH` may contain another Docker.
 const DOCKERD: &str = "/usr/sbin/dockerd";
 const DOCKER: &str = "/usr/bin/docker";
+/// The environment variable with another `dockerd` to run: its path, optionally followed by flags.
+const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
 /// The only binary in the test image, from the busybox-static package.
 const BUSYBOX: &str = "/bin/busybox";
 
@@ -84,7 +86,8 @@ impl<'h> Dockerd<'h> {
         let _ = fs::remove_file(self.path("pid"));
         // Docker hosts that share a store need distinct hostnames.
         let mut command = self.command("unshare", ["--uts", "sh", "-c", "hostname \"$0\" && exec \"$@\""]);
-        command.arg(self.host().name()).arg(DOCKERD);
+        let dockerd = env::var(DOCKERD_ENV).unwrap_or_else(|_| DOCKERD.into());
+        command.arg(self.host().name()).args(dockerd.split_whitespace());
         for (flag, file) in [("--data-root", "data"), ("--exec-root", "exec"), ("--pidfile", "pid")] {
             command.arg(flag).arg(self.path(file));
         }
