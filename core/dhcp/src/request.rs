@@ -94,6 +94,7 @@ fn common_options(client: &LeaseClient, kind: MessageType) -> Vec<DhcpOption> {
         DhcpOption::ParameterRequestList(REQUESTED_OPTIONS.into_iter().chain([MICROSOFT_ROUTES.into()]).collect()),
     ];
     options.extend(client.hostname.as_deref().map(label).filter(|name| !name.is_empty()).map(DhcpOption::Hostname));
+    options.extend(client.vendor_class.as_ref().map(|class| DhcpOption::ClassIdentifier(class.as_str().into())));
     options
 }
 

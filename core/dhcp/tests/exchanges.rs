@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn client(last: u8) -> LeaseClient {
     let mac = MacAddr([2, 0, 0, 0, 1, last]);
-    LeaseClient { mac, id: mac, hostname: Some("web_1".into()) }
+    LeaseClient { hostname: Some("web_1".into()), ..LeaseClient::new(mac, mac) }
 }
 
 fn server(last: u8) -> Server {

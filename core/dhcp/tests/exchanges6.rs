@@ -20,7 +20,7 @@ fn server() -> Server {
 
 fn exchange(goal: Goal) -> Exchange {
     let mac = MacAddr([2, 0, 0, 0, 1, 1]);
-    let client = LeaseClient { mac, id: mac, hostname: Some("web_1".into()) };
+    let client = LeaseClient { hostname: Some("web_1".into()), ..LeaseClient::new(mac, mac) };
     Exchange::new(client, goal, XID, Timestamp(1_000_000), Duration::from_secs(10))
 }
 

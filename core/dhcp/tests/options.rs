@@ -31,7 +31,7 @@ fn ack(options: Options<'_>, file: Options<'_>, sname: Options<'_>) -> Vec<u8> {
 }
 
 fn lease_with(frame: &[u8], policy: &Policy) -> Lease {
-    let client = LeaseClient { mac: MAC, id: MAC, hostname: None };
+    let client = LeaseClient::new(MAC, MAC);
     Reply::read(frame).unwrap().lease(&client, Timestamp(0), policy).unwrap()
 }
 

@@ -215,7 +215,7 @@ pub struct Endpoint {
     /// Whether the address is static. During a store outage, the host does not reuse it for dynamic allocation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,
-    /// Whether the user chose the MAC address. If so, no later endpoint inherits it.
+    /// Whether the user chose the MAC address, or the DHCP address it derives from. No later endpoint inherits it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub static_mac: bool,
     /// A hash of the ports that a Docker container exposes, or 0. It tells containers apart that start concurrently.

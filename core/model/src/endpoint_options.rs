@@ -1,9 +1,12 @@
 //! The options of one container's connection to a network, which all container runtimes share.
 
-use crate::{Bandwidth, Error, Labels, Limit, option};
+use crate::option::{DHCP, DriverOption, EGRESS_RATE, INGRESS_RATE, VENDOR_CLASS};
+use crate::{Bandwidth, Error, Labels, Limit, VendorClass, option};
 use serde::{Deserialize, Serialize};
+use std::net::Ipv4Addr;
 
-const RATE_KEYS: [&str; 2] = [option::INGRESS_RATE.key, option::EGRESS_RATE.key];
+const IP: DriverOption = DriverOption { key: "ip", ..DHCP };
+const KEYS: [&str; 4] = [INGRESS_RATE.key, EGRESS_RATE.key, IP.key, VENDOR_CLASS.key];
 
 /// The options of an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,13 +23,19 @@ pub struct EndpointOptions {
     /// attached earlier take priority.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metric: Option<u32>,
+    /// IPv4 address to request from the DHCP server (option 50). The attach fails if the server grants another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ip: Option<Ipv4Addr>,
+    /// DHCP vendor class identifier (option 60), which overrides the network's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vendor_class: Option<VendorClass>,
 }
 
 impl EndpointOptions {
     /// The prefix of the options that set labels, as in `label.app=db`.
     pub const LABEL_PREFIX: &str = "label.";
 
-    /// Parses `KEY=VALUE` options. The keys of rates can be in uppercase, as is usual in `CNI_ARGS`.
+    /// Parses `KEY=VALUE` options. Except for labels, keys can be in uppercase, as is usual in `CNI_ARGS`.
     ///
     /// `given` must not contain the keys that the caller handles itself. List those in `other_keys`, so that an error
     /// can suggest them.
@@ -40,11 +49,16 @@ impl EndpointOptions {
         let (mut options, mut labels) = (Self::default(), Vec::new());
         for (key, value) in given {
             let (key, value) = (key.as_ref(), value.as_ref());
-            if let Some(label) = key.strip_prefix(Self::LABEL_PREFIX) {
-                labels.push((label.to_owned(), value.to_owned()));
-            } else {
-                let limit = options.rate_mut(key).ok_or_else(|| unknown(key, other_keys))?;
-                *limit = Limit::from_option(key, value)?;
+            let is = |option: DriverOption| option.key.eq_ignore_ascii_case(key);
+            let text = Some(value).filter(|value| !value.is_empty());
+            let address = |text: &str| text.parse().map_err(|_| IP.invalid(text, "an IPv4 address"));
+            match key.strip_prefix(Self::LABEL_PREFIX) {
+                Some(label) => labels.push((label.to_owned(), value.to_owned())),
+                None if is(INGRESS_RATE) => options.bandwidth.ingress = Limit::from_option(key, value)?,
+                None if is(EGRESS_RATE) => options.bandwidth.egress = Limit::from_option(key, value)?,
+                None if is(IP) => options.ip = text.map(address).transpose()?,
+                None if is(VENDOR_CLASS) => options.vendor_class = VendorClass::from_option(value)?,
+                None => return Err(unknown(key, other_keys)),
             }
         }
         Ok(Self { labels: Labels::new(labels)?, ..options })
@@ -52,20 +66,12 @@ impl EndpointOptions {
 
     /// Returns whether [`Self::parse`] accepts `key`.
     pub fn is_key(key: &str) -> bool {
-        key.starts_with(Self::LABEL_PREFIX) || Self::default().rate_mut(key).is_some()
-    }
-
-    fn rate_mut(&mut self, key: &str) -> Option<&mut Option<Limit>> {
-        let Bandwidth { ingress, egress } = &mut self.bandwidth;
-        RATE_KEYS
-            .iter()
-            .zip([ingress, egress])
-            .find_map(|(known, limit)| known.eq_ignore_ascii_case(key).then_some(limit))
+        key.starts_with(Self::LABEL_PREFIX) || KEYS.iter().any(|known| known.eq_ignore_ascii_case(key))
     }
 }
 
 fn unknown(key: &str, other_keys: &[&str]) -> Error {
-    let keys = [&RATE_KEYS, other_keys].concat();
+    let keys = [&KEYS, other_keys].concat();
     let nearest = |key: &str| option::nearest(key, keys.iter().copied());
     let hint = match nearest(key).or_else(|| nearest(&key.to_ascii_lowercase())) {
         Some(nearest) => format!("did you mean {nearest}?"),
@@ -89,11 +95,20 @@ mod tests {
     }
 
     #[test]
+    fn dhcp_options_are_validated() {
+        let options = EndpointOptions::parse([("ip", "10.0.0.9"), ("VENDOR_CLASS", "MSFT 5.0")], &[]).unwrap();
+        assert_eq!((options.ip, options.vendor_class.unwrap().as_str()), (Some([10, 0, 0, 9].into()), "MSFT 5.0"));
+        for invalid in [("ip", "fd00::9"), ("vendor_class", "a\nb"), ("vendor_class", &"a".repeat(256))] {
+            assert!(EndpointOptions::parse([invalid], &[]).is_err(), "{invalid:?}");
+        }
+    }
+
+    #[test]
     fn unknown_key_error_suggests_or_lists_the_valid_keys() {
         for (key, hint) in [
             ("EGRES_RATE", "did you mean egress_rate?"),
             ("mac-address", "did you mean mac_address?"),
-            ("mtu", "use ingress_rate, egress_rate, mac_address or label.KEY"),
+            ("mtu", "use ingress_rate, egress_rate, ip, vendor_class, mac_address or label.KEY"),
         ] {
             let error = EndpointOptions::parse([(key, "1")], &["mac_address"]).unwrap_err();
             assert_eq!(error.to_string(), format!("unknown option {key:?} for a container; hint: {hint}"));

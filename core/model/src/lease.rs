@@ -1,6 +1,7 @@
 //! DHCPv4 leases (RFC 2131).
 
-use crate::{MacAddr, Timestamp};
+use crate::option::VENDOR_CLASS;
+use crate::{Error, MacAddr, Timestamp};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
@@ -16,18 +17,48 @@ pub struct DhcpSettings {
     pub routes: bool,
     /// How long a new endpoint waits for a lease, in seconds.
     pub timeout: u32,
+    /// Vendor class identifier of the endpoints that do not set their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vendor_class: Option<VendorClass>,
 }
 
 impl Default for DhcpSettings {
     /// Uses dhclient's timeout, which outlasts the 50 s for which spanning tree can block a port (IEEE 802.1D).
     fn default() -> Self {
-        Self { servers: Vec::new(), routes: true, timeout: 60 }
+        Self { servers: Vec::new(), routes: true, timeout: 60, vendor_class: None }
     }
 }
 
 impl DhcpSettings {
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+/// A vendor class identifier (option 60): 1 to 255 printable ASCII characters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(try_from = "String")]
+pub struct VendorClass(String);
+
+impl VendorClass {
+    /// Parses the value of an option. An empty value means that there is no class.
+    pub(crate) fn from_option(text: &str) -> Result<Option<Self>, Error> {
+        (!text.is_empty()).then(|| text.to_owned().try_into()).transpose()
+    }
+
+    /// Returns the identifier.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for VendorClass {
+    type Error = Error;
+
+    fn try_from(text: String) -> Result<Self, Error> {
+        let is_valid = (1..=255).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        if is_valid { Ok(Self(text)) } else { Err(VENDOR_CLASS.invalid(&text, "1 to 255 printable ASCII characters")) }
     }
 }
 
@@ -43,6 +74,16 @@ pub struct LeaseClient {
     /// Host name (option 12). Omitted if the container's name is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
+    /// Vendor class identifier (option 60).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vendor_class: Option<VendorClass>,
+}
+
+impl LeaseClient {
+    /// Returns a client that sends no host name and no vendor class.
+    pub fn new(mac: MacAddr, id: MacAddr) -> Self {
+        Self { mac, id, hostname: None, vendor_class: None }
+    }
 }
 
 /// A classless static route from a DHCP lease (option 121).

@@ -58,7 +58,7 @@ pub use handoff::{Handoff, HandoffInterface, Stage};
 pub use host::Host;
 pub use id::{EndpointId, HostId, NetworkId, SandboxId};
 pub use label::Labels;
-pub use lease::{DhcpSettings, Lease, LeaseClient, LeaseRoute};
+pub use lease::{DhcpSettings, Lease, LeaseClient, LeaseRoute, VendorClass};
 pub use lease6::{Duid, Lease6};
 pub use link::LinkName;
 pub use mac::MacAddr;

@@ -105,7 +105,7 @@ impl EndpointRequest {
             routes: spec.routes.clone(),
             namespace_routes: spec.namespace_routes.clone(),
             // Deserialization accepts the labels of any record, including those that suggest a secret.
-            options: EndpointOptions { labels: Labels::new((*spec.options.labels).clone())?, ..spec.options },
+            options: EndpointOptions { labels: Labels::new((*spec.options.labels).clone())?, ..spec.options.clone() },
             publish: spec.publish.clone(),
             aliases: parse_aliases(&spec.aliases)?,
             container: spec.container.clone(),
@@ -219,12 +219,7 @@ pub(crate) fn check_request(
     if let Some(reason) = unsupported(network) {
         return Err(Error::Conflict(ErrorCode::Unsupported, reason));
     }
-    if let Some(address) = request.secondary.iter().find(|address| network.settings.dhcp && address.is_ipv4()) {
-        return Err(Error::Invalid(
-            ErrorCode::Unsupported,
-            format!("cannot add {address} because network {} leases one IPv4 address per interface", network.name),
-        ));
-    }
+    check_dhcp(network, request).map_err(|reason| Error::Invalid(ErrorCode::Unsupported, reason))?;
     let is_here = |other: &&Endpoint| other.network == network.id;
     let passthru = network.settings.driver.traits().takes_parent;
     if passthru && let Some(other) = registry.endpoints.on(&network.id).first() {
@@ -291,6 +286,24 @@ pub(crate) fn check_request(
         ));
     }
     Ok(())
+}
+
+/// Rejects DHCP options on a network without DHCP, and a second IPv4 address on a network with it.
+fn check_dhcp(network: &Network, request: &EndpointRequest) -> Result<(), String> {
+    let (name, EndpointOptions { ip, vendor_class, .. }) = (&network.name, &request.options);
+    let other = ip.filter(|ip| request.ip.is_some_and(|primary| primary != *ip)).map(IpAddr::from);
+    match (network.settings.dhcp, other.or(request.secondary.iter().copied().find(IpAddr::is_ipv4))) {
+        (true, Some(second)) => {
+            Err(format!("cannot add {second} because network {name} leases one IPv4 address per interface"))
+        }
+        (false, _) if ip.is_some() => Err(format!(
+            "option ip requires DHCP, which network {name} does not use; hint: use --ip, or ipv4_address in Compose"
+        )),
+        (false, _) if vendor_class.is_some() => {
+            Err(format!("option vendor_class requires DHCP, which network {name} does not use"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rejects ports that the network cannot publish or that another container already publishes.

@@ -164,6 +164,23 @@ fn static_address_must_match_server_offer() {
 }
 
 #[test]
+fn requested_address_is_taken_from_a_stopped_container_but_never_replaced() {
+    let (fixture, server) = with_dhcp_server();
+    fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
+    let request = |name: &str, ip: &str| {
+        fixture.sandbox(name);
+        let options = model::EndpointOptions::parse([("ip", ip)], &[]).unwrap();
+        fixture.connect("n", name, EndpointSpec { name: name.into(), options, ..EndpointSpec::default() })
+    };
+    assert_eq!(join(&fixture, "web").unwrap().addresses[0].to_string(), "192.0.2.100/24");
+    assert_error(&request("db", "192.0.2.100").unwrap_err(), ErrorCode::DhcpNoLease, &["instead of the requested"]);
+    assert_eq!(leases(&server), 1);
+    fixture.disconnect("n", "web").unwrap();
+    assert_eq!(request("db", "192.0.2.100").unwrap().addresses[0].to_string(), "192.0.2.100/24");
+    assert_eq!(join(&fixture, "web").unwrap().addresses[0].to_string(), "192.0.2.101/24");
+}
+
+#[test]
 fn incompatible_options_are_rejected() {
     let (fixture, _) = with_dhcp_server();
     let create_error = |driver: &str, options: &[(&str, &str)]| {

@@ -1,13 +1,13 @@
 //! The flags that `trunkline run` and `trunkline network connect` share.
 
 use crate::error::Error;
-use model::option::{EGRESS_RATE, INGRESS_RATE};
+use model::option::{EGRESS_RATE, INGRESS_RATE, VENDOR_CLASS};
 use model::request::EndpointSpec;
 use model::{EndpointOptions, PublishedPorts};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct EndpointArgs {
-    /// Static IPv4 address. Repeat the flag for several addresses
+    /// Static IPv4 address, or the one to request from the DHCP server. Repeat the flag for several addresses
     #[arg(long, value_name = "IP")]
     ip: Vec<String>,
     /// Static IPv6 address. Repeat the flag for several addresses
@@ -16,6 +16,9 @@ pub(crate) struct EndpointArgs {
     /// Static MAC address
     #[arg(long, value_name = "MAC")]
     mac_address: Option<String>,
+    /// Vendor class identifier to send to the DHCP server (option 60)
+    #[arg(long, value_name = "TEXT")]
+    vendor_class: Option<String>,
     /// Set a label by which network policies can select the container
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
@@ -35,8 +38,9 @@ impl EndpointArgs {
     pub(crate) fn spec(&self, network: &str) -> Result<EndpointSpec, Error> {
         let labels = crate::options::pairs("label", &self.label)?.into_iter();
         let labels = labels.map(|(key, value)| (format!("{}{key}", EndpointOptions::LABEL_PREFIX), value));
-        let rates = [(INGRESS_RATE, &self.ingress_rate), (EGRESS_RATE, &self.egress_rate)].into_iter();
-        let rates = rates.filter_map(|(option, rate)| Some((option.key.to_owned(), rate.clone()?)));
+        let options =
+            [(INGRESS_RATE, &self.ingress_rate), (EGRESS_RATE, &self.egress_rate), (VENDOR_CLASS, &self.vendor_class)];
+        let options = options.into_iter().filter_map(|(option, value)| Some((option.key.to_owned(), value.clone()?)));
         let secondary = self.ip.iter().skip(1).chain(self.ip6.iter().skip(1));
         Ok(EndpointSpec {
             network: network.into(),
@@ -45,7 +49,7 @@ impl EndpointArgs {
             secondary_ips: secondary.filter(|text| !text.is_empty()).cloned().collect(),
             mac_address: non_empty(self.mac_address.as_ref()),
             publish: self.publish.clone(),
-            options: EndpointOptions::parse(labels.chain(rates), &[])?,
+            options: EndpointOptions::parse(labels.chain(options), &[])?,
             ..EndpointSpec::default()
         })
     }
@@ -56,6 +60,7 @@ impl EndpointArgs {
             ("--ip", self.ip.first()),
             ("--ip6", self.ip6.first()),
             ("--mac-address", self.mac_address.as_ref()),
+            ("--vendor-class", self.vendor_class.as_ref()),
             ("--label", self.label.first()),
             ("--ingress-rate", self.ingress_rate.as_ref()),
             ("--egress-rate", self.egress_rate.as_ref()),

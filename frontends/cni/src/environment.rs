@@ -120,7 +120,7 @@ pub struct Arguments {
     pub gateways: Vec<String>,
     /// The static MAC address from the `MAC` key.
     pub mac: Option<String>,
-    /// The options that all runtimes share: `INGRESS_RATE`, `EGRESS_RATE` and `label.KEY`.
+    /// The options that all runtimes share: `INGRESS_RATE`, `EGRESS_RATE`, `VENDOR_CLASS` and `label.KEY`.
     pub options: EndpointOptions,
     /// The Kubernetes pod name from the `K8S_POD_NAME` key.
     pub pod: Option<String>,

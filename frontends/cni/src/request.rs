@@ -58,6 +58,7 @@ pub fn endpoint_spec(
             bandwidth: crate::bandwidth::requested(arguments.options.bandwidth, config)?,
             labels: labels(&arguments, config, &container)?,
             metric: config.ipam.as_ref().and_then(|ipam| ipam.priority).filter(|metric| *metric > 0),
+            ..arguments.options
         },
         container,
         ..EndpointSpec::default()

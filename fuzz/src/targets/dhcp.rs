@@ -15,7 +15,7 @@ pub(super) fn reply(input: &[u8]) {
         return;
     }
     let frame = packet::udp_broadcast(MacAddr([2, 0, 0, 0, 0, 1]), [10, 0, 0, 1].into(), [67, 68], input);
-    let client = LeaseClient { mac: CLIENT, id: CLIENT, hostname: None };
+    let client = LeaseClient::new(CLIENT, CLIENT);
     let mut exchange =
         Exchange::new(client.clone(), Goal::Obtain(None), TRANSACTION_ID, Timestamp(0), Duration::from_secs(9));
     // No reply may make the client busy-wait or run past its deadline.
@@ -41,7 +41,7 @@ pub(super) fn reply6(input: &[u8]) {
     }
     let server = std::net::Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
     let frame = packet::udp_multicast(MacAddr([2, 0, 0, 0, 0, 1]), server, server, [547, 546], input);
-    let client = LeaseClient { mac: CLIENT, id: CLIENT, hostname: None };
+    let client = LeaseClient::new(CLIENT, CLIENT);
     let mut exchange = v6::Exchange::new(client, v6::Goal::Obtain, [1, 2, 3], Timestamp(0), Duration::from_secs(9));
     for _ in 0..2 {
         assert!(!matches!(exchange.poll(Duration::ZERO), Action::Wait(until) if until.is_zero()));

@@ -55,6 +55,9 @@ codes! {
         DhcpRenewalFailed = "dhcp_renewal_failed",
             "The DHCP server rejected a renewal or offered a lease that could not be applied.",
             "Check the server's address pool and reservations. The daemon keeps retrying.";
+        DhcpAddressRefused = "dhcp_address_refused",
+            "The DHCP server moved a running container away from the address that it requested.",
+            "Free or reserve the address on the server, and restart the container. Until then, a restart fails.";
         DnsNotRunning = "dns_not_running",
             "DNS is enabled on a network, but the DNS server is not running.",
             "Run `systemctl enable --now trunkline-dns`.";

@@ -113,6 +113,10 @@ options! {
     /// default route
     DHCP_ROUTES = option("dhcp_routes", LAN, Boolean, Offline).default("true");
 
+    /// Vendor class identifier (DHCP option 60), by which a server can choose a pool or options. A container can
+    /// override it when it connects
+    VENDOR_CLASS = option("vendor_class", LAN, Text("TEXT"), Live).default_note("none");
+
     /// Let containers resolve each other by name through the Trunkline DNS server. Docker containers also need `--dns
     /// 169.254.53.53`
     DNS = option("dns", ALL, Boolean, Live)

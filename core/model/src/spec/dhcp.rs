@@ -1,16 +1,20 @@
 //! Parsing of the DHCP client's options.
 
-use crate::option::{DHCP_ROUTES, DHCP_SERVERS, DHCP_TIMEOUT, Given};
-use crate::{DhcpSettings, Error};
+use crate::option::{DHCP_ROUTES, DHCP_SERVERS, DHCP_TIMEOUT, Given, VENDOR_CLASS};
+use crate::{DhcpSettings, Error, VendorClass};
 
-/// Parses the `dhcp_*` options. Fails if one differs from its default although DHCP is not `enabled`.
+/// Parses the options of the DHCP client. Fails if one differs from its default although DHCP is not `enabled`.
 pub(super) fn settings(enabled: bool, given: &Given) -> Result<DhcpSettings, Error> {
     let settings = DhcpSettings {
         servers: given.list(DHCP_SERVERS, "IPv4 addresses, separated by commas", |text| text.parse().ok())?,
         routes: given.flag(DHCP_ROUTES)?,
         timeout: given.number(DHCP_TIMEOUT)?,
+        vendor_class: VendorClass::from_option(given.get(VENDOR_CLASS).unwrap_or_default())?,
     };
-    match [DHCP_SERVERS, DHCP_ROUTES, DHCP_TIMEOUT].into_iter().find(|option| given.get(*option).is_some()) {
+    match [DHCP_SERVERS, DHCP_ROUTES, DHCP_TIMEOUT, VENDOR_CLASS]
+        .into_iter()
+        .find(|option| given.get(*option).is_some())
+    {
         Some(option) if !enabled && !settings.is_default() => {
             Err(Error::Options(format!("option {} requires DHCP; hint: add -o dhcp=true", option.key)))
         }

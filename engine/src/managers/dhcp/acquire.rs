@@ -11,7 +11,7 @@ use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::client::{
     describe_failure, describe_silence, hostname_of, new_exchange, no_lease, run_exchange, send_message,
-    silence_problem, xid,
+    silence_problem, vendor_class, xid,
 };
 use crate::managers::dhcp::keys::lease_key;
 use crate::managers::dhcp::last_lease::{LastLease, last_lease};
@@ -28,8 +28,8 @@ use crate::{Error, schema};
 use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
 use model::{
-    Attachment, Driver, EndpointId, ErrorCode, FindingCode, Lease, LeaseClient, LinkName, Network, Parent, Resolved,
-    VlanStep,
+    Attachment, Driver, EndpointId, ErrorCode, FindingCode, Lease, LeaseClient, LinkName, MacAddr, Network, Parent,
+    Resolved, VlanStep,
 };
 use plan::LinkInfo;
 use std::net::IpAddr;
@@ -59,8 +59,8 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option
         return if resolved.learns_ipv4() { Err(missing_parent_error(cx, name, parent, vlans)) } else { Ok(None) };
     };
     let lan = lan_interface_on(cx, parent.clone(), driver);
-    let client_id = lan.mac;
-    let client = LeaseClient { mac: mac_on_lan(name, driver, client_id, &link)?, id: client_id, hostname: None };
+    let vendor_class = resolved.settings.dhcp_client.vendor_class.clone();
+    let client = LeaseClient { vendor_class, ..LeaseClient::new(mac_on_lan(name, driver, lan.mac, &link)?, lan.mac) };
     let timeout = Duration::from_secs(resolved.settings.dhcp_client.timeout.into());
     let timeout = if resolved.learns_ipv4() { timeout } else { timeout.min(SHORT_TIMEOUT) };
     let exchange = new_exchange(client, Goal::Discover, lease_policy(&resolved.settings, &[]), timeout)?;
@@ -120,13 +120,20 @@ impl DhcpManager {
         let named = request.name.is_some() || attachment.sandbox.is_some();
         // Unnamed endpoints use the container ID, which is stable across container restarts.
         let identity = request.owner.as_ref().filter(|_| !named).map_or_else(|| name.to_string(), ToString::to_string);
+        // The endpoint's record keeps the requested address, however it was spelled.
+        request.ip = request.ip.or(request.options.ip);
+        request.options.ip = request.ip;
+        // The server grants an address only to the client that holds it, so a requested one identifies the client.
         let client_id = request
             .mac
+            .or(request.ip.map(MacAddr::from_ipv4))
             .or(request.client_id)
             .unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
         let mac = mac_on_lan(network.name.as_str(), network.settings.driver, client_id, &parent)?;
         let hostname = hostname_of(&request.container).or(named.then(|| name.as_str())).map(str::to_owned);
-        let client = LeaseClient { mac, id: client_id, hostname };
+        let client =
+            LeaseClient { mac, id: client_id, hostname, vendor_class: vendor_class(&network, &request.options) };
+        request.ip.map_or(Ok(()), |address| self.release_obstacles(cx, &network, client_id, address))?;
         // Some servers always unicast to the client's MAC address, and the NIC drops frames for unknown MAC addresses.
         lan.mac = mac;
         let mut held = self.obtain_free_lease(cx, &network, &lan, &client, request, attachment)?;
@@ -225,7 +232,11 @@ impl DhcpManager {
                 let server = lease.server;
                 return Err(no_lease(
                     &network.name,
-                    format!("DHCP server {server} offered {address} instead of the requested {requested}"),
+                    format!(
+                        "DHCP server {server} offered {address} instead of the requested {requested}; hint: request \
+                         a free address in the server's pool, or one that it reserves for MAC address {}",
+                        client.id
+                    ),
                 ));
             }
             match self.decline_if_in_use(cx, network, lan, &lease)? {
@@ -296,9 +307,9 @@ pub(super) fn save_lease(
 pub(super) fn mac_on_lan(
     network: impl ToString,
     driver: Driver,
-    client_id: model::MacAddr,
+    client_id: MacAddr,
     parent: &LinkInfo,
-) -> Result<model::MacAddr, Error> {
+) -> Result<MacAddr, Error> {
     let name = &parent.name;
     match parent.mac.filter(|_| parent.up) {
         None => Err(no_lease(

@@ -6,7 +6,7 @@ use crate::host::mac_filter::test_mac_address;
 use crate::system::{entropy, now};
 use dhcp::{Action, Exchange, Goal, Outcome, Policy, StateMachine};
 use kernel::LanInterface;
-use model::{Container, FindingCode, LeaseClient, PortProtocol, Problem};
+use model::{Container, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
@@ -22,6 +22,11 @@ pub(super) fn hostname_of(container: &Container) -> Option<&str> {
     // The server appends its own domain.
     let hostname = container.hostname.as_ref().and_then(|hostname| hostname.as_str().split('.').next());
     hostname.filter(|name| !is_generated(name)).or_else(|| Some(container.name.as_ref()?.as_str()))
+}
+
+/// Returns the vendor class of an endpoint that has `options`.
+pub(super) fn vendor_class(network: &Network, options: &EndpointOptions) -> Option<VendorClass> {
+    options.vendor_class.clone().or_else(|| network.settings.dhcp_client.vendor_class.clone())
 }
 
 pub(super) fn new_exchange(

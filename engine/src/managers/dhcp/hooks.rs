@@ -88,7 +88,8 @@ impl Manager for DhcpManager {
     }
 
     fn check_network(&self, _cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
-        let finding = |e: &Endpoint| Some(self.lease(&e.id)?.problem?.into_finding("endpoint", e.display_name()));
+        let problem = |e: &Endpoint| self.lease(&e.id)?.problem_for(e.options.ip);
+        let finding = |e: &Endpoint| Some(problem(e)?.into_finding("endpoint", e.display_name()));
         Ok(endpoints.iter().filter_map(finding).collect())
     }
 

@@ -163,7 +163,7 @@ impl DhcpManager {
     fn client6(&self, endpoint: &Endpoint, link: &ObservedLink) -> Option<LeaseClient> {
         let known = self.lease(&endpoint.id).map(|held| held.lease.client);
         let mac = link.info.mac?;
-        Some(known.map_or(LeaseClient { mac, id: mac, hostname: None }, |client| LeaseClient { mac, ..client }))
+        Some(known.map_or(LeaseClient::new(mac, mac), |client| LeaseClient { mac, ..client }))
     }
 
     /// Loads the DHCPv6 leases at startup, and deletes any whose endpoint no longer exists.

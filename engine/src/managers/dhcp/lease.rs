@@ -1,7 +1,8 @@
 //! DHCPv4 lease state and renewal scheduling.
 
-use model::{Lease, Problem, Timestamp};
+use model::{FindingCode, Lease, Problem, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 /// Maximum sleep time of the renewal thread, so that it notices changes to the system clock.
@@ -44,6 +45,16 @@ impl HeldLease {
     /// Creates a lease that replaces `before`. It is due immediately, so that the renumbering gets completed.
     pub(crate) fn replacing(before: Lease, lease: Lease) -> Self {
         Self { next: Some(lease.since), before: Some(before), ..Self::new(lease) }
+    }
+
+    /// Returns the problem to report for an endpoint that has `requested` an address or not.
+    pub(super) fn problem_for(self, requested: Option<Ipv4Addr>) -> Option<Problem> {
+        let (server, address) = (self.lease.server, self.lease.address.addr());
+        let refused = requested.filter(|requested| *requested != address).map(|requested| {
+            let reason = format!("DHCP server {server} replaced the requested address {requested} with {address}");
+            Problem::new(FindingCode::DhcpAddressRefused, reason)
+        });
+        self.problem.or(refused)
     }
 
     /// Brings the next renewal forward to shortly after `now`.
@@ -97,7 +108,7 @@ mod tests {
     fn lease(seconds: u32) -> Lease {
         let mac = MacAddr([2, 0, 0, 0, 0, 1]);
         Lease {
-            client: LeaseClient { mac, id: mac, hostname: None },
+            client: LeaseClient::new(mac, mac),
             address: "10.0.0.9/24".parse().unwrap(),
             server: [10, 0, 0, 1].into(),
             since: Timestamp(1_000_000),

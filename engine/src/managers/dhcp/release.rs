@@ -4,7 +4,8 @@
 //! a machine that is switched off do (RFC 2131 section 3.2). They are released only when:
 //!
 //! - the user removes the container or its network,
-//! - nothing could identify the container again, or its first attach failed, or
+//! - nothing could identify the container again, or its first attach failed,
+//! - they keep a container from getting the address that it requests, or
 //! - a new client takes the place of one that has probably been removed (see [`DhcpManager::make_room`]).
 
 use crate::context::Context;
@@ -20,6 +21,7 @@ use crate::schema::sticky::Holder;
 use crate::system::{is_fully_running, now};
 use crate::{Error, schema};
 use model::{Endpoint, EndpointId, Lease, Lease6, MacAddr, Network, NetworkId, Runtime};
+use std::net::Ipv4Addr;
 use store::Txn;
 
 /// The number of leases that each network keeps for containers that ran only once and may have been removed.
@@ -137,6 +139,24 @@ impl DhcpManager {
         if let Some((_, client)) = spare.iter().min().filter(|_| spare.len() > SPARE_LEASES) {
             self.release_stopped(cx, network, *client);
         }
+    }
+
+    /// Releases the stopped clients' leases that would keep the server from granting `address` to `client`: its own
+    /// lease on another address, and another client's on this one.
+    pub(super) fn release_obstacles(
+        &self,
+        cx: &Context,
+        network: &Network,
+        client: MacAddr,
+        address: Ipv4Addr,
+    ) -> Result<(), Error> {
+        let has_address = |last: &LastLease| last.lease.address.addr() == address;
+        if last_lease(cx, &network.id, client)?.is_none_or(|last| last.is_released || !has_address(&last)) {
+            let is_obstacle = |last: &LastLease| (last.lease.client.id == client) != has_address(last);
+            let obstacles = last_leases(cx)?.into_iter().filter(|(id, last)| *id == network.id && is_obstacle(last));
+            obstacles.for_each(|(_, last)| self.release_stopped(cx, network, last.lease.client.id));
+        }
+        Ok(())
     }
 
     /// Releases the leases of `client`, unless it has started again. After a failure, they just expire.

@@ -9,7 +9,7 @@ use crate::host::lan::lan_interface;
 use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::acquire::{mac_on_lan, save_lease};
-use crate::managers::dhcp::client::{describe_failure, hostname_of, new_exchange, run_exchange};
+use crate::managers::dhcp::client::{describe_failure, hostname_of, new_exchange, run_exchange, vendor_class};
 use crate::managers::dhcp::keys::{LEASES, parse_lease_key};
 use crate::managers::dhcp::last_lease::remember_lease;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
@@ -117,10 +117,10 @@ impl DhcpManager {
             let found = cx.registry.lock().endpoint_with_network(id);
             found.zip(self.lease(id))
         };
-        let Some(((network, _), held)) = current() else { return };
+        let Some(((network, endpoint), held)) = current() else { return };
         // The endpoint is not locked during the exchange, so that a slow server cannot delay a detach.
         let is_detached = || self.lease(id).is_none();
-        let outcome = held.before.is_none().then(|| request_renewal(cx, &network, &held, &is_detached));
+        let outcome = held.before.is_none().then(|| request_renewal(cx, &network, &endpoint, &held, &is_detached));
         let _guard = cx.locks.endpoint(id);
         let Some(((network, endpoint), _)) = current().filter(|(_, latest)| *latest == held) else { return };
         let responded = !matches!(outcome, Some(Ok(Outcome::TimedOut(None)) | Err(_)));
@@ -219,6 +219,7 @@ fn renewal_problem(held: &HeldLease, responded: bool, error: Error) -> Option<Pr
 fn request_renewal(
     cx: &Context,
     network: &Network,
+    endpoint: &Endpoint,
     held: &HeldLease,
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<Outcome, Error> {
@@ -227,7 +228,8 @@ fn request_renewal(
     let (client, parent) = (&held.lease.client, cx.kernel.host_link(&lan.parent).ok().flatten());
     let mac = parent.and_then(|parent| mac_on_lan(&network.name, network.settings.driver, client.id, &parent).ok());
     let request = |goal, timeout| {
-        let client = LeaseClient { hostname: held.hostname.clone(), mac: mac.unwrap_or(client.mac), id: client.id };
+        let (hostname, vendor_class) = (held.hostname.clone(), vendor_class(network, &endpoint.options));
+        let client = LeaseClient { hostname, vendor_class, mac: mac.unwrap_or(client.mac), id: client.id };
         let exchange = new_exchange(client, goal, lease_policy(&network.settings, &network.subnets), timeout)?;
         run_exchange(cx, &lan, exchange, is_canceled)
     };

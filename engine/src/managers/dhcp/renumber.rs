@@ -261,6 +261,17 @@ mod tests {
     }
 
     #[test]
+    fn loss_of_a_requested_address_is_reported() {
+        let (host, mut endpoint, server) = leased();
+        endpoint.options.ip = Some([10, 9, 0, 100].into());
+        crate::persist::rewrite_endpoint(&host.engine.cx, &endpoint, |txn| txn).unwrap();
+        assert_eq!(host.engine.check().unwrap(), []);
+        reassign_address(&server);
+        renew_at_age(&host, &endpoint, 1801);
+        assert_eq!(host.engine.check().unwrap()[0].code, model::FindingCode::DhcpAddressRefused);
+    }
+
+    #[test]
     fn renumbering_declines_address_in_use() {
         let (host, endpoint, server) = leased();
         reassign_address(&server);

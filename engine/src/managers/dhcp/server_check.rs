@@ -71,7 +71,8 @@ impl DhcpManager {
 fn offers(cx: &Context, network: &Network, lan: &LanInterface) -> Option<bool> {
     let parent_mac = || cx.kernel.host_link(&lan.parent).ok()??.mac;
     let mac = if lan.use_macvlan { lan.mac } else { parent_mac()? };
-    responds(cx, network, lan, LeaseClient { mac, id: lan.mac, hostname: None }, Goal::Discover)
+    let vendor_class = network.settings.dhcp_client.vendor_class.clone();
+    responds(cx, network, lan, LeaseClient { vendor_class, ..LeaseClient::new(mac, lan.mac) }, Goal::Discover)
 }
 
 fn responds(cx: &Context, network: &Network, lan: &LanInterface, client: LeaseClient, goal: Goal) -> Option<bool> {

@@ -159,7 +159,11 @@ pub(super) fn acquire_addresses(
         if network.settings.dhcp && assigned.addr.is_some() {
             return Err(ipam_driver_error(&network.name));
         }
-        if network.settings.dhcp && request.mac.is_none() && cx.records.outage().is_some() {
+        if network.settings.dhcp
+            && request.mac.is_none()
+            && request.options.ip.is_none()
+            && cx.records.outage().is_some()
+        {
             request.mac = reusable_mac(&cx.registry.lock(), &network.id, id, &request.candidates);
         }
         if assigned.addresses().next().is_none() {

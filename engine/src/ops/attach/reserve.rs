@@ -82,7 +82,7 @@ pub(super) fn reserve<'a>(
     let mut endpoint =
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
     endpoint.fixed = allocation.is_static;
-    endpoint.static_mac = workload.request.mac.is_some();
+    endpoint.static_mac = workload.request.mac.is_some() || endpoint.options.ip.is_some();
     if let Err(error) = managers.iter().try_for_each(|manager| manager.reserve(&registry, &network, &mut endpoint)) {
         allocation.release(&mut registry, &network, &endpoint);
         return Err(error);

@@ -2,7 +2,7 @@
 
 use super::scene::{ATTEMPT, DHCP, Failure, IPV6, LAN, Outcome, Scene, ensure};
 use crate::fixtures::testbed::{Container, INTERNET, Runtime, connects};
-use testkit::until;
+use testkit::{DhcpServer, Host, until};
 
 fn addresses(container: &Container) -> Vec<String> {
     container.interface().addresses.iter().map(ToString::to_string).collect()
@@ -120,6 +120,32 @@ pub(super) fn dhcp(scene: &Scene<'_>) -> Outcome {
     let lease = format!("{} {} ", web.interface().mac, web.address());
     until!(scene.dhcp.leases().contains(&lease));
     web.assert_reaches(INTERNET[0]);
+    Ok(())
+}
+
+/// A second server, on its own link, chooses the MTU by vendor class.
+pub(super) fn dhcp_request(scene: &Scene<'_>) -> Outcome {
+    let server = Host::new("server").unwrap();
+    scene.host.wire("eth4", &server, "eth0").unwrap();
+    server.add_address("eth0", "192.168.5.1/24").unwrap();
+    let options = "--no-ping -U set:a,camera -U set:b,sensor -O tag:a,option:mtu,1400 -O tag:b,option:mtu,1300";
+    let _dhcp =
+        DhcpServer::dnsmasq(&server, "192.168.5.100,192.168.5.199,1h", &Vec::from_iter(options.split(' '))).unwrap();
+    scene.network("lan", "macvlan", "--opt=parent=eth4 --opt=dhcp=true --opt=vendor_class=sensor")?;
+    let flags = |ip: &str| match scene.kind {
+        Runtime::Docker => format!("--network=name=lan,driver-opt=ip={ip},driver-opt=vendor_class=camera"),
+        Runtime::Podman => format!("--network=lan:ip={ip},vendor_class=camera"),
+        Runtime::Cni | Runtime::Run => format!("--ip={ip} --vendor-class=camera"),
+    };
+    let (web, db) = (scene.start("web", "lan", &flags("192.168.5.150"))?, scene.start("db", "lan", "")?);
+    ensure!(addresses(&web) == ["192.168.5.150/24"], "addresses are {:?}", addresses(&web));
+    let mtus = [web, db].map(|container| container.interface().details["mtu"].clone());
+    ensure!(mtus == [1400, 1300], "MTUs are {mtus:?}");
+    let outside = scene.start("x", "lan", &flags("192.168.5.50")).map(drop);
+    let is_refused = matches!(&outside, Err(Failure::Rejected(e)) if e.contains("instead of the requested"));
+    ensure!(is_refused, "requesting an address outside the pool gave {outside:?}");
+    scene.check()?;
+    scene.reset();
     Ok(())
 }
 

@@ -64,6 +64,7 @@ const FEATURES: &[Feature] = &[
     feature("Same addresses after a restart", addresses::survive_restart),
     feature("Same addresses after recreation", addresses::survive_recreation),
     feature("DHCP", addresses::dhcp).options(&["dhcp"]),
+    feature("Requested DHCP address and vendor class", addresses::dhcp_request).options(&["vendor_class"]),
     feature("Trusted DHCP servers and timeout", addresses::dhcp_servers).options(&["dhcp_servers", "dhcp_timeout"]),
     feature("Routes from the DHCP lease", routing::lease_routes).options(&["dhcp_routes"]),
     feature("Hostname in the DHCP lease", names::dhcp_hostname),
