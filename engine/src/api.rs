@@ -562,6 +562,11 @@ impl Engine {
         check(&self.cx, &self.managers)
     }
 
+    /// Returns the risks that do not affect traffic yet, such as probable mistakes in the definition of a network.
+    pub fn warnings(&self) -> Vec<Finding> {
+        crate::ops::reconcile::check::warnings(&self.cx)
+    }
+
     /// Compares a network, and optionally one of its endpoints, with the kernel and returns the differences.
     ///
     /// # Errors

@@ -211,7 +211,7 @@ fn gateway_and_host_address_are_detected_from_parent() {
     let via = Some("192.168.1.254".parse().unwrap());
     fixture.kernel().add_host_route("eth0", plan::Route::new(default, via));
     let warnings = fixture.create(&spec("macvlan", "n", NET, &parent("eth0"))).unwrap();
-    assert_eq!(warnings, ["using gateway 192.168.1.254 from the default route on eth0"]);
+    assert_eq!(warnings.last().unwrap(), "using gateway 192.168.1.254 from the default route on eth0");
     assert_eq!(fixture.engine.network("n").unwrap().subnets[0].subnet.gateway, via);
     fixture.sandbox("c1");
     let taken = EndpointSpec { ip: Some("192.168.1.5".into()), ..EndpointSpec::default() };
@@ -441,6 +441,44 @@ fn check_reports_unreachable_gateway() {
     assert!(of("docker").unwrap().ends_with("with --ipam-driver trunkline --subnet 192.168.1.0/24"), "{findings:?}");
     assert!(of("mistyped").unwrap().contains("network update --gateway 192.168.1.1 mistyped"), "{findings:?}");
     assert_eq!(findings.len(), 2, "{findings:?}");
+    // A gateway outside the host's subnet is a problem once a container depends on it.
+    fixture.sandbox("c1");
+    fixture.connect("sibling", "c1", EndpointSpec::default()).unwrap();
+    assert!(fixture.engine.check().unwrap().iter().any(|finding| finding.name == "sibling"));
+}
+
+/// Docker and CNI cannot show the warnings that creating a network returns.
+#[test]
+fn mistakes_are_reported_at_creation_and_afterward() {
+    let fixture = TestEngine::new();
+    fixture.kernel().add_host_address("eth0", "192.168.1.5/24".parse().unwrap());
+    let default = |via: &str| plan::Route::new("0.0.0.0/0".parse().unwrap(), Some(via.parse().unwrap()));
+    fixture.kernel().add_host_route("eth0", default("192.168.1.1"));
+    let mut ranged = spec("macvlan", "n", NET, &parent("eth0"));
+    ranged.ip_ranges = vec!["192.168.1.224/27".into()];
+    for (request, expected) in [
+        (spec("macvlan", "n", &["192.168.0.0/24"], &parent("eth0")), Some(FindingCode::SubnetMismatch)),
+        (spec("macvlan", "n", NET, &parent("eth0")), Some(FindingCode::RangeOverlapsLan)),
+        (spec("overlay", "n", &["10.7.0.0/24"], &[("macvlan_mode", "vepa")]), Some(FindingCode::OptionIgnored)),
+        (ranged, None),
+    ] {
+        let shown = fixture.create(&request).unwrap();
+        let warnings = fixture.engine.warnings();
+        assert_eq!(Vec::from_iter(warnings.iter().map(|warning| warning.code)), Vec::from_iter(expected));
+        assert!(warnings.iter().all(|w| w.code.is_warning() && shown.iter().any(|text| text.contains(&w.problem))));
+        assert_eq!(fixture.findings(), [""; 0]);
+        fixture.engine.remove_network("n").unwrap();
+    }
+
+    let error = fixture.create(&spec("overlay", "over", &["192.168.0.0/16"], &[])).unwrap_err();
+    assert_error(&error, ErrorCode::SubnetOverlap, &["192.168.1.0/24 on eth0"]);
+    // The host moves to a LAN that an existing overlay covers.
+    fixture.create(&spec("overlay", "over", &["10.7.0.0/24"], &[])).unwrap();
+    fixture.sandbox("c1");
+    fixture.connect("over", "c1", EndpointSpec::default()).unwrap();
+    fixture.kernel().add_host_address("eth1", "10.7.0.200/24".parse().unwrap());
+    fixture.kernel().add_host_route("eth1", default("10.7.0.254"));
+    assert!(fixture.engine.check().unwrap().iter().any(|finding| finding.code == FindingCode::OverlayCoversLan));
 }
 
 #[test]

@@ -114,12 +114,21 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     if args.peers {
         return peers(args, session);
     }
-    let mut findings = session.daemon()?.send(&call::check())?;
+    let all = session.daemon()?.send(&call::check())?;
+    let (warnings, mut findings): (Vec<_>, Vec<_>) = all.into_iter().partition(|finding| finding.code.is_warning());
     if args.listing.is_table() {
         findings = merge_networks(findings);
     }
     let empty_message = if findings.is_empty() { "No problems found on this host." } else { Finding::EMPTY_MESSAGE };
     args.listing.print_or(empty_message, &findings)?;
+    for warning in warnings {
+        let message = format!("{} {}: {}", output::object_name(&warning.object), warning.name, warning.message());
+        // Scripts that read the other formats take every entry for a problem.
+        match args.listing.is_table() {
+            true => output::line(&format!("warning: {}", output::with_hint_line(&message)))?,
+            false => output::warn(&message),
+        }
+    }
     if args.verbose && args.listing.is_table() {
         output::line(NOT_TESTED)?;
     }

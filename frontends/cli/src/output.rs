@@ -139,7 +139,7 @@ pub(crate) fn warn(line: &str) {
 }
 
 /// Sanitizes a message and moves its hint, if any, to a second line.
-fn with_hint_line(message: &str) -> String {
+pub(crate) fn with_hint_line(message: &str) -> String {
     match model::split_hint(&sanitize(&one_line(message))) {
         (problem, Some(hint)) => format!("{problem}\nhint: {hint}"),
         (problem, None) => problem.to_owned(),

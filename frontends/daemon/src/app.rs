@@ -362,7 +362,7 @@ async fn parents(State(app): State<App>) -> ApiResult {
 }
 
 async fn check(State(app): State<App>) -> ApiResult {
-    app.call(|engine| Ok(engine.check()?))
+    app.call(|engine| Ok([engine.check()?, engine.warnings()].concat()))
 }
 
 async fn check_peers(State(app): State<App>) -> ApiResult {

@@ -119,6 +119,8 @@ pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<Runtim
 
 /// Rejects the definition of a new network if it cannot work with Docker.
 fn check_definition(kind: DriverKind, spec: &NetworkSpec, ipv4: &[IpamData]) -> Result<(), Error> {
+    // A misspelled option would otherwise be reported as a missing one.
+    model::option::normalize(kind, &spec.options).map_err(engine::Error::from)?;
     let option = |key: &str| spec.options.get(key).map(String::as_str);
     let null_pool = ipv4.iter().find(|data| data.pool == NULL_POOL);
     let is_on_lan = kind != DriverKind::Overlay && option("parent").is_some_and(|parent| !parent.is_empty());

@@ -20,6 +20,9 @@ codes! {
             "The gateway does not respond and does not match the host's own configuration.",
             "Set the LAN's gateway with `trunkline network update --gateway`. If the subnet is wrong, recreate \
              the network.";
+        OverlayCoversLan = "overlay_covers_lan",
+            "An overlay's subnet overlaps this host's LAN, which its containers therefore cannot reach.",
+            "Recreate the network with another subnet.";
         UpdateIncomplete = "update_incomplete",
             "The network was updated, but this host has not been able to apply the change yet.",
             "Correct the cause that the message describes. The daemon keeps retrying.";
@@ -265,6 +268,17 @@ codes! {
             "No container uses the egress bridge.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
 
+        // Warnings, which `is_warning` recognizes by the first word of the summary
+        SubnetMismatch = "subnet_mismatch",
+            "Warning: the network's subnet differs from that of its parent interface.",
+            "Recreate the network with the LAN's subnet, unless the LAN really has two.";
+        RangeOverlapsLan = "range_overlaps_lan",
+            "Warning: a DHCP server on the LAN may lease the network's addresses to other devices.",
+            "Choose a range outside the DHCP pool with `trunkline network update --ip-range`, or use DHCP.";
+        OptionIgnored = "option_ignored",
+            "Warning: one of the network's options has no effect.",
+            "Remove the option from the network's definition.";
+
         // Failed maintenance
         InspectionFailed = "inspection_failed",
             "The daemon could not read the state of the kernel or the store.",
@@ -310,5 +324,12 @@ codes! {
         PeerTestSkipped = "peer_test_skipped",
             "A connectivity test was skipped because an earlier test failed.",
             "Fix the earlier failure first.";
+    }
+}
+
+impl FindingCode {
+    /// Returns whether the code describes a risk rather than a fault. A warning does not make `check` fail.
+    pub fn is_warning(self) -> bool {
+        self.summary().starts_with("Warning: ")
     }
 }

@@ -120,8 +120,8 @@ fn probe_from_parent(cx: &Context, network: &Network, addresses: &[IpAddr]) -> R
 /// Reports a gateway that does not respond and is probably misconfigured.
 ///
 /// A subnet may legitimately have no router, so this requires more evidence: the host uses a different gateway, or the
-/// subnet comes from Docker's default pools.
-pub(super) fn wrong_gateway(cx: &Context, network: &Network) -> Option<Finding> {
+/// subnet comes from Docker's default pools. A gateway in another subnet than the host's counts only if `is_used`.
+pub(super) fn wrong_gateway(cx: &Context, network: &Network, is_used: bool) -> Option<Finding> {
     let interface = lan_interface(cx, network).filter(|_| network.settings.probe && !network.settings.internal)?;
     let subnet = network.subnets.iter().find(|subnet| !subnet.is_ipv6())?;
     let (gateway, docker_pools) = (subnet.gateway?, ipam::local_default_pools());
@@ -131,9 +131,9 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network) -> Option<Finding> 
     let routes = cx.kernel.host_routes(Some(index)).ok()?;
     let default = routes.iter().filter(|route| route.route.destination.prefix_len() == 0);
     let router = default.filter_map(|route| route.route.via).find(IpAddr::is_ipv4);
-    let parent = interface.parent.clone();
+    let parent = interface.parent;
     let (known, hint) = match (network.subnet_of(own.addr()), router) {
-        (None, _) if docker_pools.iter().any(|pool| pool.has_block(&subnet.prefix)) => {
+        (None, _) if is_used && router.is_some() || docker_pools.iter().any(|pool| pool.has_block(&subnet.prefix)) => {
             let hint = format!("recreate the network with --ipam-driver trunkline --subnet {own}");
             (format!("this host's subnet is {own}"), hint)
         }
@@ -146,10 +146,16 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network) -> Option<Finding> 
         }
         _ => return None,
     };
-    // Report nothing if the gateway replies or cannot be probed.
-    if !Arc::new(open_listener(cx, interface)?).probe(&[gateway]).replies(GATEWAY_TIMEOUT).is_empty() {
+    if gateway_responds(cx, network)? {
         return None;
     }
     let problem = format!("gateway {gateway} does not respond on {parent} ({known}); hint: {hint}");
     Some(Finding::new(FindingCode::GatewayUnreachable, "network", &network.name, problem))
+}
+
+/// Probes the network's IPv4 gateway. Returns `None` if there is none, or if it cannot be probed.
+pub(crate) fn gateway_responds(cx: &Context, network: &Network) -> Option<bool> {
+    let gateway = network.subnets.iter().find(|subnet| !subnet.is_ipv6())?.gateway?;
+    let listener = open_listener(cx, lan_interface(cx, network).filter(|_| network.settings.probe)?)?;
+    Some(!Arc::new(listener).probe(&[gateway]).replies(GATEWAY_TIMEOUT).is_empty())
 }

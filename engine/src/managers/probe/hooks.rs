@@ -26,7 +26,8 @@ impl Manager for ProbeManager {
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         let conflicts = self.conflicts(cx, network, endpoints).into_iter();
         let conflicts = conflicts.map(|(endpoint, problem)| problem.into_finding("endpoint", endpoint.display_name()));
-        Ok(conflicts.chain(wrong_gateway(cx, network)).chain(self.occupied_range(cx, network)).collect())
+        let gateway = wrong_gateway(cx, network, !endpoints.is_empty());
+        Ok(conflicts.chain(gateway).chain(self.occupied_range(cx, network)).collect())
     }
 }
 

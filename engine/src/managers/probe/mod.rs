@@ -2,7 +2,7 @@
 
 pub(crate) mod addresses;
 mod background;
-mod conflicts;
+pub(crate) mod conflicts;
 mod hooks;
 mod lan;
 mod listen;

@@ -6,10 +6,11 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::host_prefixes;
 use crate::ops::network::inspect::resolve_parent_altname;
+use crate::ops::network::mistakes::overlay_on_lan;
 use crate::registry::pools::PendingPool;
 use crate::registry::runtime_networks::DOCKER_IPAM_LABEL;
 use ipnet::IpNet;
-use model::{ErrorCode, LinkName, NetworkSpec, Parent, Resolved, Subnet, option};
+use model::{ErrorCode, LinkName, NetworkSpec, Parent, Resolved, Subnet, join_hint, option};
 
 /// Resolves the options of `spec`, if it describes a network on a LAN that does not use DHCP.
 fn on_lan(spec: &NetworkSpec) -> Option<(LinkName, Resolved)> {
@@ -49,13 +50,12 @@ pub(super) fn resolve_on_host(cx: &Context, spec: &NetworkSpec) -> Result<(Netwo
             return Err(Error::Invalid(ErrorCode::InvalidSubnet, message));
         }
         spec.subnets = ipv4.into_iter().chain(ipv6.filter(|_| needs_ipv6)).map(ToString::to_string).collect();
-        let hint = match spec.ip_ranges.is_empty() {
-            true => "; hint: if the LAN has a DHCP server, set --ip-range outside its pool or use -o dhcp=true",
-            false => "",
-        };
-        warnings.extend(spec.subnets.iter().map(|subnet| format!("using subnet {subnet} from {parent}{hint}")));
+        warnings.extend(spec.subnets.iter().map(|subnet| format!("using subnet {subnet} from {parent}")));
     }
     let mut resolved = spec.resolve()?;
+    if let Some(problem) = overlay_on_lan(cx, &resolved.settings, &resolved.subnets)? {
+        return Err(Error::Conflict(ErrorCode::SubnetOverlap, join_hint(&problem.reason, problem.hint.as_deref())));
+    }
     resolved.warnings.extend(warnings);
     Ok((spec, resolved))
 }

@@ -1,5 +1,6 @@
 //! Builds the record of a new network from its specification and facts about the host, without performing I/O.
 
+use crate::ops::network::mistakes::{ParentFacts, range_on_lan, subnet_mismatch};
 use crate::records::Records;
 use crate::reference::display_or_empty;
 use crate::registry::address_space::NetworkPlacement;
@@ -26,19 +27,6 @@ pub(crate) struct Draft {
     pub(crate) warnings: Vec<String>,
     /// The revision of the shared address space that the subnets were chosen in.
     pub(crate) space_revision: Option<u64>,
-}
-
-/// The observed state of a new network's parent interface.
-#[derive(Default)]
-pub(crate) struct ParentFacts {
-    pub(crate) addresses: Vec<IpNet>,
-    /// The parent's addresses that were assigned by DHCP or IPv6 autoconfiguration.
-    pub(crate) leased: Vec<IpAddr>,
-    pub(crate) gateways: Vec<IpAddr>,
-    /// Whether the parent is a bridge without a NIC, such as `docker0`.
-    pub(crate) is_local_bridge: bool,
-    /// The name of the parent, or of the existing link below it, if that link is down.
-    pub(crate) down: Option<String>,
 }
 
 /// The inputs for a new network that are gathered before the registry is locked.
@@ -100,13 +88,12 @@ pub(super) fn build_draft(
     if let Some(link) = &host.facts.down {
         warnings.push(format!("{link} is down, so the network has no connectivity; hint: run `ip link set {link} up`"));
     }
-    if takes_gateway {
-        warnings.extend(subnet_mismatch_warning(&host, &subnets));
-    }
+    let mismatch = host.choice.name.as_ref().and_then(|name| subnet_mismatch(name, &host.facts, &settings, &subnets));
+    let mistakes = mismatch.into_iter().chain(range_on_lan(name.as_str(), &host.facts, &settings, &subnets));
+    warnings.extend(mistakes.map(|problem| problem.into_finding("network", &name).message()));
     if settings.driver.traits().takes_parent {
         warnings.extend(passthru_warning(&host));
     }
-    warnings.extend(dhcp_pool_warning(&host.facts, &subnets).filter(|_| !settings.dhcp));
     warnings.extend(local_bridge_warning(&host, &subnets));
     // In a CNI configuration, a missing gateway means that routes are on-link.
     let inherits_gateway = takes_gateway && !is_defined_by_cni(&spec.labels);
@@ -200,27 +187,6 @@ fn passthru_warning(host: &HostFacts) -> Option<String> {
     let own = host.facts.addresses.iter().find(|address| !plan::is_link_local(address))?.addr();
     Some(format!(
         "passthru mode takes over {parent}, so this host will be unreachable at {own} while a container is attached"
-    ))
-}
-
-/// Warns if none of the parent's IPv4 addresses is in the network's subnets, which suggests a typo.
-fn subnet_mismatch_warning(host: &HostFacts, subnets: &[Subnet]) -> Option<String> {
-    let parent = host.choice.name.as_ref()?;
-    let requested = subnets.iter().map(|subnet| subnet.prefix).find(|prefix| prefix.addr().is_ipv4())?;
-    let mut own = host.facts.addresses.iter().filter(|a| a.addr().is_ipv4() && !plan::is_link_local(a)).peekable();
-    let lan = own.peek()?.trunc();
-    let mismatch = !own.any(|own| subnets.iter().any(|subnet| subnet.prefix.contains(&own.addr())));
-    mismatch
-        .then(|| format!("{parent} is in subnet {lan}, not {requested}, so containers probably cannot reach the LAN"))
-}
-
-/// Warns if the allocation range contains this host's DHCP address, and therefore overlaps the DHCP server's pool.
-fn dhcp_pool_warning(facts: &ParentFacts, subnets: &[Subnet]) -> Option<String> {
-    let in_range = |own: &&IpAddr| subnets.iter().any(|subnet| subnet.is_dynamic(**own));
-    let own = facts.leased.iter().filter(|own| own.is_ipv4()).find(in_range)?;
-    Some(format!(
-        "this host got {own} from a DHCP server, which may also lease container addresses to other devices; hint: set \
-         --ip-range to a range outside the DHCP pool"
     ))
 }
 

@@ -5,7 +5,8 @@ use crate::context::Context;
 use crate::host::addresses::host_prefixes;
 use crate::managers::overlay_access::participation::check_routes;
 use crate::ops::network::default_parent::default_route_interface;
-use crate::ops::network::draft::{HostFacts, ParentFacts};
+use crate::ops::network::draft::HostFacts;
+use crate::ops::network::mistakes::{ParentFacts, parent_facts};
 use crate::system::entropy;
 use ipnet::IpNet;
 use kernel::{HostAddress, Kernel};
@@ -208,31 +209,6 @@ fn inspect_parent(
     }
     // An overlay's endpoints are not on its parent's LAN.
     if driver.is_overlay() { Ok(ParentFacts::default()) } else { parent_facts(cx, link) }
-}
-
-fn parent_facts(cx: &Context, link: &LinkInfo) -> Result<ParentFacts, Error> {
-    let failed = || Error::kernel("inspect parent interface", &link.name);
-    let addresses = cx.kernel.host_addresses(Some(link.index)).map_err(failed())?;
-    let leased = addresses.iter().filter(|observed| observed.leased).map(|observed| observed.address.addr()).collect();
-    let addresses: Vec<IpNet> = addresses.into_iter().map(|observed| observed.address).collect();
-    // Without an address of its own on the LAN the host has no gateway there.
-    let on_lan = |a: &IpNet| matches!(a, IpNet::V4(_)) || !plan::is_link_local(a);
-    let routes = match addresses.iter().any(on_lan) {
-        true => cx.kernel.host_routes(Some(link.index)).map_err(failed())?,
-        false => Vec::new(),
-    };
-    let default = |r: &kernel::HostRoute| r.route.destination.prefix_len() == 0;
-    let has_nic = || -> Result<bool, Error> {
-        let links = cx.kernel.host_links().map_err(failed())?;
-        Ok(links.iter().any(|port| port.master == Some(link.index) && port.is_nic()))
-    };
-    Ok(ParentFacts {
-        is_local_bridge: link.kind == ObservedKind::Bridge && !has_nic()?,
-        addresses,
-        leased,
-        gateways: routes.iter().filter(|r| default(r)).filter_map(|r| r.route.via).collect(),
-        down: None,
-    })
 }
 
 /// Returns whether `link` is a VRF. Unlike bridge or bond ports, members of a VRF can be parents.

@@ -8,6 +8,7 @@ mod draft;
 pub(crate) mod first_use;
 pub(crate) mod inspect;
 pub(crate) mod late_parent;
+pub(crate) mod mistakes;
 pub(crate) mod parent;
 pub(crate) mod remove;
 pub(crate) mod rollout;

@@ -12,6 +12,7 @@ use crate::ops::docker::link::check_handoff;
 use crate::ops::docker::naming::check_conflicts;
 use crate::ops::endpoint::evicted::check_evicted;
 use crate::ops::integrity::scan::invalid_record_findings;
+use crate::ops::network::mistakes::{network_warnings, overlay_on_lan};
 use crate::ops::network::rollout::check_updates;
 use crate::ops::orphans;
 use crate::ops::orphans::{check_orphaned_links, check_unknown_links};
@@ -34,6 +35,11 @@ pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, E
     cx.records.report_failure(source);
     // If the store just became unreachable, run again to report the outage along with the local findings.
     if cx.records.outage().is_some() { check_all(cx, managers) } else { found }
+}
+
+/// Reports risks that do not affect traffic yet. Their codes are [warnings](FindingCode::is_warning).
+pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
+    ready_networks(cx).iter().flat_map(|network| network_warnings(cx, network)).collect()
 }
 
 fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
@@ -72,6 +78,10 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     }
     for network in &networks {
         let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+        if !endpoints.is_empty() {
+            let problem = overlay_on_lan(cx, &network.settings, &network.subnets)?;
+            found.extend(problem.map(|problem| problem.into_finding("network", &network.name)));
+        }
         found.extend(managers.findings(|manager| manager.check_network(cx, network, &endpoints))?);
         found.extend(table_findings(cx, &Owner::Overlay(network.id.clone()), "overlay", network.name.as_str()));
         for endpoint in endpoints {

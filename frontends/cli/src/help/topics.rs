@@ -35,7 +35,7 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
             filtering(),
             formatting(),
             exit_status(&[
-                ("0", "No problems found"),
+                ("0", "No problems found, although there may be warnings"),
                 ("1", "Problems found, or the check failed to run"),
                 USAGE_ERROR,
             ]),
