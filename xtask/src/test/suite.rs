@@ -22,8 +22,9 @@ const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^mul
 const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
-/// Tests that take several minutes each under emulation. Similar tests run on the host with other drivers.
-const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::|overlay::egress_coexists_)/)";
+/// Tests that take minutes each under emulation. Similar tests run on the host with other drivers.
+const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::|examples::)/) \
+    | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_)|ipvlan::(bandwidth_|names_))/)";
 
 /// How a suite is executed.
 pub(super) enum Kind {
@@ -63,7 +64,7 @@ impl Suite {
     }
 
     fn in_vm(kernel: &str, filter: &str) -> Self {
-        Self::new(&format!("Linux {kernel}"), Kind::Vm(kernel.to_owned()), &format!("{FULL_KERNEL} & {filter}"))
+        Self::new(&format!("Linux {kernel}"), Kind::Vm(kernel.to_owned()), &format!("{FULL_KERNEL} & ({filter})"))
     }
 
     fn with_env(mut self, name: &str, value: impl ToString) -> Self {
@@ -107,7 +108,7 @@ pub(super) enum VmTests<'a> {
 pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Suite>> {
     let mut queues: Vec<Vec<Suite>> = match vm_tests {
         VmTests::OnHost => Vec::new(),
-        VmTests::Quick => vec![vec![Suite::in_vm(KERNELS[0], &format!("not {SLOW_IN_VM}"))]],
+        VmTests::Quick => vec![vec![Suite::in_vm(KERNELS[0], &format!("not ({SLOW_IN_VM})"))]],
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
     let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
