@@ -7,6 +7,7 @@ mod examples;
 mod lan;
 mod markdown;
 mod policy;
+mod recipes;
 mod runner;
 
 use lan::{Lan, Node};
@@ -83,9 +84,12 @@ fn two_hosts_page_works() {
 #[test]
 fn every_page_and_example_has_a_test() {
     let platforms = ["platforms/kubernetes/mod.rs", "platforms/nomad/mod.rs", "platforms/nomad/cluster.rs"];
-    let modules =
-        [["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "docs/policy.rs", "vm/examples.rs"].as_slice(), &platforms]
-            .concat();
+    let modules = [
+        ["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "docs/policy.rs", "docs/recipes.rs", "vm/examples.rs"]
+            .as_slice(),
+        &platforms,
+    ]
+    .concat();
     let tests: String = modules.iter().map(|module| read(&format!("system-tests/tests/system/{module}"))).collect();
     let index = read("examples/README.md");
     for file in [list_files("docs/getting-started"), list_files("examples")].concat() {

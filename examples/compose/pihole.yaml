@@ -1,0 +1,26 @@
+# Pi-hole with its own address on the LAN, so that it sees each client and the host's ports 53 and 80 stay free.
+services:
+  pihole:
+    image: pihole/pihole
+    restart: unless-stopped
+    hostname: pihole
+    dns: 192.168.1.1 # For downloading blocklists before Pi-hole itself answers.
+    volumes:
+      - settings:/etc/pihole
+    networks:
+      lan:
+        ipv4_address: 192.168.1.53 # Outside your router's DHCP pool.
+
+volumes:
+  settings:
+
+networks:
+  lan:
+    driver: trunkline-macvlan
+    driver_opts: { parent: eth0, host_access: "true" }
+    ipam:
+      driver: trunkline
+      config:
+        - subnet: 192.168.1.0/24
+          gateway: 192.168.1.1
+          ip_range: 192.168.1.248/30 # Also outside the pool. The host takes one of these addresses.
