@@ -45,7 +45,7 @@ pub(crate) fn changes(ops: &[plan::Op]) -> String {
         plan::Op::SetUp { .. } => "interface is down or has no alias".into(),
         plan::Op::AddAddress { address, .. } => format!("address {address} is missing"),
         plan::Op::DelAddress(address) => format!("unexpected address {address}"),
-        plan::Op::AddRoute(route) => format!("route {} is missing", route.destination),
+        plan::Op::AddRoute(route) | plan::Op::PutRoute(_, route) => format!("route {} is missing", route.destination),
         plan::Op::DelRoute(route) => format!("unexpected route {}", route.destination),
         plan::Op::AddNamespaceRoute(route) => format!("route {route} is missing"),
         plan::Op::DelNamespaceRoute(route) => format!("unexpected route {route}"),

@@ -86,13 +86,15 @@ impl DhcpServer {
         })
     }
 
-    /// Starts radvd on `eth0` with the Managed flag set, which directs clients to DHCPv6.
+    /// Starts radvd on `eth0` with the Managed flag set, which directs clients to DHCPv6. It also advertises routes to
+    /// fd11::/64, fd12::/64 and fd13::/64, as Thread border routers do, and to 2000::/3.
     pub fn radvd(host: &Host) -> Result<Self, Error> {
         host.run("sysctl", ["-qw", "net.ipv6.conf.all.forwarding=1"])?;
         let directory = TempDir::with_prefix("trunkline-lab-").map_err(Error::io("create a temporary directory"))?;
         let (file, pid) = (directory.path().join("radvd.conf"), directory.path().join("pid"));
         let settings = "AdvSendAdvert on; AdvManagedFlag on; MinRtrAdvInterval 3; MaxRtrAdvInterval 4;";
-        let configuration = format!("interface eth0 {{ {settings} }};\n");
+        let routes = ["fd11::/64", "fd12::/64", "fd13::/64", "2000::/3"].map(|to| format!("route {to} {{}};")).concat();
+        let configuration = format!("interface eth0 {{ {settings} {routes} }};\n");
         fs::write(&file, configuration).map_err(Error::io("write radvd's configuration"))?;
         let arguments = ["-n", "-C", &file.display().to_string(), "-p", &pid.display().to_string()];
         let mut command = host.command("radvd", arguments);

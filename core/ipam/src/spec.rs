@@ -20,8 +20,8 @@ pub struct PoolSpec {
     pub ranges: Vec<AddressRange>,
     /// The gateway. If it is inside the subnet, its address is reserved.
     pub gateway: Option<IpAddr>,
-    /// The address of a router that may be an endpoint. Unless it is also `gateway`, it can be claimed statically.
-    pub presumed_router: Option<IpAddr>,
+    /// The addresses of routers that may be endpoints. Except for `gateway`, they can be claimed statically.
+    pub routers: Vec<IpAddr>,
     /// Auxiliary addresses, keyed by name. They are never assigned to endpoints.
     pub aux: BTreeMap<String, IpAddr>,
 }
@@ -29,7 +29,7 @@ pub struct PoolSpec {
 impl PoolSpec {
     /// Creates a configuration with no range, gateway or auxiliary addresses.
     pub fn new(subnet: IpNet) -> Self {
-        PoolSpec { space: 0, subnet, ranges: Vec::new(), gateway: None, presumed_router: None, aux: BTreeMap::new() }
+        PoolSpec { space: 0, subnet, ranges: Vec::new(), gateway: None, routers: Vec::new(), aux: BTreeMap::new() }
     }
 
     /// Returns the ranges for dynamic allocation, which default to the whole subnet.
@@ -79,7 +79,7 @@ impl PoolSpec {
         implicit
             .into_iter()
             .chain(self.named())
-            .chain(self.presumed_router)
+            .chain(self.routers.iter().copied())
             .filter(|a| self.reservation(&(), *a).is_some())
             .collect()
     }
@@ -95,7 +95,7 @@ impl PoolSpec {
             Some(Holder::Auxiliary { network: network.clone(), name: name.clone() })
         };
         let strict = self.subnet_holder(address).or_else(gateway).or_else(auxiliary).map(Reservation::Strict);
-        strict.or_else(|| (self.presumed_router == Some(address)).then_some(Reservation::StaticOnly))
+        strict.or_else(|| self.routers.contains(&address).then_some(Reservation::StaticOnly))
     }
 
     /// Returns the holder of `address` if the IP protocol reserves it.

@@ -138,7 +138,7 @@ fn allocation_skips_addresses_of_external_devices() {
 
 #[test]
 fn presumed_router_address_can_only_be_claimed_statically() {
-    let mut space = space(&[PoolSpec { presumed_router: Some(ip("10.0.0.1")), ..spec(SUBNET) }]);
+    let mut space = space(&[PoolSpec { routers: vec![ip("10.0.0.1")], ..spec(SUBNET) }]);
     assert_eq!(next4(&mut space, "n"), "10.0.0.2");
     space.claim(&"n", ip("10.0.0.1")).unwrap();
     space.release(&"n", ip("10.0.0.1")).unwrap();

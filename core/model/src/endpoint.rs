@@ -240,7 +240,12 @@ impl Endpoint {
     ///
     /// Docker's requests carry neither, so they arrive later or never. Until then, the name is at best a guess.
     pub fn is_identified(&self) -> bool {
-        self.identified || self.owner.as_ref().is_none_or(|owner| owner.runtime != Runtime::Docker)
+        self.identified || !self.is_docker()
+    }
+
+    /// Returns whether the endpoint belongs to a Docker container.
+    pub fn is_docker(&self) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker)
     }
 
     /// Returns the name to show to users: the name of a runtime's container if it is known, or else the endpoint's.

@@ -2,7 +2,7 @@
 
 use crate::{Error, hex};
 use serde::{Deserialize, Serialize, Serializer};
-use std::{fmt, net::Ipv4Addr, str::FromStr};
+use std::{fmt, net::IpAddr, net::Ipv4Addr, str::FromStr};
 
 /// A MAC address (EUI-48), such as `02:42:c0:a8:01:0a`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
@@ -22,6 +22,14 @@ impl MacAddr {
     pub fn from_ipv4(address: Ipv4Addr) -> Self {
         let [a, b, c, d] = address.octets();
         Self([0x02, 0x42, a, b, c, d])
+    }
+
+    /// Works like [`Self::from_ipv4`], with the last four octets of an IPv6 address.
+    pub fn from_ip(address: IpAddr) -> Self {
+        Self::from_ipv4(match address {
+            IpAddr::V4(address) => address,
+            IpAddr::V6(address) => Ipv4Addr::from_bits(address.to_bits() as u32),
+        })
     }
 
     /// Creates a locally administered unicast address from six random bytes.

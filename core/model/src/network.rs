@@ -70,10 +70,13 @@ pub struct Settings {
     /// The addresses of the overlay endpoints that may send packets from any source address. Empty if omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routers: Vec<ipnet::IpNet>,
+    /// The addresses of the endpoints that are the default gateway of all others, one per family. Empty if omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub via: Vec<std::net::IpAddr>,
     /// Whether an overlay carries broadcast and multicast traffic between hosts. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub multicast: bool,
-    /// Whether `multicast` also adds routes for such traffic to the endpoints. True if omitted.
+    /// Whether the endpoints of a LAN, or of an overlay with `multicast`, get multicast routes. True if omitted.
     #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub multicast_route: bool,
     /// Whether each host uses the interface of its own default route as the parent. False if omitted.

@@ -88,7 +88,8 @@ impl NetworkSpec {
         let [parent, vlan, protocol, link] = keys.map(|option| given.get(option));
         let parent = Parent::parse(parent, vlan, protocol, link)?;
         reject_loopback(kind, &parent)?;
-        let settings = self.settings(kind, given, &parent)?;
+        let mut settings = self.settings(kind, given, &parent)?;
+        via::check(&settings)?;
         floating::check(&settings, given.get(option::MULTICAST))?;
         if settings.default_parent {
             check_default_parent(&settings, &parent)?;
@@ -123,13 +124,17 @@ impl NetworkSpec {
             if settings.driver.has_stored_peers() {
                 subnets.iter_mut().for_each(Subnet::assign_default_gateway);
             }
+            settings.routers.extend(settings.via.iter().copied().map(ipnet::IpNet::from));
         } else if settings.driver.is_routed() && subnets.iter().any(|s| s.gateway.is_some()) {
             warnings.push(
                 "gateways are ignored in ipvlan l3 and l3s modes because the default route points directly at the \
                  interface"
                     .into(),
             );
-        } else if (settings.internal || parent == Parent::None) && subnets.iter().any(|s| s.gateway.is_some()) {
+        } else if (settings.internal || parent == Parent::None)
+            && settings.via.is_empty()
+            && subnets.iter().any(|s| s.gateway.is_some())
+        {
             warnings.push(
                 "the network is internal, so its gateway addresses are reserved but containers get no default \
                      route"
@@ -140,6 +145,7 @@ impl NetworkSpec {
         if !subnets.is_empty() {
             // Otherwise, the engine checks them after it has chosen the subnets.
             settings.check_floating_ips(&subnets)?;
+            settings.check_via(&subnets)?;
         }
         // A default subnet would not match an existing LAN, so only isolated networks get one.
         let isolated = parent == Parent::None || settings.driver.is_overlay();
@@ -209,6 +215,7 @@ impl NetworkSpec {
             failover: given.flag(option::FAILOVER)?,
             floating_ips,
             routers: overlay::routers(given)?,
+            via: given.list(option::VIA, "an IP address without a prefix, such as 10.9.0.254", |ip| ip.parse().ok())?,
             multicast: given.flag(option::MULTICAST)? || has_floating_ips && driver.has_stored_peers(),
             multicast_route: given.flag(option::MULTICAST_ROUTE)?,
             default_parent: self.default_parent,
@@ -310,3 +317,4 @@ mod floating;
 mod overlay;
 #[cfg(test)]
 mod tests;
+mod via;

@@ -114,7 +114,9 @@ fn update(plan: &LinkPlan, observed: &ObservedLink) -> Vec<Op> {
     // Routes outside the main table are not observed, but a link that is down has none.
     let routes: BTreeSet<&Route> = observed.routes.iter().collect();
     let is_missing = |r: &&Route| if r.settings.table.is_some() { !observed.info.up } else { !routes.contains(r) };
-    ops.extend(plan.routes.iter().filter(is_missing).cloned().map(Op::AddRoute));
+    // Nobody asked for a LAN's multicast route, so a container or a chained CNI plugin such as `sbr` may remove it.
+    let is_required = |r: &&Route| !crate::multicast::is_lan_route(r) || is_unfinished(observed);
+    ops.extend(plan.routes.iter().filter(is_missing).filter(is_required).cloned().map(Op::AddRoute));
     ops
 }
 

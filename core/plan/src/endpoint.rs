@@ -5,6 +5,12 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{Driver, Endpoint, EndpointRoute, Network};
 use std::net::IpAddr;
 
+/// The only prefix length that endpoints accept in advertised routes (RFC 4191), which is that of Thread networks.
+///
+/// A longer prefix could capture part of any other subnet. A shorter one could replace another network's default route,
+/// and Docker refuses to connect a network whose subnet an existing route covers.
+pub const ADVERTISED_PREFIX_LEN: u8 = 64;
+
 /// Plans an endpoint's interface, including its addresses, routes and sysctls.
 pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     let settings = &network.settings;
@@ -26,11 +32,16 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
         tag: LinkTag::of(endpoint.id.as_str()),
         alias: format!("trunkline endpoint {} network {}", endpoint.id.short(), network.name),
     };
+    let mut routes = routes(network, endpoint);
+    // Docker chooses the interface with the default route, so the engine adds this route afterward.
+    if !endpoint.is_docker() {
+        routes.extend(crate::multicast::lan_route(network, endpoint, &routes));
+    }
     LinkPlan {
         sysctls: ipv6_sysctls(wants_ipv6(network, endpoint), settings.accept_ra),
         addresses: endpoint.ep_iface.addresses().collect(),
         dad: settings.dad,
-        routes: routes(network, endpoint),
+        routes,
         ..LinkPlan::new(link)
     }
 }
@@ -48,7 +59,14 @@ pub(crate) fn ipv6_sysctls(ipv6: bool, accept_ra: bool) -> Vec<Sysctl> {
     match (ipv6, accept_ra) {
         (false, _) => vec![set("disable_ipv6", "1")],
         (true, false) => vec![set("disable_ipv6", "0"), set("accept_ra", "0"), set("autoconf", "0")],
-        (true, true) => vec![set("disable_ipv6", "0"), set("accept_ra", "1"), set("autoconf", "1")],
+        // The limits come first, because Docker's interfaces are already up.
+        (true, true) => vec![
+            set("accept_ra_rt_info_min_plen", &ADVERTISED_PREFIX_LEN.to_string()),
+            set("accept_ra_rt_info_max_plen", &ADVERTISED_PREFIX_LEN.to_string()),
+            set("disable_ipv6", "0"),
+            set("accept_ra", "1"),
+            set("autoconf", "1"),
+        ],
     }
 }
 
@@ -56,6 +74,12 @@ pub(crate) fn ipv6_sysctls(ipv6: bool, accept_ra: bool) -> Vec<Sysctl> {
 pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     let local: Vec<IpNet> = endpoint.ep_iface.addresses().collect();
     let mut chosen = base_routes(network, endpoint);
+    for via in network.settings.via_used_by(&endpoint.ep_iface) {
+        // A runtime's own default route would lead to the subnet's gateway instead.
+        let route = Route::new(default_route(via.is_ipv6()), Some(via));
+        chosen.retain(|other| other.destination != route.destination || other.settings.table.is_some());
+        chosen.push(Route { metric: metric(&route, endpoint), ..route });
+    }
     chosen.extend(crate::floating::routes(network, &local));
     let mut routes = add_next_hop_routes([chosen, crate::dns::routes(network, endpoint)].concat(), &local);
     routes.extend(crate::multicast::routes(network, endpoint));

@@ -28,7 +28,7 @@ mod test_link;
 pub mod wireguard;
 
 pub use delta::{delta, is_unfinished, restore};
-pub use endpoint::{endpoint, has_default_route, needs_route_priority, routes};
+pub use endpoint::{ADVERTISED_PREFIX_LEN, endpoint, has_default_route, needs_route_priority, routes};
 pub use error::Error;
 pub use host::{host_access_link, host_access_mac, host_access_name, host_access_tag, host_tags, provisioned};
 pub use object::{

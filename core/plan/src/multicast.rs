@@ -1,4 +1,4 @@
-//! Broadcast and multicast on overlays (`-o multicast`). See `docs/decisions/multicast.md`.
+//! Multicast routes, and broadcast and multicast on overlays (`-o multicast`). See `docs/decisions/multicast.md`.
 //!
 //! The sending host makes one unicast copy for each receiving host. The VXLAN device takes the receivers of a group
 //! from its multicast database (MDB), and those of all other frames from the all-zero entries of its FDB.
@@ -19,7 +19,12 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// RT_TABLE_LOCAL. The kernel looks there first, and puts a route to ff00::/8 there for every IPv6 interface.
-const LOCAL_TABLE: u32 = 255;
+pub const LOCAL_TABLE: u32 = 255;
+
+const IPV4_GROUPS: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4));
+
+/// The lowest metric of a [`lan_route`]. Overlays, and routes that the container adds itself, take precedence.
+const LAN_METRIC: u32 = 10_000;
 
 /// The groups that stand for all groups without an entry of their own.
 pub const OTHER_GROUPS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
@@ -96,7 +101,7 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
     };
     let mut routes = Vec::new();
     if endpoint.ep_iface.addr.is_some() {
-        routes.push(on_link(Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4).into()));
+        routes.push(on_link(IPV4_GROUPS));
         routes.push(on_link(Ipv4Net::from(Ipv4Addr::BROADCAST).into()));
     }
     if endpoint.ep_iface.addrv6.is_some() {
@@ -115,4 +120,26 @@ pub fn routes(network: &Network, endpoint: &Endpoint) -> Vec<Route> {
 /// Returns whether `route` is the IPv6 one of [`routes`], which container runtimes have no way to express.
 pub fn is_in_local_table(route: &Route) -> bool {
     route.settings.table == Some(LOCAL_TABLE) && route.destination.addr().is_multicast()
+}
+
+/// Returns the route that sends IPv4 multicast, such as mDNS and SSDP, to a LAN even if a bridge network has the
+/// default route. `others` are the interface's other routes.
+///
+/// Among several LANs, the metric prefers the one with the best default route, and puts internal networks last.
+pub fn lan_route(network: &Network, endpoint: &Endpoint, others: &[Route]) -> Option<Route> {
+    let settings = &network.settings;
+    let is_lan = !settings.driver.is_overlay() && !settings.driver.is_routed() && !network.has_own_dummy();
+    let to = |destination| others.iter().find(|r| r.destination == destination && r.settings.table.is_none());
+    let rank = match to(Ipv4Net::default().into()) {
+        Some(default) => default.metric.unwrap_or(0).min(LAN_METRIC - 1),
+        None if settings.internal => 2 * LAN_METRIC,
+        None => LAN_METRIC,
+    };
+    let is_needed = is_lan && settings.multicast_route && endpoint.ep_iface.addr.is_some() && to(IPV4_GROUPS).is_none();
+    is_needed.then(|| Route { metric: Some(LAN_METRIC + rank), ..Route::new(IPV4_GROUPS, None) })
+}
+
+/// Returns whether `route` is a [`lan_route`].
+pub fn is_lan_route(route: &Route) -> bool {
+    route.destination == IPV4_GROUPS && route.metric >= Some(LAN_METRIC)
 }

@@ -193,8 +193,10 @@ impl Route {
     ///
     /// The reference CNI plugins allow this, for example to send traffic for the container's own subnet through the
     /// gateway. Default routes have distinct metrics instead, and IPv6 would merge the routes into a multipath route.
+    /// The multicast routes of two LANs can also have the same metric.
     pub fn may_override(&self) -> bool {
         self.destination.addr().is_ipv4() && self.destination.prefix_len() > 0 && self.via.is_some()
+            || crate::multicast::is_lan_route(self)
     }
 }
 
@@ -368,6 +370,8 @@ pub enum Op {
     AddNamespaceRoute(NamespaceRoute),
     /// Removes a route from the link's namespace, even if the link no longer exists.
     DelNamespaceRoute(NamespaceRoute),
+    /// Adds or replaces a route through the link with this index in the same namespace, which may be unmanaged.
+    PutRoute(u32, Route),
     /// Deletes the link along with its addresses and routes.
     DelLink,
 }

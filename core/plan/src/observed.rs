@@ -118,6 +118,8 @@ pub struct Advertised {
     pub addresses: Vec<IpNet>,
     /// Whether the latest advertisement had the M flag, which means that addresses are available through DHCPv6.
     pub managed: bool,
+    /// Whether the link has an advertised default route.
+    pub has_router: bool,
 }
 
 /// The observed settings of a bridge port.

@@ -31,6 +31,7 @@ pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
         Op::DelRoute(route) => format!("{ip} route del {}", self::route(route, &name)),
         Op::AddNamespaceRoute(route) => format!("{ip} route add {route}"),
         Op::DelNamespaceRoute(route) => format!("{ip} route del {route}"),
+        Op::PutRoute(link, route) => format!("{ip} route replace {}", self::route(route, &format!("if{link}"))),
         Op::DelLink => format!("{ip} link del {name}"),
     };
     ops.iter().map(line).collect()

@@ -101,6 +101,7 @@ fn macvlan_endpoint_renders_as_ip_commands() {
             "ip -n c1 addr add 192.168.1.20/24 brd + dev eth0",
             "ip -n c1 link set eth0 alias 'trunkline endpoint 090909090909 network net1' up",
             "ip -n c1 route add default via 192.168.1.1 dev eth0",
+            "ip -n c1 route add 224.0.0.0/4 dev eth0 metric 10000",
         ]
     );
 }
@@ -170,7 +171,7 @@ fn gateway_outside_subnet_gets_on_link_route() {
     let mut endpoint = endpoint(&network, Some("203.0.113.10/32"), Some("2001:db8:1::9/64"));
     let render = |endpoint: &Endpoint| -> Vec<String> {
         let via = |r: &plan::Route| r.via.map_or_else(|| "link".to_owned(), |via| via.to_string());
-        let routes = plan::endpoint(&network, endpoint).routes;
+        let routes = plan::routes(&network, endpoint);
         routes.iter().map(|r| format!("{} {} {:?}", r.destination, via(r), r.metric)).collect()
     };
     let default = ["192.0.2.1/32 link None", "0.0.0.0/0 192.0.2.1 None", "::/0 fe80::1 None"];
@@ -201,7 +202,8 @@ fn ipv6_stays_enabled_on_links_without_addresses() {
     };
     assert_eq!(sysctls(None, &[]), "disable_ipv6=0 accept_ra=0 autoconf=0 ");
     assert_eq!(sysctls(Some("192.168.1.9/24"), &[]), "disable_ipv6=1 ");
-    let advertised = "disable_ipv6=0 accept_ra=1 autoconf=1 ";
+    let advertised =
+        "accept_ra_rt_info_min_plen=64 accept_ra_rt_info_max_plen=64 disable_ipv6=0 accept_ra=1 autoconf=1 ";
     assert_eq!(sysctls(Some("192.168.1.9/24"), &[("accept_ra", "true")]), advertised);
 }
 
@@ -224,7 +226,7 @@ fn custom_routes_replace_network_routes() {
         let mut desired = endpoint(&network, Some("10.1.0.5/24"), Some("fd01::5/64"));
         desired.routes = Some(requested.clone());
         desired.route_priority = priority;
-        let planned = plan::endpoint(&network, &desired).routes;
+        let planned = plan::routes(&network, &desired);
         let describe = |r: &plan::Route| format!("{} {:?} {:?}", r.destination, r.via, r.metric);
         (planned.iter().map(describe).collect::<Vec<_>>(), plan::has_default_route(&network, &desired))
     };
@@ -244,7 +246,7 @@ fn custom_routes_replace_network_routes() {
 fn internal_networks_and_dummies_have_no_default_route() {
     let subnet = [("192.168.1.0/24", Some("192.168.1.1"))];
     let internal = network("macvlan", "eth0", &subnet, &[], true);
-    assert_eq!(plan::endpoint(&internal, &endpoint(&internal, Some("192.168.1.5/24"), None)).routes, []);
+    assert_eq!(plan::routes(&internal, &endpoint(&internal, Some("192.168.1.5/24"), None)), []);
     let own_dummy = network("macvlan", "dm-070707070707", &subnet, &[], false);
     assert_eq!(plan::endpoint(&own_dummy, &endpoint(&own_dummy, Some("192.168.1.5/24"), None)).routes, []);
 }

@@ -15,6 +15,8 @@ pub(crate) struct SandboxLinks {
     pub(crate) netns: Netns,
     /// The endpoint's interface.
     pub(crate) link: LinkInfo,
+    /// The routes through `link`.
+    pub(crate) routes: Vec<plan::Route>,
     /// The interface for traffic that leaves an overlay.
     pub(crate) egress: Option<EgressLink>,
     /// All other interfaces, except the loopback interface.
@@ -62,7 +64,7 @@ fn observe_links(cx: &Context, endpoint: &Endpoint, netns: Netns) -> Result<Opti
     };
     let is_other = |link: &LinkInfo| egress.as_ref().is_none_or(|egress| egress.inner.index != link.index);
     let others = all.into_iter().map(|link| link.info).filter(is_other).collect();
-    Ok(Some(SandboxLinks { netns, link: link.info, egress, others }))
+    Ok(Some(SandboxLinks { netns, link: link.info, routes: link.routes, egress, others }))
 }
 
 /// Reads the links in an endpoint's namespace that have its tag, of which there is normally one.

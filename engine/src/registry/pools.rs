@@ -105,12 +105,13 @@ pub(crate) fn pools(network: &Network) -> Vec<PoolSpec> {
     let has_router = !driver.is_overlay() && !driver.is_routed() && !network.has_own_dummy();
     // CNI's static IPAM lets a container be the LAN's router, so these networks allow a static claim on the gateway.
     let reserves_gateway = !has_router || !is_defined_by_cni(&network.labels);
+    let lan_router = |s: &Subnet| s.gateway.or_else(|| s.presumed_router()).filter(|_| has_router);
     let pool = |s: &Subnet| PoolSpec {
         space: s.space.number,
         subnet: s.prefix,
         ranges: s.ranges.clone(),
         gateway: s.gateway.filter(|_| reserves_gateway),
-        presumed_router: s.gateway.or_else(|| s.presumed_router()).filter(|_| has_router),
+        routers: lan_router(s).into_iter().chain(network.settings.via.iter().copied()).collect(),
         aux: s.aux.clone(),
     };
     network.subnets.iter().map(pool).map(|pool| with_floating_ips(pool, network)).collect()

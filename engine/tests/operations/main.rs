@@ -47,6 +47,7 @@ mod several_addresses;
 mod sticky_addresses;
 mod store_switch;
 mod versions;
+mod via;
 
 /// Asserts that an error has the given code, and that its message contains all of `details`.
 #[track_caller]

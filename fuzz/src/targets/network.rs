@@ -74,7 +74,7 @@ fn check_allocation(resolved: &Resolved) {
     let pool = |s: &model::Subnet| PoolSpec {
         ranges: s.ranges.clone(),
         gateway: s.gateway,
-        presumed_router: s.presumed_router(),
+        routers: Vec::from_iter(s.presumed_router()),
         aux: s.aux.clone(),
         ..PoolSpec::new(s.prefix)
     };

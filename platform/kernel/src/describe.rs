@@ -50,6 +50,7 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
         Op::DelRoute(desired) => route("del", desired, name),
         Op::AddNamespaceRoute(route) => format!("route add {route}"),
         Op::DelNamespaceRoute(route) => format!("route del {route}"),
+        Op::PutRoute(link, desired) => route("replace", desired, &format!("if{link}")),
         Op::DelLink => format!("link del {name}"),
     }
 }

@@ -26,6 +26,8 @@ pub(crate) fn set(sysctl: &Sysctl, name: &str, op: impl Fn() -> String) -> Resul
         {
             Ok(())
         }
+        // A kernel without CONFIG_IPV6_ROUTE_INFO ignores advertised routes.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && sysctl.key.starts_with("accept_ra_rt_info") => Ok(()),
         Err(error) => Err(Error::io(op(), &error)),
     }
 }

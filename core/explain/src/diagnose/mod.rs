@@ -53,7 +53,8 @@ impl Leg<'_> {
         };
         let is_accepted = arrived && last.is_some_and(is_addressee);
         let en_route = |check: fn(&Self) -> Option<Step>| if arrived { None } else { check(self) };
-        if let Some(step) = en_route(interface::of_sender).or_else(|| en_route(routing::detour)) {
+        let at_origin = en_route(interface::of_sender).or_else(|| en_route(routing::detour));
+        if let Some(step) = at_origin.or_else(|| en_route(routing::missing_gateway)) {
             return Loss::AtOrigin(step.with_direction(self.direction));
         }
         let found = en_route(routing::separate_networks)

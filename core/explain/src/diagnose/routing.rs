@@ -53,6 +53,23 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
     })
 }
 
+/// Reports a route through a network's `via` address, if no container has that address.
+pub(super) fn missing_gateway(leg: &Leg<'_>) -> Option<Step> {
+    let (case, inventory) = (leg.case, leg.case.inventory);
+    let networks = leg.from.endpoints.iter().filter_map(|endpoint| inventory.network(&endpoint.network_id));
+    // An overlay with `remote` or `group` does not know the containers on other hosts.
+    let known = networks.filter(|it| !it.settings.driver.is_overlay() || it.settings.driver.has_stored_peers());
+    let (network, via) = known.flat_map(|it| it.settings.via.iter().map(move |via| (it, *via))).find(|(it, via)| {
+        let mut members = inventory.endpoints().filter(|endpoint| endpoint.network_id == it.id);
+        via.is_ipv6() == leg.flow.destination.is_ipv6()
+            && !members.any(|endpoint| endpoint.addresses.iter().any(|own| own.addr() == *via))
+    })?;
+    let taken = Handoff::predict(case, leg.round, leg.origin?, leg.flow, None).filter(|it| it.gateway == Some(via))?;
+    let summary = format!("No container has {via}, the gateway of network {}", network.name);
+    let step = Step::failed(StepKind::Neighbor, Cause::GatewayUnreachable, case.place_of(taken.at), summary);
+    Some(step.with_fix("Start the gateway container with this address"))
+}
+
 /// Reports a NAT rule that sends a request for a container's own address somewhere else.
 pub(super) fn redirected(leg: &Leg<'_>) -> Option<Step> {
     let wanted = leg.flow.destination.ip();

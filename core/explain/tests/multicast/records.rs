@@ -76,6 +76,7 @@ pub(crate) fn network(multicast: bool) -> NetworkView {
         routers: Vec::new(),
         multicast,
         multicast_route: true,
+        via: Vec::new(),
         default_parent: false,
         broadcast_queue: None,
         bandwidth: Default::default(),

@@ -23,6 +23,13 @@ codes! {
         OverlayCoversLan = "overlay_covers_lan",
             "An overlay's subnet overlaps this host's LAN, which its containers therefore cannot reach.",
             "Recreate the network with another subnet.";
+        GatewayContainerMissing = "gateway_container_missing",
+            "No container has the address in the network's `via` option, so the others cannot leave the network.",
+            "Start the gateway container with that address.";
+        GatewayContainerBypassed = "gateway_container_bypassed",
+            "A container on a network with `via` has another way out, so its traffic or DNS queries can avoid the \
+             gateway.",
+            "Disconnect the container from the other network, or make that network internal.";
         UpdateIncomplete = "update_incomplete",
             "The network was updated, but this host has not been able to apply the change yet.",
             "Correct the cause that the message describes. The daemon keeps retrying.";

@@ -90,7 +90,7 @@ options! {
         .alias("com.docker.network.advertise_addr_ms")
         .default("1000");
 
-    /// Configure IPv6 addresses and routes from router advertisements (SLAAC)
+    /// Configure IPv6 addresses and routes from router advertisements (SLAAC), including routes to Thread networks
     ACCEPT_RA = option("accept_ra", LAN, Boolean, Offline);
 
     /// Allow a gateway outside the network's subnets and treat it as directly reachable
@@ -152,13 +152,17 @@ options! {
     /// support. Cannot be combined with `peers=lazy`, `remote` or `group`
     MULTICAST = option("multicast", OVERLAY, Boolean, Live);
 
-    /// With `multicast`, add routes that make this network a container's default for broadcast and multicast. If false,
-    /// applications must select the interface
-    MULTICAST_ROUTE = option("multicast_route", OVERLAY, Boolean, Live).default("true");
+    /// Route multicast to this network if an application selects no interface. An overlay requires `multicast`, also
+    /// gets broadcasts, and takes precedence over a LAN
+    MULTICAST_ROUTE = option("multicast_route", ALL, Boolean, Live).default("true");
 
     /// Overlay addresses of the containers that may forward traffic, such as VPN gateways. All other containers can
     /// send only from their own addresses
     ROUTERS = option("routers", OVERLAY, Text("IP|CIDR[,...]"), Offline);
+
+    /// Address of the container that is the default gateway of all others, such as a VPN client. Only a container that
+    /// requests the address gets it. Requires `--internal`, and takes one address per IP family
+    VIA = option("via", &["macvlan", "overlay"], Text("IP[,IP]"), Fixed);
 
     /// Address of the other host in a point-to-point overlay, which needs no shared store. Requires `vxlanid_list`
     REMOTE = option("remote", OVERLAY, Text("IP"), Offline);

@@ -268,10 +268,10 @@ mod tests {
         let network = host.network("macvlan", "n", &[("parent", "eth0"), ("dhcp", "true"), ("accept_ra", "true")]);
         let endpoint = host.attach(&network, "web");
         let slaac = vec!["fd00:1::5/64".parse().unwrap()];
-        host.kernel.advertise(&Advertised { addresses: slaac.clone(), managed: false });
+        host.kernel.advertise(&Advertised { addresses: slaac.clone(), ..Advertised::default() });
         host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
         assert!(server.lock().unwrap().received.is_empty());
-        host.kernel.advertise(&Advertised { addresses: slaac, managed: true });
+        host.kernel.advertise(&Advertised { addresses: slaac, managed: true, has_router: true });
         assert_eq!(advertised(&host, &endpoint), ["fd00:1::5/64", "fd00:1::9/128"]);
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24", "fd00:1::9/128"]);
         assert!(host.engine.check().unwrap().is_empty());
@@ -310,7 +310,7 @@ mod tests {
         };
         let has_both = |endpoint: &Endpoint| host.addresses(endpoint) == ["10.9.0.100/24", "fd00:1::9/128"];
         let first = start();
-        host.kernel.advertise(&Advertised { addresses: Vec::new(), managed: true });
+        host.kernel.advertise(&Advertised { addresses: Vec::new(), managed: true, has_router: true });
         assert_eq!(advertised(&host, &first), ["fd00:1::9/128"]);
         host.kernel.remove_host_link("eth0");
         host.kernel.add_physical("eth0");

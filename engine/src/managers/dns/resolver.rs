@@ -23,6 +23,8 @@ impl DnsManager {
             search: vec![Resolver::SEARCH_DOMAIN.into()],
         });
         for (network, endpoint) in &attached {
+            // Trunkline's server refuses external names on an internal network, so resolvers go on to the gateway.
+            extend_unique(&mut resolver.servers, network.settings.via_used_by(&endpoint.ep_iface));
             let Some(lease) = self.leases.lease_of(&endpoint.id) else { continue };
             let leased = lease_settings(&lease);
             extend_unique(&mut resolver.search, leased.search);

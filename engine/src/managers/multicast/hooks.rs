@@ -10,7 +10,7 @@ use crate::managers::overlay::observer::PeerObserver;
 use crate::managers::{Manager, Repair, SandboxNeed};
 use kernel::KernelEvent;
 use model::view::{Finding, MulticastMode, NetworkView};
-use model::{Endpoint, MacAddr, Network, NetworkId, Runtime};
+use model::{Endpoint, MacAddr, Network, NetworkId};
 use plan::{LinkTag, Op, PeerKey};
 use std::sync::Arc;
 
@@ -27,9 +27,8 @@ impl Manager for MulticastManager {
     }
 
     fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
-        let is_docker = endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker);
         let has_route = plan::multicast::has_routes(network) && endpoint.ep_iface.addrv6.is_some();
-        if is_docker && has_route { SandboxNeed::Configure } else { SandboxNeed::None }
+        if endpoint.is_docker() && has_route { SandboxNeed::Configure } else { SandboxNeed::None }
     }
 
     /// Adds the IPv6 route, because Docker adds routes only to the main table.

@@ -10,7 +10,7 @@ use crate::registry::allocate::{claim, claim_runtime_addresses, free_route_prior
 use crate::registry::docker_assignments::docker_assignment;
 use crate::registry::outbox::OutboxEntry;
 use crate::registry::phase::Phase;
-use crate::registry::request::{EndpointRequest, check_request, endpoint_name};
+use crate::registry::request::{EndpointRequest, check_request, endpoint_name, mac_holder};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::registry::reuse::reuse_addresses;
 use crate::registry::sticky::{previous_mac, request_previous_addresses};
@@ -79,6 +79,10 @@ pub(super) fn reserve<'a>(
         request.aliases = vec![name.clone()];
         request.container = Container { name: Some(name), ..Container::default() };
     }
+    // Clients keep the gateway's MAC address in their neighbor caches, so its successor must have the same one.
+    let gateway_mac = network.settings.via_held_by(&ep_iface).map(MacAddr::from_ip);
+    let is_usable = |mac: &MacAddr| workload.request.mac.is_none() && mac_holder(&registry, &network, *mac).is_none();
+    let ep_iface = EndpointInterface { mac: gateway_mac.filter(is_usable).or(ep_iface.mac), ..ep_iface };
     let mut endpoint =
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
     endpoint.fixed = allocation.is_static;

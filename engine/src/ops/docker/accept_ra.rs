@@ -14,9 +14,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum number of times to check whether Docker has brought the interface up.
 const MAX_POLLS: usize = 100;
 
-/// Writes the IPv6 sysctls of the endpoint's interface in the sandbox `at`, if the network sets `accept_ra`.
+/// Returns whether the network overrides the container's defaults. An advertised router would bypass a `via` gateway.
+pub(super) fn decides_accept_ra(network: &Network) -> bool {
+    network.options.contains_key("accept_ra") || !network.settings.via.is_empty()
+}
+
+/// Writes the IPv6 sysctls of the endpoint's interface in the sandbox `at`, if the network decides them.
 pub(super) fn apply_accept_ra(cx: &Context, network: &Network, endpoint: &Endpoint, at: &Netns) -> Result<(), Error> {
-    if !network.options.contains_key("accept_ra") {
+    if !decides_accept_ra(network) {
         return Ok(());
     }
     let tag = LinkTag::of(endpoint.id.as_str());

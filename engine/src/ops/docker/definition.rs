@@ -9,7 +9,7 @@ use crate::registry::runtime_networks::{
     DEFAULT_POOLS_LABEL, DOCKER_IPAM_HINT, DOCKER_IPAM_LABEL, DOCKER_PROVISIONAL_LABEL, listed_pools, uses_docker_ipam,
 };
 use ipnet::IpNet;
-use model::{ErrorCode, Network, NetworkSpec, Subnet, option};
+use model::{ErrorCode, Network, NetworkSpec, Settings, Subnet, option};
 use std::net::IpAddr;
 
 /// The settings that a Docker network requests.
@@ -71,7 +71,7 @@ impl Definition {
     /// that it leaves open.
     pub(super) fn check_join(&self, cx: &Context, network: &Network) -> Result<NetworkSpec, Error> {
         self.check_ipam(network)?;
-        self.check_floating_ips(&network.settings.floating_ips)?;
+        self.check_settings(&network.settings)?;
         let mut spec = NetworkSpec { name: network.name.to_string(), ..self.spec.clone() };
         let is_open = spec.subnets.is_empty() && network.settings.driver.is_overlay();
         let mut open = network.subnets.iter().filter(|subnet| is_open && !subnet.is_ipv6()).collect::<Vec<_>>();
@@ -91,9 +91,24 @@ impl Definition {
         check_joinable(cx, network, &spec).map(|()| spec)
     }
 
+    /// Checks that Docker, with this definition, would not undermine a network's `settings`.
+    pub(super) fn check_settings(&self, settings: &Settings) -> Result<(), Error> {
+        let problem = match settings.via.first() {
+            Some(via) if self.uses_docker_ipam() => format!(
+                "Docker's default IPAM driver could assign the gateway's address {via} to any container; hint: use \
+                 --ipam-driver trunkline"
+            ),
+            Some(via) if !self.spec.internal => {
+                format!("Docker would send DNS queries from the host instead of through {via}; hint: add --internal")
+            }
+            _ => return self.check_floating_ips(&settings.floating_ips),
+        };
+        Err(Error::Invalid(ErrorCode::InvalidOption, problem))
+    }
+
     /// Rejects a floating IP that Docker's own IPAM driver could choose. The container would fail to start, and that
     /// driver would choose the same address for the next one. It does not reveal its ranges.
-    pub(super) fn check_floating_ips(&self, floating_ips: &[IpAddr]) -> Result<(), Error> {
+    fn check_floating_ips(&self, floating_ips: &[IpAddr]) -> Result<(), Error> {
         let reserved = || self.spec.aux_addresses.values().chain(&self.spec.gateways);
         let is_allocatable = |address: &&IpAddr| {
             self.subnets().any(|subnet| subnet.contains(*address))
@@ -142,7 +157,7 @@ impl Definition {
             return Err(ipam_driver_error(name));
         }
         check_options(network, &self.spec)?;
-        self.check_floating_ips(&network.settings.floating_ips)?;
+        self.check_settings(&network.settings)?;
         let is_available = |subnet: &IpNet| {
             let fits = |s: &Subnet| self.chosen.contains(subnet) && s.is_ipv6() == subnet.addr().is_ipv6();
             network.subnets.iter().any(|s| s.prefix == *subnet || fits(s))

@@ -127,7 +127,7 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
         if settings.dhcp {
             return Err(ipam_driver_error(&spec.name));
         }
-        request.definition.check_floating_ips(&settings.floating_ips)?;
+        request.definition.check_settings(&settings)?;
     }
     let named = || cx.registry.lock().networks.named(&spec.name).cloned();
     if let Some(network) = named() {

@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::host::drift::Drift;
 use crate::host::links::{staged_link, staged_link_name};
 use crate::netns::netns_of;
+use crate::ops::docker::accept_ra::decides_accept_ra;
 use crate::persist::{find_handoff, set_handoff};
 use crate::system::now;
 use ipnet::IpNet;
@@ -68,7 +69,7 @@ pub(crate) fn lost_interface(cx: &Context, id: &EndpointId) -> Result<Option<(En
     taken.extend(others.iter().flat_map(|link| &link.routes).map(|route| route.destination));
     plan.routes = runtime_routes(&network, &endpoint);
     plan.routes.retain(|route| !taken.contains(&route.destination));
-    if !network.options.contains_key("accept_ra") {
+    if !decides_accept_ra(&network) {
         // Docker leaves the other settings at the container's defaults.
         plan.sysctls.retain(|sysctl| sysctl.key == "disable_ipv6");
     }

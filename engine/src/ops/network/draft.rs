@@ -99,6 +99,7 @@ pub(super) fn build_draft(
     let inherits_gateway = takes_gateway && !is_defined_by_cni(&spec.labels);
     inherit_from_parent(&host, inherits_gateway, &mut subnets, &mut warnings);
     settings.check_floating_ips(&subnets)?;
+    settings.check_via(&subnets)?;
     let candidate = NetworkPlacement {
         name: name.as_str(),
         settings: &settings,

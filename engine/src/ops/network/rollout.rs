@@ -11,6 +11,7 @@ use crate::locks::Lock;
 use crate::managers::overlay::links::endpoint_plan;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
+use crate::ops::endpoint::sandbox::configure_sandbox;
 use crate::ops::network::parent::raise_parent_mtus;
 use crate::persist::find_handoff;
 use crate::registry::pending_updates::PendingUpdate;
@@ -170,7 +171,7 @@ fn update_endpoint(
     if network.settings.driver.is_overlay() {
         managers.run_all(|manager| manager.reconcile_endpoint(cx, network, &endpoint))?;
     }
-    Ok(is_final)
+    configure_sandbox(cx, managers, network, &endpoint).map(|()| is_final)
 }
 
 /// Changes the routes and the MTU of an endpoint's interface. A missing interface is left to reconciliation.

@@ -193,7 +193,7 @@ impl State {
             Op::AddRoute(route) => add_route(link, route, &taken)?,
             Op::DelRoute(route) => link.routes.retain(|there| there != route),
             // The fake keeps routes per link, and the `Kernel` trait has no way to observe other routes.
-            Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) => {}
+            Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) | Op::PutRoute(..) => {}
             // These operations were handled earlier.
             Op::AddLink(_) | Op::DelLink | Op::SetPort(_) => {}
         }

@@ -12,7 +12,7 @@ use crate::{
     sysctl,
 };
 use model::{LinkName, MacvlanMode, NamespaceId};
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage;
 use plan::{LinkInfo, LinkKind, LinkTag, Neighbor, ObservedKind, Op};
 use std::sync::atomic::AtomicBool;
@@ -171,6 +171,7 @@ impl<'a> LinkEditor<'a> {
             Op::AddRoute(route) if self.in_sandbox && route.may_override() => (routes::add(index, route), NLM_F_CREATE),
             Op::AddRoute(route) => (routes::add(index, route), create),
             Op::DelRoute(route) => (routes::delete(index, route), 0),
+            Op::PutRoute(link, route) => (routes::add(*link, route), NLM_F_CREATE | NLM_F_REPLACE),
             Op::AddLink(_) | Op::SetSysctl(_) | Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) | Op::DelLink => {
                 return Ok(());
             }

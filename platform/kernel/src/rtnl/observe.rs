@@ -174,6 +174,7 @@ pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<
     let advertised = |info: &LinkInfo, managed| Advertised {
         addresses: addresses_of(info, true).into_iter().filter(|address| !is_link_local(address)).collect(),
         managed,
+        has_router: routes.iter().any(|r| r.link == info.index && r.automatic && r.route.destination.prefix_len() == 0),
     };
     let assemble = |ports::ParsedLink { link: info, port, settings: sysctls, managed }| ObservedLink {
         master: info.master.and_then(|master| names.get(&master).cloned()),

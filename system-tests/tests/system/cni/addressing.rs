@@ -12,9 +12,11 @@ fn config(fixture: &CniFixture<'_>, name: &str, ipam: &Value) -> Value {
     fixture.complete(json!({ "cniVersion": "1.0.0", "name": name, "type": "macvlan", "master": "p0", "ipam": ipam }))
 }
 
-/// Returns the container's IPv4 routes as `DESTINATION` or `DESTINATION via GATEWAY`.
+/// Returns the container's IPv4 unicast routes as `DESTINATION` or `DESTINATION via GATEWAY`.
 fn routes(container: &Container) -> Vec<String> {
-    container.ip("route").lines().map(|line| line.split(" dev ").next().unwrap().to_owned()).collect()
+    let shown = container.ip("route");
+    let all = shown.lines().map(|line| line.split(" dev ").next().unwrap().to_owned());
+    all.filter(|route| route != "224.0.0.0/4").collect()
 }
 
 /// Runs `test` with each plugin, on a host that has an address and a default route on the LAN.

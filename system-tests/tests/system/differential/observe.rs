@@ -66,7 +66,8 @@ impl<'a> Observer<'a> {
         let interfaces = wait_for("duplicate address detection ends", || {
             Some(container.interfaces()).filter(|interfaces| !interfaces.iter().any(is_pending))
         });
-        let routes = container.routes();
+        // Only Trunkline adds a multicast route, as the guide says.
+        let routes = Vec::from_iter(container.routes().into_iter().filter(|route| route["dst"] != "224.0.0.0/4"));
         let settings = settings(&container, &interfaces, routes.clone())
             .map(|(aspect, values)| ((step, aspect), values.join(", ")));
         self.facts.settings.extend(settings);

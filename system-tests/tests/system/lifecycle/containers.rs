@@ -9,16 +9,25 @@ pub(super) enum Network {
     /// macvlan on eth0, with addresses from the router.
     Dhcp,
     Overlay,
+    /// An internal overlay whose gateway is the container at [`GATEWAY`].
+    Private,
 }
 
+pub(super) const GATEWAY: &str = "10.8.0.50";
+
 impl Network {
-    pub(super) const ALL: [Self; 3] = [Self::Static, Self::Dhcp, Self::Overlay];
+    pub(super) const ALL: [Self; 4] = [Self::Static, Self::Dhcp, Self::Overlay, Self::Private];
+
+    pub(super) fn is_lan(self) -> bool {
+        matches!(self, Self::Static | Self::Dhcp)
+    }
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Static => "lan",
             Self::Dhcp => "home",
             Self::Overlay => "app",
+            Self::Private => "tunneled",
         }
     }
 
@@ -28,6 +37,7 @@ impl Network {
             Self::Static => "192.168.2.",
             Self::Dhcp => "192.168.1.",
             Self::Overlay => "10.9.0.",
+            Self::Private => "10.8.0.",
         }
     }
 
@@ -40,6 +50,7 @@ impl Network {
             Self::Static => ("macvlan", format!("{pool} -o parent=eth1 -o dns=true -o host_access=true")),
             Self::Dhcp => ("macvlan", "--ipam-driver null -o parent=eth0 -o dns=true -o dhcp=true".to_owned()),
             Self::Overlay => ("overlay", format!("{pool} -o encrypted={}", plan.is_encrypted)),
+            Self::Private => ("overlay", format!("{pool} --internal -o via={GATEWAY}")),
         };
         format!(
             "docker network create -d trunkline-{driver} {options} -o name={name} {name} && \
@@ -73,7 +84,7 @@ impl Container {
     pub(super) fn all(plan: &Plan) -> Vec<Self> {
         let (mut dice, mut all) = (Dice::new(plan.seed), Vec::new());
         let first = dice.below(plan.hosts);
-        for (row, network) in Network::ALL.into_iter().enumerate() {
+        for (row, network) in Network::ALL.into_iter().take(3).enumerate() {
             let runtimes = [Runtime::Docker, Runtime::DockerFixed, Runtime::Podman, Runtime::Quadlet];
             for (column, runtime) in runtimes.into_iter().enumerate() {
                 let name = format!("{}-{runtime:?}", network.name()).to_lowercase();
@@ -83,6 +94,11 @@ impl Container {
         // Docker's requests for these two containers look the same.
         let twin = &all[4 * dice.below(3)];
         all.push(Self { name: format!("{}-twin", twin.name), number: all.len(), ..*twin });
+        // The gateway's number gives it its address.
+        for (number, runtime) in [Runtime::DockerFixed, Runtime::Podman].into_iter().enumerate() {
+            let (name, host) = (format!("private-{runtime:?}").to_lowercase(), (first + number) % plan.hosts);
+            all.push(Self { name, host, network: Network::Private, runtime, number });
+        }
         all
     }
 

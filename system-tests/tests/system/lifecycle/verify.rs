@@ -4,7 +4,7 @@
 //! - Hosts keep their identity, no address is used twice, identified containers keep theirs, and nothing leaks.
 //! - `check` names the cause of whatever is missing, reports nothing but the present faults, and passes without any.
 
-use super::containers::{Container, Network};
+use super::containers::{Container, GATEWAY, Network};
 use super::node::Node;
 use super::plan::{Fault, Plan};
 use super::site::Lans;
@@ -169,8 +169,7 @@ impl<'a> Expected<'a> {
         let mut script = PROBE.to_owned();
         for Attached { container, address, .. } in attached {
             let published = container.published_port().map(|port| format!("192.168.1.{}:{port}", 10 + container.host));
-            if let Some(target) = published.or_else(|| (container.network != Network::Overlay).then(|| address.clone()))
-            {
+            if let Some(target) = published.or_else(|| container.network.is_lan().then(|| address.clone())) {
                 script += &format!("probe laptop $$ {target} {} &\n", container.name);
             }
         }
@@ -188,7 +187,7 @@ impl<'a> Expected<'a> {
                 let there = to.container.host;
                 let is_known =
                     there == host || !is_outage || ![host, there].iter().any(|n| self.unannounced.contains(n));
-                let by_address = (is_known || from.network != Network::Overlay).then(|| to.address.clone());
+                let by_address = (is_known || from.network.is_lan()).then(|| to.address.clone());
                 let by_name = is_known.then(|| format!("{name}.{}.internal", from.network.name()));
                 for target in by_address.into_iter().chain(by_name) {
                     script += &format!("probe {} {pid} {target} {name} &\n", from.name);
@@ -196,6 +195,12 @@ impl<'a> Expected<'a> {
             }
             if from.network == Network::Static {
                 script += &format!("probe h{host} $$ {address} {} &\n", from.name);
+            }
+            let multicast = from.network.is_lan().then(|| "224.0.0.0/4".to_owned());
+            let is_client = from.network == Network::Private && address != GATEWAY;
+            if let Some(route) = multicast.or(is_client.then(|| format!("default via {GATEWAY}"))) {
+                let show = format!("nsenter -t {pid} -n ip route show {route}");
+                script += &format!("{show} | grep -q . || echo {} has no route {route} &\n", from.name);
             }
             if from.published_port().is_some() {
                 let ping = format!("nsenter -t {pid} -n ping -c 1 -W 3 192.168.1.5 >/dev/null 2>&1");
@@ -245,7 +250,13 @@ impl<'a> Expected<'a> {
 
     /// Returns parts of the findings that the present faults can cause on a host.
     fn symptoms(&self, host: usize) -> Vec<&'a str> {
-        const CLUSTER: &[&str] = &["[store_", "_unreachable] host ", "[host_heartbeat_missing]", "[wireguard_peer_"];
+        const CLUSTER: &[&str] = &[
+            "[store_",
+            "_unreachable] host ",
+            "[host_heartbeat_missing]",
+            "[wireguard_peer_",
+            "[gateway_container_missing]",
+        ];
         let of_fault = |fault: &Fault| match *fault {
             Fault::Router => &["[dhcp_", "[gateway_unreachable]", "[dns_upstream_unreachable]"],
             Fault::Parent(there) if there == host => &["eth1"][..],

@@ -1,7 +1,7 @@
 //! Scenarios for the settings of a container's interface.
 
 use super::scene::{IPV6, LAN, Outcome, Scene, ensure};
-use crate::fixtures::testbed::INTERNET;
+use crate::fixtures::testbed::{INTERNET, Runtime};
 use packet::{Frame, Payload};
 use std::net::Ipv4Addr;
 use testkit::{DhcpServer, until};
@@ -56,6 +56,24 @@ pub(super) fn router_advertisements(scene: &Scene<'_>) -> Outcome {
     ensure!(web.sysctl("ipv6/conf/eth0/disable_ipv6") == "0", "IPv6 is disabled with accept_ra=true");
     until!(web.route("::/0")["protocol"] == "ra");
     ensure!(db.sysctl("ipv6/conf/eth0/accept_ra") == "0", "advertisements are accepted with accept_ra=false");
+    until!(web.route("fd11::/64")["protocol"] == "ra");
+    ensure!(web.route("2000::/3").is_null(), "a route to 2000::/3 was accepted");
+
+    // Two networks that are connected later each contain an advertised prefix. Trunkline does not manage the second.
+    // Docker itself refuses to connect such a network.
+    if scene.kind != Runtime::Docker {
+        scene.network("app", "overlay", "--subnet=fd12::/48 --internal")?;
+        scene.runtime.connect("web", "app")?;
+        ensure!(web.route_to("fd12::9")["dev"] != "eth0", "the LAN captures an overlay: {:?}", web.routes());
+    }
+    let on_host = |line: &str| scene.host.run("ip", line.split(' ')).unwrap();
+    on_host("link add br9 up type bridge");
+    on_host(&format!("link add port9 up master br9 type veth peer name other9 netns {}", web.netns.path().display()));
+    web.netns.enter(|| std::fs::write("/proc/sys/net/ipv6/conf/other9/disable_ipv6", "0")).unwrap().unwrap();
+    web.ip("address add fd13::2/56 dev other9 nodad");
+    web.ip("link set other9 up");
+    until!(web.route_to("fd13::9")["dev"] == "other9");
+    on_host("link del br9");
     Ok(())
 }
 

@@ -6,6 +6,7 @@
 
 mod addresses;
 mod bandwidth;
+mod gateway;
 mod interface;
 mod names;
 mod options;
@@ -90,6 +91,8 @@ const FEATURES: &[Feature] = &[
         .options(&["no_default_route"])
         .except(&[(Docker, PODMAN_ONLY), (Run, PODMAN_ONLY)]),
     feature("Internal network", routing::internal),
+    feature("Container as the gateway", gateway::via).options(&["via"]),
+    feature("mDNS and SSDP with several networks", routing::discovery),
     feature("Connect and disconnect while running", routing::second_network),
     feature("Interfaces return with a recreated parent", parent::recreated),
     feature("Host access", routing::host_access).options(&["host_access"]),

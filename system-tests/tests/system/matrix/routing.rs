@@ -2,6 +2,8 @@
 
 use super::scene::{ATTEMPT, IPV6, LAN, Outcome, Scene, ensure};
 use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET, Runtime, connects};
+use crate::multicast::fixture::send;
+use std::net::{Ipv4Addr, UdpSocket};
 use testkit::{DhcpServer, Host, until};
 
 const DEFAULT: &str = "0.0.0.0/0";
@@ -59,6 +61,34 @@ pub(super) fn second_network(scene: &Scene<'_>) -> Outcome {
     ensure!(web.route(DEFAULT)["gateway"] == "192.168.2.1", "routes after disconnecting are {:?}", web.routes());
     ensure!(web.interfaces().len() == 1, "interfaces are {:?}", web.interfaces());
     web.assert_reaches(INTERNET[0]);
+    Ok(())
+}
+
+/// The overlay's egress bridge has the default route, as a runtime's own bridge network would.
+pub(super) fn discovery(scene: &Scene<'_>) -> Outcome {
+    scene.network("backend", "overlay", "--subnet=10.9.0.0/24")?;
+    // The parents share a switch, so probes would be answered by both of the container's interfaces.
+    scene.network("iot", "macvlan", "--opt=parent=eth2 --opt=probe=false --subnet=192.168.2.0/24 --internal")?;
+    scene.network("lan", "macvlan", &format!("{LAN} --opt=probe=false"))?;
+    scene.network("app", "overlay", "--subnet=10.8.0.0/24 --opt=multicast=true")?;
+    let (web, group) = (scene.start("web", "backend", "")?, Ipv4Addr::new(224, 0, 0, 251));
+    let device = scene.router.enter(|| UdpSocket::bind((group, 5353))).unwrap().unwrap();
+    device.join_multicast_v4(&group, &Ipv4Addr::new(192, 168, 1, 1)).unwrap();
+    device.set_read_timeout(Some(ATTEMPT)).unwrap();
+    scene.runtime.connect("web", "iot")?;
+    until!({
+        web.netns.enter(|| send(group.into(), 5353, b"x")).unwrap();
+        device.recv(&mut [0]).is_ok()
+    });
+    let sends_from = |prefix: &str| web.route_to("239.255.255.250")["prefsrc"].as_str().unwrap().starts_with(prefix);
+    scene.runtime.connect("web", "lan")?;
+    until!(sends_from("192.168.1."));
+    scene.runtime.connect("web", "app")?;
+    until!(sends_from("10.8.0."));
+    scene.runtime.disconnect("web", "app")?;
+    until!(sends_from("192.168.1."));
+    scene.trunkline("network update --opt=multicast_route=false lan")?;
+    until!(sends_from("192.168.2."));
     Ok(())
 }
 

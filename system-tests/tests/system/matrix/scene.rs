@@ -107,6 +107,11 @@ impl Container {
         until(&format!("the container reaches {address}"), || self.reaches(address.parse().unwrap(), ATTEMPT));
     }
 
+    /// Returns the kernel's route for packets to `address`.
+    pub(super) fn route_to(&self, address: &str) -> serde_json::Value {
+        self.ip(&format!("route get {address}")).remove(0)
+    }
+
     /// Returns the preferred route to `destination`, or null.
     pub(super) fn route(&self, destination: &str) -> serde_json::Value {
         self.routes().into_iter().find(|route| route["dst"] == destination).unwrap_or_default()

@@ -77,16 +77,12 @@ pub(super) fn stranded(cx: &Context, old: &Network, new: &Network, endpoints: &[
 /// Returns whether the update removes the DNS server address that `endpoint` was configured with.
 fn loses_dns_server(old: &Network, new: &Network, endpoint: &Endpoint) -> bool {
     // Docker containers use the well-known address, whose route follows the gateway.
-    let servers = |network| match is_docker(endpoint) {
+    let servers = |network| match endpoint.is_docker() {
         true => Vec::from_iter(plan::dns::well_known(network)),
         false => plan::dns::servers(network),
     };
     let uses_dns = old.history.dns_enabled.is_none_or(|since| endpoint.created >= since);
     uses_dns && servers(old).iter().any(|server| !servers(new).contains(server))
-}
-
-fn is_docker(endpoint: &Endpoint) -> bool {
-    endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == Runtime::Docker)
 }
 
 fn in_range(network: &Network, address: IpAddr) -> bool {
@@ -136,7 +132,7 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
             "running containers can be resolved now, but keep their current DNS servers until they restart",
         ),
         (
-            gateways(old) != gateways(new) && endpoints.iter().any(is_docker),
+            gateways(old) != gateways(new) && endpoints.iter().any(Endpoint::is_docker),
             "Docker remembers the old gateway of a running container; hint: restart the container before you connect \
              it to another network or disconnect it from one",
         ),
@@ -144,7 +140,7 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
             after.dns
                 && before.dns
                 && plan::dns::servers(old) != plan::dns::servers(new)
-                && endpoints.iter().any(is_docker),
+                && endpoints.iter().any(Endpoint::is_docker),
             "the DNS server no longer listens on the old gateway; hint: if a container's --dns setting names that \
              address, recreate it with the new gateway",
         ),

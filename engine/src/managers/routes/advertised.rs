@@ -1,0 +1,77 @@
+//! Keeps the routes that a LAN advertises (RFC 4191) from capturing a container's other networks.
+//!
+//! The kernel installs these routes by itself, and only for /64 prefixes. They lose against a connected subnet of that
+//! length, but not against a larger subnet or one behind an overlay's gateway. The routes to such subnets are copied to
+//! the local table, which the kernel consults first. The copies disappear with their interfaces.
+
+use super::apply;
+use crate::Error;
+use crate::context::Context;
+use crate::managers::Repair;
+use crate::netns::netns_of;
+use ipnet::IpNet;
+use kernel::{KernelEvent, Netns};
+use model::{Endpoint, Network, RouteSettings};
+use plan::multicast::LOCAL_TABLE;
+use plan::{ADVERTISED_PREFIX_LEN, LinkTag, ObservedKind, ObservedLink, Op, Route};
+
+/// Protects the subnets in the endpoint's sandbox, if any endpoint there accepts router advertisements.
+pub(super) fn protect_subnets(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+    let netns = netns_of(&endpoint.attachment);
+    if netns == Netns::Host {
+        return Ok(());
+    }
+    let attached: Vec<(Network, Endpoint)> = {
+        let registry = cx.registry.lock();
+        let inside = registry.endpoints.inside(&endpoint.attachment.namespace);
+        if !inside.iter().filter_map(|it| registry.networks.get(&it.network)).any(|it| it.settings.accept_ra) {
+            return Ok(());
+        }
+        inside.iter().filter_map(|it| registry.endpoint_with_network(&it.id)).collect()
+    };
+    let applied = cx.kernel.observe(&netns, None).and_then(|links| apply(cx, endpoint, &copies(&attached, &links)));
+    applied.map_err(Error::kernel("protect the IPv6 routes of container", endpoint.display_name()))
+}
+
+/// Returns the operations that copy the routes to the subnets at risk, and all more specific routes.
+fn copies(attached: &[(Network, Endpoint)], links: &[ObservedLink]) -> Vec<Op> {
+    let (mut at_risk, mut routes) = (Vec::<IpNet>::new(), Vec::new());
+    for link in links.iter().filter(|link| link.info.up && link.info.kind != ObservedKind::Loopback) {
+        let connected = link.addresses.iter().map(IpNet::trunc);
+        at_risk.extend(connected.clone().filter(|subnet| subnet.prefix_len() < ADVERTISED_PREFIX_LEN));
+        let mut own = Vec::from_iter(connected.map(|subnet| Route::new(subnet, None)));
+        let is_configured = |endpoint: &Endpoint| {
+            let has_addresses = endpoint.ep_iface.addresses().all(|address| link.addresses.contains(&address));
+            link.info.has_tag(LinkTag::of(endpoint.id.as_str())) && has_addresses
+        };
+        // The plan also has the routes that Docker is about to add.
+        for (network, endpoint) in attached.iter().filter(|(_, endpoint)| is_configured(endpoint)) {
+            let planned = plan::routes(network, endpoint);
+            let subnets = network.subnets.iter().map(|subnet| subnet.prefix);
+            at_risk.extend(subnets.filter(|subnet| planned.iter().any(|route| route.destination == *subnet)));
+            own.extend(planned.into_iter().filter(|route| route.settings.table.is_none()));
+        }
+        routes.extend(own.into_iter().map(|route| (link.info.index, route)));
+    }
+    // An address that is a subnet of its own already has a local route.
+    let is_own = |to: IpNet| links.iter().flat_map(|link| &link.addresses).any(|own| IpNet::from(own.addr()) == to);
+    let is_needed = |to: IpNet| to.addr().is_ipv6() && !is_own(to) && at_risk.iter().any(|subnet| subnet.contains(&to));
+    let copy = |(link, route): (u32, Route)| {
+        let settings = RouteSettings { table: Some(LOCAL_TABLE), ..route.settings };
+        // With its own metric, a link replaces only its own copy.
+        Op::PutRoute(link, Route { metric: Some(link), settings, ..route })
+    };
+    routes.into_iter().filter(|(_, route)| is_needed(route.destination)).map(copy).collect()
+}
+
+/// Returns the endpoints that accept router advertisements, if a container has joined a runtime's own bridge network.
+/// The event does not say which container.
+pub(super) fn repairs(cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+    let KernelEvent::LinkChanged(port) = event else { return Vec::new() };
+    if port.kind != ObservedKind::Veth || port.master.is_none() || !port.carrier || port.group != 0 {
+        return Vec::new();
+    }
+    let registry = cx.registry.lock();
+    let networks = registry.ready_networks().filter(|network| network.settings.accept_ra);
+    networks.flat_map(|network| registry.ready_endpoints(&network.id)).map(|it| Repair::Endpoint(it.id)).collect()
+}

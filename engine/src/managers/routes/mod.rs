@@ -1,0 +1,95 @@
+//! Routes that concern a whole sandbox, and therefore are not in the plan of one interface.
+//!
+//! The routes that an endpoint requests for its namespace, such as blackhole routes, can outlive its interface and must
+//! be removed separately.
+
+mod advertised;
+mod via;
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::sandbox::SandboxLinks;
+use crate::managers::{Manager, Repair, SandboxNeed};
+use crate::netns::netns_of;
+use kernel::KernelEvent;
+use model::view::Finding;
+use model::{Endpoint, Network};
+use plan::{LinkTag, Op};
+
+pub(crate) struct RouteManager;
+
+impl Manager for RouteManager {
+    fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
+        let has_work = endpoint.is_docker() && (!network.settings.driver.is_overlay() || network.ipv6());
+        if has_work { SandboxNeed::Configure } else { SandboxNeed::None }
+    }
+
+    fn configure_sandbox(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        links: &SandboxLinks,
+    ) -> Result<(), Error> {
+        route_multicast(cx, network, endpoint, links).and(advertised::protect_subnets(cx, endpoint))
+    }
+
+    fn activate(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        add(cx, endpoint).and_then(|()| advertised::protect_subnets(cx, endpoint))
+    }
+
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        advertised::repairs(cx, event)
+    }
+
+    fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if endpoint.is_docker() { Ok(()) } else { advertised::protect_subnets(cx, endpoint) }
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        Ok(via::check(cx, network, endpoints))
+    }
+
+    fn teardown(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let is_needed = |route| {
+            let registry = cx.registry.lock();
+            let inside = registry.endpoints.inside(&endpoint.attachment.namespace);
+            inside.iter().any(|other| other.id != endpoint.id && other.namespace_routes.contains(&route))
+        };
+        let unused = endpoint.namespace_routes.iter().copied().filter(|route| !is_needed(*route));
+        let ops: Vec<Op> = unused.map(Op::DelNamespaceRoute).collect();
+        apply(cx, endpoint, &ops)
+            .map_err(Error::kernel("remove the static routes of container", endpoint.display_name()))
+    }
+}
+
+/// Adds back the routes that the kernel deleted along with the endpoint's interface or address. Logs failures.
+pub(crate) fn restore_namespace_routes(cx: &Context, endpoint: &Endpoint) {
+    if let Err(error) = add(cx, endpoint) {
+        tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to restore static routes");
+    }
+}
+
+/// Gives a Docker container's LAN interface its multicast route. Docker's own routes have no metric, so it could not
+/// rank the routes of several networks.
+fn route_multicast(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Result<(), Error> {
+    let (observed, others): (Vec<_>, Vec<_>) = links.routes.iter().cloned().partition(plan::multicast::is_lan_route);
+    let desired = Vec::from_iter(plan::multicast::lan_route(network, endpoint, &others));
+    if observed == desired || !links.link.up {
+        return Ok(());
+    }
+    let ops = Vec::from_iter(observed.into_iter().map(Op::DelRoute).chain(desired.into_iter().map(Op::AddRoute)));
+    apply(cx, endpoint, &ops).map_err(Error::kernel("add the multicast route of container", endpoint.display_name()))
+}
+
+fn add(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+    let ops: Vec<Op> = endpoint.namespace_routes.iter().copied().map(Op::AddNamespaceRoute).collect();
+    apply(cx, endpoint, &ops).map_err(Error::kernel("add the static routes of container", endpoint.display_name()))
+}
+
+fn apply(cx: &Context, endpoint: &Endpoint, ops: &[Op]) -> Result<(), kernel::Error> {
+    if ops.is_empty() {
+        return Ok(());
+    }
+    cx.kernel.apply(&netns_of(&endpoint.attachment), LinkTag::of(endpoint.id.as_str()), ops).map(drop)
+}
