@@ -2,6 +2,8 @@
 
 use super::lan::{Lan, Node};
 use super::read;
+use packet::{Frame, Payload, Transport};
+use std::net::IpAddr;
 use std::process::Command;
 use testkit::{Host, until, wait_for};
 
@@ -84,4 +86,59 @@ fn home_server_recipes_work_together() {
     });
     let report = host.ok("trunkline check");
     assert!(!report.contains("subnet_mismatch") && !report.contains("range_overlaps_lan"), "{report}");
+}
+
+/// Builds a stand-in for the WireGuard image, whose tunnel is VXLAN to the laptop. BusyBox cannot create that link.
+const WIREGUARD_IMAGE: &str = r#"
+mkdir image && cd image && chmod 755 . && mkdir bin && cp /bin/busybox bin && bin/busybox --install bin
+programs="/usr/sbin/ip /usr/sbin/iptables $(ls /usr/lib/*/xtables/*)"
+cp --parents -L $programs $(ldd $programs | grep -o '/[^ ]* (' | tr -d '(' | sort -u) .
+cat > init <<'END'
+#!/bin/sh -e
+/usr/sbin/ip link add wg0 up type vxlan id 7 dstport 51820 remote 192.168.1.20
+ip address add 10.64.0.2/24 dev wg0
+for half in 0.0.0.0/1 128.0.0.0/1; do ip route add $half via 10.64.0.1; done
+trap exit TERM; sleep 3600 & wait
+END
+chmod +x init && tar -c . | docker import --change 'ENV PATH=/usr/sbin:/usr/bin:/bin' - lscr.io/linuxserver/wireguard
+"#;
+
+/// Makes 9.9.9.9 a DNS and web server behind the tunnel.
+const VPN_PROVIDER: &str = "
+ip link add wg0 up type vxlan id 7 dstport 51820 && ip address add 10.64.0.1/24 dev wg0 && ip address add 9.9.9.9 dev lo
+echo Hello from the VPN > index.html && systemd-run busybox httpd -f -h /root
+systemd-run dnsmasq -k -R -z -a 9.9.9.9 --address=/www.example.com/9.9.9.9 --local=/example.com/
+";
+
+#[test]
+fn vpn_gateway_fails_closed_and_leaks_nothing() {
+    let lan = Lan::new();
+    let (host, provider) = (Node::with_package(&lan.host1), Node::boot(&lan.laptop));
+    provider.ok(VPN_PROVIDER);
+    host.start_docker();
+    host.ok(WIREGUARD_IMAGE);
+    let router = lan.router.capture("eth0").unwrap();
+    host.write("wg0.conf", "");
+    compose_up(&host, "compose", "examples/compose/vpn-gateway.yaml");
+    let compose = |command| host.ok(&format!("docker compose -p compose {command}"));
+    let fetch = |target| host.shell(&format!("docker exec compose-app-1 timeout 2 wget -qO- http://{target}")).stdout;
+    until!(fetch("www.example.com") == "Hello from the VPN\n");
+    host.ok("trunkline check");
+
+    // The client keeps sending while the tunnel fails and the gateway is replaced.
+    compose("exec -d app ping -i 0.01 9.9.9.9");
+    compose("exec vpn ip link del wg0");
+    assert_eq!([fetch("www.example.com"), fetch("9.9.9.9")], ["", ""]);
+    compose("rm --stop --force vpn");
+    assert_eq!(fetch("www.example.com"), "");
+    assert!(host.shell("trunkline check").stdout.contains("gateway_container_missing"));
+    compose("up -d vpn");
+    until!(fetch("www.example.com") == "Hello from the VPN\n");
+
+    // The only DNS server outside the tunnel is the router.
+    let is_leak = |frame: &Frame| {
+        let Payload::Ip(ip) = &frame.payload else { return false };
+        ip.destination == IpAddr::from([9, 9, 9, 9]) || matches!(ip.transport, Transport::Udp { destination: 53, .. })
+    };
+    assert_eq!(Vec::from_iter(router.frames().into_iter().filter(is_leak)), []);
 }
