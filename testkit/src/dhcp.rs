@@ -1,4 +1,4 @@
-//! Runs real DHCP servers (dnsmasq and Kea) and a router advertisement daemon (radvd).
+//! Runs real DHCP servers (dnsmasq, Kea, ISC dhcpd and udhcpd) and a router advertisement daemon (radvd).
 
 use std::{
     fs,
@@ -60,6 +60,32 @@ impl DhcpServer {
             );
             fs::write(&file, configuration).map_err(Error::io("write Kea's configuration"))?;
             Ok(vec!["-c".into(), file.display().to_string()])
+        })
+    }
+
+    /// Starts ISC dhcpd for 192.168.1.100 to .199 with a lease time of `seconds`. By default, it is not authoritative.
+    pub fn isc(host: &Host, seconds: u32) -> Result<Self, Error> {
+        Self::start(host, "dhcpd", |directory| {
+            let (file, leases) = (directory.join("dhcpd.conf"), leases(directory));
+            let subnet = "subnet 192.168.1.0 netmask 255.255.255.0 { range 192.168.1.100 192.168.1.199; }";
+            let configuration = format!("min-lease-time 1; default-lease-time {seconds}; option routers 192.168.1.1; {subnet}");
+            let written = fs::write(&file, configuration).and_then(|()| fs::write(&leases, ""));
+            written.map_err(Error::io("write dhcpd's configuration"))?;
+            let (file, leases) = (file.display().to_string(), leases.display().to_string());
+            Ok(["-f", "--no-pid", "-cf", &file, "-lf", &leases, "eth0"].map(str::to_owned).into())
+        })
+    }
+
+    /// Starts BusyBox udhcpd like [`Self::isc`]. By default, it sends no subnet mask.
+    pub fn udhcpd(host: &Host, seconds: u32) -> Result<Self, Error> {
+        Self::start(host, "busybox", |directory| {
+            let (file, at) = (directory.join("udhcpd.conf"), directory.display());
+            let configuration = format!(
+                "start 192.168.1.100\nend 192.168.1.199\noption router 192.168.1.1\noption lease {seconds}\n\
+                 lease_file {at}/leases\npidfile {at}/pid\n"
+            );
+            fs::write(&file, configuration).map_err(Error::io("write udhcpd's configuration"))?;
+            Ok(vec!["udhcpd".into(), "-f".into(), file.display().to_string()])
         })
     }
 

@@ -1,4 +1,4 @@
-//! DHCP client tests against dnsmasq and Kea.
+//! DHCP client tests against dnsmasq, Kea, ISC dhcpd and BusyBox udhcpd.
 
 use crate::fixtures::host::{TestHost, ping};
 use serde_json::{Value, json};
@@ -291,4 +291,46 @@ fn server_behind_relay_is_reachable() {
     fixture.ok("rm -f web");
     until("the address is released", || server.leases().is_empty());
     fixture.ok("network rm lan");
+}
+
+#[test]
+fn isc_dhcpd_leases_renews_and_recovers() {
+    leases_renews_and_recovers(DhcpServer::isc);
+}
+
+#[test]
+fn udhcpd_leases_renews_and_recovers() {
+    leases_renews_and_recovers(DhcpServer::udhcpd);
+}
+
+/// Runs the client against a server with default settings, except for a short lease time.
+fn leases_renews_and_recovers(start: fn(&Host, u32) -> Result<DhcpServer, testkit::Error>) {
+    let host = Host::new("host").unwrap();
+    let (_switch, router) = lan(&host);
+    let server = start(&router, 20).unwrap();
+    let fixture = TestHost::start(&host);
+    fixture.create_with_warning(NETWORK);
+    let run = |name: &str, flags: &str| {
+        fixture.ok(&format!("run -d --net lan --name {name} {flags} sleep 600"));
+        endpoint(&fixture, name)["addresses"].clone()
+    };
+    let first = run("web", "");
+    fixture.ok("exec web ping -c 1 192.168.1.1");
+    fixture.ok("rm -f web");
+    assert_eq!(run("web", ""), first);
+    assert_eq!(run("db", "--ip 192.168.1.150 --vendor-class camera"), json!(["192.168.1.150/24"]));
+    let assert_renewed = || {
+        for before in ["web", "db"].map(|name| endpoint(&fixture, name)) {
+            let current = || endpoint(&fixture, before["name"].as_str().unwrap());
+            until("the lease is renewed", || current()["lease"]["since"] != before["lease"]["since"]);
+            assert_eq!(current()["addresses"], before["addresses"]);
+        }
+    };
+    assert_renewed();
+    // The new server has no leases, and the containers answer its ping check.
+    drop(server);
+    let _server = start(&router, 20).unwrap();
+    assert_renewed();
+    until!(fixture.cli("check").success());
+    fixture.ok("rm -f web db");
 }

@@ -16,8 +16,12 @@ pub(crate) const ETCD: List = &[("etcd", "etcd-server")];
 pub(crate) const SERF: List = &[("serf", "serf")];
 pub(crate) const IPERF: List = &[("iperf3", "iperf3")];
 pub(crate) const KEEPALIVED: List = &[("keepalived", "keepalived")];
-pub(crate) const ROUTER: List =
-    &[("kea-dhcp4", "kea-dhcp4-server"), ("kea-dhcp6", "kea-dhcp6-server"), ("radvd", "radvd")];
+pub(crate) const ROUTER: List = &[
+    ("kea-dhcp4", "kea-dhcp4-server"),
+    ("kea-dhcp6", "kea-dhcp6-server"),
+    ("dhcpd", "isc-dhcp-server"),
+    ("radvd", "radvd"),
+];
 pub(crate) const RUNTIMES: List =
     &[("/usr/sbin/dockerd", "docker.io"), ("containerd", "containerd"), ("podman", "podman")];
 /// Debian 13 moved the client out of docker.io, so it can be missing after [`RUNTIMES`] only there.

@@ -20,7 +20,7 @@ pub(crate) enum Need {
     /// The web page.
     WebPage,
     Browser,
-    /// Kea and radvd.
+    /// Kea, ISC dhcpd and radvd.
     Router,
     Iperf,
     Keepalived,
