@@ -116,6 +116,12 @@ pub fn normalize(
             });
         };
         if !known.drivers.contains(&driver_name.as_str()) {
+            if known.key == HOST_ACCESS.key && !known.values_match(value, "false") {
+                return Err(Error::Options(format!(
+                    "option {key} does not work with ipvlan, whose containers share the host's MAC address; hint: use \
+                     the macvlan driver"
+                )));
+            }
             reject_ignored_encryption(key, value)?;
             warnings.push(format!("ignoring option {key}, which applies only to {}", known.drivers.join(" and ")));
             continue;

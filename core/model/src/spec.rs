@@ -265,9 +265,9 @@ fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Resul
         () if settings.driver.is_routed() => {
             "option dhcp requires ipvlan_mode=l2 because the l3 and l3s modes do not carry DHCP broadcasts".into()
         }
-        () if settings.host_access => {
-            "options host_access and dhcp cannot be combined because host access requires an IP address allocated by \
-             Trunkline"
+        () if settings.host_access && !settings.floating_ips.is_empty() => {
+            "options host_access and floating_ips cannot be combined with dhcp because the host needs an address of \
+             its own to find a floating IP; hint: use a network with an --ip-range"
                 .into()
         }
         () if ranged => {

@@ -1,8 +1,8 @@
 //! Link plans for the host namespace: managed parent interfaces and host-access interfaces.
 
-use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Route, Sysctl, SysctlFamily};
+use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Route, Sysctl, SysctlFamily};
 use ipnet::IpNet;
-use model::{LinkName, MacAddr, MacvlanMode, Network, NetworkId, ProvisionedKind, ProvisionedLink};
+use model::{HostId, LinkName, MacAddr, MacvlanMode, Network, NetworkId, ProvisionedKind, ProvisionedLink};
 use std::net::IpAddr;
 
 /// Plans a parent interface that Trunkline manages.
@@ -79,5 +79,33 @@ pub fn host_access_link(network: &Network, local: &[IpAddr], endpoints: &[IpAddr
         routes,
         exclusive: true,
         ..LinkPlan::new(link)
+    })
+}
+
+/// Plans a host-access interface without an address. `reached` pairs each endpoint with the address of the parent
+/// interface from which the host reaches it.
+///
+/// The interface must never send an ARP request, which would make the LAN send the host's traffic to it instead of to
+/// the parent. It therefore has a neighbor entry for each route, and does not look for a neighbor whose entry is lost.
+pub fn addressless_link(network: &Network, host: &HostId, reached: &[(Neighbor, IpAddr)]) -> Option<LinkPlan> {
+    let base = host_access_link(network, &[], &[])?;
+    // Endpoints cache the MAC address, so it must not change when the interface is re-created.
+    let [a, b, c, d] = (base.link.tag.0 ^ LinkTag::of(host.as_str()).0).to_be_bytes();
+    let route = |(to, from): &(Neighbor, IpAddr)| Route { source: Some(*from), ..Route::new(to.address.into(), None) };
+    let set = |family, key: &str, value: &str| Sysctl { family, key: key.into(), value: value.into() };
+    Some(LinkPlan {
+        link: Link { mac: Some(MacAddr([0x02, 0x48, a, b, c, d])), ..base.link },
+        sysctls: vec![
+            set(SysctlFamily::Ipv4, "arp_filter", "1"),
+            // Answer for the parent's addresses. The larger of this value and that of `all` applies.
+            set(SysctlFamily::Ipv4, "arp_ignore", "3"),
+            // Without an address, this drops all other senders (`__fib_validate_source` in net/ipv4/fib_frontend.c).
+            set(SysctlFamily::Ipv4, "rp_filter", "2"),
+            set(SysctlFamily::Ipv4, "mcast_solicit", "0"),
+            set(SysctlFamily::Ipv6, "disable_ipv6", "1"),
+        ],
+        neighbors: reached.iter().map(|(neighbor, _)| *neighbor).collect(),
+        routes: reached.iter().map(route).collect(),
+        ..base
     })
 }

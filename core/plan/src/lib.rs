@@ -30,7 +30,9 @@ pub mod wireguard;
 pub use delta::{delta, is_unfinished, restore};
 pub use endpoint::{ADVERTISED_PREFIX_LEN, endpoint, has_default_route, needs_route_priority, routes};
 pub use error::Error;
-pub use host::{host_access_link, host_access_mac, host_access_name, host_access_tag, host_tags, provisioned};
+pub use host::{
+    addressless_link, host_access_link, host_access_mac, host_access_name, host_access_tag, host_tags, provisioned,
+};
 pub use object::{
     Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Op, Port, Route, Sysctl, SysctlFamily, VethPeer, Vxlan,
 };

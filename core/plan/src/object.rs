@@ -200,7 +200,7 @@ impl Route {
     }
 }
 
-/// A per-link setting: `/proc/sys/net/<family>/conf/<link>/<key>`.
+/// A per-link setting: `/proc/sys/net/<family>/<table>/<link>/<key>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sysctl {
     /// `ipv4` or `ipv6`.
@@ -209,6 +209,13 @@ pub struct Sysctl {
     pub key: String,
     /// The sysctl value.
     pub value: String,
+}
+
+impl Sysctl {
+    /// Returns the directory that has the setting: `neigh` for the numbers of neighbor solicitations, or else `conf`.
+    pub fn table(&self) -> &'static str {
+        if self.key.ends_with("cast_solicit") { "neigh" } else { "conf" }
+    }
 }
 
 /// The address family directory of a sysctl under `/proc/sys/net`.
@@ -295,7 +302,7 @@ pub struct LinkPlan {
     /// The bridge port settings, if the link is attached to a bridge.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master: Option<Port>,
-    /// Permanent neighbor entries. Used only for bridges and the DNS interface.
+    /// Permanent neighbor entries. Used only for bridges, the DNS interface and host access.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub neighbors: Vec<Neighbor>,
     /// Sysctls, written before the link comes up so that it cannot accept an unwanted router advertisement.

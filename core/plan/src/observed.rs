@@ -79,6 +79,11 @@ impl LinkInfo {
         matches!(&self.kind, ObservedKind::Other(kind) if kind == crate::shaping::DEVICE_KIND)
     }
 
+    /// Returns whether the link is the host-access interface of a macvlan network.
+    pub fn is_host_access(&self) -> bool {
+        matches!(self.kind, ObservedKind::Macvlan(_)) && self.name.starts_with("tl-")
+    }
+
     /// Returns whether the link's group matches `tag`.
     pub fn has_tag(&self, tag: LinkTag) -> bool {
         self.group == tag.0
@@ -96,10 +101,10 @@ pub struct ObservedLink {
     /// The bridge port settings, if the link is attached to a bridge.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<ObservedPort>,
-    /// Permanent neighbor entries, if the link is a bridge.
+    /// Permanent neighbor entries, if the link is a bridge, a DNS interface or a host-access interface.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub neighbors: Vec<Neighbor>,
-    /// Security-relevant sysctls, if the link is a bridge. Other sysctls are not read.
+    /// Security-relevant sysctls, if the link is a bridge or a host-access interface. Other sysctls are not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sysctls: Vec<Sysctl>,
     /// IP addresses, excluding kernel-generated link-local addresses.

@@ -10,7 +10,8 @@ pub fn commands(ops: &[Op], link: &Link, sandbox: Option<&str>) -> Vec<String> {
     let line = |op: &Op| match op {
         Op::AddLink(link) => add_link(link, &new_name(&link.title, sandbox), sandbox),
         Op::SetSysctl(s) => {
-            let setting = format!("sysctl -w net.{}.conf.{}.{}={}", s.family, name.replace('.', "/"), s.key, s.value);
+            let setting =
+                format!("sysctl -w net.{}.{}.{}.{}={}", s.family, s.table(), name.replace('.', "/"), s.key, s.value);
             sandbox.map_or(setting.clone(), |s| format!("ip netns exec {s} {setting}"))
         }
         Op::SetMtu(mtu) => format!("{ip} link set {name} mtu {mtu}"),

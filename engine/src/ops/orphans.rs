@@ -190,6 +190,7 @@ fn unknown_link(sandbox: &SandboxPath, link: ObservedLink) -> Option<OrphanedLin
         sandbox: sandbox.clone(),
         tag: LinkTag(link.info.group),
         addresses: link.addresses,
+        mac: link.info.mac,
         egress,
     })
 }

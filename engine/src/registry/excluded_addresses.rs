@@ -46,6 +46,11 @@ impl ExcludedAddresses {
             .collect()
     }
 
+    /// Returns this host's addresses, with their interface names.
+    pub(crate) fn local(&self) -> impl Iterator<Item = (&str, IpAddr)> {
+        self.local.iter().map(|(link, address)| (link.as_str(), *address))
+    }
+
     pub(crate) fn is_local(&self, address: IpAddr) -> bool {
         self.local.iter().any(|(_, local)| *local == address)
     }

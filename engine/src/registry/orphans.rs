@@ -19,11 +19,17 @@ pub(crate) struct OrphanedLink {
     pub(crate) sandbox: SandboxPath,
     pub(crate) tag: LinkTag,
     pub(crate) addresses: Vec<IpNet>,
+    pub(crate) mac: Option<model::MacAddr>,
     /// The neighbor entries that the egress bridge needs. Empty unless this is an overlay endpoint's egress interface.
     pub(crate) egress: Vec<Neighbor>,
 }
 
 impl OrphanedLink {
+    /// Returns the neighbor entries by which the interface is reached.
+    pub(crate) fn neighbors(&self) -> impl Iterator<Item = Neighbor> {
+        self.addresses.iter().filter_map(|address| Some(Neighbor { address: address.addr(), mac: self.mac? }))
+    }
+
     /// Returns the network name from the interface alias.
     pub(crate) fn network(&self) -> Option<&str> {
         self.endpoint.split_once(" network ").map(|(_, name)| name)

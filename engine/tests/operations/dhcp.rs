@@ -190,7 +190,8 @@ fn incompatible_options_are_rejected() {
     };
     assert!(create_error("macvlan", &[]).contains("-o parent="));
     assert!(create_error("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")]).contains("ipvlan_mode=l2"));
-    assert!(create_error("macvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("host_access"));
+    assert!(create_error("macvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("address on eth0"));
+    assert!(create_error("ipvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("macvlan driver"));
     assert!(create_error("macvlan", &[("parent", "eth0.7")]).contains("add --subnet"));
     assert!(create_error("macvlan", &[("parent", "eth0"), ("dhcp_servers", "router")]).contains("dhcp_servers"));
     let unused = spec("macvlan", "n", &["192.0.2.0/24"], &[("parent", "eth0"), ("dhcp_routes", "false")]);

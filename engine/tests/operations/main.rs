@@ -24,6 +24,7 @@ mod default_parent;
 mod definitions;
 mod density;
 mod dhcp;
+mod dhcp_host_access;
 mod dhcp_restarts;
 mod dhcp_trust;
 mod dns_availability;

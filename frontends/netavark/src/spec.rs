@@ -47,8 +47,7 @@ fn ipam_driver(network: &Network) -> &str {
 /// Returns whether a LAN network names no source of addresses, which means DHCP for Podman's built-in driver.
 fn defaults_to_dhcp(kind: DriverKind, network: &Network, options: &BTreeMap<String, String>) -> bool {
     let is_routed = options.get("ipvlan_mode").is_some_and(|mode| mode.starts_with("l3"));
-    let has_host_access = options.get("host_access").is_some_and(|value| value != "false");
-    let supports_dhcp = kind != DriverKind::Overlay && !is_routed && !has_host_access;
+    let supports_dhcp = kind != DriverKind::Overlay && !is_routed;
     let has_subnet = network.subnets.iter().flatten().next().is_some();
     supports_dhcp && !has_subnet && ipam_driver(network).is_empty() && !options.contains_key("dhcp")
 }

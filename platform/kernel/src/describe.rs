@@ -34,7 +34,7 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
     match op {
         Op::AddLink(new) => link(new),
         Op::SetSysctl(sysctl) => {
-            format!("sysctl net.{}.conf.{name}.{}={}", sysctl.family, sysctl.key, sysctl.value)
+            format!("sysctl net.{}.{}.{name}.{}={}", sysctl.family, sysctl.table(), sysctl.key, sysctl.value)
         }
         Op::SetMtu(mtu) => format!("link set {name} mtu {mtu}"),
         Op::SetPort(port) => format!("link set {name} master {}", port.bridge),

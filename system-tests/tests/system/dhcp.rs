@@ -1,6 +1,6 @@
 //! DHCP client tests against dnsmasq, Kea, ISC dhcpd and BusyBox udhcpd.
 
-use crate::fixtures::host::{TestHost, ping};
+use crate::fixtures::host::{TestHost, ip, ping, ping_both};
 use serde_json::{Value, json};
 use testkit::{DhcpServer, Host, Port, Switch, until};
 
@@ -144,6 +144,55 @@ fn revoked_lease_renumbers_running_container() {
     fixture.check();
     fixture.ok("rm -f web");
     fixture.ok("network rm lan");
+}
+
+/// The host and the container reach each other with each `rp_filter`, after every change that moves or breaks the path.
+#[test]
+fn host_access_follows_renumbering_and_is_repaired() {
+    let host = Host::new("host").unwrap();
+    let (_switch, router) = lan(&host);
+    host.add_address("eth0", "192.168.1.2/24").unwrap();
+    host.sysctl("net/ipv4/conf/all/arp_ignore", "1").unwrap();
+    let options = ["--dhcp-option=option:T1,10", "--dhcp-authoritative", "--no-ping"];
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.100,2m", &options).unwrap();
+    let mut fixture = TestHost::start(&host);
+    fixture.create_with_warning(&format!("-o host_access=true {NETWORK}"));
+    let web = fixture.attach("lan", "");
+    let assert_paths = |own: &str, container: &str| {
+        until!(host.output("ping", ["-c1", "-W1", container]).unwrap().success());
+        for rp_filter in ["0", "1", "2"] {
+            host.sysctl("net/ipv4/conf/all/rp_filter", rp_filter).unwrap();
+            ip(&web, "neigh flush all");
+            ip(&router, "neigh flush all");
+            ping(&router, own);
+            ping_both((&web, container), (&host, own));
+            assert!(ip(&router, &format!("neigh show {own}")).contains(&host.mac("eth0").unwrap().to_string()));
+        }
+    };
+    assert_paths("192.168.1.2", "192.168.1.100");
+    drop(server);
+    let _server = DhcpServer::dnsmasq(&router, "192.168.1.150,192.168.1.150,2m", &options).unwrap();
+    ip(&host, "address flush dev eth0");
+    until!(fixture.cli("check").stdout.contains("host_access_unavailable"));
+    host.add_address("eth0", "192.168.1.3/24").unwrap();
+    assert_paths("192.168.1.3", "192.168.1.150");
+    assert!(!ip(&host, "route").contains("192.168.1.100"));
+
+    // Without its neighbor entry, the interface must not announce the host's address to the LAN.
+    let link = host.links().unwrap().into_iter().find(|link| link.starts_with("tl-")).unwrap();
+    ip(&host, &format!("neigh flush dev {link} nud all"));
+    assert!(!host.output("ping", ["-c1", "-W1", "192.168.1.150"]).unwrap().success());
+    ping(&router, "192.168.1.3");
+    host.sysctl(&format!("net/ipv4/conf/{link}/arp_filter"), "0").unwrap();
+    let report = fixture.cli("check").stdout;
+    assert!(report.contains("arp_filter") && report.contains("192.168.1.150"), "{report}");
+    fixture.daemon.restart().unwrap();
+    assert_paths("192.168.1.3", "192.168.1.150");
+    host.delete(&link).unwrap();
+    assert_paths("192.168.1.3", "192.168.1.150");
+    fixture.check();
+    fixture.ok("network update -o host_access=false lan");
+    assert!(!fixture.has_link(&link));
 }
 
 /// Both running and new containers must get addresses in the new subnet.

@@ -7,6 +7,7 @@ use crate::query::Outcome;
 use crate::round::{Hop, Interface};
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address};
+use model::DriverKind;
 use std::net::IpAddr;
 
 /// How long the host waits for a response when it repeats a container's probe, in milliseconds.
@@ -104,9 +105,16 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     let (name, parent_name) = (leg.case.name(child.site), leg.case.name_of(parent));
     (child.shares_parent() && leg.round.lower(child)?.is(parent)).then(|| {
         let summary = format!("The {} driver isolates {name} from its own host", child.link.kind);
+        let fix = match leg.case.inventory.networks.iter().find(|view| view.name == network) {
+            Some(view) if view.settings.host_access => {
+                "Run `trunkline check`. Over IPv6, host access needs a network without DHCP, and its own address".into()
+            }
+            Some(view) if view.driver == DriverKind::Ipvlan => "Use a macvlan network with host_access=true".into(),
+            _ => format!("Run `trunkline network update {network} -o host_access=true`"),
+        };
         Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
             .note(format!("The kernel passes no frames between {parent_name} and the interfaces on top of it"))
-            .with_fix(format!("Run `trunkline network update {network} -o host_access=true`"))
+            .with_fix(fix)
     })
 }
 

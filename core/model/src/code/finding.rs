@@ -151,7 +151,7 @@ codes! {
             "A host that shares an encrypted overlay does not respond through WireGuard.",
             "Open the UDP port (4799 by default) on both hosts. At most one of the two can be behind NAT.";
         HostAccessUnavailable = "host_access_unavailable",
-            "This host has no access to an overlay that has `host_access`, for example because of a conflicting route.",
+            "This host cannot reach an overlay or a DHCP container although the network has `host_access`.",
             "Follow the hint in the message. The daemon tries again within a minute.";
         HostAccessRuleMissing = "host_access_rule_missing",
             "A firewall rule that restricts traffic between this host and an overlay is missing or was modified.",

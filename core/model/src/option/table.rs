@@ -56,8 +56,8 @@ options! {
     /// Method for generating MAC addresses. `ipv4` uses `02:42` followed by the container's IPv4 address
     MAC = option("mac", MACVLAN, Choice(MacPolicy::NAMES), Live);
 
-    /// Allow traffic between hosts and containers. Each host uses an IP address from the network for this. On macvlan,
-    /// it requires a parent and `macvlan_mode=bridge`, and cannot be combined with `dhcp`
+    /// Allow traffic between hosts and containers. Each host takes an IP address from the network or, with `dhcp`,
+    /// uses the IPv4 address of its parent interface. On macvlan, it requires a parent and `macvlan_mode=bridge`
     HOST_ACCESS = option("host_access", &["macvlan", "overlay"], Boolean, Live);
 
     /// Packets are switched (`l2`), routed (`l3`) or routed through the host's netfilter hooks (`l3s`)
@@ -100,7 +100,7 @@ options! {
     PROBE = option("probe", LAN, Boolean, Live).default("true");
 
     /// Lease IPv4 addresses from the LAN's DHCP server. Add `accept_ra` for IPv6. Requires a parent, and cannot be
-    /// combined with an IPv4 `--ip-range`, `host_access` or a routed ipvlan mode
+    /// combined with an IPv4 `--ip-range` or a routed ipvlan mode
     DHCP = option("dhcp", LAN, Boolean, Fixed);
 
     /// Number of seconds that a starting container waits for a DHCP lease

@@ -15,6 +15,7 @@ use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::routes::routes;
 use crate::managers::dhcp::subnet::ensure_lease_subnet;
 use crate::managers::dns::link::refresh_dns_link;
+use crate::managers::host_access::addressless::follow_lease;
 use crate::netns::netns_of;
 use crate::persist::{handoff_stage, rewrite_endpoint};
 use crate::{Error, Kind, schema};
@@ -98,6 +99,7 @@ impl DhcpManager {
         }
         change_link(cx, network, &from, &to, resumed)?;
         if address_differs(before, lease) {
+            follow_lease(cx, &network.id)?;
             release_claim(cx, network, &endpoint.id, before.address.addr())?;
             cx.registry.lock().addresses.release(network, before.address.addr().into());
         }

@@ -3,6 +3,7 @@
 //! Runtimes start a container only once at boot, which may be long before the router is up.
 
 use crate::context::Context;
+use crate::host::addresses::needed_addresses;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::last_lease::{LastLease, is_superseded};
 use crate::managers::dhcp::lease::HeldLease;
@@ -70,9 +71,12 @@ impl DhcpManager {
             let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
             registry.addresses.has_claim(network, address) && !was_released()
         };
+        // Host access would divert this host's traffic for its DNS server or store, so a lease alone is no proof.
+        let mut network = network.clone();
+        network.settings.probe |= network.settings.host_access && needed_addresses(cx).contains(&address);
         match is_assigned {
             true => Some(format!("address {address} is assigned to another container")),
-            false => self.probe.ensure_addresses_unused(cx, network, &[address]).err().map(|error| error.to_string()),
+            false => self.probe.ensure_addresses_unused(cx, &network, &[address]).err().map(|error| error.to_string()),
         }
     }
 }

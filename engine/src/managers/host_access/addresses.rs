@@ -8,7 +8,7 @@
 use crate::context::Context;
 use crate::locks::{Lock, LockGuard};
 use crate::managers::host_access::permission::{authorize_host_access, is_created_locally};
-use crate::managers::host_access::{HostAccessManager, uses_macvlan};
+use crate::managers::host_access::{HostAccessManager, allocates_addresses, uses_macvlan};
 use crate::registry::Registry;
 use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
 use crate::schema::access::{commit_to, unless_conflict};
@@ -111,7 +111,7 @@ impl HostAccessManager {
         let (records, _) = cx.store.list(schema::HOST_ACCESS).map_err(Error::store("list", schema::HOST_ACCESS))?;
         let lacking: Vec<Network> = {
             let registry = cx.registry.lock();
-            let lacks = |n: &&Network| n.settings.host_access && n.host_access_addresses.is_empty();
+            let lacks = |n: &&Network| allocates_addresses(n) && n.host_access_addresses.is_empty();
             registry.ready_networks().filter(lacks).cloned().collect()
         };
         for network in lacking {

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::findings::host_drift_problem;
 use crate::managers::host_access::addresses::lock_host_access;
 use crate::managers::host_access::link::remove_link;
-use crate::managers::host_access::{HostAccessManager, uses_macvlan};
+use crate::managers::host_access::{HostAccessManager, addressless, uses_macvlan};
 use crate::managers::{Manager, Repair};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
@@ -39,8 +39,7 @@ impl Manager for HostAccessManager {
     fn remove_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         // The detach of the last endpoint may still be updating the interface.
         let _guard = lock_host_access(cx, &network.id);
-        // The network's creator chose the tag, so delete only an interface that this host is known to have created.
-        if self.addresses(network).is_empty() {
+        if !self.owns_link(cx, network)? {
             return Ok(());
         }
         remove_link(cx, network)?;
@@ -104,8 +103,12 @@ impl Manager for HostAccessManager {
             .collect())
     }
 
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        if addressless::is_enabled(network) { addressless::unreachable(cx, network, endpoints) } else { Ok(Vec::new()) }
+    }
+
     fn describe_network(&self, network: &Network, view: &mut NetworkView) {
-        view.host_addresses = self.addresses(network);
+        view.host_addresses.extend(self.addresses(network));
     }
 }
 

@@ -2,11 +2,13 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::addresses::refresh_host_addresses;
 use crate::host::drift::{Drift, drifts, host_drift, log_repair};
 use crate::host::links::{apply_skipping_existing_routes, entry_ops, remove_host_link};
 use crate::locks::Lock;
 use crate::managers::host_access::addresses::lock_host_access;
-use crate::managers::host_access::{HostAccessManager, uses_macvlan};
+use crate::managers::host_access::addressless::Lan;
+use crate::managers::host_access::{HostAccessManager, addressless, uses_macvlan};
 use kernel::Netns;
 use model::{Endpoint, Network, NetworkId};
 use plan::{LinkInfo, LinkPlan, LinkTag, Op};
@@ -21,6 +23,19 @@ fn remove_orphaned_links(cx: &Context, plan: &LinkPlan) -> Result<(), Error> {
         |link: &&LinkInfo| link.alias.as_deref() == Some(plan.link.alias.as_str()) && !known.contains(&link.group);
     for link in links.iter().filter(is_lost) {
         cx.kernel.apply(&Netns::Host, LinkTag(link.group), &[Op::DelLink]).map_err(failed())?;
+    }
+    Ok(())
+}
+
+/// Makes the network's host-access interface match `plan`. The caller holds the host-access lock.
+pub(super) fn converge(cx: &Context, network: &Network, plan: LinkPlan) -> Result<(), Error> {
+    let failed = || Error::kernel("set up host access to network", &network.name);
+    let observed = cx.kernel.observe(&Netns::Host, Some(&[plan.link.tag])).map_err(failed())?;
+    if observed.is_empty() && network.settings.dhcp {
+        remove_orphaned_links(cx, &plan)?;
+    }
+    for drift in drifts(vec![plan], &observed) {
+        apply_skipping_existing_routes(cx, &Netns::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
     }
     Ok(())
 }
@@ -45,7 +60,7 @@ impl HostAccessManager {
             return Ok(());
         }
         self.claim_addresses(cx, network)?;
-        let Some(plan) = self.link_plan(cx, network) else {
+        let Some(plan) = self.link_plan(cx, network)? else {
             // Delete the interface only if the store is available to confirm that it has no addresses.
             if self.needs_record(network) && !cx.registry.lock().sync.first_pending() && cx.records.outage().is_none() {
                 cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]).map_err(failed())?;
@@ -57,30 +72,25 @@ impl HostAccessManager {
             // The interface was deleted with its parent, and is recreated when the parent returns.
             return Ok(());
         }
-        let observed = cx.kernel.observe(&Netns::Host, Some(&[plan.link.tag])).map_err(failed())?;
-        for drift in drifts(vec![plan], &observed) {
-            apply_skipping_existing_routes(cx, &Netns::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
-        }
-        Ok(())
+        converge(cx, network, plan)
     }
 
     /// Updates the host-access interface after `endpoint` was attached or detached, changing only its routes if
     /// possible.
     pub(super) fn update_routes(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         let guard = lock_host_access(cx, &network.id);
-        let (local, count) = {
-            let registry = cx.registry.lock();
-            // The caller's copy may predate an update.
-            let current = registry.networks.get(&network.id).filter(|current| current.settings.host_access);
-            (
-                current.map(|current| self.addresses(current)).unwrap_or_default(),
-                registry.endpoints.count_on(&network.id),
-            )
-        };
-        if count > 1 && !local.is_empty() {
+        // The caller's copy may predate an update.
+        let current = cx.registry.lock().networks.get(&network.id).filter(|it| it.settings.host_access).cloned();
+        let local = current.as_ref().map(|current| self.addresses(current)).unwrap_or_default();
+        let lan = current.filter(addressless::is_enabled).map(|it| Lan::read(cx, &it)).transpose()?.flatten();
+        let count = cx.registry.lock().endpoints.count_on(&network.id);
+        if count > 1 && (lan.is_some() || !local.is_empty()) {
             let ops = entry_ops(cx, endpoint, |endpoint| {
                 let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-                plan::host_access_link(network, &local, &addresses)
+                match &lan {
+                    Some(lan) => lan.plan(cx, network, plan::overlay::neighbors(endpoint)),
+                    None => plan::host_access_link(network, &local, &addresses),
+                }
             });
             if let Ok(Some(_)) =
                 apply_skipping_existing_routes(cx, &Netns::Host, plan::host_access_tag(&network.id), ops)
@@ -116,23 +126,26 @@ impl HostAccessManager {
     }
 
     /// Returns the desired state of the network's host-access interface, or `None` if it should not exist.
-    pub(crate) fn link_plan(&self, cx: &Context, network: &Network) -> Option<LinkPlan> {
+    pub(crate) fn link_plan(&self, cx: &Context, network: &Network) -> Result<Option<LinkPlan>, Error> {
+        if addressless::is_enabled(network) {
+            return addressless::link_plan(cx, network);
+        }
         let registry = cx.registry.lock();
         let addresses = self.addresses(network);
         if !uses_macvlan(network) || addresses.is_empty() {
-            return None;
+            return Ok(None);
         }
         let local = registry.endpoints.on(&network.id).into_iter().flat_map(|e| e.ep_iface.addresses());
         // Include running containers whose records were lost.
         let unknown = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
         let reached = local.chain(unknown.flat_map(|link| link.addresses.iter().copied())).map(|a| a.addr());
         let reached = reached.chain(plan::floating::host_destinations(network));
-        plan::host_access_link(network, &addresses, &reached.collect::<Vec<_>>())
+        Ok(plan::host_access_link(network, &addresses, &reached.collect::<Vec<_>>()))
     }
 
     /// Creates the host-access interface of a new network.
     pub(crate) fn create_link(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        let Some(plan) = self.link_plan(cx, network) else { return Ok(()) };
+        let Some(plan) = self.link_plan(cx, network)? else { return Ok(()) };
         remove_orphaned_links(cx, &plan)?;
         let created = apply_skipping_existing_routes(cx, &Netns::Host, plan.link.tag, plan::delta(&plan, None));
         created.map(drop).map_err(Error::kernel("create the host interfaces for network", &network.name))
@@ -141,7 +154,13 @@ impl HostAccessManager {
     /// Returns the host-access interfaces that differ from their desired state.
     pub(super) fn link_drift(&self, cx: &Context) -> Result<Vec<(Network, Drift)>, Error> {
         let networks: Vec<Network> = cx.registry.lock().ready_networks().filter(|n| uses_macvlan(n)).cloned().collect();
-        host_drift(cx, networks.into_iter().filter_map(|n| self.link_plan(cx, &n).map(|plan| (n, plan))).collect())
+        if networks.iter().any(addressless::is_enabled) {
+            // No notification reports a new gateway.
+            refresh_host_addresses(cx)?;
+        }
+        let plans =
+            networks.into_iter().filter_map(|n| Some(self.link_plan(cx, &n).transpose()?.map(|plan| (n, plan))));
+        host_drift(cx, plans.collect::<Result<_, _>>()?)
     }
 
     /// Repairs all host-access interfaces, except those of networks that are being created or removed.

@@ -1,13 +1,16 @@
 //! Gives the host its own interface and addresses on networks with `host_access`, so that it can reach containers.
 //!
 //! On overlays, this manager only provides the addresses, and [`crate::managers::overlay_access`] connects the host.
+//! On DHCP networks, the interface is [`addressless`].
 
 pub(crate) mod addresses;
+pub(crate) mod addressless;
 mod hooks;
 pub(crate) mod link;
 pub(crate) mod permission;
 mod update;
 
+use crate::Error;
 use crate::context::Context;
 use crate::managers::probe::ProbeManager;
 use model::{Network, NetworkId};
@@ -69,12 +72,23 @@ impl HostAccessManager {
 
     /// Returns whether the host's addresses must be allocated as part of creating `network`.
     pub(crate) fn allocates_at_creation(&self, network: &Network) -> bool {
-        network.settings.host_access && self.layout == AddressLayout::InNetwork
+        allocates_addresses(network) && self.layout == AddressLayout::InNetwork
     }
 
     fn needs_record(&self, network: &Network) -> bool {
-        network.settings.host_access && self.layout == AddressLayout::PerHost
+        allocates_addresses(network) && self.layout == AddressLayout::PerHost
     }
+
+    /// Returns whether this host may have created the network's interface. The network's creator chose its tag, so no
+    /// other interface may be deleted.
+    fn owns_link(&self, cx: &Context, network: &Network) -> Result<bool, Error> {
+        if network.settings.dhcp { addressless::has_link(cx, network) } else { Ok(!self.addresses(network).is_empty()) }
+    }
+}
+
+/// Returns whether hosts take addresses of their own from `network`.
+pub(crate) fn allocates_addresses(network: &Network) -> bool {
+    network.settings.host_access && !network.settings.dhcp
 }
 
 /// Returns whether the host reaches `network` through a macvlan interface on its parent.

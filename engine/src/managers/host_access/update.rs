@@ -20,7 +20,7 @@ impl HostAccessManager {
         }
         // A network that this host does not use must not affect its interfaces.
         let is_unused = cx.registry.lock().endpoints.count_on(&network.id) == 0;
-        match (self.addresses(network).is_empty(), self.allocates_at_creation(network)) {
+        match (!self.owns_link(cx, network)?, self.allocates_at_creation(network)) {
             (true, true) => self.allocate_in_network(cx, network.clone(), Vec::new())?,
             (true, false) if is_unused => return Ok(()),
             // Only a new interface inherits the parent's MTU.
@@ -38,8 +38,10 @@ impl HostAccessManager {
     /// Deletes the interface and then releases its addresses.
     fn disable(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
         let _guard = lock_host_access(cx, &network.id);
-        if !self.addresses(network).is_empty() {
+        if self.owns_link(cx, network)? {
             remove_link(cx, network)?;
+        }
+        if !self.addresses(network).is_empty() {
             self.release_addresses(cx, network)?;
         }
         // Root's permission must not carry over to a later update from another host.

@@ -134,7 +134,7 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
     }
     let show = |plan: LinkPlan| plan::commands(&plan::delta(&plan, None), &plan.link, None);
     let mut commands: Vec<String> = draft.new_parents.iter().map(plan::provisioned).flat_map(show).collect();
-    commands.extend(managers.host_access.link_plan(cx, &draft.network).into_iter().flat_map(show));
+    commands.extend(managers.host_access.link_plan(cx, &draft.network)?.into_iter().flat_map(show));
     commands.extend(sample_endpoint(
         cx,
         managers,

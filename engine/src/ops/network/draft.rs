@@ -160,7 +160,7 @@ fn no_subnet_error(parent: Option<&LinkName>, settings: &Settings) -> Error {
         true => "a routed ipvlan network needs a subnet of its own".to_owned(),
         false => format!("{} has no IP address to derive one from", display_or_empty(parent)),
     };
-    // Routed modes and host access cannot be combined with DHCP.
+    // Routed modes cannot use DHCP. With host access, it needs an address on the parent.
     let dhcp = if settings.driver.is_routed() || settings.host_access { "" } else { " or -o dhcp=true" };
     Error::Invalid(
         ErrorCode::InvalidSubnet,

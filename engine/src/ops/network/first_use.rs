@@ -5,6 +5,7 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::host_access::allocates_addresses;
 use crate::managers::host_access::permission::{check_subnets, is_created_locally, probe_untrusted};
 use crate::managers::set::Managers;
 use crate::ops::network::parent::ensure_parent;
@@ -29,11 +30,11 @@ pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Netwo
     if is_untrusted && is_passthru(network) {
         check_parent_unused(cx, network)?;
     }
-    if is_untrusted && network.settings.host_access && !network.settings.driver.is_overlay() {
+    if is_untrusted && allocates_addresses(network) && !network.settings.driver.is_overlay() {
         check_subnets(cx, network)?;
     }
     ensure_parent(cx, network)?;
-    if is_untrusted && network.settings.host_access && !network.settings.driver.is_overlay() {
+    if is_untrusted && allocates_addresses(network) && !network.settings.driver.is_overlay() {
         probe_untrusted(&managers.probe, cx, network)?;
     }
     Ok(())
@@ -62,7 +63,8 @@ fn check_tags(cx: &Context, managers: &Managers, network: &Network) -> Result<()
     let registry = cx.registry.lock();
     let is_managed = |link: &&LinkInfo| {
         if link.has_tag(plan::host_access_tag(&network.id)) {
-            return link.name == plan::host_access_name(network) && managers.host_access.has_record(&network.id);
+            let is_expected = network.settings.dhcp || managers.host_access.has_record(&network.id);
+            return is_expected && link.name == plan::host_access_name(network);
         }
         // Parents that this host has already provisioned are allowed to have the tag.
         registry.parent_chain(network.parent.as_ref()).any(|record| record.name.as_str() == link.name)

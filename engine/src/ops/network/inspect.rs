@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::host_prefixes;
+use crate::managers::host_access::addressless;
 use crate::managers::overlay_access::participation::check_routes;
 use crate::ops::network::default_parent::default_route_interface;
 use crate::ops::network::draft::HostFacts;
@@ -74,6 +75,8 @@ pub(super) fn inspect_host(
     }
     if resolved.settings.host_access && driver.is_overlay() {
         check_routes(cx, &id, &resolved.subnets)?;
+    } else if resolved.settings.host_access && resolved.settings.dhcp {
+        addressless::check_parent(cx, lowest.as_ref().filter(|_| choice.to_create.is_empty()))?;
     } else if resolved.settings.host_access {
         check_bridge_overlap(cx, &resolved.subnets, lowest.as_ref())?;
     }
@@ -102,6 +105,7 @@ pub(super) fn inspect_update(cx: &Context, old: &Network, new: &Network) -> Resu
     if new.settings.host_access && !old.settings.host_access {
         match new.settings.driver.is_overlay() {
             true => check_routes(cx, &new.id, &new.subnets)?,
+            false if new.settings.dhcp => addressless::check_parent(cx, parent.as_ref())?,
             false => check_bridge_overlap(cx, &new.subnets, parent.as_ref())?,
         }
     }

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::host::links::staged_link_name;
 use crate::host::sandbox::observe_endpoint;
+use crate::managers::host_access::addressless;
 use crate::managers::overlay::limits::mtu_warnings;
 use crate::managers::set::Managers;
 use crate::registry::Registry;
@@ -179,7 +180,7 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         internal: network.settings.internal || network.has_own_dummy(),
         labels: network.labels.clone(),
         options: network.options.clone(),
-        host_addresses: Vec::new(),
+        host_addresses: addressless::host_addresses(registry, network),
         remote_host_addresses: registry.overlay_hosts.on(&network.id).map(|(id, a)| (id.clone(), a.to_vec())).collect(),
         name_servers: plan::dns::servers(network),
         endpoints: ready.filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),

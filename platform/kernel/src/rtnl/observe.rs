@@ -196,7 +196,7 @@ pub(super) fn snapshot(socket: &mut Socket, tags: Option<&[LinkTag]>) -> Result<
         if let Some(port) = link.port.as_mut().filter(|_| !matches!(link.info.kind, ObservedKind::Vxlan(_))) {
             port.stations = ports::stations(socket, index).map_err(with_op)?;
         }
-        if link.info.kind == ObservedKind::Bridge || link.info.name == plan::dns::LINK {
+        if link.info.kind == ObservedKind::Bridge || link.info.name == plan::dns::LINK || link.info.is_host_access() {
             link.neighbors = ports::neighbors_of(socket, index).map_err(with_op)?;
         }
     }

@@ -40,6 +40,9 @@ const SETTINGS: [(SysctlFamily, usize, &str); 7] = [
     (SysctlFamily::Ipv6, 5, "autoconf"),
     (SysctlFamily::Ipv6, 26, "disable_ipv6"),
 ];
+/// Likewise for a host-access interface. `rp_filter` is left out because systemd-sysctl sets it on every new link.
+const ARP_SETTINGS: [(SysctlFamily, usize, &str); 2] =
+    [(SysctlFamily::Ipv4, 12, "arp_filter"), (SysctlFamily::Ipv4, 18, "arp_ignore")];
 
 /// Adds `link` to `bridge` and applies the port settings.
 pub(super) fn set(socket: &mut Socket, link: u32, bridge: u32, port: &Port) -> Result<(), NetlinkError> {
@@ -94,7 +97,8 @@ pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ParsedLink> {
     for (kind, value) in netlink::each(payload.get(16..)?) {
         match kind {
             IFLA_LINKINFO => read.port = read_port(value),
-            IFLA_AF_SPEC if is_bridge => read.settings = read_settings(value),
+            IFLA_AF_SPEC if is_bridge => read.settings = read_settings(value, &SETTINGS),
+            IFLA_AF_SPEC if read.link.is_host_access() => read.settings = read_settings(value, &ARP_SETTINGS),
             IFLA_AF_SPEC => read.managed = is_managed(value),
             _ => {}
         }
@@ -125,7 +129,7 @@ fn is_managed(families: &[u8]) -> bool {
     flags & IF_RA_MANAGED != 0
 }
 
-fn read_settings(families: &[u8]) -> Vec<Sysctl> {
+fn read_settings(families: &[u8], settings: &[(SysctlFamily, usize, &str)]) -> Vec<Sysctl> {
     let array = |family| match family {
         SysctlFamily::Ipv4 => find(find(families, libc::AF_INET as u16)?, IFLA_INET_CONF),
         SysctlFamily::Ipv6 => find(find(families, libc::AF_INET6 as u16)?, IFLA_INET6_CONF),
@@ -137,7 +141,7 @@ fn read_settings(families: &[u8]) -> Vec<Sysctl> {
     let setting = |(family, index, key): (SysctlFamily, usize, &str)| {
         Some(Sysctl { family, key: key.to_owned(), value: value(family, index)?.to_string() })
     };
-    SETTINGS.into_iter().filter_map(setting).collect()
+    settings.iter().copied().filter_map(setting).collect()
 }
 
 /// Returns the MAC addresses of a port's static FDB entries.

@@ -6,7 +6,7 @@ use super::plan::{Dice, Plan};
 pub(super) enum Network {
     /// macvlan on eth1, with addresses from Trunkline and with host access.
     Static,
-    /// macvlan on eth0, with addresses from the router.
+    /// macvlan on eth0, with addresses from the router and with host access.
     Dhcp,
     Overlay,
     /// An internal overlay whose gateway is the container at [`GATEWAY`].
@@ -48,7 +48,9 @@ impl Network {
             format!("--ipam-driver trunkline --subnet {prefix}0/24 --gateway {prefix}1 --ip-range {prefix}128/28");
         let (driver, options) = match self {
             Self::Static => ("macvlan", format!("{pool} -o parent=eth1 -o dns=true -o host_access=true")),
-            Self::Dhcp => ("macvlan", "--ipam-driver null -o parent=eth0 -o dns=true -o dhcp=true".to_owned()),
+            Self::Dhcp => {
+                ("macvlan", "--ipam-driver null -o parent=eth0 -o dns=true -o dhcp=true -o host_access=true".to_owned())
+            }
             Self::Overlay => ("overlay", format!("{pool} -o encrypted={}", plan.is_encrypted)),
             Self::Private => ("overlay", format!("{pool} --internal -o via={GATEWAY}")),
         };

@@ -96,6 +96,7 @@ const FEATURES: &[Feature] = &[
     feature("Connect and disconnect while running", routing::second_network),
     feature("Interfaces return with a recreated parent", parent::recreated),
     feature("Host access", routing::host_access).options(&["host_access"]),
+    feature("Host access with DHCP", routing::dhcp_host_access),
     feature("Host access on an overlay", overlay::host_access),
     feature("Overlay with egress", overlay::egress).options(&["peers"]),
     feature("Overlay without a store", overlay::static_peers).options(&[

@@ -1,6 +1,6 @@
 //! Scenarios for routes and reachability.
 
-use super::scene::{ATTEMPT, IPV6, LAN, Outcome, Scene, ensure};
+use super::scene::{ATTEMPT, DHCP, IPV6, LAN, Outcome, Scene, ensure};
 use crate::fixtures::testbed::{HOST_ADDRESS, INTERNET, Runtime, connects};
 use crate::multicast::fixture::send;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -93,7 +93,15 @@ pub(super) fn discovery(scene: &Scene<'_>) -> Outcome {
 }
 
 pub(super) fn host_access(scene: &Scene<'_>) -> Outcome {
-    let web = scene.start_on_lan(&format!("{LAN} --opt=host_access=true"), "")?;
+    reaches_host(scene, LAN)
+}
+
+pub(super) fn dhcp_host_access(scene: &Scene<'_>) -> Outcome {
+    reaches_host(scene, DHCP)
+}
+
+fn reaches_host(scene: &Scene<'_>, flags: &str) -> Outcome {
+    let web = scene.start_on_lan(&format!("{flags} --opt=host_access=true"), "")?;
     let address = web.address();
     until!(scene.host.enter(|| connects(address, ATTEMPT)).unwrap());
     web.assert_reaches(HOST_ADDRESS);

@@ -146,7 +146,7 @@ fn validate_on_host(cx: &Context, old: &Network, new: &Network) -> Result<(), Er
     };
     allocator.add_network(placeholder(&new.id)?, &placeholder_pools(old, new)).map_err(failed())?;
     allocator.update_network(&new.name, &pools(new)).map_err(failed())?;
-    if new.settings.host_access && !old.settings.host_access {
+    if new.settings.host_access && !old.settings.host_access && !new.settings.dhcp {
         for (family, _) in [(Family::V4, new.ipv4()), (Family::V6, new.ipv6())].into_iter().filter(|(_, has)| *has) {
             allocator.claim_dynamic(&new.name, family).map_err(failed())?;
         }

@@ -153,7 +153,7 @@ pub(super) fn advice(cx: &Context, old: &Network, new: &Network, endpoints: &[En
             "the parent interfaces of other hosts must support the new MTU; hint: run `trunkline check` on them",
         ),
         (
-            has_remote && after.host_access && !before.host_access && !after.driver.is_overlay(),
+            has_remote && after.host_access && !before.host_access && !after.dhcp && !after.driver.is_overlay(),
             "other hosts allow host access only if they have an address in the subnet or a matching --host-access; \
              hint: run `trunkline check` on them",
         ),
