@@ -68,7 +68,8 @@ impl DhcpServer {
         Self::start(host, "dhcpd", |directory| {
             let (file, leases) = (directory.join("dhcpd.conf"), leases(directory));
             let subnet = "subnet 192.168.1.0 netmask 255.255.255.0 { range 192.168.1.100 192.168.1.199; }";
-            let configuration = format!("min-lease-time 1; default-lease-time {seconds}; option routers 192.168.1.1; {subnet}");
+            let configuration =
+                format!("min-lease-time 1; default-lease-time {seconds}; option routers 192.168.1.1; {subnet}");
             let written = fs::write(&file, configuration).and_then(|()| fs::write(&leases, ""));
             written.map_err(Error::io("write dhcpd's configuration"))?;
             let (file, leases) = (file.display().to_string(), leases.display().to_string());

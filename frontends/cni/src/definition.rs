@@ -37,7 +37,9 @@ pub fn definition(config: &Config, requested: &[StaticAddress]) -> Result<Option
     }
     // Do not infer a gateway if the daemon chooses it (overlay), DHCP supplies it or none is needed (ipvlan L3).
     let infer_gateway = !overlay && !dhcp && !matches!(config.mode.as_deref(), Some("l3" | "l3s"));
-    add_subnets(&mut spec, config, requested, infer_gateway)?;
+    // An address that is requested from the DHCP server does not define a subnet.
+    let requested: Vec<_> = requested.iter().filter(|it| !dhcp || it.address.is_ipv6()).cloned().collect();
+    add_subnets(&mut spec, config, &requested, infer_gateway)?;
     if !overlay && !dhcp && spec.subnets.is_empty() {
         reject_missing_subnet(&ipam)?;
     }
@@ -105,7 +107,8 @@ fn reject_custom_dhcp_options(ipam: &Ipam) -> Result<(), Error> {
         ["host-name", "12"].contains(&&*entry.option) && entry.from_arg == "K8S_POD_NAME" && entry.value.is_empty()
     };
     if let Some(entry) = ipam.provide.iter().flatten().find(|entry| !sends_pod_name(entry)) {
-        return unsupported("ipam.provide", entry, "remove the entry; only the pod's name is sent, as host-name");
+        let hint = "remove the entry; the pod's name is sent as host-name, and options.vendor_class sets the class";
+        return unsupported("ipam.provide", entry, hint);
     }
     // Requesting more options is harmless, because the dhcp plugin applies only the ones that Trunkline requests.
     match ipam.request.iter().flatten().find(|entry| entry.skip_default) {

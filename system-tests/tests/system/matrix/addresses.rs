@@ -141,7 +141,7 @@ pub(super) fn dhcp_request(scene: &Scene<'_>) -> Outcome {
     ensure!(addresses(&web) == ["192.168.5.150/24"], "addresses are {:?}", addresses(&web));
     let mtus = [web, db].map(|container| container.interface().details["mtu"].clone());
     ensure!(mtus == [1400, 1300], "MTUs are {mtus:?}");
-    let outside = scene.start("x", "lan", &flags("192.168.5.50")).map(drop);
+    let outside = scene.start("other", "lan", &flags("192.168.5.50")).map(drop);
     let is_refused = matches!(&outside, Err(Failure::Rejected(e)) if e.contains("instead of the requested"));
     ensure!(is_refused, "requesting an address outside the pool gave {outside:?}");
     scene.check()?;
