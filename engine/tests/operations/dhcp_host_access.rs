@@ -5,6 +5,7 @@ use crate::fixture::{TestEngine, spec};
 use dhcp::fake::Server;
 use kernel::{Kernel, Netns};
 use model::FindingCode;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use testkit::until;
 
@@ -81,4 +82,12 @@ fn rogue_lease_cannot_divert_the_traffic_of_the_host() {
     *server.lock().unwrap() = Server::new("192.0.2.1/24".parse().unwrap(), [[192, 0, 2, 10].into()]);
     join(&fixture, "host").unwrap_err();
     assert_eq!(routes(&fixture), [""; 0]);
+
+    // Once the host has moved, its old address is like any other.
+    fixture.kernel().flush_host_addresses("eth0");
+    fixture.kernel().add_host_address("eth0", "192.0.2.11/24".parse().unwrap());
+    until!(fixture.engine.network("n").unwrap().host_addresses == [IpAddr::from([192, 0, 2, 11])]);
+    *server.lock().unwrap() = Server::new("192.0.2.1/24".parse().unwrap(), [[192, 0, 2, 10].into()]);
+    join(&fixture, "web").unwrap();
+    assert_eq!(routes(&fixture), ["192.0.2.10 from 192.0.2.11"]);
 }

@@ -106,9 +106,8 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     (child.shares_parent() && leg.round.lower(child)?.is(parent)).then(|| {
         let summary = format!("The {} driver isolates {name} from its own host", child.link.kind);
         let fix = match leg.case.inventory.networks.iter().find(|view| view.name == network) {
-            Some(view) if view.settings.host_access => {
-                "Run `trunkline check`. Over IPv6, host access needs a network without DHCP, and its own address".into()
-            }
+            Some(view) if view.settings.host_access && next_hop.is_ipv4() => "Run `trunkline check`".into(),
+            Some(view) if view.settings.host_access => "Use IPv4, or an address in `trunkline address ls`".into(),
             Some(view) if view.driver == DriverKind::Ipvlan => "Use a macvlan network with host_access=true".into(),
             _ => format!("Run `trunkline network update {network} -o host_access=true`"),
         };

@@ -71,12 +71,20 @@ impl DhcpManager {
             let was_released = || registry.outbox.vacant_on(&network.id).iter().any(|(vacant, _)| *vacant == address);
             registry.addresses.has_claim(network, address) && !was_released()
         };
-        // Host access would divert this host's traffic for its DNS server or store, so a lease alone is no proof.
-        let mut network = network.clone();
-        network.settings.probe |= network.settings.host_access && needed_addresses(cx).contains(&address);
-        match is_assigned {
-            true => Some(format!("address {address} is assigned to another container")),
-            false => self.probe.ensure_addresses_unused(cx, &network, &[address]).err().map(|error| error.to_string()),
+        if is_assigned {
+            return Some(format!("address {address} is assigned to another container"));
         }
+        let parent = network.parent.as_ref()?.as_str();
+        if cx.registry.lock().addresses.excluded.local().any(|own| own == (parent, address)) {
+            return Some(format!("address {address} is assigned to this host on {parent}"));
+        }
+        if network.settings.host_access && needed_addresses(cx).contains(&address) {
+            // The host's traffic for its DNS server or store would go to the container, so always probe first.
+            let mut probing = network.clone();
+            probing.settings.probe = true;
+            let found = self.probe.ensure_addresses_unused(cx, &probing, &[address]).err();
+            return found.map(|error| model::split_hint(&error.to_string()).0.to_owned());
+        }
+        self.probe.ensure_addresses_unused(cx, network, &[address]).err().map(|error| error.to_string())
     }
 }

@@ -60,7 +60,7 @@ impl Lan {
             return Err("it belongs to this host or to a gateway; hint: check the DHCP server's pool");
         }
         let source = self.own.iter().find(|own| own.contains(&address)).map(IpNet::addr);
-        source.ok_or("the parent interface has no address in its subnet; hint: check the addresses of both")
+        source.ok_or("the parent interface has no address in its subnet; hint: give it one, or check the DHCP pool")
     }
 
     /// Plans the interface for `endpoints`.

@@ -97,7 +97,7 @@ pub(super) fn build_draft(
     warnings.extend(local_bridge_warning(&host, &subnets));
     // In a CNI configuration, a missing gateway means that routes are on-link.
     let inherits_gateway = takes_gateway && !is_defined_by_cni(&spec.labels);
-    inherit_from_parent(&host, inherits_gateway, &mut subnets, &mut warnings);
+    inherit_from_parent(&host, inherits_gateway, settings.dhcp, &mut subnets, &mut warnings);
     settings.check_floating_ips(&subnets)?;
     settings.check_via(&subnets)?;
     let candidate = NetworkPlacement {
@@ -204,7 +204,13 @@ fn local_bridge_warning(host: &HostFacts, subnets: &[Subnet]) -> Option<String> 
 
 /// Reserves the parent's addresses in `subnets`. If `takes_gateway` is set, subnets without a gateway inherit the
 /// parent's.
-fn inherit_from_parent(host: &HostFacts, takes_gateway: bool, subnets: &mut [Subnet], warnings: &mut Vec<String>) {
+fn inherit_from_parent(
+    host: &HostFacts,
+    takes_gateway: bool,
+    dhcp: bool,
+    subnets: &mut [Subnet],
+    warnings: &mut Vec<String>,
+) {
     let Some(parent) = &host.choice.name else { return };
     let own = |prefix: &IpNet| host.facts.addresses.iter().any(|a| prefix.contains(&a.addr()));
     for subnet in subnets {
@@ -220,7 +226,8 @@ fn inherit_from_parent(host: &HostFacts, takes_gateway: bool, subnets: &mut [Sub
             // The address is now reserved as the gateway, so drop any auxiliary entry for it.
             subnet.aux.retain(|_, aux| *aux != gateway);
         }
-        let addresses: Vec<IpAddr> = host.facts.addresses.iter().map(IpNet::addr).collect();
+        // The DHCP server may move the host, and lease its old address to a container.
+        let addresses: Vec<_> = host.facts.addresses.iter().map(IpNet::addr).filter(|a| !dhcp || a.is_ipv6()).collect();
         for address in addresses.iter().filter(|a| subnet.prefix.contains(*a)) {
             if subnet.gateway != Some(*address) && !subnet.aux.values().any(|a| a == address) {
                 // The user may already have named another auxiliary address after the parent.

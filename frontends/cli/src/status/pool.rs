@@ -16,7 +16,8 @@ pub(super) fn usage(network: &Network, subnet: &Subnet, addresses: &[IpAddr]) ->
     let line = Line::new(Tone::Plain, format!("{} ", subnet.prefix));
     // Only the DHCP server knows the size of its pool.
     if network.dhcp && subnet.prefix.addr().is_ipv4() {
-        return line.add(Tone::Dim, format!("{} leased", used.len()));
+        let leased = addresses.iter().filter(|ip| subnet.prefix.contains(*ip)).count();
+        return line.add(Tone::Dim, format!("{leased} leased"));
     }
     if subnet.available > PLENTY {
         return line.add(Tone::Dim, format!("{} used", used.len()));
