@@ -27,6 +27,7 @@ fn routes(fixture: &TestEngine) -> Vec<String> {
             routes.push(format!("{} from {}", route.destination.addr(), route.source.unwrap()));
         }
     }
+    routes.sort();
     routes
 }
 
