@@ -22,8 +22,10 @@ use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, release_host, remove_host};
 use crate::ops::cluster::registration::set_address;
 use crate::ops::docker::endpoint::{
-    JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, leave_endpoint, sync_endpoint,
+    JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, lease_address, leave_endpoint,
+    sync_endpoint,
 };
+use crate::ops::docker::lease::cancel_lease;
 use crate::ops::docker::naming::name_network;
 use crate::ops::docker::network::{RuntimeNetwork, bind_network};
 use crate::ops::docker::pool::{
@@ -483,6 +485,21 @@ impl Engine {
         candidates: &[Container],
     ) -> Result<IpNet, Error> {
         request_container_address(&self.cx, &self.managers, id, address, candidates)
+    }
+
+    /// Obtains a DHCP lease for the next endpoint of the runtime's `network`, and returns its address. The lease ends
+    /// unless [`Engine::create_endpoint`] uses that address within the grace period.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the runtime's network is not bound to a DHCP network, or no lease is obtained.
+    pub fn lease_address(&self, network: &str, request: &RuntimeEndpoint) -> Result<ipnet::Ipv4Net, Error> {
+        lease_address(&self.cx, &self.managers, network, request)
+    }
+
+    /// Ends a lease from [`Engine::lease_address`], unless an endpoint has used it.
+    pub fn cancel_lease(&self, network: &str, address: IpAddr) {
+        cancel_lease(&self.cx, &self.managers, network, address);
     }
 
     /// Releases an address to its pool.

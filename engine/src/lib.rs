@@ -59,7 +59,7 @@ pub use ops::cluster::eviction::{isolate_host, record_owners, unregister_host};
 pub use ops::cluster::transfer;
 pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 pub use ops::docker::network::RuntimeNetwork;
-pub use ops::docker::pool::{Pool, PoolRequest};
+pub use ops::docker::pool::{Pool, PoolRequest, PoolSource};
 pub use ops::integrity::guard::validate_write;
 pub use ops::local_view::LocalView;
 pub use ops::metrics::{Gauges, LeaseCounts, PoolUsage};

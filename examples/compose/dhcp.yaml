@@ -4,10 +4,7 @@ services:
     image: busybox
     command: sh -c 'echo Hello from the LAN > /tmp/index.html && exec httpd -f -h /tmp'
     init: true
-    networks:
-      lan:
-        # A fixed MAC address keeps the IP address stable and lets you reserve it on your router.
-        mac_address: "02:00:00:00:00:80"
+    networks: [lan]
 
 networks:
   lan:
@@ -16,4 +13,4 @@ networks:
       parent: eth0
       dhcp: "true"
     ipam:
-      driver: "null" # Stops Docker from assigning addresses. The quotes are required.
+      driver: trunkline

@@ -44,6 +44,9 @@ pub struct Handoff {
     pub sysctls: String,
     /// Whether the runtime allocates and releases the addresses through separate IPAM calls.
     pub leased: bool,
+    /// Whether the runtime named the container when it requested the addresses, as Docker 29 does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_named: bool,
     /// The time when the current stage was entered.
     pub since: Timestamp,
 }

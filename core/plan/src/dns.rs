@@ -32,7 +32,10 @@ pub fn servers(network: &Network) -> Vec<IpAddr> {
 
 /// Returns the DNS server's address that is the same on all networks, or `None` if DNS is disabled.
 pub fn well_known(network: &Network) -> Option<IpAddr> {
-    network.settings.dns.then(|| if network.ipv4() { LAN_IPV4.into() } else { LAN_IPV6.into() })
+    network
+        .settings
+        .dns
+        .then(|| if network.ipv4() || network.settings.dhcp { LAN_IPV4.into() } else { LAN_IPV6.into() })
 }
 
 /// Returns the address of the DNS interface on a LAN, or `None` if DNS is disabled or the network is an overlay.

@@ -119,8 +119,16 @@ impl Manager for AlarmManager {
         Ok(())
     }
 
-    fn check(&self, _cx: &Context) -> Result<Vec<Finding>, Error> {
-        Ok(self.suspects.lock().values().filter_map(|suspect| suspect.reported.clone()).collect())
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        let reported = |(key, suspect): (&(Check, String), &Suspect)| Some((key.clone(), suspect.reported.clone()?));
+        let reported: Vec<_> = self.suspects.lock().iter().filter_map(reported).collect();
+        let registry = cx.registry.lock();
+        // Docker's networks get their names only after they are created.
+        let with_name = |((check, subject), finding): ((Check, String), Finding)| match registry.network(&subject) {
+            Ok(network) if check == Check::DhcpServer => Finding { name: network.name.to_string(), ..finding },
+            _ => finding,
+        };
+        Ok(reported.into_iter().map(with_name).collect())
     }
 }
 

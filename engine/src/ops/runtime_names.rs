@@ -11,6 +11,7 @@ use crate::registry::pools::PoolId;
 use crate::registry::runtime_networks::{
     Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name, listed_pools, name_in_docker,
 };
+use crate::registry::sticky::is_leased;
 use model::{Container, Endpoint, Name, Network, Runtime, Stage};
 use std::collections::BTreeMap;
 
@@ -27,6 +28,8 @@ pub struct BoundNetwork {
     pub pools: Vec<PoolId>,
     /// The pools that the runtime was given before the network was known, which stand for those in `pools`.
     pub placeholders: Vec<PoolId>,
+    /// The placeholder that stands for the DHCP server, if the network has one and uses Trunkline's IPAM driver.
+    pub dhcp_pool: Option<PoolId>,
     /// Whether a container that is not attached has previous addresses on the network.
     pub has_previous_addresses: bool,
     /// The names of the containers that are attached.
@@ -55,13 +58,15 @@ pub(crate) fn bound_networks(cx: &Context) -> Vec<BoundNetwork> {
         let attached: Vec<Name> = endpoints.iter().filter(is_own).filter_map(|e| e.container.name.clone()).collect();
         let is_detached = |name: &Option<Name>| name.as_ref().is_none_or(|name| !attached.contains(name));
         let name = name_in_docker(&registry, id, network);
+        let placeholders =
+            binding.map_or_else(|| listed_pools(network, DEFAULT_POOLS_LABEL), |b| b.placeholders.clone());
         BoundNetwork {
             id: id.clone(),
             needs_name: name.is_none()
                 || binding.is_some_and(|binding| binding.state == BindingState::Tentative)
                 || can_rename(&registry, id, network),
-            placeholders: binding
-                .map_or_else(|| listed_pools(network, DEFAULT_POOLS_LABEL), |b| b.placeholders.clone()),
+            dhcp_pool: placeholders.iter().copied().find(|pool| is_leased(network, pool.subnet.addr())),
+            placeholders,
             name,
             pools: network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)).collect(),
             has_previous_addresses: docker_assignments(&registry, network)
@@ -73,7 +78,7 @@ pub(crate) fn bound_networks(cx: &Context) -> Vec<BoundNetwork> {
     let current = bindings.values().filter(|binding| binding.state != BindingState::Removed);
     let bound = current.filter_map(|b| Some(describe(&b.id, registry.networks.get(&b.network)?, Some(b))));
     // A network without subnets does not record its host.
-    let is_local = |network: &&Network| network.subnets.is_empty() || originates_from(network, cx.records.origin());
+    let is_local = |n: &&Network| n.subnets.is_empty() && !n.settings.dhcp || originates_from(n, cx.records.origin());
     let created = registry.ready_networks().filter(is_local).filter_map(|network| {
         let id = network.labels.get(&label).filter(|id| !bindings.contains_key(*id))?;
         Some(describe(id, network, None))

@@ -85,7 +85,13 @@ fn overlap(a: &IpNet, b: &IpNet) -> bool {
     a.contains(b) || b.contains(a)
 }
 
+/// The label with the ID of the host whose Docker created a DHCP network. Any host may be first to learn its subnet.
+pub(crate) const DOCKER_HOST_LABEL: &str = "docker.host";
+
 /// Returns whether `network` was created on the host `origin`. Without an origin, every network matches.
 pub(crate) fn originates_from(network: &Network, origin: Option<&HostId>) -> bool {
-    origin.is_none() || network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == origin)
+    origin.is_none_or(|origin| match network.labels.get(DOCKER_HOST_LABEL) {
+        Some(host) => host == origin.as_str(),
+        None => network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(origin)),
+    })
 }

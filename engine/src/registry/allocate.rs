@@ -5,10 +5,11 @@ use crate::registry::in_use::{location, release_hint};
 use crate::registry::request::{EndpointRequest, check_address_count, mac_holder};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
+use crate::registry::sticky::is_leased;
 use crate::{Error, schema};
 use ipam::{Claim, Family};
 use ipnet::{IpNet, Ipv4Net};
-use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network};
+use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network, Subnet};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -54,8 +55,8 @@ pub(crate) fn claim_runtime_addresses(
 ) -> Result<BTreeMap<String, ReservedAddress>, Error> {
     let (mut bound, mut claimed) = (BTreeMap::new(), Vec::new());
     let mut take = |address: &IpNet| -> Result<(), Error> {
-        let subnet = network.subnet_of(address.addr()).filter(|s| s.prefix.prefix_len() == address.prefix_len());
-        if subnet.is_none() {
+        let fits = |s: &Subnet| s.prefix.prefix_len() == address.prefix_len() || is_leased(network, address.addr());
+        if !network.subnet_of(address.addr()).is_some_and(fits) {
             let subnets: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
             return Err(Error::Invalid(
                 ErrorCode::AddressOutOfRange,

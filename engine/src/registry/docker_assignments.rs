@@ -1,8 +1,8 @@
 //! Finds the previous assignment of a Docker container, whose identity may be uncertain when it needs an address.
 //!
-//! Docker's requests do not name the container. The frontend supplies *candidates*: the containers that Docker may be
-//! connecting. There are several if containers start concurrently, and none if Docker's API is unavailable, as it is at
-//! boot. In those cases the lowest address is used, which keeps an address wherever Docker's own IPAM driver does.
+//! The frontend supplies *candidates*: the containers that Docker may be connecting. Docker 29 names the container to
+//! the IPAM driver. Otherwise, there are several if containers start concurrently, and none if Docker's API is
+//! unavailable, as at boot. The lowest address is then used, which keeps an address wherever Docker's own driver does.
 
 use crate::registry::Registry;
 use crate::schema;
@@ -18,14 +18,18 @@ pub(crate) fn is_candidate(candidates: &[Container], container: &Container) -> b
     })
 }
 
-/// Returns the assignments of this host's Docker containers. Docker's names are unique only within a host.
+/// Returns whether one of this host's Docker containers held an assignment. Their names are unique only per host.
+pub(crate) fn is_local_docker(registry: &Registry, PreviousAssignment { holder, .. }: &PreviousAssignment) -> bool {
+    holder.runtime == Some(Runtime::Docker) && holder.host.as_ref() == registry.this_host.as_ref().map(|(id, _)| id)
+}
+
+/// Returns the assignments of this host's Docker containers.
 pub(crate) fn docker_assignments<'a>(
     registry: &'a Registry,
     network: &Network,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, &'a Holder)> + use<'a> {
-    let local_host = registry.this_host.as_ref().map(|(id, _)| id);
     let all = registry.previous_assignments.on(&network.id).map(|(_, old)| (old, &old.holder));
-    all.filter(move |(_, holder)| holder.runtime == Some(Runtime::Docker) && holder.host.as_ref() == local_host)
+    all.filter(move |(old, _)| is_local_docker(registry, old))
 }
 
 /// Returns the assignment that most likely belongs to the container, among those that `is_usable` accepts.

@@ -314,14 +314,7 @@ impl Registry {
             Ok(_) => {
                 self.addresses.reserved.insert(
                     key.into(),
-                    ReservedAddress {
-                        network: network.id,
-                        address,
-                        revision,
-                        since,
-                        fixed: false,
-                        container_name: None,
-                    },
+                    ReservedAddress { network: network.id, address, revision, since, fixed: false },
                 );
             }
             Err(error) => tracing::error!(key, %error, "failed to load IP allocation"),
@@ -349,7 +342,7 @@ impl Registry {
         for address in endpoint.ep_iface.addresses().map(|a| a.addr()) {
             let (key, fixed) = (schema::claim_key(network, address), endpoint.fixed);
             let network = network.id.clone();
-            let claim = ReservedAddress { network, address, revision, since, fixed, container_name: None };
+            let claim = ReservedAddress { network, address, revision, since, fixed };
             self.addresses.reserved.insert(key, claim);
         }
     }

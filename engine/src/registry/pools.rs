@@ -20,16 +20,23 @@ pub struct PoolId {
     pub subnet: IpNet,
     /// The range for dynamic allocation, or `None` for the whole subnet.
     pub range: Option<AddressRange>,
+    /// Distinguishes the placeholders of networks that share a subnet, as in `10.1.0.0/24#1`. Zero for other pools.
+    pub serial: u16,
 }
 
 impl PoolId {
-    /// Returns the pools of `subnet`: one for each range, or one for the whole subnet.
+    /// Returns the pools of `subnet`: one for each range, or one for the whole subnet. A DHCP server's has none.
     ///
     /// Docker stores these IDs, so they keep the ranges that the network was created with.
     pub(crate) fn all_of<'a>(network: &'a Network, subnet: &'a Subnet) -> impl Iterator<Item = Self> + 'a {
         let ranges = network.history.original_ranges.get(&subnet.prefix).unwrap_or(&subnet.ranges);
         let whole = ranges.is_empty().then_some(None);
-        ranges.iter().copied().map(Some).chain(whole).map(|range| Self { subnet: subnet.prefix, range })
+        let ranges = ranges.iter().copied().map(Some).chain(whole);
+        ranges.filter(|_| !network.settings.dhcp || subnet.is_ipv6()).map(|range| Self::new(subnet.prefix, range))
+    }
+
+    pub(crate) fn new(subnet: IpNet, range: Option<AddressRange>) -> Self {
+        Self { subnet, range, serial: 0 }
     }
 
     /// Returns the pool's configuration for the allocator.
@@ -51,7 +58,8 @@ impl PoolId {
 impl fmt::Display for PoolId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.subnet)?;
-        self.range.map_or(Ok(()), |range| write!(f, ",{range}"))
+        self.range.map_or(Ok(()), |range| write!(f, ",{range}"))?;
+        if self.serial == 0 { Ok(()) } else { write!(f, "#{}", self.serial) }
     }
 }
 
@@ -64,10 +72,12 @@ impl FromStr for PoolId {
                 format!("invalid pool {text:?}: expected a subnet such as 10.1.0.0/24"),
             )
         };
-        let (subnet, range) = text.split_once(',').map_or((text, None), |(subnet, range)| (subnet, Some(range)));
+        let (pool, serial) = text.split_once('#').unwrap_or((text, "0"));
+        let serial = serial.parse().map_err(|_| invalid())?;
+        let (subnet, range) = pool.split_once(',').map_or((pool, None), |(subnet, range)| (subnet, Some(range)));
         let range = range.map(str::parse).transpose()?;
         let subnet: IpNet = subnet.parse().map_err(|_| invalid())?;
-        if subnet == subnet.trunc() { Ok(Self { subnet, range }) } else { Err(invalid()) }
+        if subnet == subnet.trunc() { Ok(Self { subnet, range, serial }) } else { Err(invalid()) }
     }
 }
 

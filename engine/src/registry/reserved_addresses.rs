@@ -1,7 +1,7 @@
 //! Addresses that a container runtime has reserved and that no endpoint currently uses.
 
 use ipnet::IpNet;
-use model::{HostId, Name, NetworkId, Runtime, Timestamp};
+use model::{HostId, NetworkId, Runtime, Timestamp};
 use std::net::IpAddr;
 
 /// An address that this host has claimed for a runtime, without an endpoint.
@@ -15,8 +15,6 @@ pub(crate) struct ReservedAddress {
     pub(crate) since: Timestamp,
     /// Whether the runtime requested this specific address. Not preserved across restarts.
     pub(crate) fixed: bool,
-    /// The name of the container that will use the address, if the runtime provided it.
-    pub(crate) container_name: Option<Name>,
 }
 
 /// Formats the claim value of a reservation: `<runtime> <host ID> <timestamp>`.

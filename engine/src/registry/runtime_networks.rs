@@ -44,8 +44,8 @@ pub(crate) const DOCKER_IPAM_HINT: &str = "remove the Docker network on every ho
 /// lists the subnets that the user specified, and `encrypted` if the user set that option.
 pub const DOCKER_PROVISIONAL_LABEL: &str = "docker.provisional";
 
-/// The network label that lists the default pools that the creating Docker network was given. They stand for the
-/// network's own pools, which differ if another host took the same subnets first.
+/// The network label that lists the placeholder pools that the creating Docker network was given. They stand for the
+/// network's DHCP server, or for its own pools, which differ if another host took the same subnets first.
 pub(crate) const DEFAULT_POOLS_LABEL: &str = "docker.default_pools";
 
 /// The network label that is set after Docker has removed the network that it was created for. The network is then

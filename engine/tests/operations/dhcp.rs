@@ -69,12 +69,12 @@ fn lease_survives_restart_and_is_released_with_network() {
 fn unresponsive_server_causes_error_without_leaks() {
     let (fixture, server) = with_dhcp_server();
     server.lock().unwrap().silent = true;
-    let error = fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap_err();
+    let warnings = fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
+    assert!(warnings.concat().contains("no DHCP server"), "{warnings:?}");
+    let keys = fixture.keys();
+    let error = join(&fixture, "web").unwrap_err();
     assert_eq!(error.kind(), Kind::Unavailable);
     assert_error(&error, ErrorCode::DhcpNoLease, &["network n", "eth0"]);
-    fixture.create(&spec("macvlan", "n", &["192.0.2.0/24"], DHCP)).unwrap();
-    let keys = fixture.keys();
-    assert_error(&join(&fixture, "web").unwrap_err(), ErrorCode::DhcpNoLease, &["eth0"]);
     assert_eq!((fixture.keys(), fixture.intents()), (keys, 0));
     // An exhausted server pool produces the same error.
     server.lock().unwrap().silent = false;
@@ -192,12 +192,9 @@ fn incompatible_options_are_rejected() {
     assert!(create_error("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3")]).contains("ipvlan_mode=l2"));
     assert!(create_error("macvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("address on eth0"));
     assert!(create_error("ipvlan", &[("parent", "eth0"), ("host_access", "true")]).contains("macvlan driver"));
-    assert!(create_error("macvlan", &[("parent", "eth0.7")]).contains("add --subnet"));
     assert!(create_error("macvlan", &[("parent", "eth0"), ("dhcp_servers", "router")]).contains("dhcp_servers"));
     let unused = spec("macvlan", "n", &["192.0.2.0/24"], &[("parent", "eth0"), ("dhcp_routes", "false")]);
     assert!(fixture.create(&unused).unwrap_err().to_string().contains("-o dhcp=true"));
-    fixture.kernel().change_host_link("eth1", |link| link.up = false);
-    assert!(create_error("macvlan", &[("parent", "eth1")]).contains("ip link set eth1 up"));
     let mut ranged = spec("macvlan", "n", &["192.0.2.0/24"], DHCP);
     ranged.ip_ranges = vec!["192.0.2.64/27".into()];
     let error = fixture.create(&ranged).unwrap_err();

@@ -76,10 +76,10 @@ fn dhcp_routes_option_leaves_only_default_route() {
 fn dhcp_servers_option_excludes_other_servers() {
     let (fixture, _) = with_dhcp_server();
     let restricted = spec("macvlan", "n", &[], &[DHCP, &[("dhcp_servers", "192.0.2.2,192.0.2.3")]].concat());
-    assert_error(&fixture.create(&restricted).unwrap_err(), ErrorCode::DhcpNoLease, &["192.0.2.1", "dhcp_servers"]);
+    assert!(fixture.create(&restricted).unwrap().concat().contains("dhcp_servers"));
+    assert_error(&join(&fixture, "web").unwrap_err(), ErrorCode::DhcpNoLease, &["192.0.2.1", "dhcp_servers"]);
     let mut allowed = Server::new("192.0.2.3/24".parse().unwrap(), [[192, 0, 2, 200].into()]);
     fixture.kernel().add_machine(&"eth0".parse().unwrap(), move |frame| allowed.respond(frame));
-    fixture.create(&restricted).unwrap();
     assert_eq!(join(&fixture, "web").unwrap().addresses[0].to_string(), "192.0.2.200/24");
 }
 

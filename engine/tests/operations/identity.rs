@@ -156,6 +156,24 @@ fn docker_container_gets_previous_address_of_its_candidates() {
 }
 
 #[test]
+fn docker_containers_keep_their_addresses_when_their_network_is_recreated() {
+    let fixture = TestEngine::new();
+    let (engine, pool) = (&fixture.engine, SUBNET.parse::<PoolId>().unwrap());
+    for (id, row) in [("one", &[("a", 2), ("b", 3)][..]), ("two", &[("c", 4), ("b", 3)]), ("three", &[("a", 2)])] {
+        create_docker_network(engine, id, "macvlan", SUBNET, LAN);
+        engine.name_network(id, &Container::field("lan").unwrap()).unwrap();
+        for &(name, expected) in row {
+            let candidates = vec![Container { name: Container::field(name), ..Container::default() }];
+            let address = engine.request_container_address(&pool, None, &candidates).unwrap().to_string();
+            assert_eq!(address, format!("192.0.2.{expected}/24"), "{name} on {id}");
+            let request = RuntimeEndpoint { addr: address.parse().ok(), candidates, ..RuntimeEndpoint::default() };
+            engine.create_endpoint(id, name, &request).unwrap();
+        }
+        engine.unbind_network(id).unwrap();
+    }
+}
+
+#[test]
 fn docker_network_takes_its_name_on_every_host() {
     let cluster = Cluster::new(2);
     let name = Container::field("app").unwrap();

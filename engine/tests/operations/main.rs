@@ -28,6 +28,7 @@ mod dhcp_host_access;
 mod dhcp_restarts;
 mod dhcp_trust;
 mod dns_availability;
+mod docker_leases;
 mod encryption;
 mod endpoints;
 mod failover;

@@ -2,6 +2,7 @@
 //! directory.
 
 mod client;
+mod configuration;
 pub(crate) mod names;
 mod objects;
 mod starting;
@@ -10,7 +11,7 @@ pub(crate) mod watch;
 use crate::docker::names::DockerNames;
 use crate::listen::{self, Socket, SocketFile};
 use crate::{Error, app::App};
-use ::docker::{CONTENT_TYPE, Lookup, Plugin};
+use ::docker::{CONTENT_TYPE, Lookup, Plugin, Session};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::BytesRejection;
@@ -44,15 +45,16 @@ pub(crate) fn sockets(directory: &Path, inherited: Sockets) -> Result<(Sockets, 
 }
 
 /// Returns the router for one plugin. Docker's plugin protocol uses only POST.
-pub(crate) fn router(app: App, names: Option<Arc<DockerNames>>, plugin: Plugin) -> Router {
+pub(crate) fn router(app: App, session: Arc<Session>, names: Option<Arc<DockerNames>>, plugin: Plugin) -> Router {
     let handler = async move |State(app): State<App>, method: Method, uri: Uri, body| {
-        handle(&app, names.as_deref(), plugin, &method, &uri, body)
+        handle(&app, &session, names.as_deref(), plugin, &method, &uri, body)
     };
     Router::new().fallback(handler).layer(DefaultBodyLimit::max(api::MAX_BODY)).with_state(app)
 }
 
 fn handle(
     app: &App,
+    session: &Session,
     names: Option<&DockerNames>,
     plugin: Plugin,
     method: &Method,
@@ -68,7 +70,8 @@ fn handle(
     };
     let lookup = names.map(|names| names as &dyn Lookup);
     // A panic does not poison the engine's locks, so the daemon can keep serving requests.
-    let response = catch_unwind(AssertUnwindSafe(|| ::docker::call(&app.engine, lookup, plugin, uri.path(), &body)));
+    let response =
+        catch_unwind(AssertUnwindSafe(|| ::docker::call(&app.engine, session, lookup, plugin, uri.path(), &body)));
     match response {
         Ok(docker::Response::Body(body)) => {
             (StatusCode::OK, [(header::CONTENT_TYPE, CONTENT_TYPE)], Body::from(body)).into_response()
@@ -82,8 +85,12 @@ fn handle(
 }
 
 /// Starts looking up names through Docker's API `socket`. The lookups stop when the [`watch::Watcher`] is dropped.
-pub(crate) fn start_names(engine: Arc<Engine>, socket: PathBuf) -> Result<(Arc<DockerNames>, watch::Watcher), Error> {
-    let (names, messages) = DockerNames::new(engine, socket);
+pub(crate) fn start_names(
+    engine: Arc<Engine>,
+    socket: PathBuf,
+    state_dir: &Path,
+) -> Result<(Arc<DockerNames>, watch::Watcher), Error> {
+    let (names, messages) = DockerNames::new(engine, socket, state_dir);
     let names = Arc::new(names);
     let watcher = watch::Watcher::start(Arc::clone(&names), messages);
     Ok((names, watcher.map_err(|source| Error::Server { operation: "start the Docker name watcher", source })?))

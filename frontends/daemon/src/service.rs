@@ -235,7 +235,7 @@ fn serve(
         dns_feed::start(runtime, dns_feed, source, stopping.clone()).map_err(server("start the DNS update thread"));
     let dns_feed = dns_feed.inspect_err(|_| engine.stop())?;
     let docker_socket = config.docker_socket.clone().filter(|_| !listeners.docker.is_empty());
-    let docker = docker_socket.map(|socket| docker::start_names(Arc::clone(&engine), socket));
+    let docker = docker_socket.map(|socket| docker::start_names(Arc::clone(&engine), socket, &config.state_dir));
     let (docker_names, docker) = docker.transpose().inspect_err(|_| engine.stop())?.unzip();
     let gossip =
         resources.address.filter(|_| config.is_shared()).map(|own| gossip::start(config, own, &engine, kernel));
@@ -306,7 +306,8 @@ async fn serve_until(
     config: &Config,
 ) -> Result<Exit, Error> {
     let server = |operation| move |source| Error::Server { operation, source };
-    let router = |plugin| docker::router(app.clone(), docker_names.clone(), plugin);
+    let session = Arc::default();
+    let router = |plugin| docker::router(app.clone(), Arc::clone(&session), docker_names.clone(), plugin);
     let plugins = listeners.docker.into_iter().map(|(plugin, listener)| (listener, router(plugin), Limits::DOCKER));
     let public = listeners.public.map(|listener| (listener, public::routes(app.clone()), Limits::PUBLIC));
     let api = (listeners.api, app::routes(app.clone()), Limits::API);

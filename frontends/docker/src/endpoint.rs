@@ -4,10 +4,10 @@ use crate::naming::named_networks;
 use crate::wire::{
     CreateEndpoint, Interface, InterfaceName, InterfaceResponse, Join, JoinResponse, Reference, StaticRoute,
 };
-use crate::{Error, Lookup, Response, parsed, read, response};
+use crate::{Configuration, Error, Lookup, Response, Session, parsed, read, response};
 use engine::{Engine, JoinedLink, RuntimeEndpoint};
 use ipnet::IpNet;
-use model::{DriverKind, EndpointOptions};
+use model::{DriverKind, EndpointOptions, MacAddr};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 use std::str::FromStr;
@@ -24,6 +24,7 @@ const SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 
 pub(super) fn create_endpoint(
     engine: &Engine,
+    session: &Session,
     lookup: Option<&dyn Lookup>,
     kind: DriverKind,
     body: &[u8],
@@ -38,21 +39,20 @@ pub(super) fn create_endpoint(
         Some(Value::String(name)) => Some(parsed(IFNAME, name, "interface name")?),
         _ => None,
     };
-    let option_mac = match request.options.get(MAC) {
-        Some(Value::String(mac)) => Some(parsed(MAC, mac, "MAC address")?),
-        _ => None,
-    };
     let options = options(&request.options)?;
     let endpoint_request = endpoint_request(&interface)?;
     // Addresses are returned only if Docker assigned none; the two sources are never mixed.
     let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
     let networks = named_networks(engine, lookup, |network| network.id == request.network)?;
-    let identify = |lookup: &dyn Lookup| lookup.starting_containers(&networks, driver_assigned);
+    let addresses = endpoint_request.addr.map(IpNet::V4).into_iter().chain(endpoint_request.addrv6.map(IpNet::V6));
+    let named = addresses.map(|address| session.take_container(address.addr())).fold(None, Option::or);
+    let identify = || lookup.map(|lookup| lookup.starting_containers(&networks, driver_assigned)).unwrap_or_default();
     let endpoint_request = RuntimeEndpoint {
         ifname,
         sysctls: request.options.get(SYSCTLS).and_then(Value::as_str).unwrap_or_default().into(),
-        mac: endpoint_request.mac.or(option_mac),
-        candidates: lookup.map(identify).unwrap_or_default(),
+        mac: endpoint_request.mac.or(option_mac(&request.options)?),
+        is_named: named.is_some(),
+        candidates: named.map_or_else(identify, |container| vec![container]),
         fingerprint: fingerprint(&request.options),
         // Without Docker's API, nothing more will become known about the container.
         identified: !options.labels.is_empty() && !lookup.is_some_and(Lookup::is_available),
@@ -66,6 +66,17 @@ pub(super) fn create_endpoint(
         mac: assigned.mac.filter(|_| interface.mac.is_empty()).map(|m| m.to_string()).unwrap_or_default(),
     };
     Ok(response(&json!({ "Interface": assigned })))
+}
+
+/// Returns the MAC address and the options that Docker will send when it creates a container's endpoint.
+pub(crate) fn configured_request(configuration: &Configuration) -> Result<RuntimeEndpoint, Error> {
+    let mac = endpoint_request(&Interface { mac: configuration.mac.clone(), ..Interface::default() })?.mac;
+    let (mac, options) = (mac.or(option_mac(&configuration.options)?), options(&configuration.options)?);
+    Ok(RuntimeEndpoint { mac, options, is_named: true, ..RuntimeEndpoint::default() })
+}
+
+fn option_mac(options: &Map<String, Value>) -> Result<Option<MacAddr>, Error> {
+    options.get(MAC).and_then(Value::as_str).map(|mac| parsed(MAC, mac, "MAC address")).transpose()
 }
 
 /// Parses the user's driver options. Docker mixes them with its own keys, to which new versions add.

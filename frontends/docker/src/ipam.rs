@@ -1,9 +1,10 @@
 //! Docker's remote IPAM driver, backed by Trunkline's address pools.
 
+use crate::endpoint::configured_request;
 use crate::naming::named_networks;
-use crate::wire::{AddressRequest, AddressSpaces, PoolResponse, RequestPool};
-use crate::{Error, Lookup, Response, read, response};
-use engine::{BoundNetwork, Engine, PoolId, PoolRequest};
+use crate::wire::{AddressRequest, AddressSpaces, IpamData, PoolResponse, RequestPool};
+use crate::{Configuration, Error, Lookup, Response, Session, read, response};
+use engine::{BoundNetwork, Engine, PoolId, PoolRequest, PoolSource, RuntimeEndpoint};
 use ipnet::IpNet;
 use model::Container;
 use serde_json::json;
@@ -16,10 +17,18 @@ pub(crate) const ADDRESS_SPACE: &str = "trunkline";
 /// If the Docker network joins one with another subnet, the pool's own subnet is free for any host to use. The mark
 /// keeps the two pools apart.
 const DEFAULT_POOL: &str = "default/";
+/// The part of a pool ID that marks the pool of an existing network, which no placeholder can be mistaken for.
+const NETWORK_POOL: &str = "network/";
 /// The `netlabel.Gateway` key from libnetwork.
 const GATEWAY: &str = "com.docker.network.gateway";
 
-pub(crate) fn call(engine: &Engine, lookup: Option<&dyn Lookup>, method: &str, body: &[u8]) -> Result<Response, Error> {
+pub(crate) fn call(
+    engine: &Engine,
+    session: &Session,
+    lookup: Option<&dyn Lookup>,
+    method: &str,
+    body: &[u8],
+) -> Result<Response, Error> {
     match method {
         // Do not let Docker generate MAC addresses: Trunkline derives them from the IP address, and ipvlan uses the
         // parent's.
@@ -28,10 +37,10 @@ pub(crate) fn call(engine: &Engine, lookup: Option<&dyn Lookup>, method: &str, b
             local_default_address_space: ADDRESS_SPACE,
             global_default_address_space: ADDRESS_SPACE,
         })),
-        "RequestPool" => request_pool(engine, body),
+        "RequestPool" => request_pool(engine, session, body),
         "ReleasePool" => release_pool(engine, body),
-        "RequestAddress" => request_address(engine, lookup, body),
-        "ReleaseAddress" => release_address(engine, body),
+        "RequestAddress" => request_address(engine, session, lookup, body),
+        "ReleaseAddress" => release_address(engine, session, body),
         _ => Ok(Response::Unknown),
     }
 }
@@ -42,22 +51,38 @@ const NAME: &str = "com.docker.network.endpoint.name";
 /// The pool that Docker's `null` IPAM driver returns, used here for both address families.
 pub(crate) const NULL_POOL: &str = "0.0.0.0/0";
 
-/// Handles `RequestPool`. Reports [`NULL_POOL`] for an existing network that is selected only by name.
+/// Handles `RequestPool`. Reports [`NULL_POOL`] if the user gave no subnet for an existing network or one on a LAN.
 ///
 /// If a driver-chosen pool overlaps a host route or DNS server, Docker retries until it gets a different one
 /// (`requestPoolHelper`). The host is usually on the network's LAN, so Docker would retry forever. Only the null pool
-/// is exempt from that check.
-fn request_pool(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
-    let pool_request = pool_request(read(body)?);
-    let pool = engine.request_pool(&pool_request)?;
-    let data = pool.gateway.map(|gateway| (GATEWAY, gateway.to_string()));
-    let by_name_only = pool_request.network.is_some() && pool_request.subnet.is_none();
-    let mark = if pool_request.network.is_none() && pool_request.subnet.is_none() { DEFAULT_POOL } else { "" };
+/// is exempt from that check. It also makes Docker 29 accept any `--ip`.
+fn request_pool(engine: &Engine, session: &Session, body: &[u8]) -> Result<Response, Error> {
+    let request = pool_request(read(body)?);
+    let pool = engine.request_pool(&request)?;
+    let (subnet, is_on_lan) = (pool.id.subnet, request.network.is_some() || !request.ipv6 && session.expects_lan());
+    let is_hidden = is_on_lan && request.subnet.is_none();
+    let (mark, gateway) = match pool.source {
+        PoolSource::Given => ("", None),
+        PoolSource::Network => (NETWORK_POOL, pool.gateway.map(|gateway| gateway.to_string())),
+        // See `reveal_pool`.
+        PoolSource::Default => {
+            (DEFAULT_POOL, is_hidden.then(|| format!("{}/{}", subnet.broadcast(), subnet.prefix_len())))
+        }
+    };
     Ok(response(&PoolResponse {
         id: format!("{ADDRESS_SPACE}/{mark}{}", pool.id),
-        pool: if by_name_only { NULL_POOL.to_owned() } else { pool.id.subnet.to_string() },
-        data: data.into_iter().collect(),
+        pool: if is_hidden { NULL_POOL.to_owned() } else { subnet.to_string() },
+        data: gateway.map(|gateway| (GATEWAY, gateway)).into_iter().collect(),
     }))
+}
+
+/// Restores a default pool that was reported as [`NULL_POOL`]. `CreateNetwork` has no pool IDs, so the pool's broadcast
+/// address takes the place of its gateway.
+pub(crate) fn reveal_pool(data: &mut IpamData) {
+    let gateway = data.gateway.parse::<IpNet>().ok().filter(|_| data.space == ADDRESS_SPACE && data.pool == NULL_POOL);
+    if let Some(gateway) = gateway.filter(|gateway| gateway.addr() == gateway.broadcast()) {
+        (data.pool, data.gateway) = (gateway.trunc().to_string(), String::new());
+    }
 }
 
 /// Converts Docker's pool request to the engine's type.
@@ -73,18 +98,23 @@ pub(crate) fn pool_request(request: RequestPool) -> PoolRequest {
 pub(crate) fn pool(text: &str) -> Result<PoolId, Error> {
     let invalid = || Error::Value { field: "PoolID", value: text.into(), expected: "Trunkline pool ID" };
     let id = text.strip_prefix(ADDRESS_SPACE).and_then(|rest| rest.strip_prefix('/')).ok_or_else(invalid)?;
-    id.strip_prefix(DEFAULT_POOL).unwrap_or(id).parse().map_err(|_| invalid())
+    id.strip_prefix(DEFAULT_POOL).or(id.strip_prefix(NETWORK_POOL)).unwrap_or(id).parse().map_err(|_| invalid())
 }
 
 /// A pool as Docker knows it, which may be a placeholder for a pool of the network that it joined.
 struct DockerPool {
     id: PoolId,
     is_default: bool,
+    is_of_network: bool,
 }
 
 impl DockerPool {
     fn parse(text: &str) -> Result<Self, Error> {
-        Ok(Self { id: pool(text)?, is_default: text.contains(DEFAULT_POOL) })
+        Ok(Self {
+            id: pool(text)?,
+            is_default: text.contains(DEFAULT_POOL),
+            is_of_network: text.contains(NETWORK_POOL),
+        })
     }
 
     /// Returns the pool of `network` that this one stands for, if it is one of the network's placeholders.
@@ -98,7 +128,12 @@ impl DockerPool {
 
     /// Returns whether `network` may be the one whose address Docker is requesting.
     fn may_serve(&self, network: &BoundNetwork) -> bool {
-        self.replacement(network).is_some() || network.pools.contains(&self.id)
+        self.replacement(network).is_some() || network.pools.contains(&self.id) || self.is_leased_on(network)
+    }
+
+    /// Returns whether this pool stands for the DHCP server of `network`.
+    fn is_leased_on(&self, network: &BoundNetwork) -> bool {
+        !self.is_of_network && network.dhcp_pool == Some(self.id)
     }
 
     fn resolve(&self, networks: &[BoundNetwork]) -> PoolId {
@@ -119,38 +154,59 @@ fn release_pool(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
     Ok(response(&json!({})))
 }
 
-fn request_address(engine: &Engine, lookup: Option<&dyn Lookup>, body: &[u8]) -> Result<Response, Error> {
+fn request_address(
+    engine: &Engine,
+    session: &Session,
+    lookup: Option<&dyn Lookup>,
+    body: &[u8],
+) -> Result<Response, Error> {
     let request: AddressRequest = read(body)?;
-    let gateway = request.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY);
     let (pool, address) = (DockerPool::parse(&request.pool)?, address(&request.address)?);
-    let found = if gateway {
-        engine.request_address(&pool.id, address, true)?
-    } else {
-        // A conflict may belong to another network with the same pool, so `CreateEndpoint` reports it.
-        let named = named_networks(engine, lookup, |network| pool.may_serve(network));
-        let networks = named.unwrap_or_else(|_| engine.bound_networks());
-        let pool = pool.resolve(&networks);
-        let candidates = match (request.options.get(NAME).and_then(|name| Container::field(name)), lookup) {
-            (Some(name), _) => vec![Container { name: Some(name), ..Container::default() }],
-            (None, Some(lookup)) if address.is_none() => returning_containers(lookup, networks, &pool),
-            (None, _) => Vec::new(),
-        };
-        engine.request_container_address(&pool, address, &candidates)?
+    let respond = |found: IpNet| Ok(response(&json!({ "Address": found.to_string(), "Data": {} })));
+    if request.options.get("RequestAddressType").is_some_and(|kind| kind == GATEWAY) {
+        return respond(engine.request_address(&pool.id, address, true)?);
+    }
+    // A conflict may belong to another network with the same pool, so `CreateEndpoint` reports it.
+    let networks = named_networks(engine, lookup, |network| pool.may_serve(network));
+    let mut networks = networks.unwrap_or_else(|_| engine.bound_networks());
+    let leasing = networks.iter().find(|network| pool.is_leased_on(network)).map(|network| network.id.clone());
+    networks.retain(|network| leasing.as_ref().map_or_else(|| pool.may_serve(network), |id| network.id == *id));
+    let named = request.options.get(NAME).and_then(|name| Container::field(name)).map(|name| {
+        let found = lookup.and_then(|lookup| lookup.configuration(&name, &networks));
+        let container = Container { name: Some(name), ..Container::default() };
+        found.unwrap_or(Configuration { container, ..Configuration::default() })
+    });
+    let may_return = leasing.is_some() || networks.iter().any(|network| network.has_previous_addresses);
+    let candidates = match (&named, lookup) {
+        (Some(named), _) => vec![named.container.clone()],
+        (None, Some(lookup)) if address.is_none() && may_return => lookup.starting_containers(&networks, true),
+        (None, _) => Vec::new(),
     };
-    Ok(response(&json!({ "Address": found.to_string(), "Data": {} })))
+    let found = match leasing {
+        Some(network) => {
+            let mut request = named.as_ref().map(configured_request).transpose()?.unwrap_or_default();
+            if let Some(IpAddr::V4(address)) = address {
+                request.options.ip = Some(address);
+            }
+            engine.lease_address(&network, &RuntimeEndpoint { candidates, ..request })?.into()
+        }
+        None => engine.request_container_address(&pool.resolve(&networks), address, &candidates)?,
+    };
+    if let Some(named) = named {
+        session.name_address(found.addr(), named.container);
+    }
+    respond(found)
 }
 
-/// Returns the containers that may be requesting an address from `pool`, if that can affect the address.
-fn returning_containers(lookup: &dyn Lookup, mut networks: Vec<BoundNetwork>, pool: &PoolId) -> Vec<Container> {
-    networks.retain(|network| network.pools.contains(pool) && network.has_previous_addresses);
-    if networks.is_empty() { Vec::new() } else { lookup.starting_containers(&networks, true) }
-}
-
-fn release_address(engine: &Engine, body: &[u8]) -> Result<Response, Error> {
+fn release_address(engine: &Engine, session: &Session, body: &[u8]) -> Result<Response, Error> {
     let request: AddressRequest = read(body)?;
     if let Some(address) = address(&request.address)? {
-        let pool = DockerPool::parse(&request.pool)?.resolve(&engine.bound_networks());
-        engine.release_address(&pool, address)?;
+        session.take_container(address);
+        let (pool, networks) = (DockerPool::parse(&request.pool)?, engine.bound_networks());
+        match networks.iter().find(|network| pool.is_leased_on(network)) {
+            Some(network) => engine.cancel_lease(&network.id, address),
+            None => engine.release_address(&pool.resolve(&networks), address)?,
+        }
     }
     Ok(response(&json!({})))
 }

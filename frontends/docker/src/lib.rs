@@ -15,14 +15,16 @@ pub mod fuzzing;
 mod ipam;
 mod naming;
 mod network;
+mod session;
 mod wire;
 
 pub use error::Error;
+pub use session::Session;
 
 use ::engine::{BoundNetwork, Engine};
 use model::{Container, DriverKind, Name};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use std::str::FromStr;
 
 /// The media type of plugin requests and responses.
@@ -87,8 +89,22 @@ pub trait Lookup {
     /// `decides_address` is set if the result selects a previous address, which is worth a longer wait.
     fn starting_containers(&self, networks: &[BoundNetwork], decides_address: bool) -> Vec<Container>;
 
+    /// Returns the configuration of the container `name` on one of `networks`. Works while Docker boots.
+    fn configuration(&self, name: &Name, networks: &[BoundNetwork]) -> Option<Configuration>;
+
     /// Records the name of an endpoint's container if it is still unknown, and its labels if policies need them.
     fn name_endpoint(&self, network: &str, endpoint: &str);
+}
+
+/// What the user configured for a container, which Docker otherwise reveals only after requesting its addresses.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Configuration {
+    /// The container's ID and names.
+    pub container: Container,
+    /// The MAC address on the network, or an empty string.
+    pub mac: String,
+    /// The driver options on the network.
+    pub options: Map<String, Value>,
 }
 
 /// The response to a plugin request.
@@ -101,7 +117,14 @@ pub enum Response {
 }
 
 /// Handles a call to a plugin method, such as `/NetworkDriver.Join`. Without `lookup`, containers are anonymous.
-pub fn call(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin, method: &str, body: &[u8]) -> Response {
+pub fn call(
+    engine: &Engine,
+    session: &Session,
+    lookup: Option<&dyn Lookup>,
+    plugin: Plugin,
+    method: &str,
+    body: &[u8],
+) -> Response {
     if method == "/Plugin.Activate" {
         lookup.inspect(|lookup| lookup.plugin_activated());
         let implements = match plugin {
@@ -111,8 +134,8 @@ pub fn call(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin, method
         return response(&json!({ "Implements": [implements] }));
     }
     let outcome = match (plugin, method.strip_prefix("/NetworkDriver."), method.strip_prefix("/IpamDriver.")) {
-        (Plugin::Network(kind), Some(method), _) => network::call(engine, lookup, kind, method, body),
-        (Plugin::Ipam, _, Some(method)) => ipam::call(engine, lookup, method, body),
+        (Plugin::Network(kind), Some(method), _) => network::call(engine, session, lookup, kind, method, body),
+        (Plugin::Ipam, _, Some(method)) => ipam::call(engine, session, lookup, method, body),
         _ => Ok(Response::Unknown),
     };
     if matches!(outcome, Ok(Response::Unknown)) {

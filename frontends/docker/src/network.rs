@@ -1,9 +1,9 @@
 //! Docker's remote network driver, which maps Docker networks to Trunkline's.
 
-use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
+use crate::ipam::{ADDRESS_SPACE, NULL_POOL, reveal_pool};
 use crate::naming::expect_name;
 use crate::wire::{CreateNetwork, DriverCapabilities, IpamData, Reference};
-use crate::{Error, Lookup, Response, endpoint, parsed, read, response};
+use crate::{Error, Lookup, Response, Session, endpoint, parsed, read, response};
 use engine::{Engine, RuntimeNetwork};
 use ipnet::IpNet;
 use model::{DriverKind, NetworkSpec};
@@ -25,20 +25,27 @@ const GATEWAY: &str = "gateway";
 
 pub(crate) fn call(
     engine: &Engine,
+    session: &Session,
     lookup: Option<&dyn Lookup>,
     kind: DriverKind,
     method: &str,
     body: &[u8],
 ) -> Result<Response, Error> {
     match method {
-        // `GwAllocChecker` is not offered. If Docker's IPAM driver reserves no gateway, it assigns the router's address
-        // to the first container, and Docker's DNS does not forward queries for containers without a gateway.
-        "GetCapabilities" => return Ok(response(&DriverCapabilities { scope: "local", connectivity_scope: "global" })),
-        "CreateEndpoint" => return endpoint::create_endpoint(engine, lookup, kind, body),
+        "GetCapabilities" => {
+            let capabilities =
+                DriverCapabilities { scope: "local", connectivity_scope: "global", gw_alloc_checker: true };
+            return Ok(response(&capabilities));
+        }
+        "CreateEndpoint" => return endpoint::create_endpoint(engine, session, lookup, kind, body),
         "EndpointOperInfo" => return Ok(endpoint::describe(engine, body)),
         "Join" => return endpoint::join(engine, lookup, kind, body),
         // The remaining methods return an empty object.
-        "CreateNetwork" => create_network(engine, lookup, kind, body)?,
+        // Docker 28 and later ask this just before they request pools. No gateway is skipped: Docker's IPAM driver
+        // would give the router's address to a container, and its DNS forwards nothing for one without a gateway.
+        "GwAllocCheck" if is_on_lan(kind, &read(body)?)? => session.announce_lan(),
+        "GwAllocCheck" => {}
+        "CreateNetwork" => create_network(engine, session, lookup, kind, body)?,
         "DeleteNetwork" => engine.unbind_network(&read::<Reference>(body)?.network)?,
         "DeleteEndpoint" => engine.delete_endpoint(&read::<Reference>(body)?.endpoint)?,
         "Leave" => engine.leave_endpoint(&read::<Reference>(body)?.endpoint)?,
@@ -71,8 +78,24 @@ fn flag(options: &Map<String, Value>, key: &str) -> bool {
     }
 }
 
-fn create_network(engine: &Engine, lookup: Option<&dyn Lookup>, kind: DriverKind, body: &[u8]) -> Result<(), Error> {
-    let mut request = network(kind, read(body)?)?;
+/// Returns whether a network has a parent interface or selects one that may, so that no default subnet can fit it.
+fn is_on_lan(kind: DriverKind, request: &CreateNetwork) -> Result<bool, Error> {
+    let options = driver_options(&request.options)?;
+    Ok(kind != DriverKind::Overlay && ["parent", NETWORK].iter().any(|key| options.contains_key(*key)))
+}
+
+fn create_network(
+    engine: &Engine,
+    session: &Session,
+    lookup: Option<&dyn Lookup>,
+    kind: DriverKind,
+    body: &[u8],
+) -> Result<(), Error> {
+    let request = read(body)?;
+    if is_on_lan(kind, &request)? {
+        session.finish_lan();
+    }
+    let mut request = network(kind, request)?;
     expect_name(engine, lookup, &mut request)?;
     engine.bind_network(&request)?;
     if let Some(lookup) = lookup {
@@ -82,7 +105,8 @@ fn create_network(engine: &Engine, lookup: Option<&dyn Lookup>, kind: DriverKind
 }
 
 /// Converts Docker's `CreateNetwork` request to the engine's type.
-pub(crate) fn network(kind: DriverKind, request: CreateNetwork) -> Result<RuntimeNetwork, Error> {
+pub(crate) fn network(kind: DriverKind, mut request: CreateNetwork) -> Result<RuntimeNetwork, Error> {
+    request.ipv4.iter_mut().for_each(reveal_pool);
     let mut options = driver_options(&request.options)?;
     let existing = options.remove(NETWORK);
     let name = options.remove(NAME).unwrap_or_default();

@@ -24,6 +24,7 @@ macro_rules! request {
 pub(crate) struct DriverCapabilities {
     pub(crate) scope: &'static str,
     pub(crate) connectivity_scope: &'static str,
+    pub(crate) gw_alloc_checker: bool,
 }
 
 request! {
@@ -37,6 +38,7 @@ request! {
 }
 
 request! {
+    /// The request body of `CreateNetwork` and, with only the options, of `GwAllocCheck`.
     CreateNetwork {
         network as "NetworkID": String,
         options as "Options": Map<String, Value>,

@@ -6,7 +6,7 @@ use crate::{API_VERSION, Error};
 use api::{Client, ClientError, call};
 use model::request::{ConnectRequest, DisconnectRequest, Target};
 use model::view::{EndpointView, NetworkView};
-use model::{DriverKind, ErrorCode, NetworkSpec, Owner, Runtime};
+use model::{DriverKind, NetworkSpec, Owner, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -113,10 +113,6 @@ impl Plugin<'_> {
 fn define_network(daemon: &mut Client, definition: &NetworkSpec) -> Result<NetworkView, Error> {
     let mut spec = match daemon.send(&call::plan_network(definition)) {
         Ok(planned) => spec::with_gateways(definition, &planned.subnets),
-        // The next request would wait for the same DHCP server again.
-        Err(error) if error.code() == ErrorCode::DhcpNoLease && definition.subnets.is_empty() => {
-            return Err(error.into());
-        }
         // Planning fails if the network exists. The next request reports any other error.
         Err(_) => definition.clone(),
     };

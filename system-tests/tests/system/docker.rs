@@ -437,15 +437,21 @@ fn dhcp_routes_yield_to_other_networks_of_container() {
 #[test]
 fn dhcp_network_leases_and_releases_address() {
     let (host, router) = lan();
-    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &[]).unwrap();
+    let server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.110,2m", &["--no-ping"]).unwrap();
     let node = DockerHost::start(&host);
     let create = "network create -d trunkline-macvlan -o parent=eth0 -o dhcp=true";
-    node.assert_fails(&format!("{create} --subnet 192.168.1.0/24 no"), &["--ipam-driver null"]);
+    node.assert_fails(&format!("{create} --subnet 192.168.1.0/24 no"), &["--ipam-driver trunkline"]);
     node.docker(&format!("{create} --ipam-driver null -o name=leased leased"));
-    for ipam in ["--ipam-driver trunkline --ipam-opt network=leased", "--subnet 192.168.1.0/24"] {
-        let join = format!("network create -d trunkline-macvlan -o network=leased {ipam} no");
-        node.assert_fails(&join, &["--ipam-driver null"]);
+    // Further Docker networks share the leases, even if they have the same subnet.
+    let subnet = "--subnet 192.168.1.0/24";
+    for (n, flags) in ["", "--ipam-opt network=leased", subnet, subnet].iter().enumerate() {
+        node.docker(&format!("{MACVLAN} -o network=leased {flags} joined{n}"));
+        let shown = node.docker(&format!("run --rm --name job --net joined{n} busybox ip address show eth0"));
+        assert!(shown.contains("inet 192.168.1.1"), "{flags}: {shown}");
     }
+    node.start_container("--net joined3 --ip 192.168.1.105 --mac-address 02:11:22:33:44:66", "pinned");
+    until!(server.leases().contains("02:11:22:33:44:66 192.168.1.105 "));
+    node.docker("network rm joined0 joined1 joined2");
     node.start_container("--net leased --mac-address 02:11:22:33:44:55", "c0");
     let addresses = node.inside("c0", "ip address show eth0");
     assert!(addresses.contains("192.168.1.1") && addresses.contains("02:11:22:33:44:55"), "{addresses}");
@@ -463,7 +469,8 @@ fn dhcp_network_leases_and_releases_address() {
     node.ping("c1", "192.168.1.254");
     node.docker("rm -f c1");
     node.docker("network rm second");
-    node.docker("rm -f c0");
-    until("the address is released", || server.leases().is_empty());
-    node.docker("network rm leased");
+    node.docker("rm -f c0 pinned");
+    until("the addresses are released", || !server.leases().contains("02:11:22:33:44:"));
+    node.docker("network rm leased joined3");
+    until!(server.leases().is_empty());
 }

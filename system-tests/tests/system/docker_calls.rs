@@ -1,5 +1,7 @@
 //! Tests of the Docker plugin protocol without dockerd, including retried requests and daemon crashes.
 
+mod docker29;
+
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -179,7 +181,7 @@ fn plugins_report_capabilities_and_reject_invalid_requests() {
         assert_eq!(plugins.call_once(plugin, "Plugin.Activate", &Value::Null), json!({ "Implements": [implements] }));
     }
     let capabilities = plugins.call_once(MACVLAN, "NetworkDriver.GetCapabilities", &Value::Null);
-    assert_eq!(capabilities, json!({ "Scope": "local", "ConnectivityScope": "global" }));
+    assert_eq!(capabilities, json!({ "Scope": "local", "ConnectivityScope": "global", "GwAllocChecker": true }));
     for (plugin, method) in
         [(MACVLAN, "NetworkDriver.AllocateNetwork"), (MACVLAN, "IpamDriver.RequestPool"), (IPAM, "x")]
     {

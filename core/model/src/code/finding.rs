@@ -53,6 +53,9 @@ codes! {
         AddressConflict = "address_conflict",
             "Another device or the host itself uses a container's IP address.",
             "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
+        AddressNotPinned = "address_not_pinned",
+            "Warning: Docker does not identify a container, so it can swap addresses with one that starts with it.",
+            "Add the line from the hint, or use Docker 29 or later with Trunkline's IPAM driver.";
         AddressRangeOccupied = "address_range_occupied",
             "Other devices on the LAN respond for all free addresses of a network, or for more than a thousand.",
             "Move the range, or find the device that forges the replies. `-o probe=false` ignores them.";

@@ -186,7 +186,7 @@ pub const RUNTIME_OPTIONS: &[RuntimeOption] = &[
         runtimes: "Docker and Podman",
         values: "NAME",
         help: "Use an existing Trunkline network instead of creating one. With Docker, also pass `--ipam-driver \
-               trunkline`, or `--ipam-driver null` if the network uses DHCP",
+               trunkline`",
     },
     RuntimeOption {
         key: "mode",

@@ -10,14 +10,14 @@ use crate::host::mac_filter::find_gateway;
 use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::client::{
-    describe_failure, describe_silence, hostname_of, new_exchange, no_lease, run_exchange, send_message,
-    silence_problem, vendor_class, xid,
+    DISCOVER_TIMEOUT, describe_failure, describe_silence, hostname_of, new_exchange, no_lease, run_exchange,
+    send_message, silence_problem, vendor_class, xid,
 };
 use crate::managers::dhcp::keys::lease_key;
 use crate::managers::dhcp::last_lease::{LastLease, last_lease};
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
 use crate::managers::dhcp::release::release_unless_kept;
-use crate::managers::dhcp::resume::{MIN_TIMEOUT, SHORT_TIMEOUT, silence_timeout};
+use crate::managers::dhcp::resume::{MIN_TIMEOUT, silence_timeout};
 use crate::managers::dhcp::routes::{awaits_sandbox, may_have_foreign_routes, remove_foreign_routes, routes};
 use crate::managers::dhcp::subnet::{ensure_lease_subnet, lease_policy};
 use crate::netns::netns_of;
@@ -28,8 +28,7 @@ use crate::{Error, schema};
 use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
 use model::{
-    Attachment, Driver, EndpointId, ErrorCode, FindingCode, Lease, LeaseClient, LinkName, MacAddr, Network, Parent,
-    Resolved, VlanStep,
+    Attachment, Driver, EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Network, Parent, Resolved, VlanStep,
 };
 use plan::LinkInfo;
 use std::net::IpAddr;
@@ -42,57 +41,33 @@ const MAX_ATTEMPTS: usize = 3;
 const MIN_IPV4_MTU: u32 = 576;
 const MIN_IPV6_MTU: u32 = 1280;
 
-/// Requests a DHCP offer for a network that is about to be created.
+/// Asks for a DHCP offer on behalf of a network that is about to be created.
 ///
-/// Returns `None` if the network does not use DHCP, or if its subnet is given and its parent does not exist yet.
-pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option<Lease>, Error> {
-    let (parent, vlans) = match &resolved.parent {
-        Parent::None => return Ok(None),
-        Parent::Named { name, steps } => (name, steps.as_slice()),
-        Parent::Vlan(step) => (&step.name, std::slice::from_ref(step)),
+/// Returns `None` if the network does not use DHCP, or if its parent is down or does not exist yet.
+pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option<Outcome>, Error> {
+    let (Parent::Named { name: parent, .. } | Parent::Vlan(VlanStep { name: parent, .. })) = &resolved.parent else {
+        return Ok(None);
     };
     if !resolved.settings.dhcp {
         return Ok(None);
     }
-    let (name, driver) = (resolved.name.as_str(), resolved.settings.driver);
-    let Some(link) = cx.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent))? else {
-        return if resolved.learns_ipv4() { Err(missing_parent_error(cx, name, parent, vlans)) } else { Ok(None) };
-    };
+    let (driver, settings) = (resolved.settings.driver, &resolved.settings.dhcp_client);
+    let link = cx.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent))?;
     let lan = lan_interface_on(cx, parent.clone(), driver);
-    let vendor_class = resolved.settings.dhcp_client.vendor_class.clone();
-    let client = LeaseClient { vendor_class, ..LeaseClient::new(mac_on_lan(name, driver, lan.mac, &link)?, lan.mac) };
-    let timeout = Duration::from_secs(resolved.settings.dhcp_client.timeout.into());
-    let timeout = if resolved.learns_ipv4() { timeout } else { timeout.min(SHORT_TIMEOUT) };
+    let Some(mac) = link.and_then(|link| mac_on_lan(&resolved.name, driver, lan.mac, &link).ok()) else {
+        return Ok(None);
+    };
+    let client = LeaseClient { vendor_class: settings.vendor_class.clone(), ..LeaseClient::new(mac, lan.mac) };
+    let timeout = Duration::from_secs(settings.timeout.into()).min(DISCOVER_TIMEOUT);
     let exchange = new_exchange(client, Goal::Discover, lease_policy(&resolved.settings, &[]), timeout)?;
-    match run_exchange(cx, &lan, exchange, &|| false)? {
-        Outcome::Lease(offer) => Ok(Some(offer)),
-        failed => Err(no_lease(name, describe_failure(cx, &failed, &lan, find_gateway(cx, parent, &[])))),
-    }
-}
-
-/// Returns the error for subnet discovery on a missing parent, which is either mistyped or a VLAN yet to be created.
-fn missing_parent_error(cx: &Context, network: &str, parent: &LinkName, vlans: &[VlanStep]) -> Error {
-    for VlanStep { lower, .. } in vlans {
-        match cx.kernel.host_link(lower) {
-            Ok(None) => {}
-            Ok(Some(_)) => {
-                let reason = format!(
-                    "cannot discover the subnet through DHCP because VLAN interface {parent} does not exist yet; \
-                     hint: create the network with `trunkline network create` and add --subnet; for Docker, then \
-                     refer to it with --ipam-driver null -o network=NAME"
-                );
-                return no_lease(network, reason);
-            }
-            Err(error) => return Error::kernel("inspect parent interface", lower)(error),
-        }
-    }
-    plan::Error::ParentMissing { name: vlans.first().map_or(parent, |vlan| &vlan.lower).clone() }.into()
+    run_exchange(cx, &lan, exchange, &|| false).map(Some)
 }
 
 impl DhcpManager {
     /// Obtains a lease for a new endpoint and copies its address, routes and MTU into `request`.
     ///
-    /// Returns `None` if the network does not use DHCP.
+    /// If the endpoint has an `advance` lease, it keeps that identity and address. Returns `None` if the network does
+    /// not use DHCP.
     pub(crate) fn obtain_lease(
         &self,
         cx: &Context,
@@ -100,6 +75,7 @@ impl DhcpManager {
         id: &EndpointId,
         request: &mut EndpointRequest,
         attachment: &Attachment,
+        advance: Option<&HeldLease>,
     ) -> Result<Option<HeldLease>, Error> {
         let (network, name) = {
             let registry = cx.registry.lock();
@@ -124,8 +100,9 @@ impl DhcpManager {
         request.ip = request.ip.or(request.options.ip);
         request.options.ip = request.ip;
         // The server grants an address only to the client that holds it, so a requested one identifies the client.
-        let client_id = request
-            .mac
+        let client_id = advance
+            .map(|held| held.lease.client.id)
+            .or(request.mac)
             .or(request.ip.map(MacAddr::from_ipv4))
             .or(request.client_id)
             .unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
@@ -134,9 +111,15 @@ impl DhcpManager {
         let client =
             LeaseClient { mac, id: client_id, hostname, vendor_class: vendor_class(&network, &request.options) };
         request.ip.map_or(Ok(()), |address| self.release_obstacles(cx, &network, client_id, address))?;
+        request.ip = request.ip.or(advance.map(|held| held.lease.address.addr()));
+        // From here on, nothing releases the client's previous lease.
+        self.stopped.lock().remove(&(network.id.clone(), client.id));
         // Some servers always unicast to the client's MAC address, and the NIC drops frames for unknown MAC addresses.
         lan.mac = mac;
-        let mut held = self.obtain_free_lease(cx, &network, &lan, &client, request, attachment)?;
+        let mut held = match advance.filter(|held| held.lease.client.vendor_class == client.vendor_class) {
+            Some(held) => held.clone(),
+            None => self.obtain_free_lease(cx, &network, &lan, &client, request, attachment)?,
+        };
         if remove_foreign_routes(cx, &network, id, attachment, &mut held.lease) && awaits_sandbox(cx, attachment) {
             // The renewal adds the routes that turn out to be harmless.
             held.renew_soon(now());
@@ -153,7 +136,7 @@ impl DhcpManager {
             }
         };
         (request.ip, request.prefix) = (Some(lease.address.addr()), Some(lease.address.prefix_len()));
-        request.mac = Some(client_id).filter(|_| network.settings.driver.traits().has_own_mac);
+        request.mac = request.mac.or(Some(client_id)).filter(|_| network.settings.driver.traits().has_own_mac);
         if request.routes.is_none() && !network.settings.internal {
             request.routes = routes(&network, lease);
         }
@@ -174,8 +157,6 @@ impl DhcpManager {
         attachment: &Attachment,
     ) -> Result<HeldLease, Error> {
         let timeout = Duration::from_secs(network.settings.dhcp_client.timeout.into());
-        // From here on, nothing releases the client's previous lease.
-        self.stopped.lock().remove(&(network.id.clone(), client.id));
         let mut last = last_lease(cx, &network.id, client.id)?
             .filter(|last| request.ip.is_none_or(|ip| ip == last.lease.address.addr()))
             .map(|last| LastLease { lease: Lease { client: client.clone(), ..last.lease }, ..last });
@@ -247,8 +228,8 @@ impl DhcpManager {
         Err(no_lease(&network.name, format!("the DHCP server only offered addresses that are already in use: {taken}")))
     }
 
-    /// Raises a finding for an attach to which no server responded, and returns the reason for the attach's error.
-    fn report_silence(&self, cx: &Context, network: &Network, lan: &LanInterface) -> String {
+    /// Raises a finding for a request to which no server responded, and returns the reason for an error message.
+    pub(crate) fn report_silence(&self, cx: &Context, network: &Network, lan: &LanInterface) -> String {
         let problem = silence_problem(cx, lan, find_gateway(cx, &lan.parent, &network.subnets));
         let reason = describe_silence(lan, &problem);
         if problem.code != FindingCode::ParentNoCarrier {
@@ -320,17 +301,6 @@ pub(super) fn mac_on_lan(
     }
 }
 
-/// Returns the error for using a Docker IPAM driver on a DHCP network.
-pub(crate) fn ipam_driver_error(network: impl std::fmt::Display) -> Error {
-    Error::Invalid(
-        ErrorCode::InvalidOption,
-        format!(
-            "network {network} gets its IP addresses from a DHCP server; hint: create the Docker network with \
-             --ipam-driver null and without --subnet"
-        ),
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use crate::test_host::TestHost;
@@ -355,18 +325,9 @@ mod tests {
     }
 
     #[test]
-    fn subnet_discovery_on_uncreated_vlan_gives_hint_that_works_for_docker() {
-        let error = TestHost::new().engine.create_network(&dhcp_spec(&[("parent", "eth0.30")])).unwrap_err();
-        assert_eq!(error.code(), ErrorCode::DhcpNoLease);
-        for expected in ["trunkline network create", "--subnet", "--ipam-driver null -o network="] {
-            assert!(error.to_string().contains(expected), "{error}");
-        }
-    }
-
-    #[test]
-    fn dry_run_on_uncreated_vlan_succeeds_when_subnet_is_given() {
+    fn dry_run_on_uncreated_vlan_succeeds() {
         let host = TestHost::new();
-        let spec = NetworkSpec { subnets: vec!["10.9.0.0/24".into()], ..dhcp_spec(&[("parent", "eth0.30")]) };
+        let spec = dhcp_spec(&[("parent", "eth0.30")]);
         let commands = host.engine.plan_network(&spec).unwrap().commands;
         assert!(commands[0].starts_with("ip link add link eth0 name eth0.30 "), "{commands:?}");
         assert!(host.engine.networks().is_empty());

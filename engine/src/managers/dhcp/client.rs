@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 /// Interval at which a running exchange checks whether it was canceled.
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time to wait for an offer. dnsmasq takes three seconds to make one.
+pub(super) const DISCOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The length of the hostname that Docker and Podman derive from a container's ID.
 const SHORT_ID_LEN: usize = 12;
 

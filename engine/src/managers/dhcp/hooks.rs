@@ -55,6 +55,7 @@ impl Manager for DhcpManager {
             return Ok(());
         }
         self.silence.lock().remove(&network.id);
+        self.end_advances(cx, |_, advance| advance.network.id == network.id);
         self.release_network(cx, network);
         forget_leases(cx, |id| *id == network.id).map(drop)
     }
@@ -144,7 +145,7 @@ mod tests {
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
         let endpoint = fixture.endpoint(&network, 100);
         let (manager, mut request) = (&DhcpManager::new(Arc::default(), Arc::default()), EndpointRequest::default());
-        let lease = manager.obtain_lease(cx, "n", &endpoint.id, &mut request, &endpoint.attachment).unwrap();
+        let lease = manager.obtain_lease(cx, "n", &endpoint.id, &mut request, &endpoint.attachment, None).unwrap();
         assert_eq!(request.ip, Some([10, 9, 0, 100].into()));
         fixture.register(&endpoint);
 

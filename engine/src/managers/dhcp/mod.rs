@@ -1,6 +1,7 @@
 //! Obtains and renews DHCP and DHCPv6 leases for endpoints, and tracks their autoconfigured IPv6 addresses.
 
 pub(crate) mod acquire;
+pub(crate) mod advance;
 mod claims;
 mod client;
 mod confine;
@@ -20,6 +21,7 @@ pub(crate) mod subnet;
 mod unused_subnets;
 
 use crate::managers::alarms::AlarmManager;
+use crate::managers::dhcp::advance::Advance;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::probe::ProbeManager;
@@ -38,6 +40,8 @@ pub(crate) struct DhcpManager {
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
     /// The clients that have leases but no endpoint, by network and client identifier.
     stopped: Mutex<BTreeMap<(NetworkId, MacAddr), Stopped>>,
+    /// The addresses that await their endpoints, by Docker's network ID.
+    advances: Mutex<BTreeMap<String, Advance>>,
     /// How long returning clients have waited for each network's server since it last responded.
     silence: Mutex<BTreeMap<NetworkId, Duration>>,
     /// The key of one claim in each learned subnet, which proves cheaply that the subnet is still in use.
@@ -68,13 +72,16 @@ struct Stopped {
 
 impl DhcpManager {
     pub(crate) fn new(probe: Arc<ProbeManager>, alarms: Arc<AlarmManager>) -> Self {
-        let (endpoints, stopped, silence, subnet_claims, last_full_pass6) = Default::default();
-        Self { probe, alarms, endpoints, stopped, silence, subnet_claims, last_full_pass6 }
+        let (endpoints, stopped, advances, silence, subnet_claims, last_full_pass6) = Default::default();
+        Self { probe, alarms, endpoints, stopped, advances, silence, subnet_claims, last_full_pass6 }
     }
 
-    /// Returns the client identifiers of the leases that local endpoints hold.
+    /// Returns the client identifiers of the leases that local endpoints hold or are about to get.
     pub(crate) fn client_ids(&self) -> Vec<MacAddr> {
-        self.endpoints.lock().values().filter_map(|held| Some(held.lease.as_ref()?.lease.client.id)).collect()
+        let mut all: Vec<MacAddr> =
+            self.advances.lock().values().filter_map(|it| Some(it.lease.as_ref()?.1.lease.client.id)).collect();
+        all.extend(self.endpoints.lock().values().filter_map(|held| Some(held.lease.as_ref()?.lease.client.id)));
+        all
     }
 
     /// Returns the renewal time (T1) and the expiry of an endpoint's leases. Both are `None` for an infinite lease.

@@ -369,6 +369,7 @@ pub(crate) mod tests {
             interface: None,
             sysctls: String::new(),
             leased: false,
+            is_named: false,
             since: now(),
         };
         host.engine.cx.registry.lock().runtimes.put_handoff(handoff);

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// Timeout for an exchange that may fail without harm. Servers can spend three seconds checking an address.
-pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one request to a server that has already been waited for.
 pub(super) const MIN_TIMEOUT: Duration = Duration::from_millis(500);
 

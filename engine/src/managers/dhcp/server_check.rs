@@ -5,7 +5,7 @@ use crate::host::lan::{is_connected, lan_interface};
 use crate::host::mac_filter::find_gateway;
 use crate::managers::alarms::Verdict;
 use crate::managers::dhcp::DhcpManager;
-use crate::managers::dhcp::client::{new_exchange, run_exchange, silence_problem};
+use crate::managers::dhcp::client::{DISCOVER_TIMEOUT, new_exchange, run_exchange, silence_problem};
 use crate::managers::dhcp::release::release_unless_kept;
 use crate::managers::dhcp::subnet::lease_policy;
 use dhcp::{Goal, Outcome};
@@ -16,13 +16,12 @@ use std::time::Duration;
 
 /// Time to wait for the response to a DHCPREQUEST, which covers one retransmission.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time to wait for an offer. dnsmasq takes three seconds to make one.
-const DISCOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the IDs of the DHCP networks that have local endpoints.
+/// Returns the IDs of the DHCP networks that have local endpoints, or that no server has answered yet.
 pub(crate) fn leased_networks(cx: &Context) -> BTreeSet<String> {
     let registry = cx.registry.lock();
-    let used = registry.ready_networks().filter(|n| n.settings.dhcp && registry.endpoints.count_on(&n.id) > 0);
+    let needs_server = |n: &Network| registry.endpoints.count_on(&n.id) > 0 || !n.ipv4();
+    let used = registry.ready_networks().filter(|n| n.settings.dhcp && needs_server(n));
     used.map(|network| network.id.to_string()).collect()
 }
 

@@ -1,9 +1,10 @@
-//! Adds a subnet to a network when its DHCP server starts leasing addresses from a new one.
+//! Adds a subnet to a network when its DHCP server first responds, or starts leasing addresses from a new subnet.
 //!
 //! This applies to networks that learned their subnet through DHCP. The old subnet remains for existing endpoints.
 //! The server is not authenticated, so the size and number of these subnets are limited.
 
 use crate::context::Context;
+use crate::registry::Registry;
 use crate::registry::address_space::{NetworkPlacement, choose};
 use crate::registry::learned_subnets::sync_learned_subnets;
 use crate::registry::pools;
@@ -102,7 +103,7 @@ fn additional_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<S
     if let Some(overlay) = registry.networks.values().find(|n| n.settings.driver.is_overlay() && overlaps(n, prefix)) {
         return reject(format!("that subnet overlaps overlay network {}", overlay.name));
     }
-    let mut subnet = Subnet { prefix, ..subnet_from_offer(lease) };
+    let mut subnet = Subnet { prefix, ..subnet_from_offer(&registry, lease) };
     // Only a lease may name an off-subnet gateway, because a lease's routes are checked for each container.
     subnet.gateway.take_if(|gateway| !prefix.contains(&*gateway));
     Ok(subnet)
@@ -133,9 +134,12 @@ fn lan_prefix(lease: &Lease) -> Ipv4Net {
 }
 
 /// Builds a learned subnet from the prefix and gateway in a DHCP offer.
-pub(crate) fn subnet_from_offer(offer: &Lease) -> Subnet {
+pub(crate) fn subnet_from_offer(registry: &Registry, offer: &Lease) -> Subnet {
     let mut subnet = Subnet::bare(lan_prefix(offer).into());
-    subnet.gateway = offer.default_gateway().map(IpAddr::V4);
+    let endpoints = || registry.endpoints.values().chain(registry.remote.values());
+    // The network cannot reserve the address of a gateway that is an endpoint. Each lease supplies that one instead.
+    let is_free = |gateway: &IpAddr| endpoints().all(|e| e.ep_iface.addresses().all(|own| own.addr() != *gateway));
+    subnet.gateway = offer.default_gateway().map(IpAddr::V4).filter(is_free);
     subnet.learned = true;
     subnet
 }

@@ -52,6 +52,7 @@ pub(super) fn commit_reservation(
 /// Saves the first stage of a handoff, which takes the place of an intent.
 fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservation<'_>) -> Result<(), Error> {
     let Allocation { bound, reused, .. } = &reservation.allocation;
+    let is_reserved = !bound.is_empty() || reused.as_ref().is_some_and(|(entry, _)| entry.reservation.is_some());
     set_handoff(
         cx,
         Handoff {
@@ -62,7 +63,9 @@ fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservat
             attachment: None,
             interface: None,
             sysctls: request.sysctls.clone(),
-            leased: !bound.is_empty() || reused.as_ref().is_some_and(|(entry, _)| entry.reservation.is_some()),
+            // A DHCP server decides who gets an address next, so no address stays reserved after the endpoint.
+            leased: is_reserved && !reservation.network.settings.dhcp,
+            is_named: request.is_named,
             since: now(),
         },
     )

@@ -10,6 +10,7 @@ mod tests;
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::dhcp::lease::HeldLease;
 use crate::registry::request::EndpointRequest;
 use model::request::EndpointSpec;
 use model::{Attachment, EndpointInterface, Name};
@@ -35,6 +36,10 @@ pub(crate) struct HandoffRequest {
     pub(crate) assigned: EndpointInterface,
     /// See [`model::Handoff::sysctls`].
     pub(crate) sysctls: String,
+    /// See [`model::Handoff::is_named`].
+    pub(crate) is_named: bool,
+    /// The DHCP lease that the assigned IPv4 address came from.
+    pub(crate) lease: Option<HeldLease>,
 }
 
 impl Workload {

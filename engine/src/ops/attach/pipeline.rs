@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::events::EventKind;
 use crate::failed_starts::FailedStarts;
 use crate::locks::Lock;
+use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::set::Managers;
 use crate::ops::attach::commit::{commit_reservation, roll_back, roll_back_handoff};
 use crate::ops::attach::prepare::{acquire_addresses, prepare};
@@ -24,7 +25,7 @@ use crate::{Error, ObjectKind, schema};
 use kernel::LinkRef;
 use model::request::{ConnectRequest, Target};
 use model::view::EndpointView;
-use model::{EndpointId, Runtime};
+use model::{EndpointId, ErrorCode, Network, Runtime};
 use std::time::{Duration, Instant};
 
 /// The highest route priority value to try when a sandbox already has unmanaged default routes.
@@ -119,6 +120,28 @@ pub(crate) fn attach(
             }
         }
         retries += 1;
+    }
+}
+
+/// Runs only the stages that obtain a DHCP lease. Returns it with the ID that it is saved under, which no endpoint has.
+pub(crate) fn lease_in_advance(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    workload: &Workload,
+) -> Result<(EndpointId, HeldLease), Error> {
+    let (id, mut outage) = (EndpointId::from_entropy(entropy()?), OutageRetry::start());
+    loop {
+        let prepared = prepare(cx, managers, network.id.as_str(), workload);
+        match prepared.and_then(|network| acquire_addresses(cx, managers, &network, &id, workload)) {
+            Ok((_, Some(lease))) => return Ok((id, lease)),
+            Ok((_, None)) => {
+                let message = format!("network {} does not use DHCP", network.name);
+                return Err(Error::Invalid(ErrorCode::Unsupported, message));
+            }
+            Err(error) if error.is_store_outage() && outage.wait(cx) => {}
+            Err(error) => return Err(cx.records.map_store_error(network.name.as_str(), error)),
+        }
     }
 }
 

@@ -3,7 +3,6 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::reject_host_mac;
-use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::overlay::gossip::reject_unrecorded_addresses;
 use crate::managers::set::Managers;
@@ -154,16 +153,12 @@ pub(super) fn acquire_addresses(
     let mut request = workload.request.clone();
     managers.host_access.reject_own_address(network, &workload.addresses(), workload.handoff.is_some())?;
     request.mac.map_or(Ok(()), |mac| reject_host_mac(cx, network, mac))?;
+    let advance = workload.handoff.as_ref().and_then(|handoff| handoff.lease.as_ref());
+    let needs_identity = network.settings.dhcp && request.mac.is_none() && advance.is_none();
     if let Some(HandoffRequest { assigned, .. }) = &workload.handoff {
-        probe_for_handoff(cx, managers, network, assigned.addr, assigned.addrv6)?;
-        if network.settings.dhcp && assigned.addr.is_some() {
-            return Err(ipam_driver_error(&network.name));
-        }
-        if network.settings.dhcp
-            && request.mac.is_none()
-            && request.options.ip.is_none()
-            && cx.records.outage().is_some()
-        {
+        // The DHCP manager probes leased addresses.
+        probe_for_handoff(cx, managers, network, assigned.addr.filter(|_| !network.settings.dhcp), assigned.addrv6)?;
+        if needs_identity && request.options.ip.is_none() && cx.records.outage().is_some() {
             request.mac = reusable_mac(&cx.registry.lock(), &network.id, id, &request.candidates);
         }
         if assigned.addresses().next().is_none() {
@@ -173,9 +168,9 @@ pub(super) fn acquire_addresses(
         check_address_conflicts(cx, managers, network, &request)?;
         probe_sticky_addresses(cx, managers, network, &request);
     }
-    if network.settings.dhcp && request.mac.is_none() {
+    if needs_identity && request.mac.is_none() {
         restore_dhcp_identity(cx, managers, network, &mut request);
     }
-    let lease = managers.dhcp.obtain_lease(cx, network.id.as_str(), id, &mut request, &workload.namespace)?;
+    let lease = managers.dhcp.obtain_lease(cx, network.id.as_str(), id, &mut request, &workload.namespace, advance)?;
     Ok((request, lease))
 }

@@ -18,7 +18,7 @@ use crate::schema::sticky::PreviousAssignment;
 use crate::system::entropy;
 use crate::{Error, schema};
 use ipnet::IpNet;
-use model::{Container, Endpoint, EndpointId, EndpointInterface, MacAddr, MacPolicy, Network, NetworkId};
+use model::{Endpoint, EndpointId, EndpointInterface, MacAddr, MacPolicy, Network, NetworkId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -73,12 +73,6 @@ pub(super) fn reserve<'a>(
         Some(handoff) => allocate_for_handoff(cx, &mut registry, &network, &handoff.assigned, &mut request, random)?,
         None => allocate(cx, &mut registry, &network, &mut request, random)?,
     };
-    if let Some(name) = allocation.bound.values().find_map(|reserved| reserved.container_name.clone())
-        && request.container.name.as_ref() != Some(&name)
-    {
-        request.aliases = vec![name.clone()];
-        request.container = Container { name: Some(name), ..Container::default() };
-    }
     // Clients keep the gateway's MAC address in their neighbor caches, so its successor must have the same one.
     let gateway_mac = network.settings.via_held_by(&ep_iface).map(MacAddr::from_ip);
     let is_usable = |mac: &MacAddr| workload.request.mac.is_none() && mac_holder(&registry, &network, *mac).is_none();
@@ -202,6 +196,8 @@ fn allocate_for_handoff<'a>(
         }
     };
     let is_static = bound.values().any(|reserved| reserved.fixed)
-        || reused.as_ref().is_some_and(|(entry, _)| entry.has_static_reservation());
+        || reused.as_ref().is_some_and(|(entry, _)| entry.has_static_reservation())
+        // With ipvlan, nothing else keeps an unidentified container from inheriting a requested address.
+        || request.options.ip.is_some() && interface.mac.is_none();
     Ok((interface, Allocation { bound, reused, is_static, ..Allocation::default() }))
 }

@@ -133,6 +133,8 @@ fn handoff_rollback_removes_overlay_namespace_after_last_detach() {
         name: Name::of_endpoint(&id),
         assigned,
         sysctls: String::new(),
+        is_named: false,
+        lease: None,
     });
     let workload =
         Workload { request: EndpointRequest::default(), namespace: host_attachment(&host.engine.cx), handoff };

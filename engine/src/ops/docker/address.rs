@@ -6,7 +6,6 @@
 //! no endpoint uses within the grace period are garbage collected.
 
 use crate::context::Context;
-use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::probe::addresses::check_final_probe;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach::detach_stale;
@@ -44,9 +43,6 @@ pub(super) fn reserve_address(
     candidates: &[Container],
 ) -> Result<IpNet, Error> {
     let record = cx.registry.lock().network(network.as_str())?.clone();
-    if record.settings.dhcp {
-        return Err(ipam_driver_error(&record.name));
-    }
     let static_address = if let AddressRequest::Address(address) = request { Some(address) } else { None };
     managers.host_access.reject_own_address(&record, static_address.as_slice(), false)?;
     release_failed_holders(cx, &record, static_address.as_slice(), None)?;
@@ -168,7 +164,7 @@ fn try_claim(
         Ok(revision) => {
             let (network, address) = (network.id, claimed.address);
             let fixed = matches!(request, AddressRequest::Address(_));
-            let claim = ReservedAddress { network, address, revision, since, fixed, container_name: None };
+            let claim = ReservedAddress { network, address, revision, since, fixed };
             registry.addresses.reserved.insert(key, claim);
             Ok(Some(claimed.cidr()))
         }

@@ -2,7 +2,6 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::ops::network::define::check_joinable;
 use crate::registry::pools::{PendingPool, PoolId};
 use crate::registry::runtime_networks::{
@@ -19,12 +18,22 @@ pub(super) struct Definition {
     pub(super) chosen: Vec<IpNet>,
     /// The pools that Docker was given for the subnets.
     pub(super) pools: Vec<PoolId>,
+    /// Whether a DHCP server assigns the IPv4 addresses.
+    pub(super) dhcp: bool,
 }
 
 impl Definition {
-    pub(super) fn new(spec: NetworkSpec, pools: &[PendingPool]) -> Self {
-        let chosen = pools.iter().filter(|pool| pool.is_default).map(|pool| pool.id.subnet).collect();
-        Self { spec, chosen, pools: pools.iter().map(|pool| pool.id).collect() }
+    /// Builds a definition. If the network uses `dhcp`, a default IPv4 pool is only a placeholder and not a subnet.
+    pub(super) fn new(mut spec: NetworkSpec, pools: &[PendingPool], dhcp: bool) -> Result<Self, Error> {
+        if dhcp && spec.labels.contains_key(DOCKER_IPAM_LABEL) {
+            let message = "Docker's default IPAM driver cannot get addresses from a DHCP server; hint: use \
+                           --ipam-driver trunkline, which is `ipam: {driver: trunkline}` in Compose";
+            return Err(Error::Invalid(ErrorCode::InvalidOption, message.into()));
+        }
+        let defaults = pools.iter().filter(|pool| pool.is_default).map(|pool| pool.id.subnet);
+        let (unused, chosen): (Vec<_>, _) = defaults.partition(|subnet| dhcp && subnet.addr().is_ipv4());
+        unused.into_iter().for_each(|subnet| remove_subnet(&mut spec, subnet));
+        Ok(Self { spec, chosen, pools: pools.iter().map(|pool| pool.id).collect(), dhcp })
     }
 
     /// Recovers the definition that a provisional network was created from.
@@ -45,6 +54,7 @@ impl Definition {
             spec: NetworkSpec { aux_addresses, labels: network.labels.clone(), ..model::update::spec_of(&network) },
             chosen: subnets.filter(|prefix| given.iter().all(|pool| pool.subnet != *prefix)).collect(),
             pools: listed_pools(&network, DEFAULT_POOLS_LABEL),
+            dhcp: network.settings.dhcp,
         }
     }
 
@@ -152,9 +162,6 @@ impl Definition {
             return mismatch(format!(
                 "network {name} uses the {kind} driver, not {requested}; hint: use -d trunkline-{kind}"
             ));
-        }
-        if network.settings.dhcp && !self.spec.subnets.is_empty() {
-            return Err(ipam_driver_error(name));
         }
         check_options(network, &self.spec)?;
         self.check_settings(&network.settings)?;

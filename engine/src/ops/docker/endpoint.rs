@@ -11,6 +11,7 @@ use crate::managers::set::Managers;
 use crate::netns::HOST;
 use crate::ops::attach::pipeline::attach;
 use crate::ops::attach::{HandoffRequest, Workload};
+use crate::ops::docker::lease::{advance_address, cancel_lease, explain, take_over_advance};
 use crate::ops::docker::link::{follow_handoff, restore_shared_routes, routed_by_others, shared_routes, stage_link};
 use crate::ops::docker::naming::resolved_network;
 use crate::ops::docker::restore::runtime_routes;
@@ -19,6 +20,7 @@ use crate::ops::endpoint::links::remove_endpoint_links;
 use crate::ops::network::parent::ensure_parent;
 use crate::persist::{find_handoff, set_handoff};
 use crate::registry::request::EndpointRequest;
+use crate::system::entropy;
 use crate::{Error, ObjectKind};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::{
@@ -45,6 +47,8 @@ pub struct RuntimeEndpoint {
     pub options: EndpointOptions,
     /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
     pub candidates: Vec<Container>,
+    /// Whether the runtime itself named the only candidate.
+    pub is_named: bool,
     /// Whether the labels in `options` are all that will be known about the container.
     pub identified: bool,
     /// See [`Endpoint::fingerprint`].
@@ -82,12 +86,40 @@ pub(crate) fn create_endpoint(
         return match_existing(&existing, request);
     }
     let record = resolved_network(cx, network)?;
+    let mut workload = workload(cx, network, endpoint, request)?;
+    let attached = take_over_advance(cx, managers, &record, &mut workload)
+        .and_then(|()| attach(cx, managers, record.id.as_str(), &workload).map_err(|error| explain(&workload, error)));
+    request.addr.inspect(|address| cancel_lease(cx, managers, network, address.addr().into()));
+    let attached = attached?;
+    let mut interface = EndpointInterface { mac: attached.mac, ..EndpointInterface::default() };
+    for address in attached.addresses {
+        match address {
+            IpNet::V4(address) => interface.addr = Some(address),
+            IpNet::V6(address) => interface.addrv6 = Some(address),
+        }
+    }
+    Ok(interface)
+}
+
+/// Returns the address that a DHCP server leases to the next endpoint of the runtime's `network`.
+pub(crate) fn lease_address(
+    cx: &Context,
+    managers: &Managers,
+    network: &str,
+    request: &RuntimeEndpoint,
+) -> Result<Ipv4Net, Error> {
+    // Nothing else identifies an unknown container, and it must not share a DHCP identity with the next one.
+    let workload = workload(cx, network, EndpointId::from_entropy(entropy()?).as_str(), request)?;
+    advance_address(cx, managers, network, &resolved_network(cx, network)?, &workload)
+}
+
+fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoint) -> Result<Workload, Error> {
     let name = Name::new(NameKind::Endpoint, &format!("docker-{}", endpoint.get(..12).unwrap_or(endpoint)))?;
     let assigned = EndpointInterface { addr: request.addr, addrv6: request.addrv6, ..EndpointInterface::default() };
     let container = if let [container] = &request.candidates[..] { container.clone() } else { Container::default() };
-    let workload = Workload {
+    Ok(Workload {
         request: EndpointRequest {
-            owner: Some(owner),
+            owner: Some(owner(endpoint)),
             mac: request.mac,
             ifname: request.ifname.clone(),
             options: request.options.clone(),
@@ -99,17 +131,15 @@ pub(crate) fn create_endpoint(
             ..EndpointRequest::default()
         },
         namespace: host_attachment(cx),
-        handoff: Some(HandoffRequest { network: network.into(), name, assigned, sysctls: request.sysctls.clone() }),
-    };
-    let attached = attach(cx, managers, record.id.as_str(), &workload)?;
-    let mut interface = EndpointInterface { mac: attached.mac, ..EndpointInterface::default() };
-    for address in attached.addresses {
-        match address {
-            IpNet::V4(address) => interface.addr = Some(address),
-            IpNet::V6(address) => interface.addrv6 = Some(address),
-        }
-    }
-    Ok(interface)
+        handoff: Some(HandoffRequest {
+            network: network.into(),
+            name,
+            assigned,
+            sysctls: request.sysctls.clone(),
+            is_named: request.is_named,
+            lease: None,
+        }),
+    })
 }
 
 /// Creates an endpoint's link on the host, for the runtime to move into the namespace at `sandbox`.

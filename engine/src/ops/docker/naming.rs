@@ -10,6 +10,7 @@ use crate::managers::Manager;
 use crate::managers::set::Managers;
 use crate::ops::docker::binding::{bound_network, find_binding, join_network, rewrite_network, write_binding};
 use crate::ops::docker::definition::Definition;
+use crate::ops::docker::former::restore_assignments;
 use crate::ops::docker::network::retry_while_busy;
 use crate::ops::docker::release::release_created;
 use crate::ops::network::define::trust_definition;
@@ -50,6 +51,12 @@ pub(crate) fn name_network(cx: &Context, managers: &Managers, id: &str, name: &N
 fn try_name(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<bool, Error> {
     let Ok(network) = bound_network(cx, id) else { return Ok(true) };
     let outcome = decide(cx, id, &network, name);
+    // Containers stop waiting once the name is recorded.
+    match &outcome {
+        Ok(Outcome::Keep | Outcome::Rename(_)) => restore_assignments(cx, &network, name),
+        Ok(Outcome::Join(joined)) => restore_assignments(cx, &joined.0, name),
+        Ok(Outcome::Wait) | Err(_) => {}
+    }
     if let Some(known) = find_binding(cx, id) {
         let is_confirmed = matches!(outcome, Ok(Outcome::Keep)) && known.state == BindingState::Tentative;
         let state = if is_confirmed { BindingState::Confirmed } else { known.state };

@@ -9,7 +9,6 @@
 use crate::Error;
 use crate::context::Context;
 use crate::locks::Lock;
-use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
 use crate::ops::docker::binding::{bound_network, join_network, publish_holds};
 use crate::ops::docker::definition::{Definition, remove_subnet};
@@ -22,12 +21,13 @@ use crate::ops::network::create::create_network;
 use crate::ops::network::default_subnet::{reject_default_pool, without_parent_subnet};
 use crate::ops::network::define::trust_definition;
 use crate::ops::runtime_names::bound_networks;
-use crate::registry::pools::PendingPool;
+use crate::registry::address_space::DOCKER_HOST_LABEL;
+use crate::registry::pools::{PendingPool, PoolId};
 use crate::registry::runtime_networks::{
     Binding, BindingState, DEFAULT_POOLS_LABEL, DOCKER_PROVISIONAL_LABEL, generated_name,
 };
 use ipnet::IpNet;
-use model::option::{ENCRYPTED, canonical_key};
+use model::option::{DHCP, ENCRYPTED, canonical_key};
 use model::view::NetworkCreated;
 use model::{AddressRange, ErrorCode, Network, NetworkSpec, Runtime};
 use std::net::IpAddr;
@@ -75,12 +75,18 @@ pub(crate) fn bind_network(
     // The LAN's router may have been listed as an auxiliary address before it was chosen as the gateway.
     spec.aux_addresses.retain(|_, address| !spec.gateways.contains(address));
     let pools = take_pools(cx, &mut spec)?;
-    let request = Request { id: &network.id, definition: Definition::new(spec, &pools), pools: &pools };
-    let attempt = || match &network.existing {
-        Some(name) => select(cx, &request, name),
-        None => create_or_join(cx, managers, &request),
+    let dhcp = match &network.existing {
+        Some(name) => cx.registry.lock().network(name).is_ok_and(|existing| existing.settings.dhcp),
+        None => model::option::effective(&spec.options).contains_key(DHCP.key),
     };
-    match retry_while_busy(attempt) {
+    let bound = Definition::new(spec, &pools, dhcp).and_then(|definition| {
+        let request = Request { id: &network.id, definition, pools: &pools };
+        retry_while_busy(|| match &network.existing {
+            Some(name) => select(cx, &request, name),
+            None => create_or_join(cx, managers, &request),
+        })
+    });
+    match bound {
         Ok(created) => delete_pool_records(cx, pools.iter().map(|pool| pool.id)).map(|()| created),
         Err(error) => {
             restore_pools(cx, pools);
@@ -110,6 +116,9 @@ fn select(cx: &Context, request: &Request<'_>, name: &str) -> Attempt {
 }
 
 fn bind(cx: &Context, request: &Request<'_>, network: &Network, state: BindingState) -> Attempt {
+    if network.settings.dhcp {
+        check_pools_unused(cx, &request.definition, Some(network))?;
+    }
     let placeholders = request.definition.placeholders(network);
     let binding = Binding { placeholders, state, ..Binding::new(Runtime::Docker, request.id, &network.id) };
     Ok(join_network(cx, network, &binding)?.then(|| NetworkCreated { id: network.id.clone(), warnings: Vec::new() }))
@@ -123,11 +132,7 @@ fn join(cx: &Context, request: &Request<'_>, network: &Network, state: BindingSt
 fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> Attempt {
     let spec = new_spec(cx, request)?;
     if !spec.subnets.is_empty() {
-        let settings = spec.resolve()?.settings;
-        if settings.dhcp {
-            return Err(ipam_driver_error(&spec.name));
-        }
-        request.definition.check_settings(&settings)?;
+        request.definition.check_settings(&spec.resolve()?.settings)?;
     }
     let named = || cx.registry.lock().networks.named(&spec.name).cloned();
     if let Some(network) = named() {
@@ -137,7 +142,8 @@ fn create_or_join(cx: &Context, managers: &Managers, request: &Request<'_>) -> A
     reject_default_pool(cx, &spec, request.pools)?;
     // Docker names a network only after creating it, so its predecessor may be leaving under another name.
     let may_be_leaving = cx.registry.lock().networks.is_any_leaving();
-    let error = match check_pools_unused(cx, &request.definition).and_then(|()| create_network(cx, managers, &spec)) {
+    let created = check_pools_unused(cx, &request.definition, None).and_then(|()| create_network(cx, managers, &spec));
+    let error = match created {
         Ok(created) => {
             created.warnings.iter().for_each(|warning| tracing::warn!(network = spec.name, "{warning}"));
             return Ok(Some(created));
@@ -173,9 +179,15 @@ fn new_spec(cx: &Context, request: &Request<'_>) -> Result<NetworkSpec, Error> {
         let encrypted = is_given.then(|| ENCRYPTED.key.to_owned());
         *given = definition.given_subnets().map(|s| s.to_string()).chain(encrypted).collect::<Vec<_>>().join(" ");
     }
-    if !definition.chosen.is_empty() {
-        let chosen: Vec<_> = definition.chosen.iter().map(ToString::to_string).collect();
-        spec.labels.insert(DEFAULT_POOLS_LABEL.into(), chosen.join(" "));
+    let is_placeholder = |pool: &&PoolId| {
+        definition.chosen.contains(&pool.subnet) || pool.serial > 0 || definition.dhcp && pool.subnet.addr().is_ipv4()
+    };
+    let placeholders: Vec<_> = definition.pools.iter().filter(is_placeholder).map(ToString::to_string).collect();
+    if !placeholders.is_empty() {
+        spec.labels.insert(DEFAULT_POOLS_LABEL.into(), placeholders.join(" "));
+    }
+    if let Some(host) = cx.records.origin().filter(|_| definition.dhcp) {
+        spec.labels.insert(DOCKER_HOST_LABEL.into(), host.to_string());
     }
     let is_taken = |chosen: &&IpNet| {
         let overlaps = |subnet: &model::Subnet| subnet.prefix.contains(*chosen) || chosen.contains(&subnet.prefix);
@@ -208,14 +220,18 @@ fn highest_first(subnet: IpNet) -> Vec<AddressRange> {
     rest.map_or_else(Vec::new, |rest| vec![top.into(), rest])
 }
 
-/// Fails if a network has one of the pools that the user specified, because address requests name only the pool.
-fn check_pools_unused(cx: &Context, definition: &Definition) -> Result<(), Error> {
+/// Fails if a network other than `joined` has one of the pools that the user specified, because address requests name
+/// only the pool.
+fn check_pools_unused(cx: &Context, definition: &Definition, joined: Option<&Network>) -> Result<(), Error> {
     let registry = cx.registry.lock();
     let mut given = definition.pools.iter().filter(|pool| !definition.chosen.contains(&pool.subnet));
-    let owned = given.find_map(|pool| Some((pool, &registry.networks.values().find(|n| has_pool(n, pool))?.name)));
+    let others = || registry.networks.values().filter(|n| joined.is_none_or(|joined| joined.id != n.id));
+    let owner = |pool: &PoolId| others().find(|n| has_pool(n, &PoolId::new(pool.subnet, pool.range)));
+    let owned = given.find_map(|pool| Some((PoolId::new(pool.subnet, pool.range), &owner(pool)?.name)));
     let Some((pool, network)) = owned else { return Ok(()) };
     let sharing = match definition.spec.driver.as_str() {
         "overlay" => "choose another subnet",
+        _ if definition.dhcp => "omit --subnet, or create that network with an --ip-range",
         _ => "to share the subnet, give each network its own --ip-range",
     };
     let message = format!(

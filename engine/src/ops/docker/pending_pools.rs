@@ -15,12 +15,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use store::Txn;
 
-/// Returns whether `network` has exactly this pool. DHCP networks have no pools.
+/// Returns whether `network` has exactly this pool.
 ///
 /// Pools must be unique, because Docker's address requests identify neither the network nor the parent.
 pub(super) fn has_pool(network: &Network, id: &PoolId) -> bool {
-    let mut pools = network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet));
-    !network.settings.dhcp && pools.any(|pool| pool == *id)
+    network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)).any(|pool| pool == *id)
 }
 
 /// Returns the ready network that owns the pool, if any.

@@ -4,9 +4,9 @@
 //! Until a network takes it over, a pool is saved in the local store (`runtime-pool/<id>/`) with its gateway and
 //! auxiliary addresses.
 
+use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::host_prefixes;
-use crate::managers::dhcp::acquire::ipam_driver_error;
 use crate::managers::set::Managers;
 use crate::ops::docker::address::reserve_address;
 use crate::ops::docker::pending_pools::{claim_static, drop_pool, network_of_pool, save_pool};
@@ -17,7 +17,6 @@ use crate::registry::pools::{PendingPool, PoolId, ula_prefix};
 use crate::registry::reserved_addresses::AddressRequest;
 use crate::registry::runtime_networks::is_reserved;
 use crate::system::{entropy, now};
-use crate::{Error, schema};
 use ipnet::IpNet;
 use model::{Container, ErrorCode, Network};
 use std::collections::BTreeSet;
@@ -44,6 +43,19 @@ pub struct Pool {
     pub id: PoolId,
     /// The gateway, if the pool belongs to an existing network that has one.
     pub gateway: Option<IpNet>,
+    /// Where the subnet came from.
+    pub source: PoolSource,
+}
+
+/// The origin of a pool's subnet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PoolSource {
+    /// The user specified the subnet.
+    Given,
+    /// The subnet is a free one from the default pools.
+    Default,
+    /// The pool belongs to the network that the request names.
+    Network,
 }
 
 /// Reserves a pool for a future network, or returns the pool of an existing network.
@@ -62,11 +74,12 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
     };
     if let Some(name) = &request.network {
         let network = cx.registry.lock().network(name)?.clone();
-        if network.settings.dhcp {
-            return Err(ipam_driver_error(&network.name));
+        if !network.settings.dhcp || request.ipv6 {
+            return pool_of(&network, requested, request.ipv6);
         }
-        return pool_of(&network, requested, request.ipv6);
     }
+    let source = if requested.is_some() { PoolSource::Given } else { PoolSource::Default };
+    let requested = requested.map(|id| distinct_from_placeholders(cx, id));
     let avoid = if requested.is_none() { unavailable_subnets(cx)? } else { Vec::new() };
     let ula = ula_prefix(entropy()?);
     let mut registry = cx.registry.lock();
@@ -78,11 +91,11 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
                 // Avoid Docker's local default pools, because Docker allocates from them without consulting plugins.
                 false => registry.addresses.allocator.next_default_global_v4(&avoid),
             };
-            PoolId { subnet: next.map_err(Error::ipam_in("failed to choose a default subnet"))?, range: None }
+            PoolId::new(next.map_err(Error::ipam_in("failed to choose a default subnet"))?, None)
         }
     };
     if registry.runtimes.pools.contains_key(&id.to_string()) {
-        return Ok(Pool { id, gateway: None });
+        return Ok(Pool { id, gateway: None, source });
     }
     let holder = id.holder()?;
     let spec = id.spec();
@@ -96,7 +109,14 @@ pub(crate) fn request_pool(cx: &Context, request: &PoolRequest) -> Result<Pool, 
         let _ = registry.addresses.allocator.remove_network(&holder);
         return Err(error);
     }
-    Ok(Pool { id, gateway: None })
+    Ok(Pool { id, gateway: None, source })
+}
+
+/// Numbers `id` if it already stands for another network, as the subnet of a DHCP network does.
+fn distinct_from_placeholders(cx: &Context, id: PoolId) -> PoolId {
+    let networks = bound_networks(cx);
+    let is_free = |id: &PoolId| networks.iter().all(|it| !it.placeholders.contains(id) || it.pools.contains(id));
+    (id.serial..=u16::MAX).map(|serial| PoolId { serial, ..id }).find(is_free).unwrap_or(id)
 }
 
 /// Returns the subnets that a default pool must avoid, in addition to those of networks and pending pools.
@@ -169,20 +189,12 @@ pub(crate) fn request_container_address(
     }
     let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
     let mut outage = OutageRetry::start();
-    let reserved = loop {
+    loop {
         match reserve_address(cx, managers, &network.id, request, candidates) {
             Err(error) if error.is_store_outage() && outage.wait(cx) => {}
-            result => break result.map_err(|error| cx.records.map_store_error(network.name.as_str(), error))?,
+            result => break result.map_err(|error| cx.records.map_store_error(network.name.as_str(), error)),
         }
-    };
-    // The later endpoint request does not name the container.
-    if let [container] = candidates
-        && let Some(claim) =
-            cx.registry.lock().addresses.reserved.get_mut(&schema::claim_key(&network, reserved.addr()))
-    {
-        claim.container_name.clone_from(&container.name);
     }
-    Ok(reserved)
 }
 
 /// Releases an address that [`request_address`] reserved.
@@ -207,8 +219,7 @@ pub(crate) fn release_address(cx: &Context, id: &PoolId, address: IpAddr) -> Res
 fn reserve_in_pending_pool(cx: &Context, id: &PoolId, address: Option<IpAddr>, gateway: bool) -> Result<IpNet, Error> {
     if !cx.registry.lock().runtimes.pools.contains_key(&id.to_string()) {
         // Recreate the pool, which was garbage collected or lost with this host's state.
-        let (subnet, range) = (Some(id.subnet.to_string()), id.range.map(|r| r.to_string()));
-        request_pool(cx, &PoolRequest { subnet, range, ..PoolRequest::default() })?;
+        request_pool(cx, &PoolRequest { subnet: Some(id.to_string()), ..PoolRequest::default() })?;
     }
     let has_placeholder = id.subnet.addr().is_ipv6() && id.subnet.prefix_len() < 127;
     if gateway && address.is_none() && has_placeholder && has_link_local_router(cx)? {
@@ -274,7 +285,7 @@ fn pool_of(network: &Network, requested: Option<PoolId>, ipv6: bool) -> Result<P
     // Any of a subnet's pools gives access to all of its ranges.
     let pools = || PoolId::all_of(network, subnet);
     let id = pools().find(|id| Some(*id) == requested).or_else(|| pools().next());
-    Ok(Pool { id: id.unwrap_or(PoolId { subnet: subnet.prefix, range: None }), gateway })
+    Ok(Pool { id: id.unwrap_or(PoolId::new(subnet.prefix, None)), gateway, source: PoolSource::Network })
 }
 
 fn cidr(address: IpAddr, length: u8) -> Result<IpNet, Error> {
@@ -287,7 +298,7 @@ mod tests {
 
     #[test]
     fn pool_id_round_trips_and_rejects_invalid_input() {
-        for text in ["10.1.0.0/24", "10.1.0.0/24,10.1.0.128/25", "fd00:1::/64", "fd00:1::/64,fd00:1::80/121"] {
+        for text in ["10.1.0.0/24", "10.1.0.0/24,10.1.0.128/25", "fd00:1::/64#2", "fd00:1::/64,fd00:1::80/121"] {
             assert_eq!(text.parse::<PoolId>().unwrap().to_string(), text);
         }
         for text in ["", "10.1.0.1/24", "10.1.0.0", "10.1.0.0/24,", "10.1.0.0/24,x"] {

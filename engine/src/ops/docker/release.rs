@@ -7,7 +7,10 @@
 use crate::context::Context;
 use crate::locks::Lock;
 use crate::managers::set::Managers;
-use crate::ops::docker::binding::{delete_binding, find_binding, read_record, rewrite_network, write_binding};
+use crate::ops::docker::binding::{
+    bound_network, delete_binding, find_binding, read_record, rewrite_network, write_binding,
+};
+use crate::ops::docker::former::save_assignments;
 use crate::ops::endpoint::detach::lock_and_detach;
 use crate::ops::network::remove::{await_endpoints, remove};
 use crate::registry::runtime_networks::{AUTO_REMOVE_LABEL, Binding, BindingState, created_for, is_docker_label};
@@ -25,6 +28,9 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Res
     };
     for endpoint in stale {
         lock_and_detach(cx, managers, &endpoint)?;
+    }
+    if let Ok(network) = bound_network(cx, id) {
+        save_assignments(cx, id, &network);
     }
     if let Some(binding) = find_binding(cx, id) {
         delete_binding(cx, &binding)?;

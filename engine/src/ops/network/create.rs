@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::events::EventKind;
+use crate::host::lan::lan_interface;
 use crate::intent::{Intent, Subject};
 use crate::locks::Lock;
 use crate::managers::dhcp::acquire::discover_offer;
@@ -20,8 +21,9 @@ use crate::registry::phase::Phase;
 use crate::registry::request::EndpointRequest;
 use crate::system::entropy;
 use crate::{Error, schema};
+use dhcp::Outcome;
 use model::view::{DryRun, NetworkCreated};
-use model::{Endpoint, EndpointId, ErrorCode, Lease, Network, NetworkId, NetworkSpec, Resolved};
+use model::{EndpointId, ErrorCode, Network, NetworkId, NetworkSpec, Resolved};
 use plan::LinkPlan;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -82,11 +84,7 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
     managers.wireguard.resolve_encryption(cx, &mut spec, &mut resolved)?;
     let spec = &spec;
     cx.records.require_store(&spec.name)?;
-    if resolved.learns_ipv4()
-        && let Some(offer) = discover_offer(cx, &resolved)?
-    {
-        add_offered_subnet(cx, &mut resolved, &offer);
-    }
+    let discovered = if resolved.learns_ipv4() { discover(cx, &mut resolved)? } else { None };
     let id = NetworkId::from_entropy(entropy()?);
     let _guard = cx.locks.take(parent_locks(cx, &resolved.parent).into_iter().chain([Lock::Network(id.clone())]));
     let mut draft = draft_network(cx, id, spec, resolved)?;
@@ -102,6 +100,9 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
         [("driver", network.settings.driver.kind().to_string()), ("parent", display_or_empty(network.parent.as_ref()))];
     cx.events.emit(EventKind::NETWORK_CREATE, network.id.as_str(), network.name.as_str(), &attributes);
     managers.probe.schedule_probes(cx, network);
+    if let (Some(Outcome::TimedOut(None)), Some(lan)) = (discovered, lan_interface(cx, network)) {
+        managers.dhcp.report_silence(cx, network, &lan);
+    }
     let mut warnings = [draft.warnings.clone(), current_mtu_warnings(cx, network)].concat();
     warnings.extend(managers.overlay_access.join_new_network(cx, network));
     Ok(NetworkCreated { id: network.id.clone(), warnings })
@@ -122,10 +123,7 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
     let (mut spec, mut resolved) = resolve_on_host(cx, spec)?;
     managers.wireguard.resolve_encryption(cx, &mut spec, &mut resolved)?;
     let spec = &spec;
-    let offer = discover_offer(cx, &resolved)?;
-    if let Some(offer) = offer.as_ref().filter(|_| resolved.learns_ipv4()) {
-        add_offered_subnet(cx, &mut resolved, offer);
-    }
+    let offer = if let Some(Outcome::Lease(offer)) = discover(cx, &mut resolved)? { Some(offer) } else { None };
     let host = inspect_host(cx, NetworkId::from_entropy(entropy()?), spec, &resolved)?;
     let mut scratch = cx.registry.lock().clone();
     let mut draft = build_draft(&mut scratch, &*cx.records, host, resolved, spec)?;
@@ -218,16 +216,22 @@ fn sample_endpoint(
     Ok(commands)
 }
 
-/// Adds the subnet of a DHCP offer to a new network's configuration.
-fn add_offered_subnet(cx: &Context, resolved: &mut Resolved, offer: &Lease) {
-    let mut subnet = subnet_from_offer(offer);
-    let registry = cx.registry.lock();
-    let is_gateway = |e: &Endpoint| e.ep_iface.addresses().any(|address| Some(address.addr()) == subnet.gateway);
-    if registry.endpoints.values().chain(registry.remote.values()).any(is_gateway) {
-        // The gateway is an endpoint, so this network cannot reserve its address. Each lease supplies the gateway
-        // instead.
-        subnet.gateway = None;
+/// Looks for a new network's DHCP server, and adds its subnet if none was given.
+///
+/// The server may be a container that starts later, so its absence is only a warning. The first lease adds the subnet.
+fn discover(cx: &Context, resolved: &mut Resolved) -> Result<Option<Outcome>, Error> {
+    let outcome = discover_offer(cx, resolved)?;
+    match &outcome {
+        Some(Outcome::Lease(offer)) if resolved.learns_ipv4() => {
+            let subnet = subnet_from_offer(&cx.registry.lock(), offer);
+            resolved.warnings.push(format!("using subnet {} from DHCP server {}", subnet.prefix, offer.server));
+            resolved.subnets.insert(0, subnet);
+        }
+        None | Some(Outcome::Lease(_)) => {}
+        Some(Outcome::TimedOut(Some(unusable))) => resolved.warnings.push(unusable.to_string()),
+        Some(_) => {
+            resolved.warnings.push("no DHCP server responds yet, so containers cannot start until one does".into())
+        }
     }
-    resolved.warnings.push(format!("using subnet {} from DHCP server {}", subnet.prefix, offer.server));
-    resolved.subnets.insert(0, subnet);
+    Ok(outcome)
 }

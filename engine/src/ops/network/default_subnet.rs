@@ -89,7 +89,7 @@ pub(crate) fn reject_default_pool(cx: &Context, spec: &NetworkSpec, pools: &[Pen
         ErrorCode::InvalidSubnet,
         format!(
             "subnet {} comes from a default address pool, so containers could not reach the LAN on {parent}; hint: use \
-             --ipam-driver trunkline --subnet {lan}, or --ipam-driver null -o dhcp=true",
+             --ipam-driver trunkline with --subnet {lan} or with -o dhcp=true",
             subnet.prefix
         ),
     ))

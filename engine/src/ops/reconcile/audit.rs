@@ -7,6 +7,7 @@ use crate::locks::Lock;
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::docker::binding::publish_holds;
+use crate::ops::docker::lease::sweep_advances;
 use crate::ops::docker::link::sweep_handoff;
 use crate::ops::docker::pending_pools::sweep_pools;
 use crate::ops::docker::release::{collect_networks, finish_removals};
@@ -55,6 +56,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
     done.extend(sweep_claims(cx, dry_run)?);
     done.extend(sweep_pools(cx, dry_run)?);
     if !dry_run {
+        sweep_advances(cx, managers);
         sweep_evicted(cx)?;
         finish_removals(cx, managers);
     }

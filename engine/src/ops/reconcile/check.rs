@@ -10,6 +10,7 @@ use crate::nftables::Owner;
 use crate::ops::docker::binding::check_plugin;
 use crate::ops::docker::link::check_handoff;
 use crate::ops::docker::naming::check_conflicts;
+use crate::ops::docker::swaps::check_swaps;
 use crate::ops::endpoint::evicted::check_evicted;
 use crate::ops::integrity::scan::invalid_record_findings;
 use crate::ops::network::mistakes::{network_warnings, overlay_on_lan};
@@ -39,7 +40,7 @@ pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, E
 
 /// Reports risks that do not affect traffic yet. Their codes are [warnings](FindingCode::is_warning).
 pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
-    ready_networks(cx).iter().flat_map(|network| network_warnings(cx, network)).collect()
+    ready_networks(cx).iter().flat_map(|network| network_warnings(cx, network)).chain(check_swaps(cx)).collect()
 }
 
 fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {

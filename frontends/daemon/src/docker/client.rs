@@ -1,6 +1,6 @@
 //! A read-only client for the parts of the Docker Engine API that reveal names, labels and health.
 
-use crate::docker::objects::{ContainerDetails, ContainerSummary, Event, NetworkDetails};
+use crate::docker::objects::{ContainerDetails, ContainerSummary, Event, Info, NetworkDetails};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -87,6 +87,10 @@ impl Client {
     /// Inspects a network. An endpoint is listed as soon as its driver has created it.
     pub(super) fn network(&self, id: &str) -> io::Result<NetworkDetails> {
         self.track(self.get(&format!("/networks/{id}")))
+    }
+
+    pub(super) fn info(&self) -> io::Result<Info> {
+        self.get("/info")
     }
 
     /// Inspects a container. Docker does not respond while it is starting or connecting the container.

@@ -5,6 +5,7 @@
 //! later. Only a network that may join another one needs its name first.
 
 use crate::docker::client::Client;
+use crate::docker::configuration::DataRoot;
 use crate::docker::objects::Event;
 use crate::docker::starting::StartingContainers;
 use engine::{BoundNetwork, Caller, Engine, FailedStarts};
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
 /// A message to the watcher thread.
@@ -40,17 +41,19 @@ pub(crate) struct DockerNames {
     pub(super) watcher: mpsc::Sender<Message>,
     pub(super) failed_starts: FailedStarts,
     starting: StartingContainers,
+    data_root: DataRoot,
     /// The IDs of the containers that Docker removes when they stop.
     auto_removed: Mutex<BTreeSet<String>>,
 }
 
 impl DockerNames {
     /// Returns the lookups for Docker's API `socket`, and their messages to the watcher.
-    pub(super) fn new(engine: Arc<Engine>, socket: PathBuf) -> (Self, mpsc::Receiver<Message>) {
+    pub(super) fn new(engine: Arc<Engine>, socket: PathBuf, state_dir: &Path) -> (Self, mpsc::Receiver<Message>) {
         let (watcher, messages) = mpsc::channel();
         let (client, failed_starts) = (Client::new(socket), FailedStarts::new(engine.run_dir(), Docker));
         let (starting, auto_removed) = Default::default();
-        (Self { engine, client, watcher, failed_starts, starting, auto_removed }, messages)
+        let data_root = DataRoot { record: state_dir.join("docker-root") };
+        (Self { engine, client, watcher, failed_starts, starting, data_root, auto_removed }, messages)
     }
 
     /// Returns Docker's name of `network`, or `None` if it is unusable or Docker does not have the network.
@@ -78,14 +81,7 @@ impl DockerNames {
         if found.host_config.auto_remove {
             self.auto_removed.lock().insert(found.id.clone());
         }
-        // Docker's default hostname is the short ID, which it also adds as an alias.
-        let is_short_id = |name: &String| found.id.get(..12) == Some(name);
-        let container = Container {
-            id: Container::field(&found.id),
-            name: Container::field(found.name.trim_start_matches('/')),
-            hostname: Container::field(&found.config.hostname).filter(|_| !is_short_id(&found.config.hostname)),
-            ..Container::default()
-        };
+        let container = found.describe();
         match found.attach_error() {
             Some(error) => self.failed_starts.insert(&container, error),
             None => self.failed_starts.remove(id),
@@ -97,7 +93,8 @@ impl DockerNames {
                 Some(Err(error)) if error.code() != ErrorCode::EndpointNotFound => return Err(io::Error::other(error)),
                 _ => {}
             }
-            let aliases: Vec<String> = settings.aliases.iter().filter(|alias| !is_short_id(alias)).cloned().collect();
+            let aliases: Vec<String> =
+                settings.aliases.iter().filter(|alias| !found.is_short_id(alias)).cloned().collect();
             let labels = Some(&found.config.labels);
             self.engine.name_endpoint(&settings.endpoint, &container, &aliases, labels).map_err(io::Error::other)?;
         }
@@ -164,6 +161,11 @@ impl docker::Lookup for DockerNames {
 
     fn starting_containers(&self, networks: &[BoundNetwork], decides_address: bool) -> Vec<Container> {
         self.try_lookup(|| self.identify(networks, decides_address))
+    }
+
+    fn configuration(&self, name: &Name, networks: &[BoundNetwork]) -> Option<docker::Configuration> {
+        let find = || self.data_root.find(name, networks);
+        find().or_else(|| self.try_lookup(|| self.data_root.locate(&self.client).map(|()| find())))
     }
 
     fn name_endpoint(&self, network: &str, endpoint: &str) {

@@ -1,5 +1,6 @@
 //! The fields that the daemon reads from the objects of the Docker Engine API.
 
+use model::Container;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 
@@ -29,9 +30,11 @@ impl ContainerSummary {
     }
 }
 
+/// A container, as Docker inspects it or saves it on disk.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ContainerDetails {
+    #[serde(alias = "ID")]
     pub(super) id: String,
     pub(super) name: String,
     #[serde(deserialize_with = "or_empty")]
@@ -45,6 +48,20 @@ pub(super) struct ContainerDetails {
 }
 
 impl ContainerDetails {
+    /// Returns whether `name` is the short ID, which Docker uses as the default hostname and adds as an alias.
+    pub(super) fn is_short_id(&self, name: &str) -> bool {
+        self.id.get(..12) == Some(name)
+    }
+
+    pub(super) fn describe(&self) -> Container {
+        Container {
+            id: Container::field(&self.id),
+            name: Container::field(self.name.trim_start_matches('/')),
+            hostname: Container::field(&self.config.hostname).filter(|_| !self.is_short_id(&self.config.hostname)),
+            ..Container::default()
+        }
+    }
+
     /// Returns whether the container's health check passes, or `None` if it has none.
     pub(super) fn is_healthy(&self) -> Option<bool> {
         match self.state.health.status.as_str() {
@@ -124,6 +141,19 @@ pub(super) struct EndpointSettings {
     pub(super) endpoint: String,
     #[serde(rename = "Aliases", deserialize_with = "or_empty")]
     pub(super) aliases: Vec<String>,
+    #[serde(rename = "NetworkID")]
+    pub(super) network: String,
+    #[serde(rename = "DriverOpts", deserialize_with = "or_empty")]
+    pub(super) options: serde_json::Map<String, serde_json::Value>,
+    /// The MAC address that the user configured. Only the file on disk has it.
+    #[serde(rename = "DesiredMacAddress", deserialize_with = "or_empty")]
+    pub(super) desired_mac: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Info {
+    pub(super) docker_root_dir: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

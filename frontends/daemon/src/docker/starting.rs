@@ -1,4 +1,4 @@
-//! Identifies the container for which Docker is calling the plugin.
+//! Identifies the container for which Docker is calling the plugin, if the requests do not name it.
 //!
 //! Docker emits no event and changes no listing before it requests an address. However, it holds the container's lock
 //! until the container has started, and inspecting a container needs that lock (`containerStart` and
@@ -68,11 +68,14 @@ impl StartingContainers {
     }
 }
 
+/// Returns whether `key` is the name of `network` or a prefix of its ID.
+pub(super) fn refers_to(key: &str, network: &BoundNetwork) -> bool {
+    !key.is_empty() && network.id.starts_with(key)
+        || network.name.is_some() && network.name == Container::sanitized_field(key)
+}
+
 /// Returns the stopped containers on `networks`, followed by the running containers that could be connected to them.
 fn possible_containers(listed: &[ContainerSummary], networks: &[BoundNetwork]) -> Vec<Container> {
-    let refers_to = |key: &str, network: &BoundNetwork| {
-        network.id.starts_with(key) || network.name.is_some() && network.name == Container::sanitized_field(key)
-    };
     let is_member = |container: &ContainerSummary| {
         container.network_settings.networks.keys().any(|key| networks.iter().any(|network| refers_to(key, network)))
     };
@@ -118,6 +121,7 @@ mod tests {
             needs_name: false,
             pools: Vec::new(),
             placeholders: Vec::new(),
+            dhcp_pool: None,
             has_previous_addresses: true,
             attached: Container::field("attached").into_iter().collect(),
         };

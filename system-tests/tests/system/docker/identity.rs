@@ -6,7 +6,7 @@ use testkit::{DhcpServer, until};
 const CREATE: &str = "network create -d trunkline-macvlan -o parent=eth0";
 /// MAC addresses are random, so that a repeated one proves that it was restored.
 const SUBNETS: &str = "--subnet 192.168.1.0/24 --gateway 192.168.1.254 --ipv6 --subnet fd00:1::/64 -o mac=random";
-const DHCP: &str = "--ipam-driver null -o dhcp=true";
+const DHCP: &str = "--ipam-driver trunkline -o dhcp=true --ipv6 --subnet fd00:1::/64";
 
 /// Returns a container's IP and MAC addresses, as Docker reports them.
 fn addresses(node: &DockerHost<'_>, container: &str) -> String {
@@ -16,7 +16,8 @@ fn addresses(node: &DockerHost<'_>, container: &str) -> String {
 }
 
 /// Restarts, reconnects and recreates `second` while the lower addresses of `first` are free.
-fn assert_keeps_addresses_in_any_order(node: &DockerHost<'_>) {
+fn assert_keeps_addresses_in_any_order(node: &DockerHost<'_>, network: &str) {
+    node.docker(&format!("{CREATE} {network} lan"));
     for name in ["first", "second"] {
         node.start_container("--net lan", name);
     }
@@ -25,7 +26,12 @@ fn assert_keeps_addresses_in_any_order(node: &DockerHost<'_>) {
     for commands in [
         &["restart -t 0 second"][..],
         &["network disconnect lan second", "network connect lan second"],
-        &["rm -f second", "run --rm --net lan busybox true", "run -d --net lan --name second busybox sleep 100000"],
+        &[
+            "kill second",
+            "run --rm --net lan busybox true",
+            "rm second",
+            "run -d --net lan --name second busybox sleep 100000",
+        ],
     ] {
         commands.iter().for_each(|command| drop(node.docker(command)));
         assert_eq!(addresses(node, "second"), before[1], "{commands:?}");
@@ -34,39 +40,37 @@ fn assert_keeps_addresses_in_any_order(node: &DockerHost<'_>) {
     node.docker("start renamed");
     assert_eq!(addresses(node, "renamed"), before[0]);
     node.check();
+    // Compose recreates the network on `down` and `up`.
+    node.docker("rm -f renamed second");
+    node.docker("network rm lan");
+    node.docker(&format!("{CREATE} {network} lan"));
+    node.start_container("--net lan", "second");
+    assert_eq!(addresses(node, "second"), before[1]);
 }
 
 #[test]
 fn container_keeps_addresses_with_trunkline_ipam() {
     let (host, _router) = lan();
     let node = DockerHost::start(&host);
-    node.docker(&format!("{CREATE} --ipam-driver trunkline {SUBNETS} lan"));
-    assert_keeps_addresses_in_any_order(&node);
+    assert_keeps_addresses_in_any_order(&node, &format!("--ipam-driver trunkline {SUBNETS}"));
 }
 
 #[test]
 fn container_keeps_addresses_with_dhcp() {
     let (host, router) = lan();
-    let _server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &[]).unwrap();
+    let _server =
+        DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &["--no-ping", "--dhcp-sequential-ip"]).unwrap();
     let node = DockerHost::start(&host);
-    node.docker(&format!("{CREATE} {DHCP} lan"));
-    assert_keeps_addresses_in_any_order(&node);
-    // Compose recreates the network on `down` and `up`.
-    let before = addresses(&node, "second");
-    node.docker("rm -f renamed second");
-    node.docker("network rm lan");
-    node.docker(&format!("{CREATE} {DHCP} lan"));
-    node.start_container("--net lan", "second");
-    assert_eq!(addresses(&node, "second"), before);
+    assert_keeps_addresses_in_any_order(&node, DHCP);
 }
 
-/// Docker does not serve its API until it has started its containers.
+/// Docker does not serve its API until it has started its containers, so only their ports tell them apart.
 #[test]
 fn dhcp_containers_keep_addresses_when_docker_restarts() {
     let (host, router) = lan();
     let _server = DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &[]).unwrap();
     let mut node = DockerHost::start(&host);
-    node.docker(&format!("{CREATE} {DHCP} lan"));
+    node.docker(&format!("{CREATE} --ipam-driver null -o dhcp=true lan"));
     let containers = [("web", 80), ("dns", 53)];
     for (name, port) in containers {
         node.start_container(&format!("--net lan --restart always --stop-timeout 0 --expose {port}"), name);

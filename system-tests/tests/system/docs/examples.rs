@@ -35,8 +35,7 @@ fn compose_lan_examples_are_reachable() {
     compose_up(&host, "examples/compose/dhcp.yaml");
     let address = host.ok("docker compose exec web hostname -i");
     assert_serves_page(&lan.laptop, &address);
-    // The fixed MAC address keeps the IP address stable.
-    host.ok("docker compose up -d --force-recreate");
+    host.ok("docker compose down && docker compose up -d");
     assert_serves_page(&lan.laptop, &address);
     host.ok("docker compose down");
 

@@ -48,9 +48,11 @@ impl Network {
             format!("--ipam-driver trunkline --subnet {prefix}0/24 --gateway {prefix}1 --ip-range {prefix}128/28");
         let (driver, options) = match self {
             Self::Static => ("macvlan", format!("{pool} -o parent=eth1 -o dns=true -o host_access=true")),
-            Self::Dhcp => {
-                ("macvlan", "--ipam-driver null -o parent=eth0 -o dns=true -o dhcp=true -o host_access=true".to_owned())
-            }
+            Self::Dhcp => (
+                "macvlan",
+                "--ipam-driver trunkline --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true -o dhcp=true -o host_access=true"
+                    .to_owned(),
+            ),
             Self::Overlay => ("overlay", format!("{pool} -o encrypted={}", plan.is_encrypted)),
             Self::Private => ("overlay", format!("{pool} --internal -o via={GATEWAY}")),
         };
@@ -65,7 +67,7 @@ impl Network {
 pub(super) enum Runtime {
     /// Docker without a fixed address. Before version 29, it does not identify containers that start together.
     Docker,
-    /// Docker with `--ip`, or with `--mac-address` for DHCP.
+    /// Docker with `--ip`.
     DockerFixed,
     /// Podman, started at boot by podman-restart.service.
     Podman,
@@ -127,7 +129,9 @@ impl Container {
         let docker = |flags: &str| format!("docker {run} --dns 169.254.53.53 {flags} busybox {command}");
         match (self.runtime, self.network) {
             (Runtime::Docker, _) => docker(""),
-            (Runtime::DockerFixed, Network::Dhcp) => docker(&format!("--mac-address 02:00:00:00:00:{number:02x}")),
+            (Runtime::DockerFixed, Network::Dhcp) => {
+                docker(&format!("--ip 192.168.1.150 --mac-address 02:00:00:00:00:{number:02x}"))
+            }
             (Runtime::DockerFixed, _) => docker(&format!("--ip {}{}", self.network.prefix(), 50 + number)),
             (Runtime::Podman, _) => format!("podman {run} busybox {command}"),
             (Runtime::Quadlet, _) => format!(

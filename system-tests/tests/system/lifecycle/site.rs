@@ -1,6 +1,6 @@
 //! A site with a router, a laptop and up to three machines, and the effect of each step on it.
 
-use super::containers::{Container, Network};
+use super::containers::{Container, Network, Runtime};
 use super::node::{CLOCK_FILE, Node, STORE_HOLD_FILE};
 use super::plan::{Fault, Plan, Power, Step};
 use super::verify::{self, Baseline, Expected};
@@ -77,8 +77,13 @@ impl<'h> Site<'h> {
         for node in &self.nodes {
             Network::ALL.iter().try_for_each(|network| node.run(&network.create_command(self.plan)).map(drop))?;
         }
+        // The DHCP server could give a requested address to another container first.
+        let is_first = |it: &&Container| it.network == Network::Dhcp && it.runtime == Runtime::DockerFixed;
+        for container in self.containers.iter().filter(is_first) {
+            self.nodes[container.host].run(&container.create_command())?;
+        }
         in_parallel(self.nodes.iter().enumerate(), |(host, node)| {
-            let mut local = self.containers.iter().filter(|container| container.host == host);
+            let mut local = self.containers.iter().filter(|container| container.host == host && !is_first(container));
             local.try_for_each(|container| node.run(&container.create_command()).map(drop))
         })
     }

@@ -131,9 +131,15 @@ pub(super) fn dhcp_request(scene: &Scene<'_>) -> Outcome {
     let options = "--no-ping -U set:a,camera -U set:b,sensor -O tag:a,option:mtu,1400 -O tag:b,option:mtu,1300";
     let _dhcp =
         DhcpServer::dnsmasq(&server, "192.168.5.100,192.168.5.199,1h", &Vec::from_iter(options.split(' '))).unwrap();
-    scene.network("lan", "macvlan", "--opt=parent=eth4 --opt=dhcp=true --opt=vendor_class=sensor")?;
+    // Docker before 29 accepts an address only with a subnet.
+    let subnet = if scene.kind == Runtime::Docker { "--subnet=192.168.5.0/24" } else { "" };
+    scene.network(
+        "lan",
+        "macvlan",
+        &format!("--opt=parent=eth4 --opt=dhcp=true --opt=vendor_class=sensor {subnet}"),
+    )?;
     let flags = |ip: &str| match scene.kind {
-        Runtime::Docker => format!("--network=name=lan,driver-opt=ip={ip},driver-opt=vendor_class=camera"),
+        Runtime::Docker => format!("--network=name=lan,ip={ip},driver-opt=vendor_class=camera"),
         Runtime::Podman => format!("--network=lan:ip={ip},vendor_class=camera"),
         Runtime::Cni | Runtime::Run => format!("--ip={ip} --vendor-class=camera"),
     };

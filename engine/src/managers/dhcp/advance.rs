@@ -1,0 +1,61 @@
+//! Holds the leases that Docker has obtained through its IPAM driver, until it creates their endpoints.
+//!
+//! Such a lease is saved under an endpoint ID that is never registered. After a crash, it therefore ends like the lease
+//! of any interrupted attach.
+
+use crate::context::Context;
+use crate::managers::dhcp::DhcpManager;
+use crate::managers::dhcp::last_lease::{last_lease, last_leases};
+use crate::managers::dhcp::lease::HeldLease;
+use crate::system::now;
+use model::{EndpointId, MacAddr, Network, NetworkId, Timestamp};
+use std::net::Ipv4Addr;
+
+/// An address that Docker was given for its next endpoint on a network.
+#[derive(Debug, Clone)]
+pub(crate) struct Advance {
+    pub(crate) network: Network,
+    pub(crate) address: Ipv4Addr,
+    /// Whether the user chose the address.
+    pub(crate) is_requested: bool,
+    /// The lease and the ID that it is saved under. A requested address may be leased only with its endpoint.
+    pub(crate) lease: Option<(EndpointId, HeldLease)>,
+    pub(crate) since: Timestamp,
+}
+
+impl DhcpManager {
+    /// Records the advance of Docker's network `id`. There is at most one, because Docker creates endpoints in turn.
+    pub(crate) fn put_advance(&self, id: &str, advance: Advance) {
+        self.advances.lock().insert(id.to_owned(), advance);
+    }
+
+    pub(crate) fn advance(&self, id: &str) -> Option<Advance> {
+        self.advances.lock().get(id).cloned()
+    }
+
+    /// Ends the advances that `is_over` selects, by Docker's network ID. A lease that an endpoint uses is unaffected.
+    pub(crate) fn end_advances(&self, cx: &Context, is_over: impl Fn(&str, &Advance) -> bool) {
+        let mut ended = Vec::new();
+        self.advances.lock().retain(|id, advance| {
+            let is_over = is_over(id, advance);
+            ended.extend(is_over.then(|| advance.clone()));
+            !is_over
+        });
+        for Advance { network, lease, .. } in ended {
+            lease.inspect(|(id, _)| self.end_unused_lease(cx, &network, id));
+        }
+    }
+
+    /// Returns the valid lease that a stopped client has for `address`, which is what a restart leaves of an advance.
+    pub(crate) fn kept_lease(&self, cx: &Context, network: &NetworkId, address: Ipv4Addr) -> Option<HeldLease> {
+        let mut all = last_leases(cx).ok()?.into_iter();
+        let (_, last) = all.find(|(id, last)| id == network && last.lease.address.addr() == address)?;
+        let is_stopped = self.stopped.lock().contains_key(&(network.clone(), last.lease.client.id));
+        (is_stopped && last.lease.expires_at().is_none_or(|end| now() < end)).then(|| HeldLease::new(last.lease))
+    }
+}
+
+/// Returns whether `client` has had a lease on `network`.
+pub(crate) fn is_known_client(cx: &Context, network: &NetworkId, client: MacAddr) -> bool {
+    last_lease(cx, network, client).is_ok_and(|last| last.is_some())
+}

@@ -1,0 +1,109 @@
+//! Serves Docker's IPAM requests on DHCP networks.
+//!
+//! Docker asks for an address before it creates the endpoint, and accepts no other address afterward. The lease is
+//! therefore obtained in *advance*, for the container that Docker named or that is most likely starting. The endpoint
+//! then takes it over. An address that the user chose needs no such guess, so it is leased with the endpoint.
+
+use crate::Error;
+use crate::context::Context;
+use crate::locks::Lock;
+use crate::managers::dhcp::advance::{Advance, is_known_client};
+use crate::managers::set::Managers;
+use crate::ops::attach::Workload;
+use crate::ops::attach::pipeline::lease_in_advance;
+use crate::ops::endpoint::offline_ipam::is_stale;
+use crate::system::now;
+use ipnet::Ipv4Net;
+use model::{ErrorCode, Network};
+use std::net::{IpAddr, Ipv4Addr};
+
+/// Returns the address for `workload`, which will be the next endpoint of Docker's network `id`.
+pub(super) fn advance_address(
+    cx: &Context,
+    managers: &Managers,
+    id: &str,
+    network: &Network,
+    workload: &Workload,
+) -> Result<Ipv4Net, Error> {
+    let _guard = cx.locks.take(workload.request.owner.clone().map(Lock::Owner));
+    managers.dhcp.end_advances(cx, |other, _| other == id);
+    let requested = workload.request.options.ip;
+    let in_subnet = |ip: Ipv4Addr| Ipv4Net::new(ip, network.subnet_of(ip.into())?.prefix.prefix_len()).ok();
+    let (address, lease) = match requested.and_then(in_subnet) {
+        Some(address) => (address, None),
+        None => lease_in_advance(cx, managers, network, workload).map(|it| (it.1.lease.address, Some(it)))?,
+    };
+    let (network, is_requested) = (network.clone(), requested.is_some());
+    managers.dhcp.put_advance(id, Advance { network, address: address.addr(), is_requested, lease, since: now() });
+    Ok(address)
+}
+
+/// Gives up the lease for `address` if Docker's network `id` has not used it for an endpoint.
+pub(crate) fn cancel_lease(cx: &Context, managers: &Managers, id: &str, address: IpAddr) {
+    managers.dhcp.end_advances(cx, |other, advance| other == id && advance.address == address);
+}
+
+/// Gives up the leases for which Docker did not create an endpoint within the grace period.
+pub(crate) fn sweep_advances(cx: &Context, managers: &Managers) {
+    managers.dhcp.end_advances(cx, |_, advance| is_stale(cx, advance.since));
+}
+
+/// Makes `workload` lease the address that Docker has for it, if any. Fails if its settings ask for another lease, and
+/// would do so again at every start.
+pub(super) fn take_over_advance(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    workload: &mut Workload,
+) -> Result<(), Error> {
+    let (request, Some(handoff)) = (&mut workload.request, &mut workload.handoff) else { return Ok(()) };
+    let Some(address) = handoff.assigned.addr.map(|it| it.addr()).filter(|_| network.settings.dhcp) else {
+        return Ok(());
+    };
+    let advance = managers.dhcp.advance(&handoff.network).filter(|advance| advance.address == address);
+    let (is_requested, lease) = match advance {
+        Some(advance) => (advance.is_requested, advance.lease.map(|(_, lease)| lease)),
+        None => {
+            let kept = managers.dhcp.kept_lease(cx, &network.id, address);
+            (kept.is_none() || request.options.ip.is_some(), kept)
+        }
+    };
+    if let Some(ip) = request.options.ip.filter(|ip| !is_requested || *ip != address) {
+        return Err(too_late(&format!("the option ip={ip}"), &format!("`ipv4_address: {ip}` (--ip) instead")));
+    }
+    let other_mac = request.mac.filter(|mac| lease.as_ref().is_some_and(|held| held.lease.client.id != *mac));
+    match other_mac {
+        // `docker network connect` saves the MAC address, so the next start will find it in time.
+        Some(_) if handoff.is_named || is_requested => {
+            cancel_lease(cx, managers, &handoff.network, address.into());
+            request.options.ip = Some(address);
+            return Ok(());
+        }
+        // Tools that recreate a container copy the MAC address that it was given. It runs with any lease.
+        Some(mac) if !is_known_client(cx, &network.id, mac) => {
+            return Err(too_late(&format!("the MAC address {mac}"), "`ipv4_address` (--ip) as well"));
+        }
+        _ => {}
+    }
+    (request.options.ip, handoff.lease) = (is_requested.then_some(address), lease);
+    Ok(())
+}
+
+/// Explains an attach that failed because the server has another address for the container's vendor class.
+pub(super) fn explain(workload: &Workload, error: Error) -> Error {
+    let has_advance = workload.handoff.as_ref().is_some_and(|handoff| handoff.lease.is_some());
+    match has_advance && workload.request.options.vendor_class.is_some() && error.code() == ErrorCode::DhcpNoLease {
+        true => too_late("the vendor class", "`ipv4_address` (--ip) as well"),
+        false => error,
+    }
+}
+
+/// Returns the error for a `setting` that the lease would have needed.
+fn too_late(setting: &str, alternative: &str) -> Error {
+    let message = format!(
+        "Docker asked for an IP address without revealing {setting}, which the DHCP request needs; hint: give the \
+         network `ipam: {{driver: \"null\"}}` (--ipam-driver null), or give the container {alternative}, for which \
+         Docker before 29 needs the network's subnet"
+    );
+    Error::Invalid(ErrorCode::Unsupported, message)
+}

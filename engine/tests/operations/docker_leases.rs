@@ -1,0 +1,150 @@
+//! Tests DHCP through Docker's IPAM driver, which must answer before the endpoint is created.
+
+use crate::assert_error;
+use crate::dhcp::{DHCP, with_dhcp_server};
+use crate::fixture::cluster::{Cluster, Condition};
+use crate::fixture::spec;
+use dhcp::fake::Server;
+use ipnet::Ipv4Net;
+use model::{Container, ErrorCode, MacAddr};
+use std::sync::{Arc, Mutex};
+use testkit::until;
+use trunkline_engine::{Engine, Error, PoolRequest, RuntimeEndpoint, RuntimeNetwork};
+
+const MAC: MacAddr = MacAddr([2, 0, 0, 0, 0, 7]);
+
+/// Creates the Docker network `id`, which is called `lan`.
+fn create(engine: &Engine, id: &str, driver: &str, subnet: Option<&str>) {
+    let pool = engine.request_pool(&PoolRequest { subnet: subnet.map(Into::into), ..PoolRequest::default() }).unwrap();
+    let spec = spec(driver, "", &[&pool.id.subnet.to_string()], DHCP);
+    engine.bind_network(&RuntimeNetwork { id: id.into(), existing: None, spec }).unwrap();
+    engine.name_network(id, &Container::field("lan").unwrap()).unwrap();
+}
+
+fn container(name: &str) -> Container {
+    Container { name: Container::field(name), ..Container::default() }
+}
+
+/// Returns a request of Docker 29.
+fn named(name: &str) -> RuntimeEndpoint {
+    RuntimeEndpoint { candidates: vec![container(name)], is_named: true, ..RuntimeEndpoint::default() }
+}
+
+/// Starts the container `name`. `early` is what Docker's request for an address reveals.
+fn start_with(
+    engine: &Engine,
+    name: &str,
+    early: &RuntimeEndpoint,
+    request: RuntimeEndpoint,
+) -> Result<(Ipv4Net, Option<MacAddr>), Error> {
+    let id = engine.bound_networks().remove(0).id;
+    let address = engine.lease_address(&id, early)?;
+    let interface = engine.create_endpoint(&id, name, &RuntimeEndpoint { addr: Some(address), ..request })?;
+    engine.name_endpoint(name, &container(name), &[], None)?;
+    assert_eq!(interface.addr, Some(address));
+    Ok((address, interface.mac))
+}
+
+fn start(engine: &Engine, name: &str) -> (Ipv4Net, Option<MacAddr>) {
+    start_with(engine, name, &named(name), named(name)).unwrap()
+}
+
+fn leases(server: &Mutex<Server>) -> usize {
+    server.lock().unwrap().leases.len()
+}
+
+#[test]
+fn named_containers_keep_their_addresses_without_the_server_and_on_a_recreated_network() {
+    for (driver, subnet) in [("macvlan", None), ("ipvlan", Some("192.0.2.0/24"))] {
+        let (mut fixture, server) = with_dhcp_server();
+        create(&fixture.engine, "one", driver, subnet);
+        let [a, b] = ["a", "b"].map(|name| start(&fixture.engine, name));
+        assert_eq!((fixture.findings(), fixture.engine.warnings()), (vec![], vec![]));
+        for (is_silent, is_recreated) in [(false, false), (true, false), (false, true)] {
+            ["a", "b"].iter().for_each(|name| fixture.engine.delete_endpoint(name).unwrap());
+            server.lock().unwrap().silent = is_silent;
+            if is_recreated {
+                fixture.engine.unbind_network("one").unwrap();
+                assert_eq!(leases(&server), 0);
+                create(&fixture.engine, "two", driver, subnet);
+            }
+            fixture.reopen();
+            assert_eq!(leases(&server), if is_recreated { 0 } else { 2 });
+            assert_eq!(["b", "a"].map(|name| start(&fixture.engine, name)), [b, a], "{driver} {is_silent}");
+        }
+    }
+}
+
+#[test]
+fn lease_ends_if_no_endpoint_follows() {
+    let (mut fixture, server) = with_dhcp_server();
+    create(&fixture.engine, "one", "macvlan", None);
+    let keys = fixture.keys();
+    for end in ["release", "crash", "timeout"] {
+        // A repeated request replaces the first one.
+        let [_, address] = ["a", "b"].map(|name| fixture.engine.lease_address("one", &named(name)).unwrap());
+        assert_eq!(leases(&server), 1);
+        match end {
+            "release" => fixture.engine.cancel_lease("one", address.addr().into()),
+            "crash" => fixture.reopen_without_grace(),
+            _ => until!(fixture.engine.gc(false).is_ok() && leases(&server) == 0),
+        }
+        assert_eq!((leases(&server), &fixture.keys()), (0, &keys), "{end}");
+    }
+}
+
+#[test]
+fn endpoint_gets_its_lease_after_a_crash_between_the_requests() {
+    let (mut fixture, server) = with_dhcp_server();
+    create(&fixture.engine, "one", "macvlan", None);
+    let (_, mac) = start(&fixture.engine, "old");
+    fixture.engine.delete_endpoint("old").unwrap();
+    for name in ["old", "new"] {
+        let addr = fixture.engine.lease_address("one", &named(name)).ok();
+        fixture.reopen();
+        let created = fixture.engine.create_endpoint("one", name, &RuntimeEndpoint { addr, ..named(name) }).unwrap();
+        assert_eq!((created.addr, created.mac == mac), (addr, name == "old"));
+    }
+    assert_eq!((leases(&server), fixture.findings()), (2, vec![]));
+}
+
+#[test]
+fn older_docker_needs_an_address_with_a_mac_address_and_is_warned_of_swaps() {
+    let (fixture, server) = with_dhcp_server();
+    let (engine, unknown) = (&fixture.engine, RuntimeEndpoint::default());
+    create(engine, "one", "macvlan", Some("192.0.2.0/24"));
+    let with_mac = |mac| RuntimeEndpoint { mac, ..RuntimeEndpoint::default() };
+    let error = start_with(engine, "a", &unknown, with_mac(Some(MAC))).unwrap_err();
+    assert_error(&error, ErrorCode::Unsupported, &["`ipam: {driver: \"null\"}`"]);
+    assert_eq!(leases(&server), 0);
+
+    let [(address, _), (_, mac)] = ["a", "b"].map(|name| start_with(engine, name, &unknown, with_mac(None)).unwrap());
+    let warnings = engine.warnings();
+    assert_eq!(Vec::from_iter(warnings.iter().map(|warning| warning.name.as_str())), ["a", "b"]);
+    assert!(warnings[0].message().contains(&format!("`ipv4_address: {}`", address.addr())), "{warnings:?}");
+    ["a", "b"].iter().for_each(|name| engine.delete_endpoint(name).unwrap());
+    let mut pinned = RuntimeEndpoint::default();
+    pinned.options.ip = Some(address.addr());
+    assert_eq!(start_with(engine, "a", &pinned, with_mac(Some(MAC))).unwrap(), (address, Some(MAC)));
+    // A tool has recreated `b` with the MAC address that it had.
+    assert_eq!(start_with(engine, "b", &unknown, with_mac(mac)).unwrap().1, mac);
+    assert_eq!(engine.warnings(), []);
+}
+
+#[test]
+fn network_is_created_before_its_server_and_its_host_boots_without_the_store() {
+    let cluster = Cluster::new(1);
+    let host = &cluster.hosts[0];
+    create(&host.engine(), "one", "macvlan", None);
+    assert!(host.findings().concat().contains("no DHCP server responds"), "{:?}", host.findings());
+    let pool = (100..104).map(|last| [10, 9, 0, last].into());
+    let server = Arc::new(Mutex::new(Server::new("10.9.0.1/24".parse().unwrap(), pool)));
+    host.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| server.lock().unwrap().respond(frame));
+    let [a, b] = ["a", "b"].map(|name| start(&host.engine(), name));
+    until!(host.findings().is_empty());
+    ["a", "b"].iter().for_each(|name| host.engine().delete_endpoint(name).unwrap());
+    host.power_off();
+    host.connection.set(Condition::Disconnected);
+    host.start();
+    assert_eq!(["b", "a"].map(|name| start(&host.engine(), name)), [b, a]);
+}

@@ -1,0 +1,50 @@
+//! Reads a container's configuration from Docker's data directory.
+//!
+//! A DHCP lease depends on the MAC address and the driver options, which Docker sends only after it has requested the
+//! address. Its API cannot provide them, because the container is locked, and at boot the API is not served. The files
+//! are not a stable interface, so requests must also work if nothing is found.
+
+use crate::docker::client::Client;
+use crate::docker::objects::ContainerDetails;
+use crate::docker::starting::refers_to;
+use docker::Configuration;
+use engine::BoundNetwork;
+use model::Name;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const DEFAULT_ROOT: &str = "/var/lib/docker";
+
+/// Docker's data directory.
+#[derive(Debug)]
+pub(super) struct DataRoot {
+    /// The file that has the directory's path if it is not the default, so that it is known at boot.
+    pub(super) record: PathBuf,
+}
+
+impl DataRoot {
+    /// Returns the configuration of the container `name` on one of `networks`.
+    pub(super) fn find(&self, name: &Name, networks: &[BoundNetwork]) -> Option<Configuration> {
+        let read = |entry: fs::DirEntry| {
+            serde_json::from_slice::<ContainerDetails>(&fs::read(entry.path().join("config.v2.json")).ok()?).ok()
+        };
+        let mut containers = fs::read_dir(Path::new(&self.path()).join("containers")).ok()?.flatten().filter_map(read);
+        let found = containers.find(|found| found.name.strip_prefix('/') == Some(name.as_str()))?;
+        let container = found.describe();
+        // `docker network connect` saves a running container's settings only afterward.
+        let is_ours = |key: &str| networks.iter().any(|network| refers_to(key, network));
+        let mut all = found.network_settings.networks.into_iter();
+        let (_, settings) = all.find(|(key, it)| is_ours(key) || is_ours(&it.network)).unwrap_or_default();
+        Some(Configuration { container, mac: settings.desired_mac, options: settings.options })
+    }
+
+    /// Asks Docker where the directory is, and records a new location.
+    pub(super) fn locate(&self, client: &Client) -> std::io::Result<()> {
+        let root = client.info()?.docker_root_dir;
+        if root == self.path() { Ok(()) } else { fs::write(&self.record, root) }
+    }
+
+    fn path(&self) -> String {
+        fs::read_to_string(&self.record).unwrap_or_else(|_| DEFAULT_ROOT.into())
+    }
+}
