@@ -117,7 +117,7 @@ fn trunkline(program: &Path, directory: &Path, names: u16) -> Result<(Server, So
     let udp = UdpSocket::bind(any).map_err(bound())?;
     let at = udp.local_addr().map_err(bound())?;
     let tcp = TcpListener::bind(at).map_err(bound())?;
-    let listener = DnsListener { network: None, internal: false, namespace: None, address: at };
+    let listener = DnsListener { network: None, internal: false, namespace: None, sandbox: None, address: at };
     send_update(&client, &DnsUpdate::Listener(listener), &[udp.as_fd(), tcp.as_fd()])?;
     for n in 0..names {
         let mut id = [0; 32];

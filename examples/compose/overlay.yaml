@@ -6,7 +6,6 @@ services:
     command: sh -c 'echo Hello from the overlay > /tmp/index.html && exec httpd -f -h /tmp'
     init: true
     networks: [app]
-    dns: 169.254.53.53 # Trunkline's DNS server has this address on every network.
 
 networks:
   app:

@@ -13,7 +13,8 @@ mod table;
 
 pub use domain::Domain;
 pub use message::{
-    Outcome, Overrides, Reply, fit_udp, is_response_to, outcome, probe, query_name, reply, retry_over_tcp, servfail,
+    Outcome, Overrides, Reply, fit_udp, is_response_to, outcome, ownership_queries, probe, query_name, reply,
+    retry_over_tcp, servfail,
 };
 pub use scope::Client;
 pub use table::Table;

@@ -6,6 +6,7 @@ use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, Respo
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
+use model::dns::OWNERSHIP_FLAGS;
 use std::net::IpAddr;
 
 /// Record TTL in seconds. It is short because an address can be reassigned to another endpoint.
@@ -148,6 +149,24 @@ pub fn probe() -> Vec<u8> {
     let mut query = Message::new(0, MessageType::Query, OpCode::Query);
     query.add_query(Query::query(Name::root(), RecordType::NS));
     query.to_vec().unwrap_or_default()
+}
+
+/// Builds the queries that ask Docker's resolver whether the name in `query` is its own, which it is if one of them
+/// gets an answer. A container's name is Docker's for all record types, whichever address families it has.
+pub fn ownership_queries(query: &[u8]) -> Vec<Vec<u8>> {
+    let Some(question) = Incoming::parse(query).and_then(|query| query.question) else { return Vec::new() };
+    let types = match question.query_type {
+        kind @ (RecordType::PTR | RecordType::SRV) => vec![kind],
+        _ => vec![RecordType::A, RecordType::AAAA],
+    };
+    let build = |kind| {
+        let mut query = Message::new(0, MessageType::Query, OpCode::Query);
+        query.add_query(Query::query(question.name.clone(), kind));
+        let mut bytes = query.to_vec().ok()?;
+        bytes.get_mut(2..4)?.copy_from_slice(&OWNERSHIP_FLAGS.to_be_bytes());
+        Some(bytes)
+    };
+    types.into_iter().filter_map(build).collect()
 }
 
 /// Builds an empty response with the TC bit, which makes the client repeat `query` over TCP (RFC 7766 section 5).

@@ -65,9 +65,14 @@ impl Table {
         candidates.find(|endpoint| endpoint.network == network && endpoint.local.is_some())
     }
 
+    /// Returns the local endpoints in `sandbox`.
+    pub fn inside<'a>(&'a self, sandbox: &NamespaceId) -> impl Iterator<Item = &'a DnsEndpoint> + use<'a> {
+        self.get(&self.by_sandbox, sandbox)
+    }
+
     /// Returns `endpoint`, followed by the other endpoints of its sandbox.
     pub fn siblings<'a>(&'a self, endpoint: &'a DnsEndpoint) -> impl Iterator<Item = &'a DnsEndpoint> {
-        let all = endpoint.sandbox.iter().flat_map(|sandbox| self.get(&self.by_sandbox, sandbox));
+        let all = endpoint.sandbox.iter().flat_map(|sandbox| self.inside(sandbox));
         std::iter::once(endpoint).chain(all.filter(|other| other.id != endpoint.id))
     }
 

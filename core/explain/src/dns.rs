@@ -6,10 +6,10 @@ use crate::query::{Action, Answer, DnsResponse, ResolverConfig};
 use crate::step::list;
 use crate::{Cause, Family, Status, Step, StepKind};
 use model::dns::{LAN_IPV4, LAN_IPV6};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 /// The address of Docker's embedded resolver in each container.
-const DOCKER_RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+const DOCKER_RESOLVER: IpAddr = model::dns::DOCKER_RESOLVER.ip();
 /// The number of servers that the C library uses (resolv.conf(5)).
 const MAX_SERVERS: usize = 3;
 
@@ -152,7 +152,15 @@ impl<'a> Lookup<'a> {
                 format!("Connect {source} to network {network}, which {label} is on")
             }
             None => format!("Run `trunkline network update {network} -o dns=true`, and restart {source}"),
-            Some(ours) if !self.is_ours(server) => format!("Make {source} use Trunkline's DNS server, {ours}"),
+            Some(_) if server == DOCKER_RESOLVER && self.name == label && endpoint.container.namespace.is_none() => {
+                format!(
+                    "Run `trunkline check` on {}, which reports why its lookups do not reach Trunkline's DNS server",
+                    self.case.name(&Site::host(&self.site.host))
+                )
+            }
+            Some(ours) if server != DOCKER_RESOLVER && !self.is_ours(server) => {
+                format!("Make {source} use Trunkline's DNS server, {ours}")
+            }
             Some(_) => match &endpoint.container.namespace {
                 Some(namespace) => format!("Use the name {label}.{namespace}.{network}.internal, with its namespace"),
                 None => format!("Use the name {label} or {label}.{network}"),

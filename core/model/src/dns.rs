@@ -5,6 +5,7 @@
 use crate::{EndpointId, NamespaceId, Resolver};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 /// The DNS server's link-local address (RFC 3927), which is the same on every network and host.
 pub const LAN_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
@@ -13,6 +14,22 @@ pub const LAN_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 ///
 /// A link-local address would need a zone ID, which Docker's `--dns` and some resolvers do not accept.
 pub const LAN_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd53, 0x6e61, 0x6d65, 0, 0, 0, 0, 0x53);
+
+/// Docker's resolver, which has the same address in every container.
+pub const DOCKER_RESOLVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
+
+/// The DNS server's port in a Docker container. It is above the ephemeral range, and leaves port 53 to the container.
+pub const REDIRECT_PORT: u16 = 61053;
+
+/// The mark of the DNS server's sockets in a Docker container.
+pub const REDIRECT_MARK: u32 = 53;
+
+/// The interval at which the DNS server shows a Docker container's rules that it is working.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The flags of a query that asks whether a name is Docker's own: AA, RA and NXDOMAIN. No other query has a response
+/// code, so nftables can return these to Docker instead of letting it forward them.
+pub const OWNERSHIP_FLAGS: u16 = 0x0483;
 
 /// How likely an endpoint is to serve clients, from best to worst. A name resolves to the best endpoints that have it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -96,12 +113,23 @@ pub struct LocalDnsEndpoint {
     pub isolated: bool,
     /// The DNS settings in the endpoint's DHCP lease.
     pub lease: Resolver,
+    /// What the endpoint adds to the lookups of a Docker container.
+    pub redirect: Redirect,
+}
+
+/// The queries that the DNS server takes over from Docker's resolver.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Redirect {
+    /// Whether it answers for the names of containers.
+    pub names: bool,
+    /// Whether it forwards other queries to the servers in the DHCP lease.
+    pub lease: bool,
 }
 
 /// An address on which the DNS server accepts queries.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DnsListener {
-    /// The network served, or `None` for a host address that serves the host and its LAN.
+    /// The network served, or `None` for a listener in a Docker container or on a host address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
     /// Whether the network is internal, in which case external names are not resolved.
@@ -110,6 +138,9 @@ pub struct DnsListener {
     /// The socket's namespace, which changes if the network's namespace is re-created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<NamespaceId>,
+    /// For a listener in a Docker container, the name of the file on which Docker has mounted the namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox: Option<String>,
     /// The address, for UDP and for TCP.
     pub address: SocketAddr,
 }
@@ -130,7 +161,8 @@ pub enum DnsUpdate {
     Endpoint(DnsEndpoint),
     /// An endpoint was removed.
     EndpointGone(EndpointId),
-    /// A listener was added. Its UDP and TCP sockets are attached unless the DNS server already has them.
+    /// A listener was added. Its UDP and TCP sockets are attached unless the DNS server already has them. In a Docker
+    /// container, it also has an unconnected TCP socket and the directory of its `sandbox` file.
     Listener(DnsListener),
     /// A listener was removed, and its sockets must be closed.
     ListenerGone(DnsListener),

@@ -42,6 +42,9 @@ pub struct Handoff {
     /// The sysctls that the runtime sets on the interface, as comma-separated `net.FAMILY.conf.IFNAME.KEY=VALUE`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sysctls: String,
+    /// Whether the user has chosen the container's DNS servers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_dns_servers: bool,
     /// Whether the runtime allocates and releases the addresses through separate IPAM calls.
     pub leased: bool,
     /// Whether the runtime named the container when it requested the addresses, as Docker 29 does.

@@ -1,7 +1,7 @@
 //! Addresses, routes and interfaces through which endpoints reach the DNS server.
 //!
-//! In an overlay, the server listens on the gateway addresses of each host's bridge. Docker users must name the server
-//! themselves, so the bridge also has the address that the server uses on a LAN.
+//! In an overlay, the server listens on the gateway addresses of each host's bridge. The bridge also has the
+//! address that the server uses on a LAN, so that one `--dns` setting fits all of Docker's networks.
 //!
 //! On a LAN, it has a macvlan or ipvlan interface in a dedicated namespace, because endpoints can reach siblings but
 //! not their parent (drivers/net/macvlan.c, drivers/net/ipvlan). All hosts use the same link-local address, so no LAN

@@ -7,7 +7,7 @@ mod declared;
 
 use crate::nftables::declared::Declared;
 use kernel::{Error, Kernel, Netns};
-use model::{EndpointId, NetworkId, Problem};
+use model::{EndpointId, NamespaceId, NetworkId, Problem};
 use parking_lot::Mutex;
 use plan::nft::{Element, Table};
 use std::collections::BTreeMap;
@@ -19,6 +19,8 @@ pub(crate) enum Owner {
     Host,
     Overlay(NetworkId),
     Endpoint(EndpointId),
+    /// A container, for a table that its endpoints share.
+    Sandbox(NamespaceId),
 }
 
 /// The state of one table, which is locked while the kernel is called. Taken after the managers' locks, and before the

@@ -94,7 +94,7 @@ fn name_servers_in(cx: &Context, path: &Path) -> Vec<(DnsListener, SandboxPath)>
             let (network, namespace) = (Some(network.to_owned()), Some(id.clone()));
             let address = (address.addr(), plan::dns::PORT).into();
             let at = SandboxPath { path: path.to_owned(), id: id.clone() };
-            (DnsListener { network, internal, namespace, address }, at)
+            (DnsListener { network, internal, namespace, sandbox: None, address }, at)
         }));
     }
     found

@@ -111,6 +111,11 @@ impl LocalEndpoints {
         self.changes.publish(Change::LocalEndpoint(id.clone()));
     }
 
+    /// Tells the readers of the change feed to look at an endpoint again.
+    pub(crate) fn republish(&self, id: &EndpointId) {
+        self.changes.publish(Change::LocalEndpoint(id.clone()));
+    }
+
     pub(crate) fn handoff_progress(&self, id: &EndpointId) -> HandoffProgress {
         self.all.get(id).map(|local| local.handoff).unwrap_or_default()
     }

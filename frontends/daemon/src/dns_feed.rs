@@ -185,8 +185,8 @@ fn sync_listeners(
             continue;
         }
         let update = DnsUpdate::Listener(listener.clone());
-        match source.kernel.listen(&netns, listener.address) {
-            Ok((udp, tcp)) => send(stream, &update, &[udp.as_fd(), tcp.as_fd()])?,
+        match source.kernel.listen(&netns, &listener) {
+            Ok(descriptors) => send(stream, &update, &Vec::from_iter(descriptors.iter().map(AsFd::as_fd)))?,
             // Usually, the DNS server still holds this socket from before the daemon restarted.
             Err(error) if error.kind() == ErrorKind::AddrInUse => send(stream, &update, &[])?,
             Err(error) => {
@@ -206,12 +206,12 @@ fn sync_listeners(
 
 /// Returns the listener description for an address in the host's namespace.
 fn host_listener(address: SocketAddr) -> DnsListener {
-    DnsListener { network: None, internal: false, namespace: None, address }
+    DnsListener { network: None, internal: false, namespace: None, sandbox: None, address }
 }
 
 fn send(stream: &UnixStream, update: &DnsUpdate, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
     let text = serde_json::to_vec(update)?;
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
     let mut ancillary = SendAncillaryBuffer::new(&mut space);
     if !sockets.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(sockets)) {
         return Err(io::Error::other("too many sockets for one message"));

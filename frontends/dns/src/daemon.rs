@@ -1,6 +1,7 @@
 //! Receives endpoint records and listening sockets from the daemon, and reports counters to it. The last known state
 //! stays in use while the daemon is unreachable.
 
+use crate::fd_store::Descriptors;
 use crate::service::Service;
 use crate::{fd_store, listeners};
 use model::EndpointId;
@@ -115,7 +116,7 @@ fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Res
 }
 
 fn receive(daemon: &OwnedFd, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let received = loop {
         match recvmsg(daemon, &mut [IoSliceMut::new(buffer)], &mut ancillary, RecvFlags::CMSG_CLOEXEC) {
@@ -184,15 +185,14 @@ fn open_listener(
     service: &Arc<Service>,
     runtime: &Handle,
 ) -> io::Result<()> {
-    match <[OwnedFd; 2]>::try_from(sockets) {
-        Ok([udp, tcp]) => {
-            let (udp, tcp) = (udp.into(), tcp.into());
+    match Descriptors::sort(sockets) {
+        Some(descriptors) => {
             // Close any stale sockets for the same listener first.
             service.listeners.close(listener);
-            fd_store::save(listener, &udp, &tcp);
-            listeners::open(service, runtime, listener, udp, tcp)
+            fd_store::save(listener, &descriptors);
+            listeners::open(service, runtime, listener, descriptors)
         }
-        Err(_) if service.listeners.contains(listener) => Ok(()),
-        Err(_) => Err(io::Error::new(ErrorKind::AddrInUse, "address already in use by another process")),
+        None if service.listeners.contains(listener) => Ok(()),
+        None => Err(io::Error::new(ErrorKind::AddrInUse, "address already in use by another process")),
     }
 }

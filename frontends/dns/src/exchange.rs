@@ -2,14 +2,14 @@
 
 use crate::relay::Relay;
 use dns_core::{Outcome, is_response_to, outcome};
-use rustix::net::{RecvFlags, recv};
+use rustix::net::{RecvFlags, connect_unspec, recv};
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 /// Maximum size of a DNS message (RFC 1035 section 4.2.2).
@@ -27,7 +27,7 @@ pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     /// Whether to prefer TCP.
     pub(crate) tcp: bool,
-    /// A second path, for a server in a local container.
+    /// A second path, for a server in a local container. The relay of a Docker container is the only path.
     pub(crate) relay: Option<Arc<Relay>>,
 }
 
@@ -40,7 +40,7 @@ impl Target {
     }
 
     async fn prefer_tcp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
-        let mut over_tcp = pin!(query_tcp(self.address, query));
+        let mut over_tcp = pin!(self.over_tcp(query));
         let complete_over_udp = async {
             let response = self.over_udp(query).await?;
             if outcome(&response) == Outcome::Truncated { Err(ErrorKind::InvalidData.into()) } else { Ok(response) }
@@ -52,9 +52,20 @@ impl Target {
         }
     }
 
+    async fn over_tcp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
+        let Some(shared) = self.relay.as_ref().and_then(|relay| relay.tcp.as_ref()) else {
+            return query_tcp(TcpStream::connect(self.address).await?, query).await;
+        };
+        let socket = shared.lock().await;
+        // This ends the previous connection, and lets the socket make another (connect(2)).
+        connect_unspec(&*socket)?;
+        query_tcp(TcpSocket::from_std_stream(socket.try_clone()?.into()).connect(self.address).await?, query).await
+    }
+
     async fn over_udp(&self, query: &[u8]) -> io::Result<Vec<u8>> {
         let direct = query_udp(self.address, query);
         match &self.relay {
+            Some(relay) if relay.tcp.is_some() => query_relay(relay, self.address, query).await,
             // The host may have its own path, such as a manually created macvlan interface.
             Some(relay) => first_success(direct, query_relay(relay, self.address, query)).await,
             None => direct.await,
@@ -119,11 +130,12 @@ async fn query_relay(relay: &Relay, server: SocketAddr, query: &[u8]) -> io::Res
     }
 }
 
-async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+async fn query_tcp(mut stream: TcpStream, query: &[u8]) -> io::Result<Vec<u8>> {
     let request = with_random_id(query)?;
     send(&mut stream, &request).await?;
     let response = receive(&mut stream).await?;
+    // Dropping a shared socket does not close it.
+    let _ = stream.shutdown().await;
     match is_response_to(&response, &request) {
         true => Ok(response),
         false => Err(io::Error::new(ErrorKind::InvalidData, "DNS response does not match the query")),

@@ -7,6 +7,7 @@
 use crate::exchange::Target;
 use crate::health::Health;
 use crate::stats::Stats;
+use crate::upstream::HostResolver;
 use dns_core::{Outcome, outcome};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +23,21 @@ const CLIENT_MARGIN: Duration = Duration::from_millis(400);
 /// The servers to ask for one query, and how long to wait for them.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    pub(crate) targets: Vec<Target>,
+    targets: Vec<Target>,
     /// The number of leading targets whose negative responses count. The others can only supply an answer.
-    pub(crate) trusted: usize,
+    trusted: usize,
     /// The resolver's timeout for one attempt.
-    pub(crate) timeout: Duration,
+    timeout: Duration,
     /// Time after which a query to one server is abandoned.
-    pub(crate) max_wait: Duration,
+    max_wait: Duration,
+}
+
+impl Plan {
+    pub(crate) fn new(targets: Vec<Target>, trusted: usize, host: &HostResolver) -> Self {
+        // Give up shortly before the client does, so that it gets an error instead of a timeout.
+        let max_wait = host.timeout.max(host.timeout * host.attempts * 4 / 5);
+        Self { targets, trusted, timeout: host.timeout, max_wait }
+    }
 }
 
 /// The state of one forwarded query.

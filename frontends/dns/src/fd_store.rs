@@ -4,23 +4,50 @@
 use model::NamespaceId;
 use model::dns::DnsListener;
 use rustix::net::SocketType;
-use rustix::net::sockopt::socket_type;
+use rustix::net::sockopt::{socket_acceptconn, socket_type};
 use sd_notify::NotifyState;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, OwnedFd};
+
+/// The descriptors of one listener.
+pub(crate) struct Descriptors {
+    pub(crate) udp: UdpSocket,
+    pub(crate) tcp: TcpListener,
+    /// In a Docker container, the socket for outgoing TCP connections and the directory of the namespace's file.
+    pub(crate) sandbox: Option<(OwnedFd, OwnedFd)>,
+}
+
+impl Descriptors {
+    /// Identifies descriptors by their type, because systemd does not keep their order. Returns `None` if the UDP or
+    /// the TCP socket is missing.
+    pub(crate) fn sort(all: Vec<OwnedFd>) -> Option<Self> {
+        let (mut udp, mut tcp, mut outgoing, mut directory) = (None, None, None, None);
+        for descriptor in all {
+            let slot = match socket_type(&descriptor) {
+                Ok(SocketType::DGRAM) => &mut udp,
+                Ok(_) if socket_acceptconn(&descriptor) == Ok(true) => &mut tcp,
+                Ok(_) => &mut outgoing,
+                Err(_) => &mut directory,
+            };
+            *slot = Some(descriptor);
+        }
+        Some(Self { udp: udp?.into(), tcp: tcp?.into(), sandbox: outgoing.zip(directory) })
+    }
+}
 
 /// Encodes a listener as a descriptor name. systemd allows up to 255 characters and no colons (`fdname_is_valid`).
 fn name(listener: &DnsListener) -> String {
     let (network, internal) = (listener.network.as_deref().unwrap_or_default(), u8::from(listener.internal));
     let namespace =
         listener.namespace.as_ref().map_or_else(String::new, |n| format!("{}/{}/{}", n.device, n.inode, n.boot));
-    format!("{}/{network}/{internal}/{namespace}", listener.address).replace(':', "+")
+    let sandbox = listener.sandbox.as_deref().unwrap_or_default();
+    format!("{}/{network}/{internal}/{sandbox}/{namespace}", listener.address).replace(':', "+")
 }
 
 fn parse_name(name: &str) -> Option<DnsListener> {
     let parts: Vec<&str> = name.split('/').collect();
-    let (&[address, network, internal], namespace) = parts.split_first_chunk()?;
+    let (&[address, network, internal, sandbox], namespace) = parts.split_first_chunk()?;
     let namespace = match namespace {
         [""] => None,
         [device, inode, boot] => {
@@ -30,14 +57,17 @@ fn parse_name(name: &str) -> Option<DnsListener> {
         _ => return None,
     };
     let address: SocketAddr = address.replace('+', ":").parse().ok()?;
-    let network = (!network.is_empty()).then(|| network.to_owned());
-    Some(DnsListener { network, internal: internal == "1", namespace, address })
+    let [network, sandbox] = [network, sandbox].map(|name| (!name.is_empty()).then(|| name.to_owned()));
+    Some(DnsListener { network, internal: internal == "1", namespace, sandbox, address })
 }
 
 /// Saves a listener's sockets in the file descriptor store. Does nothing when not running under systemd.
-pub(crate) fn save(listener: &DnsListener, udp: &UdpSocket, tcp: &TcpListener) {
-    let state = [NotifyState::FdStore, NotifyState::FdName(&name(listener))];
-    if let Err(error) = sd_notify::notify_with_fds(&state, &[udp.as_fd(), tcp.as_fd()]) {
+pub(crate) fn save(listener: &DnsListener, Descriptors { udp, tcp, sandbox }: &Descriptors) {
+    // If systemd polled an unconnected socket, it would discard it as hung up.
+    let state = [NotifyState::FdStore, NotifyState::FdName(&name(listener)), NotifyState::Custom("FDPOLL=0")];
+    let others = sandbox.iter().flat_map(|(outgoing, directory)| [outgoing.as_fd(), directory.as_fd()]);
+    let all: Vec<_> = [udp.as_fd(), tcp.as_fd()].into_iter().chain(others).collect();
+    if let Err(error) = sd_notify::notify_with_fds(&state, &all) {
         tracing::debug!(
             address = %listener.address,
             %error,
@@ -52,18 +82,13 @@ pub(crate) fn remove(listener: &DnsListener) {
 }
 
 /// Groups the sockets restored by systemd into listeners, dropping any that lack a UDP or TCP socket.
-pub(crate) fn listeners(restored: Vec<(String, OwnedFd)>) -> Vec<(DnsListener, UdpSocket, TcpListener)> {
-    let mut pairs: BTreeMap<DnsListener, (Option<UdpSocket>, Option<TcpListener>)> = BTreeMap::new();
-    for (name, socket) in restored {
+pub(crate) fn listeners(restored: Vec<(String, OwnedFd)>) -> Vec<(DnsListener, Descriptors)> {
+    let mut groups: BTreeMap<DnsListener, Vec<OwnedFd>> = BTreeMap::new();
+    for (name, descriptor) in restored {
         let Some(listener) = parse_name(&name) else { continue };
-        let pair = pairs.entry(listener).or_default();
-        match socket_type(&socket) {
-            Ok(SocketType::DGRAM) => pair.0 = Some(socket.into()),
-            Ok(SocketType::STREAM) => pair.1 = Some(socket.into()),
-            _ => {}
-        }
+        groups.entry(listener).or_default().push(descriptor);
     }
-    pairs.into_iter().filter_map(|(listener, (udp, tcp))| Some((listener, udp?, tcp?))).collect()
+    groups.into_iter().filter_map(|(listener, all)| Some((listener, Descriptors::sort(all)?))).collect()
 }
 
 #[cfg(test)]
@@ -77,8 +102,9 @@ mod tests {
         let network = Some("n".repeat(128));
         let address = "[fd00:1111:2222:3333:4444:5555:6666:7777]:53".parse().unwrap();
         for listener in [
-            DnsListener { network, internal: true, namespace, address },
-            DnsListener { network: None, internal: false, namespace: None, address: "127.0.0.1:53".parse().unwrap() },
+            DnsListener { network, internal: true, namespace: namespace.clone(), sandbox: None, address },
+            DnsListener { network: None, internal: false, namespace, sandbox: Some("0123456789ab".into()), address },
+            DnsListener { network: None, internal: false, namespace: None, sandbox: None, address },
         ] {
             let name = name(&listener);
             assert!(name.len() <= 255 && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':'), "{name}");

@@ -9,6 +9,7 @@
 mod cache;
 mod config;
 mod daemon;
+mod docker;
 mod error;
 mod exchange;
 mod failover;
@@ -44,8 +45,8 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed("start the async runtime"))?;
     let service = Arc::new(Service::new(flags, cache.read()?, raise_fd_limit()));
-    for (listener, udp, tcp) in fd_store::listeners(restored) {
-        let opened = listeners::open(&service, runtime.handle(), &listener, udp, tcp);
+    for (listener, descriptors) in fd_store::listeners(restored) {
+        let opened = listeners::open(&service, runtime.handle(), &listener, descriptors);
         opened.map_err(failed("listen on the sockets restored by systemd"))?;
     }
     daemon::subscribe(&flags.records_socket, Arc::clone(&service), runtime.handle().clone())

@@ -1,15 +1,15 @@
 //! UDP and TCP listeners for DNS queries.
 
+use crate::docker::Container;
 use crate::exchange::{receive, send};
-use crate::fd_store;
+use crate::fd_store::{self, Descriptors};
 use crate::relay::Relay;
-use crate::service::Service;
-use dns_core::Reply;
+use crate::service::{Response, Service};
 use model::dns::{DnsListener, LAN_IPV4, LAN_IPV6};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -32,9 +32,26 @@ pub(crate) struct Listeners(Mutex<BTreeMap<DnsListener, Active>>);
 
 #[derive(Debug)]
 struct Active {
-    /// The UDP and TCP tasks. Aborting a task closes its socket.
-    tasks: [AbortHandle; 2],
+    /// The tasks that own the sockets. Aborting them closes the sockets.
+    tasks: Vec<AbortHandle>,
     relay: Arc<Relay>,
+}
+
+/// The state that a listener's tasks share.
+#[derive(Clone)]
+struct Server {
+    service: Arc<Service>,
+    listener: Arc<DnsListener>,
+    container: Option<Arc<Container>>,
+}
+
+impl Server {
+    fn respond(&self, query: &[u8], from: SocketAddr, tcp: bool) -> Response {
+        match &self.container {
+            Some(container) => container.respond(&self.service, query, from, tcp),
+            None => self.service.respond(query, &self.listener, from.ip(), tcp),
+        }
+    }
 }
 
 impl Listeners {
@@ -64,34 +81,33 @@ impl Listeners {
     }
 }
 
-/// Spawns tasks on `runtime` that serve queries on `udp` and `tcp`.
+/// Spawns tasks on `runtime` that serve the queries of `listener`.
 pub(crate) fn open(
     service: &Arc<Service>,
     runtime: &Handle,
     listener: &DnsListener,
-    udp: UdpSocket,
-    tcp: TcpListener,
+    Descriptors { udp, tcp, sandbox }: Descriptors,
 ) -> io::Result<()> {
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
     let _guard = runtime.enter();
-    let (udp, tcp) = (tokio::net::UdpSocket::from_std(udp)?, tokio::net::TcpListener::from_std(tcp)?);
-    let udp = Arc::new(udp);
-    let relay = Arc::new(Relay::new(Arc::clone(&udp)));
-    let tasks = [
-        runtime.spawn(serve_udp(Arc::clone(service), listener.clone(), udp, Arc::clone(&relay))).abort_handle(),
-        runtime.spawn(serve_tcp(Arc::clone(service), listener.clone(), tcp)).abort_handle(),
-    ];
-    service.listeners.0.lock().insert(listener.clone(), Active { tasks, relay });
+    let (udp, tcp) = (Arc::new(tokio::net::UdpSocket::from_std(udp)?), tokio::net::TcpListener::from_std(tcp)?);
+    let (outgoing, directory) = sandbox.unzip();
+    let relay = Arc::new(Relay::new(Arc::clone(&udp), outgoing));
+    let container = directory.map(|directory| Container::new(listener, directory, &udp, &relay));
+    let server = Server { service: Arc::clone(service), listener: Arc::new(listener.clone()), container };
+    // A task that closes the listener must find it.
+    let mut active = service.listeners.0.lock();
+    let watch = server.container.clone().map(|container| runtime.spawn(container.watch(Arc::clone(service))));
+    let serve =
+        [runtime.spawn(serve_udp(server.clone(), udp, Arc::clone(&relay))), runtime.spawn(serve_tcp(server, tcp))];
+    let tasks = serve.iter().chain(&watch).map(|task| task.abort_handle()).collect();
+    active.insert(listener.clone(), Active { tasks, relay });
     Ok(())
 }
 
-async fn serve_udp(
-    service: Arc<Service>,
-    listener: DnsListener,
-    socket: Arc<tokio::net::UdpSocket>,
-    relay: Arc<Relay>,
-) {
+async fn serve_udp(server: Server, socket: Arc<tokio::net::UdpSocket>, relay: Arc<Relay>) {
+    let Server { service, listener, .. } = &server;
     let mut buffer = [0; MAX_UDP_QUERY_BYTES];
     loop {
         let (query, from) = match socket.recv_from(&mut buffer).await {
@@ -102,16 +118,14 @@ async fn serve_udp(
                 continue;
             }
         };
-        if relay.deliver(from, query) || !service.accepts(&listener, from.ip()) {
+        if relay.deliver(from, query) || !service.accepts(listener, from.ip()) {
             continue;
         }
-        let response = match service.reply(query, &listener, from.ip(), false) {
-            Reply::Answer(response) => Some(response),
-            Reply::Drop => None,
-            Reply::Forward(overrides) => {
-                match service.forwarded_queries.take(service.account(&listener, from.ip())) {
+        let response = match server.respond(query, from, false) {
+            Response::Ready(response) => response,
+            Response::Pending(forwarded) => {
+                match service.forwarded_queries.take(service.account(listener, from.ip())) {
                     Some(permit) => {
-                        let forwarded = service.forward(query, &listener, from.ip(), false, overrides);
                         let socket = Arc::clone(&socket);
                         tokio::spawn(async move {
                             send_response(&socket, forwarded.await, from).await;
@@ -140,20 +154,21 @@ async fn send_response(socket: &tokio::net::UdpSocket, response: Option<Vec<u8>>
     }
 }
 
-async fn serve_tcp(service: Arc<Service>, listener: DnsListener, socket: tokio::net::TcpListener) {
+async fn serve_tcp(server: Server, socket: tokio::net::TcpListener) {
+    let Server { service, listener, .. } = &server;
     loop {
         match socket.accept().await {
-            Ok((_, from)) if !service.accepts(&listener, from.ip()) => {}
+            Ok((_, from)) if !service.accepts(listener, from.ip()) => {}
             Ok((stream, from)) => {
                 // Close the connection immediately if it exceeds the quota.
-                let Some(permit) = service.connections.take(service.account(&listener, from.ip())) else {
+                let Some(permit) = service.connections.take(service.account(listener, from.ip())) else {
                     service.stats.count_throttled();
                     continue;
                 };
-                let (service, listener) = (Arc::clone(&service), listener.clone());
+                let server = server.clone();
                 tokio::spawn(async move {
                     // A timeout or disconnect affects only this client.
-                    let _ = serve_connection(&service, &listener, stream, from.ip()).await;
+                    let _ = serve_connection(&server, stream, from).await;
                     drop(permit);
                 });
             }
@@ -166,18 +181,12 @@ async fn serve_tcp(service: Arc<Service>, listener: DnsListener, socket: tokio::
 }
 
 /// Serves the queries on one TCP connection in order.
-async fn serve_connection(
-    service: &Service,
-    listener: &DnsListener,
-    mut stream: TcpStream,
-    from: IpAddr,
-) -> io::Result<()> {
+async fn serve_connection(server: &Server, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
     loop {
         let query = timeout(TCP_TIMEOUT, receive(&mut stream)).await??;
-        let response = match service.reply(&query, listener, from, true) {
-            Reply::Answer(response) => Some(response),
-            Reply::Drop => None,
-            Reply::Forward(overrides) => service.forward(&query, listener, from, true, overrides).await,
+        let response = match server.respond(&query, from, true) {
+            Response::Ready(response) => response,
+            Response::Pending(forwarded) => forwarded.await,
         };
         let Some(response) = response else { return Ok(()) };
         timeout(TCP_TIMEOUT, send(&mut stream, &response)).await??;

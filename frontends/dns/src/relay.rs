@@ -1,7 +1,8 @@
-//! Queries an upstream server that runs in a local macvlan or ipvlan container, such as Pi-hole.
+//! Queries an upstream server from a listener's namespace.
 //!
-//! The host cannot reach such a container, but the network's listener can. This process cannot open more sockets in
-//! the listener's namespace, so the queries share its UDP socket and are distinguished by their IDs.
+//! The host cannot reach a server in a local macvlan or ipvlan container, such as Pi-hole, or the resolver in a Docker
+//! container. This process cannot open more sockets in the listener's namespace, so the queries share its UDP socket
+//! and are distinguished by their IDs.
 
 use dns_core::is_response_to;
 use parking_lot::Mutex;
@@ -9,6 +10,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
@@ -20,6 +22,8 @@ type Key = (SocketAddr, [u8; 2]);
 #[derive(Debug)]
 pub(crate) struct Relay {
     socket: Arc<UdpSocket>,
+    /// In a Docker container, the one socket that all TCP connections take turns to use.
+    pub(crate) tcp: Option<tokio::sync::Mutex<OwnedFd>>,
     pending: Mutex<HashMap<Key, Pending>>,
 }
 
@@ -40,8 +44,8 @@ impl Drop for Registration<'_> {
 }
 
 impl Relay {
-    pub(crate) fn new(socket: Arc<UdpSocket>) -> Self {
-        Self { socket, pending: Mutex::default() }
+    pub(crate) fn new(socket: Arc<UdpSocket>, tcp: Option<OwnedFd>) -> Self {
+        Self { socket, tcp: tcp.map(Into::into), pending: Mutex::default() }
     }
 
     /// Sends `query` and waits for the response. Fails with `AlreadyExists` if the query's ID is in use.
@@ -61,7 +65,9 @@ impl Relay {
     pub(crate) fn deliver(&self, from: SocketAddr, message: &[u8]) -> bool {
         let mut all = self.pending.lock();
         let pending = message.first_chunk().and_then(|id| all.get_mut(&(from, *id)));
-        let waiter = pending.filter(|pending| is_response_to(message, &pending.query)).and_then(|p| p.waiter.take());
+        // Docker's resolver echoes an ownership query that it cannot answer.
+        let matches = |pending: &&mut Pending| is_response_to(message, &pending.query) || message == pending.query;
+        let waiter = pending.filter(matches).and_then(|pending| pending.waiter.take());
         waiter.is_some_and(|waiter| waiter.send(message.to_vec()).is_ok())
     }
 }

@@ -13,6 +13,7 @@ use dns_core::{Client, Domain, Overrides, Reply, Table, query_name};
 use model::dns::{DnsEndpoint, DnsListener};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Notify;
@@ -27,6 +28,13 @@ const MAX_CONNECTIONS: usize = 512;
 /// File descriptors to budget for each forwarded query, which can be open at several servers.
 const DESCRIPTORS_PER_QUERY: usize = 4;
 
+/// The message to send to a client, if any.
+pub(crate) enum Response {
+    Ready(Option<Vec<u8>>),
+    /// Other servers must be asked first. Nothing is sent to them until the future is polled.
+    Pending(Pin<Box<dyn Future<Output = Option<Vec<u8>>> + Send>>),
+}
+
 /// The DNS server's shared state.
 pub(crate) struct Service {
     pub(crate) domain: Domain,
@@ -39,7 +47,7 @@ pub(crate) struct Service {
     pub(crate) forwarded_queries: Arc<Quota>,
     pub(crate) connections: Arc<Quota>,
     pub(crate) listeners: Listeners,
-    pub(crate) stats: Arc<Stats>,
+    pub(crate) stats: Stats,
 }
 
 impl Service {
@@ -57,7 +65,7 @@ impl Service {
             forwarded_queries: Quota::new(MAX_FORWARDED_QUERIES.min(descriptors / DESCRIPTORS_PER_QUERY)),
             connections: Quota::new(MAX_CONNECTIONS),
             listeners: Listeners::default(),
-            stats: Arc::default(),
+            stats: Stats::default(),
         }
     }
 
@@ -77,18 +85,31 @@ impl Service {
     }
 
     /// Decides how to respond to a query received on `listener`.
-    pub(crate) fn reply(&self, query: &[u8], listener: &DnsListener, from: IpAddr, tcp: bool) -> Reply {
+    pub(crate) fn respond(
+        self: &Arc<Self>,
+        query: &[u8],
+        listener: &Arc<DnsListener>,
+        from: IpAddr,
+        tcp: bool,
+    ) -> Response {
         let client = match &listener.network {
             Some(network) => Client::Endpoint { network, address: from.to_canonical(), internal: listener.internal },
             None => Client::External,
         };
         let reply = dns_core::reply(&self.table(), &self.domain, query, client, tcp);
-        match &reply {
-            Reply::Answer(response) => self.stats.count_local(Some(response)),
-            Reply::Drop => self.stats.count_local(None),
-            Reply::Forward(_) => {}
-        }
-        reply
+        let response = match reply {
+            Reply::Answer(response) => Some(response),
+            Reply::Drop => None,
+            Reply::Forward(overrides) => {
+                let (service, listener, query) = (Arc::clone(self), Arc::clone(listener), Arc::<[u8]>::from(query));
+                return Response::Pending(Box::pin(async move {
+                    let plan = service.plan(&query_name(&query).unwrap_or_default(), &listener, from, tcp);
+                    service.forward(&plan, &service.health, query, tcp, overrides).await
+                }));
+            }
+        };
+        self.stats.count_local(response.as_deref());
+        Response::Ready(response)
     }
 
     /// Returns whether to serve a client. A network's listener is only for the endpoints on this host.
@@ -98,32 +119,30 @@ impl Service {
 
     /// Returns the account to charge for a client. Using more source addresses does not increase a container's quota.
     pub(crate) fn account(&self, listener: &DnsListener, from: IpAddr) -> Account {
-        let client = match listener.network {
-            Some(_) => sender(&self.table(), listener, from).and_then(|endpoint| endpoint.addresses.first().copied()),
-            None => Some(from),
-        };
-        Account { network: listener.network.clone(), client }
+        let table = self.table();
+        match sender(&table, listener, from) {
+            Some(sender) => {
+                Account { network: Some(sender.network.clone()), client: sender.addresses.first().copied() }
+            }
+            None => Account { network: listener.network.clone(), client: listener.network.is_none().then_some(from) },
+        }
     }
 
     /// Forwards a query and returns the response for the client.
-    pub(crate) fn forward(
+    pub(crate) async fn forward(
         &self,
-        query: &[u8],
-        listener: &DnsListener,
-        from: IpAddr,
+        plan: &Plan,
+        health: &Arc<Health>,
+        query: Arc<[u8]>,
         tcp: bool,
         overrides: Overrides,
-    ) -> impl Future<Output = Option<Vec<u8>>> + use<> {
-        let plan = self.plan(&query_name(query).unwrap_or_default(), listener, from, tcp);
-        let (health, query) = (Arc::clone(&self.health), Arc::<[u8]>::from(query));
-        let (stats, start) = (Arc::clone(&self.stats), Instant::now());
-        async move {
-            let response = failover::forward(&plan, &health, &stats, Arc::clone(&query)).await;
-            let response = overrides.apply(response).or_else(|| dns_core::servfail(&query));
-            let response = if tcp { response } else { response.and_then(|full| dns_core::fit_udp(full, &query)) };
-            stats.count_forwarded(response.as_deref(), start.elapsed());
-            response
-        }
+    ) -> Option<Vec<u8>> {
+        let start = Instant::now();
+        let response = failover::forward(plan, health, &self.stats, Arc::clone(&query)).await;
+        let response = overrides.apply(response).or_else(|| dns_core::servfail(&query));
+        let response = if tcp { response } else { response.and_then(|full| dns_core::fit_udp(full, &query)) };
+        self.stats.count_forwarded(response.as_deref(), start.elapsed());
+        response
     }
 
     /// Probes the upstream servers in the background. Never returns.
@@ -152,9 +171,7 @@ impl Service {
             }
             targets.len()
         });
-        // Give up shortly before the client does, so that it gets an error instead of a timeout.
-        let max_wait = host.timeout.max(host.timeout * host.attempts * 4 / 5);
-        Plan { targets, trusted, timeout: host.timeout, max_wait }
+        Plan::new(targets, trusted, &host)
     }
 
     fn target(&self, table: &Table, address: SocketAddr, tcp: bool) -> Target {
@@ -166,5 +183,8 @@ impl Service {
 
 /// Returns the local endpoint that sends queries to `listener` from the address `from`.
 fn sender<'t>(table: &'t Table, listener: &DnsListener, from: IpAddr) -> Option<&'t DnsEndpoint> {
-    table.sender(listener.network.as_deref()?, from.to_canonical())
+    match &listener.network {
+        Some(network) => table.sender(network, from.to_canonical()),
+        None => table.inside(listener.namespace.as_ref()?).next(),
+    }
 }

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 /// Option keys from libnetwork's `netlabel` package.
+const DNS_SERVERS: &str = "com.docker.network.endpoint.dnsservers";
 const EXPOSED_PORTS: &str = "com.docker.network.endpoint.exposedports";
 const IFNAME: &str = "com.docker.network.endpoint.ifname";
 
@@ -50,6 +51,7 @@ pub(super) fn create_endpoint(
     let endpoint_request = RuntimeEndpoint {
         ifname,
         sysctls: request.options.get(SYSCTLS).and_then(Value::as_str).unwrap_or_default().into(),
+        has_dns_servers: request.options.contains_key(DNS_SERVERS),
         mac: endpoint_request.mac.or(option_mac(&request.options)?),
         is_named: named.is_some(),
         candidates: named.map_or_else(identify, |container| vec![container]),
@@ -164,7 +166,7 @@ mod tests {
     fn dockers_own_options_are_accepted_and_unknown_ones_rejected() {
         let parse = |given: Value| options(given.as_object().unwrap());
         let given = json!({
-            EXPOSED_PORTS: [], PORT_MAP: [], "com.docker.network.endpoint.dnsservers": ["192.0.2.53"],
+            EXPOSED_PORTS: [], PORT_MAP: [], DNS_SERVERS: ["192.0.2.53"],
             "com.docker.network.endpoint.macaddress": "AkIAAAAB", MAC: "02:00:00:00:00:01", "egress_rate": "1mbit",
         });
         assert_eq!(parse(given).unwrap().bandwidth.to_string(), "out 1mbit");

@@ -9,7 +9,7 @@ use crate::{
     LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe, flows::Flow,
 };
 use ipnet::IpNet;
-use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol, dns::DnsListener};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
     Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, SysctlFamily,
@@ -19,7 +19,8 @@ use plan::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, SocketAddr},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -360,8 +361,8 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.await_temp_links(parent);
     }
 
-    fn listen(&self, netns: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
-        self.inner.listen(netns, at)
+    fn listen(&self, netns: &Netns, listener: &DnsListener) -> std::io::Result<Vec<OwnedFd>> {
+        self.inner.listen(netns, listener)
     }
 
     fn reserve_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<PortReservation> {

@@ -2,7 +2,7 @@
 
 use crate::{Error, Events, Multicast, Netns, PortReservation, SandboxPath, flows::Flow};
 use ipnet::IpNet;
-use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol, dns::DnsListener};
 use plan::{
     Hardware, LinkInfo, LinkPlan, LinkTag, ObservedLink, Op, PeerEntry, PeerOp, Route, SysctlFamily,
     egress::HostForwarding,
@@ -11,7 +11,8 @@ use plan::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, SocketAddr},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -388,7 +389,6 @@ pub trait Kernel: Send + Sync {
     /// Reserves a host port. Fails if another process has bound it.
     fn reserve_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<PortReservation>;
 
-    /// Binds the DNS server's UDP and TCP sockets in the host or an overlay namespace. Do not pass a sandbox, because
-    /// the sockets would keep it alive.
-    fn listen(&self, netns: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)>;
+    /// Opens the descriptors of a [`model::dns::DnsUpdate::Listener`]. They keep `netns` alive, so pass them on at once.
+    fn listen(&self, netns: &Netns, listener: &DnsListener) -> std::io::Result<Vec<OwnedFd>>;
 }

@@ -387,7 +387,7 @@ fn container_names_and_aliases_resolve() {
     node.docker(&format!("{MACVLAN} --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true lan"));
     node.ok("network create -o parent=eth0 -o dns=true --subnet 10.9.0.0/24 back");
     node.start_container("--net lan --ip 192.168.1.40 --network-alias db --network-alias postgres", "project-db-1");
-    node.start_container("--net lan --dns 169.254.53.53", "web");
+    node.start_container("--net lan", "web");
     let resolves = |name: &str| node.try_docker(&format!("exec web ping -c 1 -W 1 {name}")).success();
     for name in ["db", "project-db-1", "postgres", "db.lan"] {
         until(&format!("{name} answers"), || resolves(name));

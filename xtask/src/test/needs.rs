@@ -45,7 +45,7 @@ const USERS: &[(Need, &[&str])] = &[
             "capture::local::",
             "cni::runtimes::",
             "differential::",
-            "dns::resolv_conf::",
+            "dns::docker::",
             "docker::",
             "docker_overlay::",
             "docs::",

@@ -117,8 +117,7 @@ options! {
     /// override it when it connects
     VENDOR_CLASS = option("vendor_class", LAN, Text("TEXT"), Live).default_note("none");
 
-    /// Let containers resolve each other by name through the Trunkline DNS server. Docker containers also need `--dns
-    /// 169.254.53.53`
+    /// Let containers resolve each other by name through the Trunkline DNS server
     DNS = option("dns", ALL, Boolean, Live)
         .default_note("true for overlays without `remote` or `group`, and false for other networks");
 

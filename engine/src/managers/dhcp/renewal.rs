@@ -368,6 +368,7 @@ pub(crate) mod tests {
             attachment: Some(endpoint.attachment.clone()),
             interface: None,
             sysctls: String::new(),
+            has_dns_servers: false,
             leased: false,
             is_named: false,
             since: now(),

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::managers::dns::DnsManager;
 use crate::managers::dns::names::list_names;
 use model::view::{Finding, NameView};
-use model::{FindingCode, Network};
+use model::{Endpoint, FindingCode, Network};
 use std::collections::BTreeMap;
 
 impl DnsManager {
@@ -19,7 +19,7 @@ impl DnsManager {
             registry.ready_networks().filter(|network| network.settings.dns).map(|n| n.name.to_string()).collect()
         };
         if dns_networks.is_empty() {
-            return Ok(Vec::new());
+            return Ok(self.check_server(cx));
         }
         let mut found =
             alias_conflicts(list_names(cx).into_iter().filter(|name| dns_networks.contains(&name.network)).collect());
@@ -41,8 +41,11 @@ impl DnsManager {
             return Vec::new();
         }
         let registry = cx.registry.lock();
-        let needs_dns = |n: &&Network| self.is_expected_on(n) && registry.endpoints.count_on(&n.id) > 0;
-        let problem = "DNS is enabled, but trunkline-dns is not running; hint: run `systemctl enable --now \
+        let needs_dns = |n: &&Network| {
+            let is_served = |e: &&Endpoint| self.is_expected_on(n) || self.redirected_sandbox(&e.id).is_some();
+            registry.endpoints.on(&n.id).iter().any(is_served)
+        };
+        let problem = "containers use trunkline-dns, but it is not running; hint: run `systemctl enable --now \
                        trunkline-dns`, or `trunkline dns` without systemd";
         let networks = registry.ready_networks().filter(needs_dns);
         networks.map(|n| Finding::new(FindingCode::DnsNotRunning, "network", &n.name, problem)).collect()

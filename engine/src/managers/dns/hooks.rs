@@ -5,13 +5,27 @@ use crate::context::Context;
 use crate::managers::Manager;
 use crate::managers::dns::DnsManager;
 use crate::managers::dns::link::{reconcile_dns_link, refresh_dns_link, update_dns_entries, update_dns_link};
+use crate::nftables::Owner;
+use model::view::Finding;
 use model::{Endpoint, Network};
+use std::sync::Arc;
 
 impl Manager for DnsManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
         self.load_presence(cx);
         self.load_down_hosts(cx);
         Ok(())
+    }
+
+    fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
+        // Recovery has found all redirects, so a table on the host may be a leftover.
+        self.sync_host_table(cx);
+        let context = Arc::clone(cx);
+        cx.threads.spawn("dns-redirect", move || self.run_scheduled_redirects(&context))
+    }
+
+    fn stop(&self) {
+        self.schedule_redirects([]);
     }
 
     fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
@@ -28,10 +42,13 @@ impl Manager for DnsManager {
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         update_dns_entries(cx, network, endpoint);
+        self.sync_redirect(cx, &endpoint.id);
         Ok(())
     }
 
     fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+        endpoints.iter().for_each(|endpoint| _ = self.sync_redirect(cx, &endpoint.id));
         update_dns_link(cx, previous, network)
     }
 
@@ -49,6 +66,16 @@ impl Manager for DnsManager {
         }
         Ok(())
     }
+
+    fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.sync_redirect(cx, &endpoint.id);
+        self.redirected_sandbox(&endpoint.id).into_iter().for_each(|id| cx.nftables.repair(&Owner::Sandbox(id)));
+        Ok(())
+    }
+
+    fn check_network(&self, cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        Ok(self.check_redirects(cx, endpoints))
+    }
 }
 
 #[cfg(test)]
@@ -58,7 +85,6 @@ mod tests {
     use crate::managers::dns::names::dns_listeners;
     use crate::test_context::TestContext;
     use model::EndpointId;
-    use std::sync::Arc;
 
     struct NoLeases;
 

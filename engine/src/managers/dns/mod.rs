@@ -7,6 +7,7 @@ pub(crate) mod link;
 pub(crate) mod names;
 mod presence;
 mod records;
+mod redirect;
 mod resolver;
 pub(crate) mod subscriber;
 
@@ -42,6 +43,9 @@ pub(crate) struct DnsManager {
     progressed: Condvar,
     /// The hosts whose endpoints are the last choice for a name.
     down_hosts: Mutex<BTreeSet<HostId>>,
+    redirects: Mutex<redirect::Redirects>,
+    /// Notified when a redirect is scheduled, and at shutdown.
+    scheduled: Condvar,
 }
 
 struct Subscribers {
@@ -65,7 +69,8 @@ impl DnsManager {
             confirmed: 0,
             unresponsive: Vec::new(),
         });
-        Self { leases, subscribers, progressed: Condvar::new(), down_hosts: Mutex::default() }
+        let (progressed, down_hosts, redirects, scheduled) = Default::default();
+        Self { leases, subscribers, progressed, down_hosts, redirects, scheduled }
     }
 
     /// Returns the hosts whose endpoints are the last choice for a name.

@@ -60,6 +60,7 @@ pub(super) fn listeners_of(cx: &Context, names: Option<&BTreeSet<String>>) -> Ve
                 network: Some(network.name.to_string()),
                 internal: is_internal(&network),
                 namespace: Some(id.clone()),
+                sandbox: None,
                 address: SocketAddr::new(address, plan::dns::PORT),
             };
             listeners.push((listener, Netns::Sandbox(SandboxPath { path: path.clone(), id: id.clone() })));

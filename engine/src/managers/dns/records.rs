@@ -1,5 +1,6 @@
 //! Converts endpoints to the records that the DNS server uses.
 
+use crate::managers::dns::redirect::redirect_of;
 use crate::managers::dns::resolver::lease_settings;
 use crate::managers::dns::{DnsManager, is_internal};
 use crate::netns::netns_of;
@@ -36,6 +37,12 @@ impl DnsManager {
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
             isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
             lease: self.leases.lease_of(&endpoint.id).as_ref().map(lease_settings).unwrap_or_default(),
+            redirect: registry
+                .runtimes
+                .handoffs
+                .get(&endpoint.id)
+                .map(|it| redirect_of(network, it))
+                .unwrap_or_default(),
         };
         let availability = match endpoint.not_ready {
             _ if self.down_hosts.lock().contains(&endpoint.host) => Availability::HostDown,
@@ -51,7 +58,10 @@ impl DnsManager {
             addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
             availability,
             internal: is_internal(network),
-            sandbox: is_in_sandbox.then(|| endpoint.attachment.namespace.clone()),
+            // A redirect starts before Docker has moved the interface.
+            sandbox: is_in_sandbox
+                .then(|| endpoint.attachment.namespace.clone())
+                .or_else(|| self.redirected_sandbox(&endpoint.id)),
             restricted: restricted_names(endpoint),
             hidden: is_internal(network) || !network.settings.dns,
             local: is_local.then(local),

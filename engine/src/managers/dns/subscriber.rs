@@ -50,6 +50,9 @@ impl DnsSubscriber {
     pub(crate) fn new(manager: &Arc<DnsManager>, cx: &Arc<Context>) -> Self {
         manager.subscribers.lock().count += 1;
         manager.save_presence(cx);
+        // Containers that started before the host's first DNS server have no redirect yet.
+        let handoffs: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
+        manager.schedule_redirects(handoffs);
         Self {
             manager: Arc::clone(manager),
             cx: Arc::clone(cx),
@@ -109,7 +112,7 @@ impl DnsSubscriber {
     /// Returns the listeners that the latest batch may have changed, each with its network namespace. This keeps the
     /// cost of an attach independent of the number of networks. Every poll covers all listeners.
     pub fn listeners(&self) -> Vec<(DnsListener, Netns)> {
-        listeners_of(&self.cx, self.affected.as_ref())
+        [listeners_of(&self.cx, self.affected.as_ref()), self.manager.redirect_listeners()].concat()
     }
 
     /// Returns whether [`Self::listeners`] includes `listener` if it still exists.

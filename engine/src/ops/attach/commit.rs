@@ -66,6 +66,7 @@ fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservat
             // A DHCP server decides who gets an address next, so no address stays reserved after the endpoint.
             leased: is_reserved && !reservation.network.settings.dhcp,
             is_named: request.is_named,
+            has_dns_servers: request.has_dns_servers,
             since: now(),
         },
     )

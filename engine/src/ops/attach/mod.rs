@@ -40,6 +40,8 @@ pub(crate) struct HandoffRequest {
     pub(crate) is_named: bool,
     /// The DHCP lease that the assigned IPv4 address came from.
     pub(crate) lease: Option<HeldLease>,
+    /// See [`model::Handoff::has_dns_servers`].
+    pub(crate) has_dns_servers: bool,
 }
 
 impl Workload {

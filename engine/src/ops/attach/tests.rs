@@ -135,6 +135,7 @@ fn handoff_rollback_removes_overlay_namespace_after_last_detach() {
         sysctls: String::new(),
         is_named: false,
         lease: None,
+        has_dns_servers: false,
     });
     let workload =
         Workload { request: EndpointRequest::default(), namespace: host_attachment(&host.engine.cx), handoff };

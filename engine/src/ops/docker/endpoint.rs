@@ -43,6 +43,8 @@ pub struct RuntimeEndpoint {
     pub ifname: Option<LinkName>,
     /// See [`Handoff::sysctls`].
     pub sysctls: String,
+    /// See [`Handoff::has_dns_servers`].
+    pub has_dns_servers: bool,
     /// The endpoint's driver options.
     pub options: EndpointOptions,
     /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
@@ -136,6 +138,7 @@ fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoi
             name,
             assigned,
             sysctls: request.sysctls.clone(),
+            has_dns_servers: request.has_dns_servers,
             is_named: request.is_named,
             lease: None,
         }),
@@ -186,6 +189,7 @@ pub(crate) fn join_endpoint(
             return Err(error);
         }
     };
+    managers.dns.redirect_on_join(cx, &id);
     let attributes = [("network", network.name.to_string()), ("sandbox", sandbox.display().to_string())];
     cx.events.emit(EventKind::ENDPOINT_CONNECT, id.as_str(), &endpoint.display_name(), &attributes);
     let driver = network.settings.driver;

@@ -19,7 +19,7 @@ use crate::{
     flows::Flow, stream::Publisher,
 };
 use ipnet::IpNet;
-use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol, dns::DnsListener};
 use network::{FakeLink, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::{
@@ -29,7 +29,8 @@ use plan::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, SocketAddr},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -456,7 +457,7 @@ impl Kernel for FakeKernel {
 
     fn await_temp_links(&self, _parent: &LinkName) {}
 
-    fn listen(&self, _netns: &Netns, _at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+    fn listen(&self, _netns: &Netns, _listener: &DnsListener) -> std::io::Result<Vec<OwnedFd>> {
         // A fake namespace cannot deliver traffic to real sockets.
         Err(std::io::ErrorKind::Unsupported.into())
     }

@@ -11,6 +11,7 @@ mod bridge_fdb;
 mod conntrack;
 mod counters;
 mod delete;
+mod dns_sockets;
 mod editor;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -59,7 +60,7 @@ use announce::Announcer;
 use host::HostSockets;
 use ipnet::IpNet;
 use lan_socket::Traffic;
-use model::{LinkName, MacAddr, NamespaceId, PortProtocol};
+use model::{LinkName, MacAddr, NamespaceId, PortProtocol, dns::DnsListener};
 use parking_lot::Mutex;
 use peers::OverlaySockets;
 use plan::{
@@ -70,7 +71,8 @@ use plan::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    net::{IpAddr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, SocketAddr},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -480,13 +482,11 @@ impl Kernel for Rtnl {
         PortReservation::take(at, protocol)
     }
 
-    fn listen(&self, netns: &Netns, at: SocketAddr) -> std::io::Result<(UdpSocket, TcpListener)> {
+    fn listen(&self, netns: &Netns, listener: &DnsListener) -> std::io::Result<Vec<OwnedFd>> {
         let other = std::io::Error::other::<Error>;
         let namespace = netns.namespace().map(|there| self.context.sandbox(there)).transpose().map_err(other)?;
         let _guard = namespace.as_ref().unwrap_or(&self.context.host).enter().map_err(other)?;
-        let udp = UdpSocket::bind(at)?;
-        // The default buffer holds about 250 queries. In a user namespace, the call fails and the default remains.
-        let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, 1 << 20);
-        Ok((udp, TcpListener::bind(at)?))
+        let file = netns.namespace().filter(|_| listener.sandbox.is_some());
+        dns_sockets::open(listener.address, file.and_then(|file| file.path.parent()))
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the DNS server (`trunkline dns`) with real resolvers in containers and on hosts.
 
 mod attacks;
+mod docker;
 mod fixture;
 mod resolv_conf;
 mod upstreams;

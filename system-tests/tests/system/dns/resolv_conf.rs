@@ -2,7 +2,6 @@
 
 use super::dig;
 use super::fixture::{Behavior, NXDOMAIN, Upstream, set_resolv_conf};
-use crate::fixtures::docker::DockerHost;
 use crate::fixtures::host::{TestHost, lan};
 use testkit::{DhcpServer, DnsServer, until};
 
@@ -71,20 +70,6 @@ fn overlay_uses_dns_server_by_default_if_the_host_runs_one() {
     fixture.daemon.kill9().unwrap();
     fixture.daemon.launch().unwrap();
     assert_eq!(resolv_conf(&fixture), expected);
-}
-
-#[test]
-fn docker_resolves_external_names_on_an_overlay_with_or_without_the_dns_flag() {
-    let (_switch, host, _other) = lan();
-    let _upstream = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
-    set_resolv_conf(&host, "nameserver 127.0.0.1");
-    let node = DockerHost::start(&host);
-    let _server = DnsServer::start(&node.daemon, &[]).unwrap();
-    node.docker("network create -d trunkline-overlay --ipam-driver trunkline app");
-    for flags in ["", "--dns 169.254.53.53"] {
-        let answer = node.docker(&format!("run --rm --net app {flags} busybox nslookup -type=a www.wild.test"));
-        assert!(answer.contains("203.0.113.1"), "{flags}: {answer}");
-    }
 }
 
 #[test]

@@ -5,8 +5,6 @@ use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::DockerHost;
 use testkit::{DnsServer, until};
 
-const DNS: &str = "--dns 169.254.53.53";
-
 fn on_both(nodes: &[DockerHost<'_>; 2], line: &str) {
     std::thread::scope(|scope| nodes.iter().for_each(|node| drop(scope.spawn(|| node.docker(line)))));
 }
@@ -36,9 +34,9 @@ fn same_commands_on_both_hosts_give_one_network_with_names() {
          --subnet fd00:9::/64 back"
         ),
     );
-    first.start_container(&format!("--net front --network-alias agent {DNS}"), "web");
+    first.start_container("--net front --network-alias agent", "web");
     second.start_container("--net front --network-alias agent --hostname node2", "api");
-    second.start_container(&format!("--net back {DNS}"), "db");
+    second.start_container("--net back", "db");
     first.docker("network connect back web");
     until!(names(first) == ["back", "front"]);
     for name in ["api", "node2", "db"] {
@@ -51,16 +49,17 @@ fn same_commands_on_both_hosts_give_one_network_with_names() {
     first.ok("network update --gateway 10.9.0.254 back");
     until!(second.docker("exec db ip route").contains("169.254.53.53 via 10.9.0.254"));
     until!(second.try_docker("exec db ping -c 1 -W 1 web").success());
-    // The route to the DNS server moves to the remaining network.
+    // The remaining network keeps its names, and takes over the route for an explicit `--dns`.
     first.docker("network disconnect front web");
     until!(count_addresses(first, "db") == 1 && count_addresses(first, "api") == 0);
+    assert!(first.inside("web", "ip route").contains("169.254.53.53"));
     nodes.iter().for_each(DockerHost::check);
 
     // The networks outlive each host's Docker network, and disappear with the last one.
     first.docker("rm -f web");
     first.docker("network rm front back");
     first.docker(&format!("{OVERLAY} front"));
-    first.start_container(&format!("--net front {DNS}"), "web");
+    first.start_container("--net front", "web");
     first.ping("web", "api");
     for (node, containers, networks) in [(first, "web", "front"), (second, "api db", "front back")] {
         node.docker(&format!("rm -f {containers}"));

@@ -126,7 +126,7 @@ impl Container {
         // As PID 1, httpd ignores SIGTERM.
         let flags = format!("--stop-signal KILL {port}");
         let run = format!("run -d --name {name} --network {network} --restart always {flags}");
-        let docker = |flags: &str| format!("docker {run} --dns 169.254.53.53 {flags} busybox {command}");
+        let docker = |flags: &str| format!("docker {run} {flags} busybox {command}");
         match (self.runtime, self.network) {
             (Runtime::Docker, _) => docker(""),
             (Runtime::DockerFixed, Network::Dhcp) => {

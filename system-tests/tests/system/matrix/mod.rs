@@ -69,7 +69,7 @@ const FEATURES: &[Feature] = &[
     feature("Trusted DHCP servers and timeout", addresses::dhcp_servers).options(&["dhcp_servers", "dhcp_timeout"]),
     feature("Routes from the DHCP lease", routing::lease_routes).options(&["dhcp_routes"]),
     feature("Hostname in the DHCP lease", names::dhcp_hostname),
-    feature("DNS servers from the DHCP lease", names::lease_dns).except(&[(Docker, Impossible("resolv.conf"))]),
+    feature("DNS servers from the DHCP lease", names::lease_dns),
     feature("Container names in DNS", names::container_names).options(&["dns"]),
     feature("MTU", interface::mtu).options(&["mtu"]),
     feature("Bandwidth limits", bandwidth::limits).options(&["ingress_rate", "egress_rate"]),

@@ -1,7 +1,7 @@
 //! Scenarios for hostnames and DNS.
 
-use super::scene::{DHCP, LAN, Outcome, Scene, ensure};
-use crate::fixtures::testbed::{EXTERNAL_NAME, Runtime};
+use super::scene::{DHCP, LAN, Outcome, Scene};
+use crate::fixtures::testbed::EXTERNAL_NAME;
 use testkit::until;
 
 pub(super) fn dhcp_hostname(scene: &Scene<'_>) -> Outcome {
@@ -12,8 +12,11 @@ pub(super) fn dhcp_hostname(scene: &Scene<'_>) -> Outcome {
 
 pub(super) fn lease_dns(scene: &Scene<'_>) -> Outcome {
     let web = scene.start_on_lan(DHCP, "")?;
+    // Docker's resolv.conf does not show the server, so take the host's away instead.
+    let host_resolver = |verb| scene.router.run("ip", ["address", verb, "192.168.1.253/24", "dev", "eth0"]).unwrap();
+    host_resolver("delete");
     until!(!web.resolve(EXTERNAL_NAME).is_empty());
-    ensure!(web.resolv_conf.contains("nameserver 192.168.1.1\n"), "resolv.conf is {:?}", web.resolv_conf);
+    host_resolver("add");
     Ok(())
 }
 
@@ -26,8 +29,7 @@ pub(super) fn container_names(scene: &Scene<'_>) -> Outcome {
 fn resolves_names(scene: &Scene<'_>, driver: &'static str, flags: &str) -> Outcome {
     scene.network("lan", driver, flags)?;
     let db = scene.start("db", "lan", "--network-alias=postgres")?.address();
-    // A Docker plugin cannot set the DNS server.
-    let web = scene.start("web", "lan", if scene.kind == Runtime::Docker { "--dns=169.254.53.53" } else { "" })?;
+    let web = scene.start("web", "lan", "")?;
     for name in ["db", "postgres", "db.lan.internal"] {
         until(&format!("{name} resolves"), || web.resolve(name).contains(&db));
     }
