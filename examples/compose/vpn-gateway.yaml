@@ -42,7 +42,7 @@ networks:
   uplink:
     driver: trunkline-macvlan
     driver_opts: { parent: eth0, dhcp: "true" }
-    ipam: { driver: "null" }
+    ipam: { driver: trunkline }
     internal: true # With a default route from the start, the gateway would forward before it has a kill switch.
   private:
     driver: trunkline-overlay

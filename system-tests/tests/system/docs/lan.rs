@@ -27,7 +27,6 @@ impl Lan {
             host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
             host
         });
-        // dnsmasq picks an address by hashing the MAC address, so the leases shown on the pages are reproducible.
         let dhcp = DhcpServer::dnsmasq_with_defaults(&router, "192.168.1.100,192.168.1.199").unwrap();
         Self { _dhcp: dhcp, router, host1, host2, laptop, _switch: switch }
     }

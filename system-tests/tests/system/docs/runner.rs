@@ -11,11 +11,14 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The only documented command that is not run here, because it would run this test recursively.
 const TEST_COMMAND: &str = "cargo xtask test";
 
+/// The address that the pages show for a DHCP lease. Like a reader, the test continues with the one that it got.
+const EXAMPLE_LEASE: &str = "192.168.1.190";
+
 /// Runs a page on `nodes`, and panics at the first command that fails or prints unexpected output.
 pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
     let blocks = markdown::parse(&read(page)).unwrap_or_else(|error| panic!("{page}:{error}"));
     assert!(blocks.iter().any(|block| !block.actions.is_empty()), "{page} has no commands");
-    let mut printed = String::new();
+    let (mut printed, mut lease) = (String::new(), EXAMPLE_LEASE.to_owned());
     for block in &blocks {
         for host in &block.hosts {
             let location = format!("{page}:{} on {host}", block.line);
@@ -24,8 +27,11 @@ pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
             for action in &block.actions {
                 match action {
                     Action::Write { path, content } => node.write(path, content),
+                    Action::Run { script, expected } if expected.trim() == EXAMPLE_LEASE => {
+                        lease = run(node, &location, script, "192.168.1.1...\n", block.retry).trim().to_owned();
+                    }
                     Action::Run { script, expected } => {
-                        let script = markdown::complete_abbreviations(script, &printed);
+                        let script = markdown::complete_abbreviations(script, &printed).replace(EXAMPLE_LEASE, &lease);
                         printed += &run(node, &location, &script, expected, block.retry);
                     }
                 }
