@@ -245,7 +245,7 @@ mod tests {
             };
             assert!(!valid.iter().any(|value| is_rejected(value)), "{}", option.key);
             // `encrypted` accepts any value, and `link` is parsed only together with `vlan`.
-            assert_eq!(is_rejected("in/valid"), ![ENCRYPTED, LINK].contains(option), "{}", option.key);
+            assert_eq!(is_rejected("in/valid\n"), ![ENCRYPTED, LINK].contains(option), "{}", option.key);
         }
     }
 

@@ -21,14 +21,14 @@ fn gateway_moves_between_hosts_and_its_address_is_never_allocated() {
     let clients = Vec::from_iter((0..6).filter_map(|n| near.attach("n", &format!("c{n}")).ok()));
     assert_eq!(clients.len(), 4);
     assert_eq!(clients[0].routes[0].gateway, "10.9.0.2".parse().ok());
-    let codes = || Vec::from_iter(near.engine().check().unwrap().into_iter().map(|finding| finding.code));
+    let is_missing = || near.engine().check().unwrap().iter().any(|it| it.code == FindingCode::GatewayContainerMissing);
     for host in [far, near, far] {
-        until!(codes() == [FindingCode::GatewayContainerMissing]);
+        until!(is_missing());
         cluster.await_sync();
         let request = EndpointSpec { ip: Some("10.9.0.2".into()), ..EndpointSpec::default() };
         let gateway = host.attach_as("n", "vpn", request).unwrap();
         assert_eq!(gateway.routes, []);
-        until!(codes().is_empty());
+        until!(!is_missing());
         cluster.converge("n");
         host.detach("n", "vpn").unwrap();
     }

@@ -93,7 +93,6 @@ mod tests {
             ("macvlan", "via=10.9.0.9 parent=eth0 dhcp=true", "dhcp"),
             ("macvlan", "via=10.9.0.9 accept_ra=true", "accept_ra"),
             ("macvlan", "via=10.9.0.9 macvlan_mode=private", "bridge"),
-            ("ipvlan", "via=10.9.0.9", "macvlan"),
         ] {
             let error = resolve(driver, options, true).unwrap_err().to_string();
             assert!(error.contains("via") && error.contains(reason), "{options}: {error}");

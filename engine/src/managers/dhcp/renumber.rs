@@ -224,6 +224,7 @@ mod tests {
     use crate::test_host::TestHost;
     use dhcp::fake::Server;
     use model::Endpoint;
+    use model::request::{ConnectRequest, EndpointSpec, Target};
     use std::sync::{Arc, Mutex};
     use store::fake::FaultyStore;
     use testkit::until;
@@ -264,9 +265,12 @@ mod tests {
 
     #[test]
     fn loss_of_a_requested_address_is_reported() {
-        let (host, mut endpoint, server) = leased();
-        endpoint.options.ip = Some([10, 9, 0, 100].into());
-        crate::persist::rewrite_endpoint(&host.engine.cx, &endpoint, |txn| txn).unwrap();
+        let (host, first, server) = leased();
+        host.detach(&first);
+        let target = Target::Path(host.kernel.add_namespace("/run/netns/db".as_ref()).path);
+        let endpoint = EndpointSpec { ip: Some("10.9.0.100".into()), ..Default::default() };
+        let view = host.engine.connect("n", &ConnectRequest { target, endpoint, define: None }).unwrap();
+        let endpoint = host.engine.cx.registry.lock().endpoints.get(&view.id).unwrap().clone();
         assert_eq!(host.engine.check().unwrap(), []);
         reassign_address(&server);
         renew_at_age(&host, &endpoint, 1801);
