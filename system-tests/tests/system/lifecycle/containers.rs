@@ -44,15 +44,11 @@ impl Network {
     /// Returns the commands that define the network in Docker, and then add it to Podman.
     pub(super) fn create_command(self, plan: &Plan) -> String {
         let (name, prefix) = (self.name(), self.prefix());
-        let pool =
-            format!("--ipam-driver trunkline --subnet {prefix}0/24 --gateway {prefix}1 --ip-range {prefix}128/28");
+        let subnet = format!("--ipam-driver trunkline --subnet {prefix}0/24");
+        let pool = format!("{subnet} --gateway {prefix}1 --ip-range {prefix}128/28");
         let (driver, options) = match self {
             Self::Static => ("macvlan", format!("{pool} -o parent=eth1 -o dns=true -o host_access=true")),
-            Self::Dhcp => (
-                "macvlan",
-                "--ipam-driver trunkline --subnet 192.168.1.0/24 -o parent=eth0 -o dns=true -o dhcp=true -o host_access=true"
-                    .to_owned(),
-            ),
+            Self::Dhcp => ("macvlan", format!("{subnet} -o parent=eth0 -o dns=true -o dhcp=true -o host_access=true")),
             Self::Overlay => ("overlay", format!("{pool} -o encrypted={}", plan.is_encrypted)),
             Self::Private => ("overlay", format!("{pool} --internal -o via={GATEWAY}")),
         };

@@ -193,7 +193,7 @@ impl<'a> Expected<'a> {
                     script += &format!("probe {} {pid} {target} {name} &\n", from.name);
                 }
             }
-            if from.network != Network::Overlay {
+            if from.network.is_lan() {
                 script += &format!("probe h{host} $$ {address} {} &\n", from.name);
             }
             let multicast = from.network.is_lan().then(|| "224.0.0.0/4".to_owned());
