@@ -55,6 +55,8 @@ pub(crate) struct Dependency {
 /// A build target, such as a library or binary.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Target {
+    /// Whether `cargo test` builds the target.
+    pub(crate) test: bool,
     pub(crate) name: String,
     pub(crate) kind: Vec<String>,
     pub(crate) src_path: PathBuf,

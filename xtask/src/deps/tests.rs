@@ -14,6 +14,7 @@ fn package(directory: &str, dependencies: &[(&str, Option<&str>)]) -> Package {
     let target = Target {
         name: directory.replace('/', "_"),
         kind: vec!["lib".to_owned()],
+        test: true,
         src_path: PathBuf::from("/p").join(directory).join("src/lib.rs"),
     };
     Package {

@@ -9,7 +9,7 @@ use crate::error::Error;
 /// Returns the cargo arguments that select every target in which a test's name may contain one of `filters`.
 pub(super) fn matching(filters: &[String]) -> Result<Vec<String>, Error> {
     let mut arguments = Vec::new();
-    for target in cargo::metadata()?.packages.iter().flat_map(|package| &package.targets) {
+    for target in cargo::metadata()?.packages.iter().flat_map(|package| &package.targets).filter(|it| it.test) {
         let (Some(argument), Some(directory)) = (argument(target), target.src_path.parent()) else { continue };
         let source = read_sources(directory).map_err(Error::file("read", directory))?;
         if filters.iter().any(|filter| may_define(&source, filter)) && !arguments.contains(&argument) {
