@@ -1,5 +1,6 @@
 //! Admits the hosts that present a join token. Only members can do this.
 
+use crate::control::client::first_response;
 use crate::control::{Admission, Application, Preview};
 use crate::error::{Error, Result};
 use crate::node::Node;
@@ -58,6 +59,7 @@ pub(crate) fn admit(node: &Node, application: &Application) -> Result<Admission>
             outcome => outcome?,
         };
         node.update(|state| state.merge_host(host.clone()))?;
+        add_user(node, &host)?;
         tracing::info!(host = host.name, address = %host.address, "admitted a host to the cluster");
         return Ok(Admission {
             ca: state.ca.clone(),
@@ -67,6 +69,14 @@ pub(crate) fn admit(node: &Node, application: &Application) -> Result<Admission>
         });
     }
     Err(Error::new(ErrorCode::Busy, "too many hosts are joining at the same time; hint: try again"))
+}
+
+/// Creates the etcd user of a new host, which needs it before the coordinator's next round.
+fn add_user(node: &Node, host: &Enrollment) -> Result<()> {
+    let state = node.state();
+    let voters: Vec<_> = state.directory.voters().map(|voter| state.endpoint(voter)).collect();
+    let unreachable = |error| Error::new(ErrorCode::ClusterUnreachable, format!("failed to {error}"));
+    first_response(&voters, |voter| node.admin.put_user(voter, &state.directory.user(host)).map_err(unreachable))
 }
 
 /// Uses a token to restore the enrollment of `caller`, which a recovery has lost. The host can then renew its
@@ -103,7 +113,9 @@ fn decide_readmission<'s>(
 ) -> Result<Vec<&'s Enrollment>> {
     check_token(state, invitation, &host.key, now)?;
     if invitation.client_only && !host.client_only {
-        return Err(invalid_token("is client-only, which cannot be applied to a host that has joined before"));
+        let hint = "create one with `trunkline cluster token --member`";
+        let message = format!("the join token is for a client, but this host may become a member; hint: {hint}");
+        return Err(Error::new(ErrorCode::InvalidToken, message));
     }
     let replaced: Vec<&Enrollment> = state.hosts().map(|other| &**other).filter(|other| other.id == host.id).collect();
     match replaced.iter().find(|other| other.joined >= host.joined || state.directory.member(other.serial).is_some()) {
@@ -146,17 +158,22 @@ fn decide(state: &State, invitation: &Invitation, application: &Application, now
     if !(1..=128).contains(&name.len()) || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) {
         return Err(Error::new(ErrorCode::InvalidArgument, "the host name is invalid"));
     }
-    let Invitation { serial, client_only, .. } = *invitation;
+    let Invitation { serial, client_only, standby, .. } = *invitation;
+    // Tokens that were created in advance must not add more candidates for the CA keys than the operator expects.
+    let client_only = client_only || !standby && state.has_enough_members();
     let (id, name) = (id.clone(), name.clone());
     let new = Enrollment { serial, id, name, address: *address, key, joined: now, client_only, revoked: false };
-    let Some(other) = state.hosts().find(|other| other.id == new.id || other.name == new.name || other.key == new.key)
+    // The short ID must be unique, because it marks the host's endpoints.
+    let Some(other) = state
+        .hosts()
+        .find(|other| other.id.short() == new.id.short() || other.name == new.name || other.key == new.key)
     else {
         return Ok(new);
     };
     let remove = format!("run `trunkline cluster remove {}` on {}", other.name, state.host.name);
     let message = if (&other.id, &other.name, &other.key) == (&new.id, &new.name, &new.key) {
         return Ok(Enrollment::clone(other));
-    } else if other.id == new.id {
+    } else if other.id.short() == new.id.short() {
         format!(
             "this host, or a clone of it, is already in the cluster as {}; hint: if it is not a clone, {remove}",
             other.name
@@ -188,6 +205,7 @@ mod tests {
             serial: Serial::from_secret(&[secret]),
             expires,
             client_only: false,
+            standby: false,
             generation: None,
             revoked: false,
         }
@@ -235,6 +253,17 @@ mod tests {
         ] {
             let outcome = decide(&cluster(&first, removed), token, &applicant, NOW);
             assert_eq!(outcome.map(|host| host.serial).map_err(|error| error.code), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn only_a_standby_token_admits_a_fourth_candidate_for_the_ca_keys() {
+        let (mut state, authority) = (cluster(&application("a", 1), false), Authority::generate().unwrap());
+        for (n, standby, client_only) in [(2, false, false), (3, false, false), (4, false, true), (5, true, false)] {
+            let token = Invitation { standby, ..token(n, NOW + 1) };
+            let host = decide(&state, &token, &application(&n.to_string(), n), NOW).unwrap();
+            assert_eq!(host.client_only, client_only, "host {n}");
+            state.merge_host(Signed::new(host, &authority).unwrap());
         }
     }
 

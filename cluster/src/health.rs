@@ -125,6 +125,8 @@ pub(crate) fn request_rebuild(node: &Node) -> Result<()> {
 pub(crate) struct Health {
     /// Whether its etcd responds.
     pub(crate) online: bool,
+    /// Whether clients can evade their roles on its etcd.
+    pub(crate) has_role_bypass: bool,
     /// The problem that its daemon reports.
     pub(crate) reported: Option<FindingCode>,
     pub(crate) finding: Option<Finding>,
@@ -139,11 +141,12 @@ pub(crate) fn survey(node: &Node, state: &State) -> Vec<Health> {
         false => node.member(member)?.call::<Option<Fault>>(&Request::Diagnose, REQUEST_TIMEOUT),
     };
     in_parallel(&state.directory.members, |member| {
-        let (online, answer) = std::thread::scope(|scope| {
-            let online = scope.spawn(|| node.admin.status(&state.endpoint(member)).is_ok());
+        let (status, answer) = std::thread::scope(|scope| {
+            let status = scope.spawn(|| node.admin.status(&state.endpoint(member)).ok());
             let answer = ask(member);
-            (online.join().unwrap_or_default(), answer)
+            (status.join().unwrap_or_default(), answer)
         });
+        let (online, has_role_bypass) = (status.is_some(), status.is_some_and(|status| status.has_role_bypass));
         // A report of crashes outlasts the start that ended them.
         let reported = answer.clone().ok().flatten().filter(|fault| !online || fault.code == StoreDiskFull);
         let unexplained = || {
@@ -161,7 +164,7 @@ pub(crate) fn survey(node: &Node, state: &State) -> Vec<Health> {
             (!online && has_access).then(|| Fault::new(StoreMemberDown, "does not respond", hint))
         };
         let finding = reported.clone().or_else(unexplained).map(|fault| fault.finding(node, member));
-        Health { online, reported: reported.map(|fault| fault.code), finding }
+        Health { online, has_role_bypass, reported: reported.map(|fault| fault.code), finding }
     })
 }
 

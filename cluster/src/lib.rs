@@ -7,17 +7,19 @@
 //! | `commands` | `init`, `join`, `leave`, `recover` and `status`, and the switch between standalone and cluster mode |
 //! | `agent` | Background threads that follow the store, reconcile its membership and serve other hosts |
 //! | `admission`, `removal` | Add a host to the cluster, and revoke its access |
+//! | `roles` | Gives each host an etcd user with the least privilege that it needs |
 //! | `tokens` | Creates, lists and revokes join tokens |
 //! | `health` | Explains why a member is down, and requests the rebuild of unusable data |
 //! | `node` | This host's part in the cluster, which it applies to etcd and the store client |
+//! | `relay` | Sends a client's changes to a member |
 //! | `backup`, `state`, `control` | The backup format, the state file and the protocols between hosts |
 //! | `records`, `plan` | The cluster's records in the store, and the pure membership policy |
 //! | `etcd`, `trust` | The etcd process, and certificates, signatures and join tokens |
 //!
 //! [`Queries`] lets hosts query each other on the same port, also if they use an external store.
 //!
-//! A *member* is a host that runs etcd, as a voter or a learner, and holds the CA keys. Every host can write to the
-//! store, so members sign the records that grant access. See `docs/decisions/managed-cluster.md`.
+//! A *member* is a host that runs etcd, as a voter or a learner, and holds the CA keys. The other hosts
+//! are *clients*, whose changes a member reviews. See `docs/decisions/managed-cluster.md`.
 
 #![forbid(unsafe_code)]
 
@@ -32,7 +34,9 @@ mod health;
 mod node;
 mod plan;
 mod records;
+mod relay;
 mod removal;
+mod roles;
 mod state;
 mod system;
 mod tokens;

@@ -9,6 +9,7 @@ use crate::etcd::Etcd;
 use crate::etcd::failures::Failures;
 use crate::etcd::settings::Inputs;
 use crate::records::{self, Directory, Enrollment, Invitation, Member};
+use crate::relay::Relay;
 use crate::state::{Paths, Phase, State};
 use crate::trust::authority::{Authority, Identity};
 use crate::trust::proof;
@@ -51,13 +52,14 @@ pub(crate) struct Node {
     pub(crate) paths: Paths,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) admin: EtcdAdmin,
+    pub(crate) relay: Relay,
     servers: ServerList,
     /// Starting or stopping it requires the lock on `process`.
     etcd: Etcd,
     failures: Mutex<Failures>,
     /// Lock order: `process`, then `state`.
     process: Mutex<Process>,
-    state: Mutex<Arc<State>>,
+    state: Arc<Mutex<Arc<State>>>,
     /// A member's certificate for the cluster port. It is issued at each start and never saved in the state file.
     server_identity: Mutex<Option<Identity>>,
     engine: Mutex<Option<Attached>>,
@@ -84,16 +86,24 @@ impl Node {
         state.export_certificates(&paths)?;
         let servers = ServerList::default();
         servers.set(state.servers());
-        let options = Options { servers: Some(servers.clone()), ..store_options(&paths) };
+        let (client_name, state) = (state.host.id.to_string(), Arc::new(Mutex::new(Arc::new(state))));
+        let relay = Relay::new(Arc::clone(&state));
+        let options = Options {
+            servers: Some(servers.clone()),
+            client_name,
+            relay: Some(Arc::new(relay.clone())),
+            ..store_options(&paths)
+        };
         Ok(Self {
             store: store::open(&store_address(servers.get()), &options)?,
             admin: EtcdAdmin::new(&options)?,
             paths,
+            relay,
             servers,
             etcd,
             failures: Mutex::default(),
             process: Mutex::new(Process { pid: None, applied: None, checked: Instant::now(), restart_at: None }),
-            state: Mutex::new(Arc::new(state)),
+            state,
             server_identity: Mutex::default(),
             engine: Mutex::default(),
             detached: AtomicBool::new(false),

@@ -20,7 +20,7 @@ use model::HostId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use store::Endpoint;
+use store::{Endpoint, EtcdRole, EtcdUser};
 
 pub(crate) const PREFIX: &str = "cluster/";
 pub(crate) const DIRECTORY: &str = "cluster/directory/";
@@ -86,6 +86,15 @@ impl Directory {
     /// Issues a host certificate that the current store accepts.
     pub(crate) fn certify(&self, authority: &Authority, host: &Enrollment, request: &SigningRequest) -> Result<String> {
         authority.host_certificate(&self.subject(host), self.store_name.as_deref(), request)
+    }
+
+    /// Returns the etcd user that `host` must have. See [`crate::roles`].
+    pub(crate) fn user(&self, host: &Enrollment) -> EtcdUser {
+        let role = (!self.key_holders.contains(&host.serial)).then(|| {
+            let keys = engine::own_keys(&host.id).into_iter().chain([key(PRESENCE, host.serial)]);
+            EtcdRole { name: host.serial.to_string(), keys: keys.collect() }
+        });
+        EtcdUser { name: host.id.to_string(), role }
     }
 
     pub(crate) fn subject(&self, host: &Enrollment) -> Subject {
@@ -154,6 +163,8 @@ pub(crate) struct Invitation {
     /// Unix time in seconds.
     pub(crate) expires: u64,
     pub(crate) client_only: bool,
+    /// Whether the host may become a member even if [enough hosts](crate::state::State::has_enough_members) may.
+    pub(crate) standby: bool,
     /// The generation in which the token is valid. A recovered store may not know that it was used or revoked.
     #[serde(default)]
     pub(crate) generation: Option<u64>,

@@ -18,6 +18,8 @@ use store::Txn;
 
 /// Time limit for each step that waits for etcd.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time for the current coordinator to remove a member, after which this host takes over.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for the engine to reconnect to the store after the members have restarted.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time for a connected daemon to notice that it is no longer registered.
@@ -94,7 +96,7 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
         state.removals += 1;
     })?;
     let warnings = disconnect(node, &revocation);
-    let released = release(node, &host.id, &host.name);
+    let released = release(node, &host.id, &host.name).and_then(|()| retry(RELEASE_TIMEOUT, || clear_locks(node)));
     // After a failure, the agent releases the host as soon as the store works again.
     let _ = node.update(|state| {
         state.removals = state.removals.saturating_sub(1);
@@ -113,9 +115,22 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
 fn depart(node: &Node, host: &Enrollment) -> Result<()> {
     ensure_quorum_without(node, host)?;
     let lease = node.store.grant(STEP_TIMEOUT + RESTART_TIMEOUT).map_err(|error| no_quorum(error.into()))?;
-    node.store.commit(Txn::new().put_leased(records::key(records::DEPARTING, host.serial), "", lease))?;
+    let marker = || Txn::new().put_leased(records::key(records::DEPARTING, host.serial), "", lease);
+    node.store.commit(marker())?;
     // If the revocation of the lease fails, it expires by itself.
-    await_departure(node, host).inspect_err(|_| drop(node.store.revoke(lease)))
+    let departure = await_departure(node, host, COORDINATOR_TIMEOUT).or_else(|_| {
+        // The host may hold the lock, or have forged it. This host's coordinator adopts a lock with its serial number.
+        node.store.commit(marker().put_leased(records::COORDINATOR, node.state().host.serial.to_string(), lease))?;
+        await_departure(node, host, STEP_TIMEOUT - COORDINATOR_TIMEOUT)
+    });
+    departure.inspect_err(|_| drop(node.store.revoke(lease)))
+}
+
+/// Deletes the unsigned keys with which a removed host could still block or misdirect the coordinator.
+fn clear_locks(node: &Node) -> Result<()> {
+    let (markers, _) = node.store.list(records::DEPARTING)?;
+    let mut keys = markers.into_iter().map(|marker| marker.key).chain([records::COORDINATOR.into()]);
+    keys.try_for_each(|key| Ok(node.store.commit(Txn::new().delete(key)).map(drop)?))
 }
 
 /// Fails if `host` is a voter whose vote the store needs, because another voter is down.
@@ -136,8 +151,8 @@ fn ensure_quorum_without(node: &Node, host: &Enrollment) -> Result<()> {
 }
 
 /// Waits until the coordinator has removed `host` from etcd.
-fn await_departure(node: &Node, host: &Enrollment) -> Result<()> {
-    retry(STEP_TIMEOUT, || match node.state().directory.member(host.serial) {
+fn await_departure(node: &Node, host: &Enrollment, limit: Duration) -> Result<()> {
+    retry(limit, || match node.state().directory.member(host.serial) {
         None => Ok(()),
         Some(_) => Err(Error::state(format!(
             "no other host took over the store from {}; hint: check `trunkline cluster status`",

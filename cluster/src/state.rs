@@ -1,6 +1,7 @@
 //! The state file, which is replaced atomically and is the only record of this host's membership.
 
 use crate::error::{Error, Result};
+use crate::plan::VOTERS;
 use crate::records::{self, Directory, Enrollment, Invitation, Member};
 use crate::system::{create_directory, now, write_file};
 use crate::trust::Serial;
@@ -216,6 +217,11 @@ impl State {
     /// Returns the hosts that have access to the cluster.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = &Signed<Enrollment>> {
         self.roster.values().filter(|host| !host.revoked)
+    }
+
+    /// Returns whether enough hosts may become members for the store to survive a failure.
+    pub(crate) fn has_enough_members(&self) -> bool {
+        self.hosts().filter(|host| !host.client_only).count() >= VOTERS
     }
 
     pub(crate) fn revoked(&self) -> Vec<Serial> {

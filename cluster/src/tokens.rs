@@ -19,8 +19,12 @@ const DEFAULT_TTL: u64 = 86_400;
 const MAX_TTL: u64 = 365 * 86_400;
 
 pub(crate) fn create(node: &Node, request: &TokenRequest, own: &[IpAddr]) -> Result<JoinToken> {
-    let state = node.state();
+    let state = load(node, "token")?;
     let authority = state.require_authority("token")?;
+    if request.member && request.client_only {
+        return Err(Error::new(ErrorCode::InvalidArgument, "a token cannot be for both a member and a client"));
+    }
+    let client_only = request.client_only || !request.member && state.has_enough_members();
     let ttl = request.ttl_seconds.unwrap_or(DEFAULT_TTL);
     if !(1..=MAX_TTL).contains(&ttl) {
         return Err(Error::new(ErrorCode::InvalidArgument, "a token's lifetime must be from 1 second to 365 days"));
@@ -31,11 +35,11 @@ pub(crate) fn create(node: &Node, request: &TokenRequest, own: &[IpAddr]) -> Res
     let token = Token { ca_hash: fingerprint(&state.ca)?, secret: random()?, addresses };
     let (serial, expires) = (Serial::from_secret(&token.secret), now() + ttl);
     let generation = Some(state.directory.generation);
-    let invitation = Invitation { serial, expires, client_only: request.client_only, generation, revoked: false };
+    let invitation = Invitation { serial, expires, client_only, standby: request.member, generation, revoked: false };
     let invitation = Signed::new(invitation, authority)?;
     node.store.commit(Txn::new().put(records::key(records::TOKENS, serial), invitation.to_bytes()))?;
     node.update(|state| state.merge_token(invitation))?;
-    Ok(JoinToken { id: serial.short(), token: token.reveal(), expires: timestamp(expires) })
+    Ok(JoinToken { id: serial.short(), token: token.reveal(), expires: timestamp(expires), client_only })
 }
 
 /// Lists the tokens that can still admit a host, in the order in which they expire.

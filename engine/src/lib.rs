@@ -55,6 +55,7 @@ pub use managers::overlay::Counters;
 pub use managers::policy::handle::Policies;
 pub use managers::stats::Traffic;
 pub use managers::wireguard::handle::Encryption;
+pub use ops::cluster::delegation::{commit_for, own_keys};
 pub use ops::cluster::eviction::{isolate_host, record_owners, unregister_host};
 pub use ops::cluster::transfer;
 pub use ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};

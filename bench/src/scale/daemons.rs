@@ -17,18 +17,20 @@ const NETWORK: &str = "scale";
 struct Cluster<'l> {
     lab: &'l Lab,
     daemons: Vec<TestDaemon<'l>>,
-    etcd: EtcdServer<'l>,
+    /// The external store, or `None` in a managed cluster.
+    etcd: Option<EtcdServer<'l>>,
     sandboxes: Vec<Sandbox>,
 }
 
 /// Grows a cluster through `sizes`, with two endpoints per host, and measures it at each size.
-pub(super) fn measure(sizes: &[usize], idle: Duration, program: &Path) -> Result<Results, Error> {
+pub(super) fn measure(sizes: &[usize], idle: Duration, program: &Path, is_managed: bool) -> Result<Results, Error> {
     let lab = Lab::new(sizes.last().copied().unwrap_or_default())?;
-    let mut cluster = Cluster { lab: &lab, daemons: Vec::new(), etcd: lab.start_etcd()?, sandboxes: Vec::new() };
+    let (etcd, part) = if is_managed { (None, "managed") } else { (Some(lab.start_etcd()?), "daemons") };
+    let mut cluster = Cluster { lab: &lab, daemons: Vec::new(), etcd, sandboxes: Vec::new() };
     let mut results = Results::default();
     for &size in sizes {
         eprintln!("Measuring {size} daemons");
-        let mut add = |name: &str, value: f64| results.add(&format!("daemons.{name}"), size as f64, value);
+        let mut add = |name: &str, value: f64| results.add(&format!("{part}.{name}"), size as f64, value);
         let existing = cluster.daemons.len();
         cluster.grow(size, program)?;
         cluster.attach(existing)?;
@@ -42,10 +44,19 @@ pub(super) fn measure(sizes: &[usize], idle: Duration, program: &Path) -> Result
 
 impl Cluster<'_> {
     fn grow(&mut self, size: usize, program: &Path) -> Result<(), Error> {
-        let (existing, store) = (self.daemons.len(), self.etcd.url());
+        let (existing, store) = (self.daemons.len(), self.etcd.as_ref().map(StoreServer::url));
         for host in &self.lab.hosts[existing..size] {
-            let arguments = ["--store", &store, "--advertise", "eth0", "--host-name", host.name()];
-            self.daemons.push(TestDaemon::start_program_with(host, program, &arguments)?);
+            let mut arguments = vec!["--advertise", "eth0", "--host-name", host.name()];
+            arguments.extend(store.iter().flat_map(|store| ["--store", store]));
+            let daemon = TestDaemon::start_program_with(host, program, &arguments)?;
+            match self.daemons.first() {
+                _ if store.is_some() => {}
+                None => drop(daemon.ok(["cluster", "init"])?),
+                Some(voter) => {
+                    drop(daemon.ok(["cluster", "join", &voter.ok(["cluster", "token", "-q", "--client-only"])?])?)
+                }
+            }
+            self.daemons.push(daemon);
         }
         self.wait_until_converged()?;
         if existing == 0 {
@@ -86,12 +97,12 @@ impl Cluster<'_> {
     fn measure_idle(&self, idle: Duration, add: &mut impl FnMut(&str, f64)) -> Result<(), Error> {
         const GOSSIP: &[&str] = &["trunkline_gossip_bytes_total", "trunkline_gossip_stream_bytes_total"];
         let (started, bytes) = (Instant::now(), self.lab.store_bytes()?);
-        let (gossip, cpu, etcd_cpu) = (self.average(GOSSIP)?, self.average_cpu_ms(), etcd_cpu_ms(&self.etcd));
+        let (gossip, cpu, etcd_cpu) = (self.average(GOSSIP)?, self.average_cpu_ms(), self.etcd_cpu_ms());
         let cpu_started = Instant::now();
         std::thread::sleep(idle);
         let seconds = cpu_started.elapsed().as_secs_f64();
         add("cpu_ms_per_s", (self.average_cpu_ms() - cpu) / seconds);
-        add("etcd_cpu_ms_per_s", (etcd_cpu_ms(&self.etcd) - etcd_cpu) / seconds);
+        add("etcd_cpu_ms_per_s", (self.etcd_cpu_ms() - etcd_cpu) / seconds);
         let seconds = started.elapsed().as_secs_f64();
         add("gossip_bytes_per_s", (self.average(GOSSIP)? - gossip) / seconds);
         let read = self.lab.store_bytes()?.into_iter().zip(bytes).map(|(after, before)| after - before);
@@ -131,6 +142,11 @@ impl Cluster<'_> {
     fn average(&self, metrics: &[&str]) -> Result<f64, Error> {
         let total: f64 = self.daemons.iter().map(|daemon| scrape(daemon, metrics)).sum::<Result<_, _>>()?;
         Ok(total / self.daemons.len() as f64)
+    }
+
+    fn etcd_cpu_ms(&self) -> f64 {
+        let pid_file = || std::fs::read_to_string(self.daemons[0].state_dir().join("store/etcd.pid")).ok();
+        self.etcd.as_ref().map_or_else(|| cpu_ms(pid_file().and_then(|pid| pid.trim().parse().ok())), etcd_cpu_ms)
     }
 
     fn average_cpu_ms(&self) -> f64 {

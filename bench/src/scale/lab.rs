@@ -22,7 +22,7 @@ impl Lab {
         let router = Host::new("router")?;
         router.forward()?;
         router.add_address("lo", &format!("{STORE_ADDRESS}/32"))?;
-        router.run("nft", ["table ip lab { chain store { type filter hook output priority 0; }; }"])?;
+        router.run("nft", ["table ip lab { chain store { type filter hook postrouting priority 0; }; }"])?;
         let add_host = |n: usize| -> Result<Host, Error> {
             let (host, link) = (Host::new(&format!("h{n}"))?, format!("h{n}"));
             let (address, gateway) = (underlay_address(n), Ipv4Addr::from_bits(underlay_address(n).to_bits() - 1));
@@ -30,7 +30,10 @@ impl Lab {
             router.add_address(&link, &format!("{gateway}/30"))?;
             host.add_address("eth0", &format!("{address}/30"))?;
             host.add_route("0.0.0.0/0", &gateway.to_string())?;
-            router.run("nft", [format!("add rule ip lab store ip daddr {address} tcp sport 2379 counter")])?;
+            router.run(
+                "nft",
+                [format!("add rule ip lab store ip daddr {address} tcp sport {{ 2379, 7947, 7948 }} counter")],
+            )?;
             Ok(host)
         };
         let hosts = (0..hosts).map(add_host).collect::<Result<_, _>>()?;
@@ -41,7 +44,7 @@ impl Lab {
         Ok(EtcdServer::start_with(ServerLocation::on(&self.router, STORE_ADDRESS.into()), EtcdOptions::default())?)
     }
 
-    /// Returns the bytes that etcd has sent to each host, including IP and TCP headers.
+    /// Returns the bytes that etcd and the cluster port have sent to each host, including IP and TCP headers.
     pub(super) fn store_bytes(&self) -> Result<Vec<f64>, Error> {
         let rules = self.router.run("nft", ["list table ip lab"])?.stdout;
         let count = |rule: &str| rule.split_once(" bytes ")?.1.trim().parse().ok();

@@ -49,6 +49,8 @@ pub(crate) struct Args {
 enum Part {
     /// Real daemons in network namespaces
     Daemons,
+    /// The same daemons in a managed cluster, with one voter and all others as clients
+    Managed,
     /// Engines on the fake kernel, without gossip
     Engines,
     /// One daemon with many endpoints or networks
@@ -72,7 +74,9 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     for part in &args.only {
         let program = || daemon::program(args.daemon.as_deref());
         results.merge(match part {
-            Part::Daemons => daemons::measure(&ascending(&args.daemons), idle, &program()?)?,
+            Part::Daemons | Part::Managed => {
+                daemons::measure(&ascending(&args.daemons), idle, &program()?, *part == Part::Managed)?
+            }
             Part::Engines => engines::measure(&ascending(&args.engines), args.endpoints_per_engine.into(), idle)?,
             Part::Host => measure_host(&args.host, &program()?)?,
             Part::Charts => continue,

@@ -10,6 +10,7 @@ use crate::control::client::first_response;
 use crate::error::{Error, Result};
 use crate::plan::{MemberState, Step, next_step};
 use crate::records::{self, Member};
+use crate::roles::Roles;
 use crate::state::State;
 use crate::system::random;
 use crate::trust::authority::Authority;
@@ -17,7 +18,7 @@ use crate::trust::signed::Signed;
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use store::{Endpoint, EtcdMember, LeaseId, Txn};
+use store::{Endpoint, EtcdMember, EtcdUser, LeaseId, Txn};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Interval between rounds while a change is in progress.
@@ -33,7 +34,13 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(shared: &Shared) {
-    let mut coordinator = Coordinator { shared, lease: None, discovery: Discovery::default(), silent: BTreeMap::new() };
+    let mut coordinator = Coordinator {
+        shared,
+        lease: None,
+        discovery: Discovery::default(),
+        roles: Roles::default(),
+        silent: BTreeMap::new(),
+    };
     let (mut reporter, mut due) = (Reporter::default(), Instant::now());
     let (mut renew_at, mut idle) = (due, Duration::ZERO);
     while shared.pause(TICK) {
@@ -69,6 +76,7 @@ struct Coordinator<'s> {
     shared: &'s Shared,
     lease: Option<LeaseId>,
     discovery: Discovery,
+    roles: Roles,
     /// The time since which each learner has not responded, by its etcd ID.
     silent: BTreeMap<u64, Instant>,
 }
@@ -102,6 +110,7 @@ impl Coordinator<'_> {
     fn resign(&mut self) {
         let store = &self.shared.node.store;
         self.silent.clear();
+        self.roles = Roles::default();
         // Otherwise the lease expires by itself.
         let _ = self.lease.take().filter(|_| store.health().reachable).map(|lease| store.revoke(lease));
     }
@@ -125,6 +134,14 @@ impl Coordinator<'_> {
         if observed != *members {
             return self.publish(&state, authority, observed).map(|()| Step::Wait);
         }
+        for (member, etcd) in members.iter().zip(&listed) {
+            // An `http://` URL would make the others send Raft messages to any host, without checking its certificate.
+            if etcd.peer_urls != [records::peer_url(member.address)] {
+                tracing::warn!(member = member.name, found = ?etcd.peer_urls, "restoring the peer URL of a member");
+                node.admin.set_peer_url(&server, etcd.id, records::peer_url(member.address))?;
+            }
+        }
+        let has_all_users = self.roles.sync(node, &server)?;
         let states: Vec<MemberState> =
             listed.iter().enumerate().map(|(n, etcd)| self.member_state(&state, members.get(n), etcd)).collect();
         let mut candidate = None;
@@ -135,6 +152,8 @@ impl Coordinator<'_> {
         match (step, candidate) {
             (Step::Add, Some((host, address))) => {
                 let etcd_id = node.admin.add_learner(&server, &records::peer_url(address))?;
+                // The host stops relaying its changes as soon as it sees the directory.
+                self.roles.put(node, &server, EtcdUser { name: host.id.to_string(), role: None })?;
                 let (incarnation, serial) = (u32::from_ne_bytes(random()?), host.serial);
                 let new = Member { serial, id: host.id, name: host.name, address, voter: false, etcd_id, incarnation };
                 self.publish(&state, authority, [observed, vec![new]].concat())?;
@@ -146,7 +165,7 @@ impl Coordinator<'_> {
             }
             _ => self.discovery.announce_recovery(shared, &state),
         }
-        Ok(step)
+        Ok(if has_all_users { step } else { Step::Wait })
     }
 
     /// Returns a voter that responds and etcd's members, in the order of the directory. Unknown members come last.

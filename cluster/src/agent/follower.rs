@@ -54,11 +54,9 @@ fn follow(shared: &Shared) -> Result<()> {
     Ok(())
 }
 
-/// Tells the members where this host is, and restores its enrollment if a recovery lost it.
+/// Tells the members where this host is.
 fn announce(shared: &Shared, address: IpAddr) -> Result<()> {
     let state = shared.node.state();
-    let key = records::key(records::HOSTS, state.host.serial);
-    write(shared, Txn::new().absent(key.clone()).put(key, state.host.to_bytes()))?;
     let presence = Presence { address, generation: state.directory.generation, ineligible_reason: None };
     write(shared, Txn::new().put(records::key(records::PRESENCE, state.host.serial), serde_json::to_vec(&presence)?))
 }

@@ -62,6 +62,7 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
         renewal.run(|| renew(node));
         if health.reachable {
             rebuild.run(|| health::request_rebuild(node));
+            node.relay.probe();
         }
         if !health.reachable {
             search.run(|| {

@@ -11,6 +11,7 @@ use crate::error::{Error, Result};
 use crate::etcd::Version;
 use crate::node::{Node, Restart};
 use crate::records::{Directory, Enrollment};
+use crate::relay::Response;
 use crate::trust::authority::Authority;
 use crate::trust::signed::{Signed, Unverified};
 use crate::trust::{Serial, tls};
@@ -109,6 +110,7 @@ impl Handler for Requests {
             }
             (Request::Leave, Some(serial), _) => to_value(removal::remove_enrolled(node, &self.enrollment(serial)?.0)?),
             (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),
+            (Request::Commit(txn), Some(serial), _) => to_value(self.commit(serial, &txn)?),
             (Request::Diagnose, ..) => to_value(health::diagnose(node)),
             (Request::AddMember { directory, authority }, ..) => to_value(self.add_member(directory, authority)?),
         }?)
@@ -122,6 +124,14 @@ impl Requests {
         let host = state.roster.get(&serial).filter(|host| !host.revoked).cloned();
         let message = || format!("{} is not a member, or does not know this host yet", state.host.name);
         host.zip(state.authority.clone()).ok_or_else(|| Error::new(ErrorCode::ClusterUnreachable, message()))
+    }
+
+    fn commit(&self, caller: Serial, txn: &store::Txn) -> Result<Response> {
+        let (host, _) = self.enrollment(caller)?;
+        if !self.node.store.health().reachable {
+            return Err(Error::new(ErrorCode::ClusterUnreachable, "the member cannot reach the store"));
+        }
+        Ok(Response::of(engine::commit_for(&*self.node.store, &host.id, txn)))
     }
 
     /// Checks that this host can run etcd and reach the members.

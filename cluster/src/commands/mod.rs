@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use store::Store;
+use store::{Layer, Store};
 
 /// The daemon's settings that the cluster depends on.
 #[derive(Debug, Clone)]
@@ -114,7 +114,7 @@ impl Cluster {
         Ok(node.map(|node| {
             let state = node.state();
             let address = store_address(state.directory.members.iter().map(|member| member.endpoint()).collect());
-            ManagedStore { store: Arc::clone(&node.store), address, signer: Some(node) }
+            ManagedStore { store: node.relay.clone().wrap(Arc::clone(&node.store)), address, signer: Some(node) }
         }))
     }
 

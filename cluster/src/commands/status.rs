@@ -86,6 +86,7 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
              token, or run `trunkline cluster remove {id}`"
         )
     });
+    let bypass = role_bypass(&state, &health);
     let faults = health.into_iter().filter(|health| health.reported.is_some()).filter_map(|health| health.finding);
     let faults = faults.map(|found| format!("{}; hint: {}", found.problem, found.hint.unwrap_or_default()));
     let expiry = Details::from_pem(&state.identity.certificate).map_or(0, |details| details.not_after);
@@ -101,7 +102,7 @@ pub(super) fn managed(node: &Node, engine: &Engine) -> ClusterView {
             && is_converged(&state, &presence, &hosts),
         hosts,
         certificate_expires: Some(timestamp(expiry)),
-        warnings: warnings(&state, engine, expiry).into_iter().chain(faults).chain(orphans).collect(),
+        warnings: warnings(&state, engine, expiry).into_iter().chain(faults).chain(orphans).chain(bypass).collect(),
         ..ClusterView::default()
     }
 }
@@ -129,7 +130,7 @@ fn hosts(state: &State, health: &[Health], presence: &BTreeMap<Serial, Presence>
         store_online: None,
         store_problem: None,
         note: match presence.get(&host.serial) {
-            _ if host.client_only => Some("joined with a client-only token".to_owned()),
+            _ if host.client_only => Some("joined with a client token".to_owned()),
             presence => {
                 presence.filter(|_| members.len() < VOTERS).and_then(|presence| presence.ineligible_reason.clone())
             }
@@ -208,6 +209,19 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
         }
     };
     (spare.filter(|_| quorum).unwrap_or(0), summary)
+}
+
+/// Warns if the cluster has clients, and a member's etcd does not hold them to their roles.
+fn role_bypass(state: &State, health: &[Health]) -> Option<String> {
+    let affected = state.directory.members.iter().zip(health).filter(|(_, health)| health.has_role_bypass);
+    let names = affected.map(|(member, _)| member.name.as_str()).collect::<Vec<_>>().join(", ");
+    (!names.is_empty() && state.hosts().any(|host| host.client_only)).then(|| {
+        format!(
+            "a hostile client can change any record, because etcd on {names} does not apply roles to nested \
+             transactions; hint: upgrade to etcd 3.4.44, 3.5.30 or 3.6.11, unless your distribution has fixed \
+             GHSA-rfx7-8w68-q57q"
+        )
+    })
 }
 
 fn warnings(state: &State, engine: &Engine, expiry: u64) -> Vec<String> {

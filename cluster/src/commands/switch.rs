@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 use crate::etcd::Etcd;
 use crate::node::{Node, Restart};
 use crate::records::{self, Member};
+use crate::roles::Roles;
 use crate::state::{Phase, State};
 use crate::system::{archive, ignore_missing, retry};
 use crate::trust::signed::Signed;
@@ -109,7 +110,9 @@ fn found(cluster: &Cluster, node: &Node, recovering: bool, was_standalone: bool)
     node.update(|state| (state.phase, state.directory) = (phase, directory))?;
     let _ = fs::remove_file(node.paths.seed());
     node.sync_etcd(Restart::Now)?;
-    await_etcd(node, state.address_of(member)).map(drop)
+    await_etcd(node, state.address_of(member))?;
+    // The coordinator adds the users that do not fit in this batch.
+    retry(START_TIMEOUT, || Roles::default().sync(node, &state.endpoint(member))).map(drop)
 }
 
 fn await_etcd(node: &Node, address: std::net::IpAddr) -> Result<Vec<EtcdMember>> {

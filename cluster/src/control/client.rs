@@ -27,6 +27,9 @@ pub(crate) struct Remote {
     config: Arc<ClientConfig>,
 }
 
+/// A connection to a verified host, which carries one request.
+pub(crate) struct Connection(StreamOwned<ClientConnection, Timed>);
+
 impl Remote {
     /// Refers to the host `id`. Both sides authenticate with their certificates.
     pub(crate) fn host(ca: &str, identity: &Identity, id: &HostId, address: IpAddr) -> Result<Self> {
@@ -50,6 +53,11 @@ impl Remote {
 
     /// Sends a request and waits up to `limit` for the response. Nothing is sent before the host has been verified.
     pub(crate) fn call<T: DeserializeOwned>(&self, request: &Request, limit: Duration) -> Result<T> {
+        self.send(self.open(limit)?, request, limit)?
+    }
+
+    /// Connects to the host and verifies it.
+    pub(crate) fn open(&self, limit: Duration) -> Result<Connection> {
         let name = ServerName::try_from(self.name.clone()).map_err(Error::internal("configure TLS"))?;
         let connection = ClientConnection::new(Arc::clone(&self.config), name)?;
         let mut stream = StreamOwned::new(connection, Timed::new(connect(self.address, CLUSTER_PORT)?, limit));
@@ -63,8 +71,20 @@ impl Remote {
                 format!("{} has a certificate from another time that the host was in the cluster", self.address);
             return Err(Error::new(ErrorCode::ClusterUnreachable, message));
         }
+        Ok(Connection(stream))
+    }
+
+    /// Sends a request. The outer error means that its response was lost, and the inner one comes from the host.
+    pub(crate) fn send<T: DeserializeOwned>(
+        &self,
+        connection: Connection,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Result<T>> {
+        let Connection(mut stream) = connection;
+        stream.sock.reset(limit);
         let response = send(&mut stream, request).and_then(|()| receive(&mut stream, MAX_RESPONSE_BYTES));
-        serde_json::from_slice::<Result<T>>(&response.map_err(|error| self.explain(&error))?)?
+        Ok(serde_json::from_slice(&response.map_err(|error| self.explain(&error))?)?)
     }
 
     fn explain(&self, error: &io::Error) -> Error {

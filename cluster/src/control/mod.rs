@@ -40,6 +40,8 @@ pub(crate) enum Request {
     Probe { directory: Unverified, etcd: Version },
     /// Asks a member why its etcd is down. Returns a `Fault`, or null if it knows of none.
     Diagnose,
+    /// Asks a member to commit a transaction for the caller. Returns a [`Response`](crate::relay::Response).
+    Commit(store::Txn),
     /// Makes the host a member.
     AddMember { directory: Unverified, authority: Authority },
 }

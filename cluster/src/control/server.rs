@@ -16,6 +16,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 const MAX_REQUEST_BYTES: u32 = 32 << 10;
+/// The limit for a host with a certificate. JSON needs up to four bytes for each byte of a transaction.
+const MAX_HOST_REQUEST_BYTES: u32 = 5 * store::MAX_BYTES as u32;
 /// Time for the TLS handshake and the request together.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -128,9 +130,9 @@ fn serve(socket: TcpStream, handler: &dyn Handler, permit: Permit) -> io::Result
         // Queries have their own limits, so that they cannot crowd out renewals and removals.
         return queries.serve(stream, permit);
     }
-    let request = receive(&mut stream, MAX_REQUEST_BYTES)?;
     let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
     let caller = certificate.and_then(|certificate| Details::from_der(certificate).ok()?.serial);
+    let request = receive(&mut stream, if caller.is_some() { MAX_HOST_REQUEST_BYTES } else { MAX_REQUEST_BYTES })?;
     let response =
         serde_json::from_slice(&request).map_err(Error::from).and_then(|request| handler.handle(caller, request));
     stream.sock.reset(RESPONSE_TIMEOUT);

@@ -64,8 +64,11 @@ pub struct RecoverRequest {
 pub struct TokenRequest {
     /// Time until the token expires, in seconds. Defaults to 24 hours.
     pub ttl_seconds: Option<u64>,
-    /// Whether the host must never run the store or hold the cluster's CA keys.
+    /// Whether the host must never run the store or hold the cluster's CA keys. Unless `member` is set, this also
+    /// applies to every host after the first three that may.
     pub client_only: bool,
+    /// Whether the host may run the store and hold the CA keys, even if three other hosts may.
+    pub member: bool,
 }
 
 /// A token with which one host can join the cluster.
@@ -78,6 +81,8 @@ pub struct JoinToken {
     pub token: String,
     /// Time when the token expires.
     pub expires: Timestamp,
+    /// Whether the host must never run the store or hold the cluster's CA keys.
+    pub client_only: bool,
 }
 
 impl fmt::Debug for JoinToken {

@@ -68,6 +68,19 @@ id! {
     /// An endpoint ID: 64 hexadecimal digits.
     EndpointId
 }
+
+impl EndpointId {
+    /// Creates the ID of an endpoint on `host`. It ends with the host's short ID, which shows who may write its keys.
+    pub fn on(host: &HostId, entropy: [u8; 32]) -> Self {
+        Self(format!("{}{}", &Self::from_entropy(entropy).0[host.short().len()..], host.short()).into())
+    }
+
+    /// Returns whether the ID was created [on](Self::on) `host`.
+    pub fn is_on(&self, host: &HostId) -> bool {
+        self.0.ends_with(host.short())
+    }
+}
+
 id! {
     /// A host ID: 64 hexadecimal digits.
     HostId

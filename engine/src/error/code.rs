@@ -107,6 +107,7 @@ pub fn store_error_code(error: &store::Error) -> ErrorCode {
         Conflict { .. } => ErrorCode::StoreConflict,
         Unavailable { .. } | Unknown { .. } | Closed => ErrorCode::StoreUnreachable,
         Full { .. } => ErrorCode::StoreFull,
+        Denied(_) => ErrorCode::PermissionDenied,
         _ => ErrorCode::StoreError,
     }
 }

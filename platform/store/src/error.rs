@@ -43,6 +43,9 @@ pub enum Error {
         /// The rule that was violated.
         reason: String,
     },
+    /// The transaction was rejected, because this client may not make one of its changes.
+    #[error("{0}")]
+    Denied(String),
     /// The store file cannot be opened or created.
     #[error("failed to open store {}: {reason}", .path.display())]
     Open {

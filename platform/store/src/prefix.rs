@@ -9,6 +9,11 @@ pub(crate) struct Prefix(String);
 /// First character of the keys that backends use internally. Callers' keys cannot start with it.
 pub(crate) const INTERNAL_MARKER: char = '.';
 
+/// Returns the prefix of the internal keys that the client `name` writes.
+pub(crate) fn fence_prefix(name: &str) -> String {
+    format!("{INTERNAL_MARKER}fence/{name}")
+}
+
 impl Prefix {
     /// Validates a prefix. A trailing `/` is optional, and an empty prefix selects the whole store.
     pub(crate) fn new(text: &str) -> Result<Prefix, Error> {

@@ -157,7 +157,7 @@ fn try_attach(
     // Replicas with one identity must not choose the same DHCP client identifier concurrently.
     let identity = network.settings.dhcp.then(|| workload.request.holder().identity()).flatten();
     let _identity_guard = identity.map(|identity| cx.locks.take([Lock::Identity(network.id.clone(), identity)]));
-    let id = EndpointId::from_entropy(entropy()?);
+    let id = EndpointId::on(&cx.this_host.id, entropy()?);
     let _guard = cx.locks.endpoint(&id);
     let (request, lease) = acquire_addresses(cx, managers, &network, &id, workload)?;
     let reservation = reserve(cx, managers, &network.id, &id, workload, request, priority)

@@ -1,5 +1,6 @@
 //! The background work of a cluster member: watching the store, registering this host and checking the others.
 
+pub(crate) mod delegation;
 mod epoch;
 pub(crate) mod eviction;
 pub(crate) mod liveness;

@@ -102,19 +102,22 @@ fn hold(cx: &Context, cluster: &ClusterRecords, entries: &[Entry]) -> Result<(),
         }
         let txn = match open.map(|open| (late_hosts(&open), open.revision)) {
             Some((mut late, revision)) => match late.remove(&cx.this_host.id) {
-                true => Txn::new().unchanged(OPEN, revision).put(OPEN, schema::json(&late)),
+                true => Some(Txn::new().unchanged(OPEN, revision).put(OPEN, schema::json(&late))),
                 false => return Ok(()),
             },
-            None if is_over || pending.is_subset(&failed) => Txn::new().absent(OPEN).put(OPEN, schema::json(&pending)),
-            None => {
+            None => (is_over || pending.is_subset(&failed))
+                .then(|| Txn::new().absent(OPEN).put(OPEN, schema::json(&pending))),
+        };
+        match txn.map(|txn| unless_conflict(cx.store.commit(txn))) {
+            // In a managed cluster, only a member opens the epoch.
+            None | Some(Err(store::Error::Denied(_))) => {
                 set_outage(cluster, Outage::new(Cause::Recovering, describe_wait(cx, &(&pending - &failed))));
                 if !cx.threads.signal.wait(cx.threads.signal.wakes(), interval) {
                     return Err(store::Error::Closed);
                 }
-                continue;
             }
-        };
-        unless_conflict(cx.store.commit(txn))?;
+            Some(outcome) => drop(outcome?),
+        }
     }
 }
 

@@ -184,6 +184,8 @@ fn check_restore(record: &str, outcome: Result<store::Commit, store::Error>) -> 
             tracing::info!(record, "record already exists or has changed in the store");
             return Ok(false);
         }
+        // The members of a managed cluster restore what its clients may not write.
+        Err(store::Error::Denied(_)) => return Ok(false),
         Err(error) => tracing::warn!(record, %error, "failed to resynchronize store record"),
     }
     outcome.map(|_| true)

@@ -22,7 +22,7 @@ use crate::ops::network::teardown::teardown_local_network;
 use crate::ops::reconcile::intents::roll_back_stale_intents;
 use crate::ops::reconcile::recover::watch_sandboxes;
 use crate::ops::reconcile::repair::reconcile_all;
-use crate::outage::Outage;
+use crate::outage::{Cause, Outage};
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::gossip_key::ensure_gossip_key;
 use crate::records::cluster::locators::renew_locators;
@@ -73,7 +73,9 @@ pub(crate) fn watch_store(cx: &Context, managers: &Managers, cluster: &ClusterRe
                 backoff = INITIAL_BACKOFF;
             }
             Err(error) => {
-                Outage::of(&error).into_iter().for_each(|outage| set_outage(cluster, outage));
+                // A client of a managed cluster can neither start an epoch nor register under another ID.
+                let denial = matches!(error, store::Error::Denied(_)).then(|| Outage::new(Cause::Unreachable, &error));
+                Outage::of(&error).or(denial).into_iter().for_each(|outage| set_outage(cluster, outage));
                 std::thread::sleep(store::jitter(backoff));
                 backoff = (backoff * 2).min(MAX_BACKOFF);
             }

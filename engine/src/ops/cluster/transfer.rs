@@ -77,7 +77,10 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
     let settings = SETTINGS.into_iter().filter(|_| is_first);
     for prefix in [schema::HOST_ACCESS, schema::CLAIMS, sticky::PREVIOUS_ASSIGNMENTS].into_iter().chain(settings) {
         for Entry { key, value, .. } in ours.iter().filter(|entry| entry.key.starts_with(prefix)) {
-            create(key, Txn::new().absent(key.clone()).put(key.clone(), value.clone()))?;
+            let owner = host_addresses::parse_key(key).map(|(id, host)| host_addresses::owner(&id, &host).into_bytes());
+            let claims = owner.iter().flat_map(|owner| ours.iter().filter(move |claim| claim.value == *owner));
+            let txn = Txn::new().absent(key).put(key, value.clone());
+            create(key, claims.fold(txn, |txn, claim| txn.absent(&claim.key).put(&claim.key, claim.value.clone())))?;
         }
     }
     // A tombstone from an earlier membership would make this host detach the endpoints that it just brought.

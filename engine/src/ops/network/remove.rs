@@ -121,6 +121,7 @@ pub(crate) fn prune_networks(cx: &Context, managers: &Managers) -> Result<Pruned
             Ok(view) => pruned.removed.push(view.name),
             // A concurrent request attached to the network or removed it.
             Err(Error::Conflict(..) | Error::NotFound { .. }) => {}
+            Err(error) if error.code() == ErrorCode::PermissionDenied => pruned.kept.push(error.to_string()),
             Err(error) => return Err(error),
         }
     }

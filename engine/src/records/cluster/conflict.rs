@@ -55,7 +55,11 @@ pub(super) fn displace_holder(
     let owner = if is_claim { format!("endpoint {}", mine.id) } else { mine.id.to_string() };
     let txn = txn.absent(schema::removed_key(&mine.host)).put(key, owner);
     let txn = txn.put(schema::endpoint_key(mine), endpoint_record(cluster, mine));
-    unless_conflict(cluster.store.commit(txn)).map(|_| true)
+    match unless_conflict(cluster.store.commit(txn)) {
+        // A client of a managed cluster cannot displace a confirmed record, whatever age it claims for its own.
+        Err(store::Error::Denied(_)) => Ok(false),
+        outcome => outcome.map(|_| true),
+    }
 }
 
 /// Returns whether a container is using the endpoint's addresses. Returns `true` if that cannot be determined.

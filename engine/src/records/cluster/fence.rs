@@ -29,13 +29,19 @@ pub(super) fn fence_network(cluster: &ClusterRecords, network: &Network, force: 
         // An invalid record could not be written back if the removal is rejected.
         entry.value = rewritten(&entry.value, network);
     }
-    let marked = cluster.store.commit(schema::mark_network(network, &entry)).map_err(failed())?;
+    let marked = match cluster.store.commit(schema::mark_network(network, &entry)) {
+        // A client of a managed cluster cannot mark a network that others use, so look for that reason first.
+        Err(denial @ store::Error::Denied(_)) => Err(denial),
+        outcome => Ok(outcome.map_err(failed())?),
+    };
     let joined = cluster.store.list(&format!("{}{}/", schema::ENDPOINTS, network.id)).map_err(failed())?.0;
     let held = if force { None } else { remote_hold(cluster, network)? };
     if joined.is_empty() && held.is_none() {
-        return Ok(());
+        return marked.map(drop).map_err(failed());
     }
-    cluster.store.commit(schema::unmark_network(&entry, marked.revision)).map_err(failed())?;
+    if let Ok(marked) = marked {
+        cluster.store.commit(schema::unmark_network(&entry, marked.revision)).map_err(failed())?;
+    }
     let endpoints: Vec<model::Endpoint> =
         joined.iter().filter_map(|entry| schema::read(&entry.key, &entry.value).ok()).collect();
     let registry = cluster.registry.lock();

@@ -15,9 +15,12 @@ pub(crate) struct Args {
     /// Time until the token expires [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = clock::seconds)]
     ttl: Option<u64>,
-    /// Never let the host run the store or hold the cluster's CA keys
+    /// Never let the host run the store or hold the cluster's CA keys [default: after the first three hosts]
     #[arg(long)]
     client_only: bool,
+    /// Let the host run the store and hold the CA keys, even if three other hosts may
+    #[arg(long, conflicts_with = "client_only")]
+    member: bool,
     #[command(flatten)]
     output: TokenOutput,
 }
@@ -57,7 +60,7 @@ pub(super) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let mut daemon = session.daemon()?;
     match &args.command {
         None => {
-            let request = TokenRequest { ttl_seconds: args.ttl, client_only: args.client_only };
+            let request = TokenRequest { ttl_seconds: args.ttl, client_only: args.client_only, member: args.member };
             args.output.print("", &daemon.send(&call::create_token(&request))?)
         }
         Some(Command::Ls { quiet, format }) => {
@@ -77,17 +80,22 @@ pub(super) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
 }
 
 fn row(token: &TokenView) -> Vec<String> {
-    vec![token.id.clone(), token.expires.to_string(), if token.client_only { "client" } else { "any" }.into()]
+    vec![token.id.clone(), token.expires.to_string(), if token.client_only { "client" } else { "member" }.into()]
 }
 
 impl TokenOutput {
     pub(super) fn print(&self, heading: &str, token: &JoinToken) -> Result<(), Error> {
-        let JoinToken { id, token: text, expires } = token;
+        let JoinToken { id, token: text, expires, client_only } = token;
+        let role = match client_only {
+            true => "This token is for a client, which never gets the CA keys. For a member, use `token --member`.",
+            false => "This token is for a member, which gets the CA keys. For a client, use `token --client-only`.",
+        };
         match self.format {
             _ if self.quiet => output::line(text),
             TableOrJson::Json => output::json(token),
             TableOrJson::Table => output::text(&format!(
                 "{heading}To add a host, run this command on it:\n\n    trunkline cluster join {text}\n\n\
+                 {role}\n\
                  The token works once and expires at {expires}. Its ID is {id}.\n\
                  For each further host, run `trunkline cluster token`.\n"
             )),

@@ -46,7 +46,7 @@ pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store
     let token = options.token.clone().map(|token| Credential::new(token, options.secret_file.clone()));
     let (prefix, tls) = (Prefix::new(&options.prefix)?, Tls::new(servers.tls, options, b"http/1.1")?);
     let protocol = Consul { prefix, tls, token, revisions: RevisionTracker::new(), lists: ListCache::default() };
-    Ok(Arc::new(Remote::start(protocol, servers, options.timeout)?))
+    Ok(Arc::new(Remote::start(protocol, servers, options)?))
 }
 
 impl Consul {

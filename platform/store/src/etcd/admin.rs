@@ -24,6 +24,9 @@ pub struct EtcdMember {
     /// The member's name, which is empty until it has started for the first time.
     #[prost(string, tag = "2")]
     pub name: String,
+    /// The URLs to which the other members send Raft messages.
+    #[prost(string, repeated, tag = "3")]
+    pub peer_urls: Vec<String>,
     /// Whether the member receives the log without voting.
     #[prost(bool, tag = "5")]
     pub is_learner: bool,
@@ -34,6 +37,8 @@ pub struct EtcdMember {
 pub struct EtcdStatus {
     /// Whether the server follows a leader, or is the leader.
     pub has_leader: bool,
+    /// Whether its version is known to let any user write any key in a nested transaction.
+    pub has_role_bypass: bool,
 }
 
 #[derive(Message)]
@@ -56,17 +61,27 @@ struct MemberAddResponse {
     member: EtcdMember,
 }
 
-/// `MemberPromoteRequest` or `MemberRemoveRequest`.
+/// `MemberPromoteRequest`, `MemberRemoveRequest` or `MemberUpdateRequest`.
 #[derive(Message)]
 struct MemberRequest {
     #[prost(uint64, tag = "1")]
     id: u64,
+    #[prost(string, optional, tag = "2")]
+    peer_url: Option<String>,
 }
 
 #[derive(Message)]
 struct StatusResponse {
+    #[prost(string, tag = "2")]
+    version: String,
     #[prost(uint64, tag = "4")]
     leader: u64,
+}
+
+/// Returns whether `version` predates the fixes for GHSA-rfx7-8w68-q57q and GHSA-x35m-3gp4-4fh5.
+fn has_role_bypass(version: &str) -> bool {
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+    matches!(numbers[..], [3, 4, ..44] | [3, 5, ..30] | [3, 6, ..11])
 }
 
 /// A blocking client that opens a new connection for each call and never retries.
@@ -75,8 +90,8 @@ struct StatusResponse {
 /// [`Options::timeout`]. A change may still have been applied, so the caller must list the members again.
 pub struct EtcdAdmin {
     tls: Tls,
-    prefix: Prefix,
-    timeout: Duration,
+    pub(super) prefix: Prefix,
+    pub(super) timeout: Duration,
 }
 
 impl EtcdAdmin {
@@ -90,8 +105,10 @@ impl EtcdAdmin {
     pub fn status(&self, server: &Endpoint) -> Result<EtcdStatus, Error> {
         self.call("query", server, self.timeout, async |channel| {
             match channel.call::<StatusResponse>("/etcdserverpb.Maintenance/Status", &()).await {
-                Ok(status) => Ok(EtcdStatus { has_leader: status.leader != 0 }),
-                Err(Failure::Status(_)) => Ok(EtcdStatus { has_leader: false }),
+                Ok(status) => {
+                    Ok(EtcdStatus { has_leader: status.leader != 0, has_role_bypass: has_role_bypass(&status.version) })
+                }
+                Err(Failure::Status(_)) => Ok(EtcdStatus { has_leader: false, has_role_bypass: false }),
                 Err(failure) => Err(failure),
             }
         })
@@ -117,14 +134,21 @@ impl EtcdAdmin {
     /// Makes a learner a voter. etcd rejects this until the learner has caught up with the leader.
     pub fn promote(&self, server: &Endpoint, id: u64) -> Result<(), Error> {
         self.call("promote a learner through", server, self.timeout, async |channel| {
-            channel.call("/etcdserverpb.Cluster/MemberPromote", &MemberRequest { id }).await
+            channel.call("/etcdserverpb.Cluster/MemberPromote", &MemberRequest { id, peer_url: None }).await
+        })
+    }
+
+    /// Replaces the URLs at which the other members reach a member.
+    pub fn set_peer_url(&self, server: &Endpoint, id: u64, peer_url: String) -> Result<(), Error> {
+        self.call("update a member through", server, self.timeout, async |channel| {
+            channel.call("/etcdserverpb.Cluster/MemberUpdate", &MemberRequest { id, peer_url: Some(peer_url) }).await
         })
     }
 
     /// Removes a member. etcd rejects this unless the voters that remain have had a quorum for five seconds.
     pub fn remove(&self, server: &Endpoint, id: u64) -> Result<(), Error> {
         self.call("remove a member through", server, self.timeout, async |channel| {
-            channel.call("/etcdserverpb.Cluster/MemberRemove", &MemberRequest { id }).await
+            channel.call("/etcdserverpb.Cluster/MemberRemove", &MemberRequest { id, peer_url: None }).await
         })
     }
 
@@ -148,7 +172,7 @@ impl EtcdAdmin {
         })
     }
 
-    fn call<T>(
+    pub(super) fn call<T>(
         &self,
         operation: &'static str,
         server: &Endpoint,

@@ -40,6 +40,13 @@ pub(super) struct Status {
     pub(super) message: String,
 }
 
+impl Status {
+    /// Returns whether etcd did not apply the request because a user or role changed after it was authenticated.
+    pub(super) fn has_old_permissions(&self) -> bool {
+        ["revision of auth store is old", "revision in header is old"].iter().any(|text| self.message.contains(text))
+    }
+}
+
 /// The reason a gRPC call failed.
 #[derive(Debug)]
 pub(super) enum Failure {
@@ -81,7 +88,17 @@ impl Channel {
 
     /// Performs a unary call and decodes the response.
     pub(super) async fn call<R: Message + Default>(&self, path: &str, message: &impl Message) -> Result<R, Failure> {
-        let mut responses = self.open(path, RequestBody::Unary(Some(frame(message)))).await?;
+        loop {
+            match self.call_once(path, frame(message)).await {
+                // A certificate is authenticated again for each request, whereas a token must be replaced.
+                Err(Failure::Status(status)) if status.has_old_permissions() && self.token.is_none() => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn call_once<R: Message + Default>(&self, path: &str, request: Bytes) -> Result<R, Failure> {
+        let mut responses = self.open(path, RequestBody::Unary(Some(request))).await?;
         match responses.next().await? {
             Some(message) => decode(&message),
             None => Err(Failure::Lost("empty gRPC response".to_owned())),

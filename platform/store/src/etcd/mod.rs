@@ -1,6 +1,7 @@
 //! The etcd backend, using the v3 gRPC API. All reads are linearizable.
 
 pub(crate) mod admin;
+pub(crate) mod auth;
 pub(crate) mod database;
 mod grpc;
 mod messages;
@@ -11,11 +12,11 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::prefix::{INTERNAL_MARKER, Prefix};
+use crate::prefix::{INTERNAL_MARKER, Prefix, fence_prefix};
 use crate::remote::credential::Credential;
 use crate::remote::net::Tls;
 use crate::remote::{FENCE_TTL, Outcome, Protocol, Remote, RequestError, RevisionTracker, Sender};
-use crate::{Capabilities, Change, Endpoint, Entry, Error, LeaseId, Options, Servers, Store, Txn};
+use crate::{Capabilities, Change, Condition, Endpoint, Entry, Error, LeaseId, Options, Relay, Servers, Store, Txn};
 use grpc::{Channel, Failure, Status};
 use messages::{
     AuthenticateRequest, AuthenticateResponse, LeaseGrantRequest, LeaseRequest, LeaseResponse, PutRequest,
@@ -40,6 +41,9 @@ pub(crate) struct Etcd {
     servers: Option<crate::ServerList>,
     login: Option<(String, Credential)>,
     revisions: RevisionTracker,
+    relay: Option<Arc<dyn Relay>>,
+    /// A key that this client may write, but never does.
+    scratch: String,
 }
 
 pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store>, Error> {
@@ -54,8 +58,10 @@ pub(crate) fn open(servers: &Servers, options: &Options) -> Result<Arc<dyn Store
         servers: options.servers.clone(),
         login: login(servers, options),
         revisions: RevisionTracker::new(),
+        relay: options.relay.clone(),
+        scratch: fence_prefix(&options.client_name),
     };
-    Ok(Arc::new(Remote::start(protocol, servers, options.timeout)?))
+    Ok(Arc::new(Remote::start(protocol, servers, options)?))
 }
 
 /// Returns the username and password. Credentials in the address take precedence and are never reloaded from a file.
@@ -176,13 +182,17 @@ impl Protocol for Etcd {
 
     async fn commit(&self, channel: &Channel, txn: &Txn, fence: &str) -> Result<Outcome, RequestError> {
         let baseline = self.revisions.baseline();
-        let response = channel.call(TXN, &txn::encode(txn, &self.prefix, fence)).await;
-        let done: TxnResponse = response.map_err(|failure| match &failure {
-            Failure::Status(status) if status.message.contains("requested lease not found") => no_lease(txn),
-            _ => request_error(failure),
-        })?;
-        self.revisions.observe(baseline, done.header.revision);
-        let outcome = txn::outcome(txn, &done)?;
+        let outcome = if let Some(relay) = self.relay.clone().filter(|relay| relay.is_needed(txn)) {
+            commit_through(relay, txn, fence).await?
+        } else {
+            let response = channel.call(TXN, &txn::encode(txn, &self.prefix, fence)).await;
+            let done: TxnResponse = response.map_err(|failure| match &failure {
+                Failure::Status(status) if status.message.contains("requested lease not found") => no_lease(txn),
+                _ => request_error(failure),
+            })?;
+            self.revisions.observe(baseline, done.header.revision);
+            txn::outcome(txn, &done)?
+        };
         if let (Outcome::Committed(commit), Some(put)) = (&outcome, txn.changes.iter().find(|c| is_put(c))) {
             self.revisions.record_write(&self.prefix.full(put.key()), commit.revision);
         }
@@ -244,7 +254,7 @@ impl Protocol for Etcd {
     }
 
     async fn check_space(&self, channel: &Channel) -> Result<(), RequestError> {
-        space::check_space(channel, &self.prefix).await
+        space::check_space(channel, &self.prefix, &self.scratch).await
     }
 
     async fn retains(&self, channel: &Channel, revisions: u64) -> Result<bool, RequestError> {
@@ -253,6 +263,18 @@ impl Protocol for Etcd {
 
     async fn compact(&self, channel: &Channel, keep: u64) -> Result<bool, RequestError> {
         space::compact(channel, &self.prefix, keep).await
+    }
+}
+
+async fn commit_through(relay: Arc<dyn Relay>, txn: &Txn, fence: &str) -> Result<Outcome, RequestError> {
+    let mut txn = txn.clone();
+    txn.conditions.insert(0, Condition::Absent(fence.to_owned()));
+    let outcome = tokio::task::spawn_blocking(move || relay.commit(txn)).await;
+    match outcome.map_err(|error| RequestError::Lost(error.to_string()))? {
+        Ok(commit) => Ok(Outcome::Committed(commit)),
+        Err(Error::Conflict { condition, .. }) if condition.key() == fence => Ok(Outcome::Fenced),
+        Err(Error::Unknown { reason, .. }) => Err(RequestError::Lost(reason)),
+        Err(error) => Err(RequestError::Final(error)),
     }
 }
 
@@ -293,7 +315,7 @@ fn request_error(failure: Failure) -> RequestError {
         }
         RESOURCE_EXHAUSTED if reason.contains("too many requests") => RequestError::Retryable(reason),
         RESOURCE_EXHAUSTED if reason.contains("database space exceeded") => RequestError::Final(Error::Full { reason }),
-        INVALID_ARGUMENT if reason.contains("revision of auth store is old") => RequestError::Retryable(reason),
+        _ if status.has_old_permissions() => RequestError::Retryable(reason),
         INVALID_ARGUMENT | PERMISSION_DENIED | RESOURCE_EXHAUSTED | FAILED_PRECONDITION | OUT_OF_RANGE
         | UNIMPLEMENTED => RequestError::Denied(reason),
         _ => RequestError::Lost(reason),

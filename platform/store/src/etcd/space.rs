@@ -14,9 +14,8 @@ fn probe_key() -> String {
 }
 
 /// Sends a write whose conditions contradict each other. etcd checks its quota before the conditions.
-pub(super) async fn check_space(channel: &Channel, prefix: &Prefix) -> Result<(), RequestError> {
-    let key = probe_key();
-    let request = txn::encode(&Txn::new().exists(&key).put(&key, ""), prefix, &key);
+pub(super) async fn check_space(channel: &Channel, prefix: &Prefix, key: &str) -> Result<(), RequestError> {
+    let request = txn::encode(&Txn::new().exists(key).put(key, ""), prefix, key);
     channel.call::<TxnResponse>(TXN, &request).await.map(drop).map_err(request_error)
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use crate::prefix::INTERNAL_MARKER;
+use crate::prefix::fence_prefix;
 
 /// Lifetime of a fence key.
 pub(crate) const FENCE_TTL: Duration = Duration::from_secs(3600);
@@ -30,14 +30,14 @@ pub(super) struct Fence {
 
 impl Fence {
     /// Creates the fencing state. `id` must be random so that no two clients share a fence key.
-    pub(super) fn new(id: u64) -> Fence {
+    pub(super) fn new(name: &str, id: u64) -> Fence {
         let (generation, lost, fenced) = Default::default();
-        Fence { id: format!("{id:016x}"), generation, lost, fenced, setting: Mutex::new(()) }
+        Fence { id: format!("{}{id:016x}", fence_prefix(name)), generation, lost, fenced, setting: Mutex::new(()) }
     }
 
     /// The key that must not exist for a transaction to take effect, relative to the prefix.
     pub(super) fn key(&self) -> String {
-        format!("{INTERNAL_MARKER}fence/{}/{}", self.id, self.generation.load(Ordering::Acquire))
+        format!("{}/{}", self.id, self.generation.load(Ordering::Acquire))
     }
 
     /// Records that the response to a commit was lost.
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn callers_wait_until_fence_is_written() {
-        let (fence, server) = (Fence::new(7), Server::default());
+        let (fence, server) = (Fence::new("", 7), Server::default());
         assert_eq!(
             poll(pin!(fence.ensure_fenced(|key| server.set(key)))),
             Poll::Ready(Ok(())),
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn response_lost_during_fencing_requires_another_fence() {
-        let (fence, server) = (Fence::new(7), Server::default());
+        let (fence, server) = (Fence::new("", 7), Server::default());
         fence.record_lost_response();
         let mut first = pin!(fence.ensure_fenced(|key| server.set(key)));
         assert!(poll(first.as_mut()).is_pending());
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn next_caller_retries_failed_or_canceled_fence() {
-        let (fence, server) = (Fence::new(7), Server::default());
+        let (fence, server) = (Fence::new("", 7), Server::default());
         fence.record_lost_response();
         let mut failing = pin!(fence.ensure_fenced(|key| server.set(key)));
         assert!(poll(failing.as_mut()).is_pending());

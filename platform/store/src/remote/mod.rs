@@ -21,7 +21,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::backoff::reconnect_delay;
-use crate::{Capabilities, Commit, Entry, Error, Health, LeaseId, Maintenance, Pending, Servers, Store, Txn, Watch};
+use crate::{
+    Capabilities, Commit, Entry, Error, Health, LeaseId, Maintenance, Options, Pending, Servers, Store, Txn, Watch,
+};
 use driver::Driver;
 use fence::Fence;
 use lanes::Lanes;
@@ -142,15 +144,15 @@ struct Inner<P: Protocol> {
 }
 
 impl<P: Protocol> Remote<P> {
-    pub(crate) fn start(protocol: P, servers: &Servers, timeout: Duration) -> Result<Remote<P>, Error> {
-        let protocol = Arc::new(protocol);
+    pub(crate) fn start(protocol: P, servers: &Servers, options: &Options) -> Result<Remote<P>, Error> {
+        let (protocol, timeout) = (Arc::new(protocol), options.timeout);
         let id = getrandom::u64().map_err(|error| Error::Unavailable {
             operation: "open store",
             object: servers.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
             reason: format!("failed to generate a random number: {error}"),
         })?;
         let pool = Pool::new(Arc::clone(&protocol), servers.endpoints.clone(), timeout);
-        let inner = Arc::new(Inner { protocol, pool, fence: Fence::new(id), timeout });
+        let inner = Arc::new(Inner { protocol, pool, fence: Fence::new(&options.client_name, id), timeout });
         let lanes = Arc::<Lanes>::default();
         let in_flight = Arc::clone(&lanes);
         let driver = Driver::start(async move {
@@ -159,6 +161,13 @@ impl<P: Protocol> Remote<P> {
         let supervised = Arc::clone(&inner);
         driver.spawn(async move { supervised.pool.supervise().await });
         Ok(Remote { inner, lanes, driver })
+    }
+
+    fn enqueue(&self, txn: Txn) -> Pending {
+        let (responder, pending) = Pending::channel();
+        let inner = Arc::clone(&self.inner);
+        self.lanes.submit(&self.driver.handle(), async move { responder.send(inner.commit(&txn).await) });
+        pending
     }
 
     /// Runs an operation that is safe to retry, after writing any outstanding fence.
@@ -347,13 +356,7 @@ impl<P: Protocol> Store for Remote<P> {
     }
 
     fn submit(&self, txn: Txn) -> Pending {
-        if let Err(error) = txn.validate() {
-            return Pending::ready(Err(error));
-        }
-        let (responder, pending) = Pending::channel();
-        let inner = Arc::clone(&self.inner);
-        self.lanes.submit(&self.driver.handle(), async move { responder.send(inner.commit(&txn).await) });
-        pending
+        txn.validate().map_or_else(|error| Pending::ready(Err(error)), |()| self.enqueue(txn))
     }
 
     fn watch(&self, prefix: &str, after: Option<u64>) -> Result<Watch, Error> {
@@ -433,6 +436,10 @@ impl<P: Protocol> Maintenance for Remote<P> {
             "history",
             move |protocol, member| async move { protocol.compact(&member.conn, keep).await },
         )
+    }
+
+    fn commit_unchecked(&self, txn: Txn) -> Result<Commit, Error> {
+        self.enqueue(txn).wait()
     }
 
     fn switch_server(&self) {

@@ -8,7 +8,11 @@ use testkit::until;
 #[test]
 fn lost_voters_are_replaced_and_two_voters_become_one() {
     let underlay = Underlay::new(4);
-    let mut cluster = managed::form(&underlay);
+    let mut cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    (1..3).for_each(|host| drop(managed::join(&cluster, host)));
+    assert!(cluster.ok(0, "cluster token").contains("is for a client"));
+    cluster.ok(3, &format!("cluster join {}", cluster.ok(0, "cluster token -q --member")));
     assert_eq!(roles(&cluster, 3), ["h0=voter", "h1=voter", "h2=voter", "h3=client"]);
     assert_eq!(cluster.json(3, "cluster status")["failures_tolerated"], 1);
     cluster.assert_fails(3, "cluster token", &["cluster_state", "h0 or h1 or h2"]);

@@ -51,9 +51,9 @@ fn host_that_joined_after_the_backup_needs_a_new_token() {
     cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q")));
     assert_eq!(roles(&cluster, 0), ["h0=voter", "h1=client"]);
     assert_eq!(cluster.ok(0, "cluster token ls -q"), "");
-    // It can now be removed, together with the records that it leaves under another ID.
+    // It can now be removed, together with any records under an ID that no host has.
     let ghost = format!("encryption/host/{}/", "a".repeat(64));
-    put(&cluster, 1, &ghost, "key");
+    put(&cluster, 0, &ghost, "key");
     cluster.ok(0, "cluster remove h1");
     assert_eq!(get(&cluster, &ghost), "");
     assert!(!has_access(&cluster, 1));
@@ -103,14 +103,14 @@ fn member_that_missed_a_removal_replaces_the_gossip_key_again() {
 }
 
 #[test]
-fn client_can_neither_hide_a_token_nor_undo_its_revocation() {
+fn write_to_the_store_can_neither_hide_a_token_nor_undo_its_revocation() {
     let underlay = Underlay::new(3);
     let mut cluster = voter_and_client(&underlay, "cluster init");
     let token = cluster.json(0, "cluster token");
     let (id, join) = (token["id"].as_str().unwrap(), format!("cluster join {}", token["token"].as_str().unwrap()));
     let stored = etcdctl(&cluster, 1, &format!("get --prefix trunkline/v1/cluster/token/{id}")).stdout;
     let (key, valid) = stored.trim().trim_start_matches("trunkline/v1/").split_once('\n').unwrap();
-    assert!(etcdctl(&cluster, 1, &format!("del trunkline/v1/{key}")).success());
+    assert!(etcdctl(&cluster, 0, &format!("del trunkline/v1/{key}")).success());
     // `init` printed the other token. The one that h1 used is not listed.
     let listed = cluster.ok(0, "cluster token ls -q");
     assert!(listed.contains(id) && listed.lines().count() == 2, "{listed}");
@@ -123,7 +123,7 @@ fn client_can_neither_hide_a_token_nor_undo_its_revocation() {
     assert!(!cluster.ok(0, "cluster token ls").contains(id));
 
     cluster.daemons[0].kill9().unwrap();
-    put(&cluster, 1, key, valid);
+    put(&cluster, 0, key, valid);
     cluster.daemons[0].launch().unwrap();
     cluster.assert_fails(2, &join, &["invalid_token", "revoked"]);
     until!(get(&cluster, key) != valid);
@@ -153,7 +153,10 @@ fn wireguard_key_under_the_id_of_another_host_is_rejected() {
 #[test]
 fn removal_spares_a_silent_host_that_runs_under_a_new_id() {
     let underlay = Underlay::new(3);
-    let mut cluster = voter_and_client(&underlay, "cluster init");
+    let mut cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(0, "cluster init");
+    // Only a member may write records under an ID that is not in its certificate.
+    managed::join(&cluster, 1);
     cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
     cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
     // h1 loses its embedded store, and with it its ID, but keeps its certificate.

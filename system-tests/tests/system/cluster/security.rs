@@ -1,6 +1,6 @@
 //! The guarantees in the "Managed clusters" section of SECURITY.md.
 
-use super::{etcdctl, etcdctl_line, gossip_key, request, voter_and_client};
+use super::{attach, etcdctl, etcdctl_line, gossip_key, put, request, voter_and_client};
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::managed::{self, roles};
 use std::io::{Read, Write};
@@ -46,18 +46,23 @@ fn hostile_host_cannot_evade_its_removal() {
     for kind in ["host", "known-host"] {
         assert!(etcdctl(&cluster, 1, &format!("del trunkline/v1/{kind}/{}/", id.as_str().unwrap())).success());
     }
-    // It also leaves a record under another ID.
+    // A defect in etcd also lets it leave a record under another ID.
     let ghost = format!("trunkline/v1/encryption/host/{}/", "a".repeat(64));
-    assert!(etcdctl(&cluster, 1, &format!("put {ghost} key")).success());
+    assert!(etcdctl(&cluster, 0, &format!("put {ghost} key")).success());
+    for key in ["coordinator/", "departing/1/"] {
+        put(&cluster, 0, &format!("cluster/{key}"), "forged");
+    }
     cluster.ok(0, "cluster remove h1");
     assert_eq!(etcdctl(&cluster, 0, &format!("get {ghost}")).stdout, "");
+    assert!(!etcdctl(&cluster, 0, "get --prefix trunkline/v1/cluster/").stdout.contains("forged"));
+    // Only root, h0 and h2 are left, and of them only h2 has a role of its own.
+    until!(["user list", "role list"].map(|list| etcdctl(&cluster, 0, list).stdout.lines().count()) == [3, 2]);
     let after = gossip_key(&cluster);
     assert_ne!(after, before);
 
-    // h2 locks everyone else out of the store.
-    for command in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"] {
-        assert!(etcdctl(&cluster, 2, command).success(), "{command}");
-    }
+    // A removal must not depend on the store, which a client can disable with an alarm.
+    let founder = cluster.json(0, "cluster status")["hosts"][0]["id"].clone();
+    assert!(etcdctl(&cluster, 0, &format!("user delete {}", founder.as_str().unwrap())).success());
     assert!(!etcdctl(&cluster, 0, "get x").success());
     let mut removal = underlay.hosts[0].spawn(cluster.daemons[0].cli_command(["cluster", "remove", "h2"])).unwrap();
     until!(cluster.ok(2, "cluster status").contains("was removed"));
@@ -85,10 +90,18 @@ fn client_cannot_forge_or_erase_the_records_that_grant_access() {
             && !everything.contains(&token[50..70])
     );
 
-    assert!(etcdctl(&cluster, 1, "del --prefix trunkline/v1/cluster/host/").success());
-    assert!(etcdctl(&cluster, 1, "put trunkline/v1/cluster/directory/ forged").success());
-    assert!(etcdctl(&cluster, 1, "member add intruder --learner --peer-urls https://192.168.56.12:7949").success());
-    until!(etcdctl(&cluster, 1, "member list").stdout.lines().count() == 1);
+    let voter = etcdctl(&cluster, 0, "member list").stdout.split(',').next().unwrap().to_owned();
+    for attack in [
+        "del --prefix trunkline/v1/cluster/host/",
+        "put trunkline/v1/cluster/directory/ forged",
+        &format!("member update {voter} --peer-urls http://192.168.56.12:2380"),
+        "member add intruder --learner --peer-urls https://192.168.56.12:7949",
+    ] {
+        assert!(etcdctl(&cluster, 1, attack).stderr.contains("permission denied"), "{attack}");
+        // The members also undo it, in case it succeeds.
+        assert!(etcdctl(&cluster, 0, attack).success(), "{attack}");
+    }
+    until!(!etcdctl(&cluster, 0, "member list").stdout.contains("192.168.56.12"));
     until!(!etcdctl(&cluster, 1, "get trunkline/v1/cluster/directory/").stdout.contains("forged"));
     until!(
         etcdctl(&cluster, 1, "get --prefix trunkline/v1/cluster/host/ --keys-only").stdout.matches("/host/").count()
@@ -104,6 +117,43 @@ fn client_cannot_forge_or_erase_the_records_that_grant_access() {
     assert!(curl("https://192.168.56.11:7948/version", &["--cert", &identity]));
     assert!(!curl("https://192.168.56.11:7949/version", &["--cert", &identity]));
     assert!(!curl("https://192.168.56.11:7948/version", &[]));
+}
+
+#[test]
+fn client_changes_only_its_own_networks_and_containers() {
+    let underlay = Underlay::new(2);
+    let mut cluster = managed::standalone(&underlay, &[]);
+    cluster.ok(1, "network create -d overlay --subnet 10.8.0.0/24 own");
+    cluster.ok(1, "run -d --net own --name old sleep 3600");
+    cluster.ok(0, "cluster init");
+    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
+    attach(&cluster, 1);
+    for command in ["network rm net", "network update --label a=b net", "cluster update --encrypted=false"] {
+        cluster.assert_fails(1, command, &["permission_denied", "on a voter or learner"]);
+    }
+    for prefix in ["endpoint", "claim", "network", "policy", "removed-host", "host", "gossip-key"] {
+        let denied = etcdctl(&cluster, 1, &format!("put trunkline/v1/{prefix}/ x"));
+        assert!(denied.stderr.contains("permission denied"), "{denied}");
+    }
+    cluster.ok(1, "network update --label a=b own");
+    cluster.ok(0, "run -d --net own --name guest sleep 3600");
+    cluster.assert_fails(1, "network update --label a=c own", &["permission_denied"]);
+    cluster.ok(0, "rm -f guest");
+    cluster.ok(1, "rm -f old");
+    cluster.ok(1, "network rm own");
+
+    // The store works without the member's daemon, but the client can then use only the addresses that it holds.
+    let run = "run -d --net net --ip 10.9.0.50 sleep 3600";
+    cluster.ok(1, &format!("stop {}", cluster.ok(1, run)));
+    cluster.daemons[0].kill9().unwrap();
+    cluster.daemons[1].kill9().unwrap();
+    cluster.daemons[1].launch().unwrap();
+    cluster.ok(1, run);
+    assert!(cluster.cli(1, "check").stdout.contains("no voter or learner accepts"));
+    cluster.daemons[0].launch().unwrap();
+    until!(cluster.cli(1, "run --rm --net net --ip 10.9.0.51 true").success());
+    until!(cluster.cli(1, "check").success());
 }
 
 #[test]

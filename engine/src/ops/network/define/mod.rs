@@ -210,9 +210,10 @@ fn outdated(network: Network, reason: &str) -> (Network, Vec<String>) {
 }
 
 /// Returns whether a container can attach although its definition could not be applied: it worked before, or the
-/// update can be made after the outage.
+/// update can be made after the outage or by a member of the managed cluster.
 fn can_proceed_without_update(network: &Network, definition: &Definition, error: &Error) -> bool {
     matches!(error, Error::StoreUnreachable { .. })
+        || error.code() == ErrorCode::PermissionDenied
         || error.code() == ErrorCode::UpdateRejected && is_superseded(&network.history, definition)
 }
 

@@ -1,0 +1,151 @@
+//! Commits the transactions of a host that may write only [a few keys](own_keys) itself.
+//!
+//! A store grants access by key prefix, but the keys of endpoints, claims and names do not start with their host. A
+//! trusted host therefore reviews each change. Every record that the review reads becomes a condition of the
+//! transaction, so the decision still holds when it commits. A kind of key that no rule mentions is denied.
+
+mod endpoints;
+mod networks;
+#[cfg(test)]
+mod tests;
+
+use crate::managers::wireguard;
+use crate::ops::integrity::validate::validate_record;
+use crate::schema::epoch::{self, CURRENT, Epoch, LAST_WRITE, OPEN};
+use crate::schema::{self, keys, sticky};
+use model::HostId;
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, BTreeSet};
+use store::{Change, Commit, Condition, Entry, Error, Store, Txn};
+
+/// Maximum number of reviews while other hosts change the records that they read.
+const MAX_ATTEMPTS: usize = 16;
+
+/// Returns the keys that concern only `host`, and therefore need no review.
+pub fn own_keys(host: &HostId) -> [String; 4] {
+    [schema::host_key(host), schema::known_key(host), epoch::host_key(host), wireguard::record::host_key(host)]
+}
+
+/// Commits `txn` on behalf of `host`.
+///
+/// # Errors
+/// Fails with [`Error::Denied`] if the conditions hold but `host` may not make one of the changes, and otherwise like
+/// [`Store::commit`].
+pub fn commit_for(store: &dyn Store, host: &HostId, txn: &Txn) -> Result<Commit, Error> {
+    Txn { conditions: Vec::new(), changes: txn.changes.clone() }.validate()?;
+    for _ in 0..MAX_ATTEMPTS {
+        let mut review = Review { store, host, txn: txn.clone(), read: BTreeMap::new() };
+        let denial = review.find_denial()?;
+        if denial.is_some() {
+            // A host that acts on outdated records expects a conflict, so the conditions are evaluated first.
+            review.txn.changes.clear();
+        }
+        let outcome = match store.maintenance() {
+            Some(servers) => servers.commit_unchecked(review.txn),
+            None => store.commit(review.txn),
+        };
+        match outcome {
+            Err(Error::Conflict { condition, .. }) if !txn.conditions.contains(&condition) => {}
+            outcome => return outcome.and_then(|commit| denial.map_or(Ok(commit), Err)),
+        }
+    }
+    Err(Error::Unavailable { operation: "review", object: "transaction".into(), reason: "too many conflicts".into() })
+}
+
+/// Whether a change is allowed, or the error from reading the store.
+type Verdict = Result<bool, Error>;
+
+struct Review<'a> {
+    store: &'a dyn Store,
+    host: &'a HostId,
+    txn: Txn,
+    read: BTreeMap<String, Option<Entry>>,
+}
+
+impl Review<'_> {
+    fn find_denial(&mut self) -> Result<Option<Error>, Error> {
+        self.add_claims()?;
+        for change in self.txn.changes.clone() {
+            let (key, new) = (change.key(), self.after(change.key())?);
+            let is_valid = new.as_ref().is_none_or(|value| validate_record(key, value).is_ok());
+            if !is_valid || matches!(change, Change::Put { lease: Some(_), .. }) || !self.allows(key, new.as_deref())? {
+                let (subject, hint) = match key.split_inclusive('/').next().unwrap_or_default() {
+                    schema::NETWORKS => ("a network that other hosts created or use, or overlap it", ON_MEMBER),
+                    schema::HOSTS | schema::KNOWN_HOSTS => ("a host ID other than its certificate's", JOIN_AGAIN),
+                    epoch::PREFIX => ("the store's epoch", "see \"Roll back a member\" in the cluster guide"),
+                    _ => (key, ON_MEMBER),
+                };
+                return Ok(Some(Error::Denied(format!("a client of the store cannot change {subject}; hint: {hint}"))));
+            }
+        }
+        Ok(None)
+    }
+
+    fn allows(&mut self, key: &str, new: Option<&[u8]>) -> Verdict {
+        match key.split_inclusive('/').next().unwrap_or_default() {
+            _ if own_keys(self.host).iter().any(|own| own == key) => Ok(true),
+            schema::ENDPOINTS => self.allows_endpoint(key, new),
+            "endpoint-name/" => self.allows_endpoint_name(key, new),
+            schema::CLAIMS => self.allows_claim(key, new),
+            schema::HOST_ACCESS => self.allows_host_access(key, new),
+            schema::NETWORKS => self.allows_network(key, new),
+            "network-name/" | schema::VNIS => self.allows_network_index(key, new),
+            schema::NETWORK_HOLDS => Ok(keys::parts(key, schema::NETWORK_HOLDS)[1..] == [self.host.as_str()]),
+            schema::REMOVED_HOSTS => Ok(new.is_none() && key == schema::removed_key(self.host)),
+            // These are only hints for the allocator, and any host's container can inherit one.
+            sticky::PREVIOUS_ASSIGNMENTS => Ok(true),
+            _ if key == schema::ADDRESS_SPACE => Ok(new.is_some()),
+            _ if key == LAST_WRITE => {
+                let current = self.record_before::<Epoch>(CURRENT)?.map(|epoch| epoch.id.to_string());
+                Ok(current.is_some_and(|id| new == Some(id.as_bytes())))
+            }
+            _ if key == OPEN => {
+                let late = self.record_before::<BTreeSet<HostId>>(OPEN)?;
+                let others = late.map(|late| schema::json(&(&late - &BTreeSet::from([self.host.clone()]))));
+                Ok(others.is_some() && new == others.as_deref())
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Returns the entry that `key` has if the transaction commits, just before it does.
+    fn before(&mut self, key: &str) -> Result<Option<Entry>, Error> {
+        if self.txn.conditions.contains(&Condition::Absent(key.to_owned())) {
+            return Ok(None);
+        }
+        if let Some(known) = self.read.get(key) {
+            return Ok(known.clone());
+        }
+        let entry = self.store.get(key)?;
+        self.txn.conditions.push(match &entry {
+            Some(entry) => Condition::Revision(key.to_owned(), entry.revision),
+            None => Condition::Absent(key.to_owned()),
+        });
+        self.read.insert(key.to_owned(), entry.clone());
+        Ok(entry)
+    }
+
+    /// Returns the value of `key` after the transaction.
+    fn after(&mut self, key: &str) -> Result<Option<Vec<u8>>, Error> {
+        match self.txn.changes.iter().find(|change| change.key() == key) {
+            Some(Change::Put { value, .. }) => Ok(Some(value.clone())),
+            Some(Change::Delete(_)) => Ok(None),
+            None => Ok(self.before(key)?.map(|entry| entry.value)),
+        }
+    }
+
+    fn record_before<T: DeserializeOwned>(&mut self, key: &str) -> Result<Option<T>, Error> {
+        Ok(self.before(key)?.and_then(|entry| parse(&entry.value)))
+    }
+
+    fn record_after<T: DeserializeOwned>(&mut self, key: &str) -> Result<Option<T>, Error> {
+        Ok(self.after(key)?.and_then(|value| parse(&value)))
+    }
+}
+
+const ON_MEMBER: &str = "do this on a voter or learner, which `trunkline cluster status` lists";
+const JOIN_AGAIN: &str = "run `trunkline cluster leave`, and join again";
+
+fn parse<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
+    serde_json::from_slice(value).ok()
+}

@@ -1,0 +1,135 @@
+use super::*;
+use crate::registry::runtime_networks::{AUTO_REMOVE_LABEL, Binding};
+use crate::schema::network::network_json;
+use crate::schema::retained::RetainedClaim;
+use crate::test_context::TestContext;
+use model::{Endpoint, EndpointId, Name, NameKind, Network, NetworkId, Runtime, Vni};
+
+fn host(n: u8) -> HostId {
+    HostId::from_entropy([n; 32])
+}
+
+/// A store with an overlay that host 1 created. Host 2 is the client whose transactions are reviewed.
+struct Cluster {
+    context: TestContext,
+    store: store::Redb,
+    network: Network,
+}
+
+impl Cluster {
+    fn new(options: &[(&str, &str)]) -> Self {
+        let (context, store) = (TestContext::new(), store::Redb::in_memory().unwrap());
+        let mut network = context.add_network("overlay", options);
+        network.subnets[0].space.host = Some(host(1));
+        store.commit(schema::put_network(&network, None).put(schema::known_key(&host(1)), "")).unwrap();
+        Self { context, store, network }
+    }
+
+    fn endpoint(&self, network: &Network, on: u8, address: u8) -> Endpoint {
+        let id = EndpointId::on(&host(on), [address; 32]);
+        Endpoint { name: Name::of_endpoint(&id), id, host: host(on), ..self.context.endpoint(network, address) }
+    }
+
+    /// Returns a network of host 2 that does not collide with the first.
+    fn second_network(&self) -> Network {
+        let (id, name) = (NetworkId::from_entropy([7; 32]), Name::new(NameKind::Network, "second").unwrap());
+        let mut network = Network { id, name, vni: Some(Vni::try_from(77).unwrap()), ..self.network.clone() };
+        network.subnets[0] = model::Subnet::bare("10.8.0.0/24".parse().unwrap());
+        network.subnets[0].space.host = Some(host(2));
+        network
+    }
+
+    fn allows(&self, txn: &Txn) -> bool {
+        let before = self.store.list("").unwrap().0;
+        match commit_for(&self.store, &host(2), txn) {
+            Err(Error::Denied(_)) => assert_eq!(self.store.list("").unwrap().0, before),
+            outcome => return outcome.map(|_| true).unwrap(),
+        }
+        false
+    }
+}
+
+fn replace(network: &Network, edit: impl FnOnce(&mut Network)) -> Txn {
+    let mut network = network.clone();
+    edit(&mut network);
+    Txn::new().put(schema::network_key(&network.id), network_json(&network))
+}
+
+#[test]
+fn client_changes_only_its_own_endpoints_and_claims() {
+    let cluster = Cluster::new(&[]);
+    let network = &cluster.network;
+    let (victim, own) = (cluster.endpoint(network, 1, 10), cluster.endpoint(network, 2, 20));
+    let claim = |address: u8| schema::claim_key(network, [10, 9, 0, address].into());
+    let retained = |on, is_recalled| RetainedClaim::value(&host(on), is_recalled);
+    cluster.store.commit(schema::put_endpoint(network, &victim, None).put(claim(11), retained(1, false))).unwrap();
+    assert!(cluster.allows(&schema::put_endpoint(network, &own, None)));
+    let record = |endpoint: &Endpoint| Txn::new().put(schema::endpoint_key(endpoint), schema::json(endpoint));
+    for (case, txn) in [
+        ("delete an endpoint", schema::delete_endpoint(network, &victim)),
+        ("take over an endpoint", record(&Endpoint { host: host(2), ..victim.clone() })),
+        ("pose as another host", record(&Endpoint { host: host(1), ..own.clone() })),
+        ("use a claimed address", record(&cluster.endpoint(network, 2, 10))),
+        ("use a retained address", record(&cluster.endpoint(network, 2, 11))),
+        ("use the gateway", record(&cluster.endpoint(network, 2, 1))),
+        ("write an invalid record", Txn::new().put(schema::endpoint_key(&own), "{")),
+        ("delete a claim", Txn::new().delete(claim(10))),
+        ("take a claim", Txn::new().put(claim(10), format!("endpoint {}", own.id))),
+        ("claim for another host", Txn::new().put(claim(12), retained(1, false))),
+        ("keep an address without its claim", Txn::new().delete(claim(20))),
+        ("take a name", Txn::new().put(schema::endpoint_name_key(&victim), own.id.as_str())),
+        ("delete a host", Txn::new().delete(schema::known_key(&host(1)))),
+        ("delete a hold", Txn::new().delete(format!("network-hold/{}/{}/", network.id, host(1)))),
+        ("delete the policies", Txn::new().delete(schema::POLICY)),
+        ("replace the gossip key", Txn::new().put(schema::GOSSIP_KEY, "0".repeat(64))),
+        ("start an epoch", Txn::new().put(epoch::PROMOTE, "")),
+        ("fake a restore", Txn::new().put(LAST_WRITE, "1")),
+        ("write an unknown key", Txn::new().put("cluster/coordinator/", "")),
+    ] {
+        assert!(!cluster.allows(&txn), "{case}");
+    }
+    // A lost race is a conflict, which the host retries with another address.
+    let late = schema::put_endpoint(network, &cluster.endpoint(network, 2, 10), None);
+    assert!(commit_for(&cluster.store, &host(2), &late).unwrap_err().is_conflict());
+    assert!(cluster.allows(&Txn::new().put(claim(11), retained(1, true))));
+    assert!(cluster.allows(&schema::delete_endpoint(network, &own)));
+    assert!(cluster.allows(&record(&own)) && cluster.store.get(&claim(20)).unwrap().is_some());
+}
+
+#[test]
+fn failover_takes_only_the_endpoints_of_unregistered_hosts() {
+    let cluster = Cluster::new(&[("failover", "true")]);
+    let (network, registration) = (&cluster.network, schema::host_key(&host(1)));
+    let victim = cluster.endpoint(network, 1, 10);
+    cluster.store.commit(schema::put_endpoint(network, &victim, None).put(&registration, "")).unwrap();
+    assert!(!cluster.allows(&schema::delete_endpoint(network, &victim)));
+    cluster.store.commit(Txn::new().delete(registration)).unwrap();
+    assert!(cluster.allows(&schema::delete_endpoint(network, &victim)));
+}
+
+#[test]
+fn client_controls_its_network_only_until_another_host_uses_it() {
+    let cluster = Cluster::new(&[]);
+    let (first, own) = (&cluster.network, cluster.second_network());
+    let overlapping = Network { subnets: first.subnets.clone(), ..own.clone() };
+    let renamed = |network: &mut Network| network.name = first.name.clone();
+    assert!(!cluster.allows(&schema::put_network(&overlapping, None)));
+    assert!(!cluster.allows(&replace(&own, renamed).put(schema::network_name_key(first), own.id.as_str())));
+    assert!(!cluster.allows(&schema::delete_network(first)));
+    assert!(!cluster.allows(&replace(first, |network| network.settings.host_access ^= true)));
+    assert!(cluster.allows(&schema::put_network(&own, None)));
+    assert!(cluster.allows(&replace(&own, |network| network.settings.host_access ^= true)));
+    assert!(!cluster.allows(&replace(&own, |network| network.settings.encrypted ^= true)));
+    assert!(cluster.allows(&replace(&own, |_| ())));
+
+    let hold = format!("network-hold/{}/{}/", own.id, host(1));
+    cluster.store.commit(Txn::new().put(&hold, schema::json(&Binding::new(Runtime::Docker, "1", &own.id)))).unwrap();
+    assert!(!cluster.allows(&replace(&own, |network| network.settings.host_access ^= true)));
+    assert!(!cluster.allows(&replace(&own, |network| network.in_delete = true)));
+    assert!(!cluster.allows(&schema::delete_network(&own)));
+    let released = |network: &mut Network| drop(network.labels.insert(AUTO_REMOVE_LABEL.into(), "true".into()));
+    assert!(cluster.allows(&replace(&own, released)) && !cluster.allows(&replace(first, released)));
+    // The last user removes a network that has outlived its creator.
+    cluster.store.commit(replace(first, released)).unwrap();
+    assert!(cluster.allows(&schema::delete_network(first)));
+}
