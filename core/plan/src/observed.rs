@@ -130,6 +130,8 @@ pub struct Advertised {
 /// The observed settings of a bridge port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedPort {
+    /// Whether the link works, but the port is not in the forwarding state (`IFLA_BRPORT_STATE`).
+    pub blocked: bool,
     /// Whether the port is isolated (`IFLA_BRPORT_ISOLATED`).
     pub isolated: bool,
     /// Whether MAC learning is enabled (`IFLA_BRPORT_LEARNING`).

@@ -30,7 +30,8 @@ impl OverlayManager {
             return Ok(Vec::new());
         }
         let finding = |code, problem: String| {
-            Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {AUTO_REPAIR_HINT}"))
+            let finding = Finding::new(code, "overlay", &network.name, problem);
+            Finding { hint: finding.hint.or_else(|| Some(AUTO_REPAIR_HINT.into())), ..finding }
         };
         let Some(overlay_ns) = self.namespace(&network.id).filter(|overlay_ns| namespace_exists(cx, overlay_ns)) else {
             return Ok(vec![finding(FindingCode::OverlayNamespaceMissing, "network namespace is missing".into())]);
@@ -92,8 +93,18 @@ fn plan_drift(cx: &Context, netns: &Netns, plan: LinkPlan) -> Result<Option<Stri
         LinkKind::Veth(None) => cx.kernel.observe_port(netns, &plan),
         _ => cx.kernel.observe(netns, Some(&[plan.link.tag])).map(|links| links.into_iter().next()),
     };
-    let ops = plan::delta(&plan, observed.map_err(failed)?.as_ref());
-    Ok((!ops.is_empty()).then(|| changes(&ops)))
+    let observed = observed.map_err(failed)?;
+    let ops = plan::delta(&plan, observed.as_ref());
+    if !ops.is_empty() {
+        return Ok(Some(changes(&ops)));
+    }
+    Ok(observed.filter(|link| link.port.as_ref().is_some_and(|port| port.blocked)).map(|link| {
+        let enter = netns.namespace().map(|it| format!("nsenter --net={} ", it.path.display())).unwrap_or_default();
+        format!(
+            "port is not in the forwarding state; hint: run `{enter}bridge link set dev {} state 3`",
+            link.info.name
+        )
+    }))
 }
 
 fn describe(entry: &PeerEntry) -> String {

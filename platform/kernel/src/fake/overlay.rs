@@ -179,6 +179,7 @@ impl State {
         if let Some(link) = there.links.get_mut(&index) {
             link.info.master = Some(master);
             link.port = Some(ObservedPort {
+                blocked: false,
                 isolated: port.isolated,
                 learning: port.learns(),
                 flood: port.floods(),

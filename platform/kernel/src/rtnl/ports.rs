@@ -18,6 +18,7 @@ use netlink_packet_route::{
 use plan::{LinkInfo, Neighbor, ObservedKind, ObservedPort, Port, Sysctl, SysctlFamily};
 
 // Attribute types from linux/if_link.h.
+const IFLA_BRPORT_STATE: u16 = 1;
 const IFLA_BRPORT_LEARNING: u16 = 8;
 const IFLA_BRPORT_UNICAST_FLOOD: u16 = 9;
 const IFLA_BRPORT_MULTICAST_ROUTER: u16 = 25;
@@ -26,6 +27,8 @@ const IFLA_BRPORT_LOCKED: u16 = 39;
 const IFLA_INET_CONF: u16 = 1;
 const IFLA_INET6_FLAGS: u16 = 1;
 const IFLA_INET6_CONF: u16 = 2;
+/// From linux/if_bridge.h.
+const BR_STATE_FORWARDING: u8 = 3;
 /// Set if the last router advertisement had the Managed flag (net/if_inet6.h).
 const IF_RA_MANAGED: u32 = 0x40;
 
@@ -93,10 +96,11 @@ pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ParsedLink> {
     let link = read_link(kind, payload)?;
     let is_bridge = link.kind == ObservedKind::Bridge;
     let mut read = ParsedLink { link, port: None, settings: Vec::new(), managed: false };
+    let is_running = netlink::number_at(payload, 8)? & libc::IFF_RUNNING.cast_unsigned() != 0;
     // Skip the 16-byte `ifinfomsg` header.
     for (kind, value) in netlink::each(payload.get(16..)?) {
         match kind {
-            IFLA_LINKINFO => read.port = read_port(value),
+            IFLA_LINKINFO => read.port = read_port(value, is_running),
             IFLA_AF_SPEC if is_bridge => read.settings = read_settings(value, &SETTINGS),
             IFLA_AF_SPEC if read.link.is_host_access() => read.settings = read_settings(value, &ARP_SETTINGS),
             IFLA_AF_SPEC => read.managed = is_managed(value),
@@ -106,13 +110,14 @@ pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ParsedLink> {
     Some(read)
 }
 
-fn read_port(info: &[u8]) -> Option<ObservedPort> {
+fn read_port(info: &[u8], is_running: bool) -> Option<ObservedPort> {
     if text(find(info, IFLA_INFO_SLAVE_KIND)?) != "bridge" {
         return None;
     }
     let data = find(info, IFLA_INFO_SLAVE_DATA)?;
     let flag = |kind| find(data, kind).and_then(|value| value.first()).map(|flag| *flag != 0);
     Some(ObservedPort {
+        blocked: is_running && find(data, IFLA_BRPORT_STATE).is_some_and(|state| state != [BR_STATE_FORWARDING]),
         isolated: flag(IFLA_BRPORT_ISOLATED).unwrap_or_default(),
         learning: flag(IFLA_BRPORT_LEARNING).unwrap_or_default(),
         flood: flag(IFLA_BRPORT_UNICAST_FLOOD).unwrap_or_default(),
