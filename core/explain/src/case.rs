@@ -89,10 +89,13 @@ impl<'a> Case<'a> {
 
     /// Returns the route to an arbitrary distant address (RFC 5737, RFC 3849).
     pub(crate) fn default_route(&self, site: &Site, ipv6: bool) -> Option<Route> {
-        self.route_to(
-            site,
-            if ipv6 { [0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1].into() } else { [203, 0, 113, 254].into() },
-        )
+        let distant: [IpAddr; 2] = match ipv6 {
+            true => [0xffff, 0x7fff].map(|group| [0x2001, 0xdb8, group, 0, 0, 0, 0, 1].into()),
+            false => [[203, 0, 113, 254].into(), [198, 51, 100, 254].into()],
+        };
+        // A local subnet may cover one of them.
+        let routes = distant.into_iter().filter_map(|address| self.route_to(site, address));
+        routes.min_by_key(|route| !matches!(route, Route::Via { gateway: Some(_), .. }))
     }
 
     pub(crate) fn entries(&self, site: &Site, lookup: Action) -> Option<Vec<Entry>> {
@@ -123,6 +126,14 @@ impl<'a> Case<'a> {
     /// Returns an interface's name for use in a sentence, such as `eth0 of web`.
     pub(crate) fn name_of(&self, at: Interface<'_>) -> String {
         format!("{} of {}", at.link.name, self.name(at.site))
+    }
+
+    /// Returns the instruction to set a network's option, or the reason why Trunkline would reject that.
+    pub(crate) fn set_option(&self, network: &str, key: &str, value: &str) -> String {
+        match self.observer.try_option(network, key, value) {
+            Ok(()) => format!("Run `trunkline network update {network} -o {key}={value}`"),
+            Err(reason) => format!("The option {key}={value} would help, but network {network} rejects it: {reason}"),
+        }
     }
 
     /// Returns the instruction to run `command` in the namespace at `path`, which is empty for the host.

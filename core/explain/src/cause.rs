@@ -35,6 +35,8 @@ pub enum Cause {
     NeighborUnreachable,
     /// A neighbor entry has a MAC address that is not the receiver's.
     WrongNeighbor,
+    /// The host of the source or of the destination is down, or cut off from the network.
+    HostFailed,
     /// An interface is administratively down.
     InterfaceDown,
     /// An interface has no carrier.

@@ -151,7 +151,7 @@ impl<'a> Lookup<'a> {
             _ if !self.source.is_on(&endpoint.network_id) => {
                 format!("Connect {source} to network {network}, which {label} is on")
             }
-            None => format!("Run `trunkline network update {network} -o dns=true`, and restart {source}"),
+            None => format!("Enable DNS, and then restart {source}. {}", self.case.set_option(network, "dns", "true")),
             Some(_) if server == DOCKER_RESOLVER && self.name == label && endpoint.container.namespace.is_none() => {
                 format!(
                     "Run `trunkline check` on {}, which reports why its lookups do not reach Trunkline's DNS server",
@@ -225,7 +225,8 @@ impl<'a> Lookup<'a> {
         if matches!((response, &control), (DnsResponse::Silent(_), Some(DnsResponse::Silent(_)))) {
             let fix = match server {
                 DOCKER_RESOLVER => "Check that Docker is running".into(),
-                _ => format!("On {}, run `systemctl enable --now trunkline-dns`", self.case.name(&host)),
+                // The server may be stopped or hung.
+                _ => self.case.run_in(&host, "", "systemctl enable trunkline-dns && systemctl restart trunkline-dns"),
             };
             let step = self.fail(Cause::DnsServerFailed, format!("DNS server {server} is not responding: {response}"));
             return Resolution::Silent(server, step.with_fix(fix));

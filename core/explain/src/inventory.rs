@@ -15,6 +15,8 @@ pub struct Inventory {
     pub this: HostId,
     /// The ID, name and underlay address of every host, including this one.
     pub hosts: Vec<(HostId, String, Option<IpAddr>)>,
+    /// The hosts that the cluster considers failed.
+    pub failed_hosts: Vec<HostId>,
     /// The networks, with their endpoints on all hosts.
     pub networks: Vec<NetworkView>,
     /// The network policies.
@@ -82,8 +84,11 @@ impl Inventory {
         self.network(id).is_some_and(|network| network.driver == DriverKind::Overlay)
     }
 
+    /// Returns a host's name. Each host chooses its own, so one that is not unique comes with the ID.
     pub(crate) fn host_name(&self, id: &HostId) -> String {
-        self.hosts.iter().find(|host| host.0 == *id).map_or_else(|| id.short().to_owned(), |host| host.1.clone())
+        let Some((_, name, _)) = self.hosts.iter().find(|host| host.0 == *id) else { return id.short().to_owned() };
+        let is_shared = self.hosts.iter().any(|other| other.1 == *name && other.0 != *id);
+        if is_shared { format!("{name} (ID {})", id.short()) } else { name.clone() }
     }
 
     pub(crate) fn vtep(&self, id: &HostId) -> Option<IpAddr> {

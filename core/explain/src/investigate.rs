@@ -1,6 +1,7 @@
 //! Turns a request into a path to test, and the result into a report.
 
 use crate::case::Case;
+use crate::diagnose::failed_host;
 use crate::dns::{self, Resolution};
 use crate::floating::Floating;
 use crate::inventory::{Inventory, Side, Site};
@@ -305,6 +306,8 @@ fn report(case: &Case<'_>, path: &Path<'_>, Tested { mut steps, verified }: Test
     let is_open = |step: &Step| step.status == Status::Unknown && step.cause.is_some();
     if let Some(index) = steps.iter().position(|step| step.status == Status::Failed) {
         steps.truncate(index + 1);
+    } else if let Some(step) = failed_host(case, &path.source) {
+        steps = vec![step];
     } else if !verified && !steps.iter().any(is_open) {
         let summary = format!("No probe could be sent from {}", source.name);
         let step = Step::failed(StepKind::Interface, Cause::NotInspected, source.place.clone(), summary);
@@ -313,7 +316,14 @@ fn report(case: &Case<'_>, path: &Path<'_>, Tested { mut steps, verified }: Test
     }
     let deciding =
         steps.iter().find(|step| step.status == Status::Failed).or(steps.iter().rfind(|step| is_open(step))).cloned();
+    let loss = steps.iter().find(|step| step.kind == StepKind::Loss && step.status == Status::Warning);
     let (verdict, summary) = match &deciding {
+        Some(step) if step.kind == StepKind::Loss && step.status == Status::Failed => {
+            (Verdict::Unreliable, step.summary.clone())
+        }
+        Some(step) if step.status == Status::Failed && loss.is_some() => {
+            (Verdict::Unreliable, loss.iter().chain([&step]).map(|it| &*it.summary).collect::<Vec<_>>().join(". "))
+        }
         Some(step) if step.status == Status::Failed => (Verdict::Unreachable, step.summary.clone()),
         Some(step) => (Verdict::Inconclusive, step.summary.clone()),
         None => {

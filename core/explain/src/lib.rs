@@ -8,7 +8,7 @@
 //! 3. `narrate` turns the trail into steps.
 //! 4. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
 //!
-//! `path` combines them for one flow, and `dns`, `address` and `mtu` add what one small packet cannot show.
+//! `path` combines them for one flow, and `dns`, `address`, `loss` and `mtu` add what one small packet cannot show.
 //! `multicast` handles broadcast and multicast destinations, without a probe. See docs/decisions/explain.md.
 
 #![forbid(unsafe_code)]
@@ -21,6 +21,7 @@ mod dns;
 mod floating;
 mod inventory;
 mod investigate;
+mod loss;
 mod mtu;
 mod multicast;
 mod narrate;
@@ -28,6 +29,7 @@ mod network_policy;
 pub mod observation;
 mod path;
 pub mod query;
+pub mod remedy;
 mod report;
 mod request;
 mod round;

@@ -170,7 +170,7 @@ fn too_large(case: &Case<'_>, trail: &[Hop<'_>], mtu: u32, largest: u32) -> Step
     let network =
         trail.first().filter(|hop| is_overlay || hop.at.shares_parent()).and_then(|hop| case.place_of(hop.at).network);
     let lower = match network {
-        Some(network) => format!("run `trunkline network update {network} -o mtu={largest}`"),
+        Some(network) => format!("lower that of {network}. {}", case.set_option(&network, "mtu", &largest.to_string())),
         None => format!("lower the MTU of the sending host to {largest}"),
     };
     fail(Place::default())

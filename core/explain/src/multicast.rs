@@ -100,14 +100,14 @@ fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Ve
         None => fail(StepKind::Route, Cause::NoRoute, format!("{name} has no route to {group}")),
     };
     let is_local_only = network.settings.driver.has_stored_peers() && !network.settings.multicast;
-    let enable = format!("Run `trunkline network update -o multicast=true {}`", network.name);
+    let enable = || case.set_option(&network.name, "multicast", "true");
     let local_only = format!("Overlay {} does not carry broadcast and multicast between hosts", network.name);
     if step.status == Status::Failed {
         let table = if group.is_ipv6() { " table local" } else { "" };
         let add = case.run_at(own, &format!("ip route add {group} dev {link}{table}"));
         steps.push(match step.kind {
             // The option also adds the routes.
-            StepKind::Route if is_local_only => step.note(local_only).with_fix(enable),
+            StepKind::Route if is_local_only => step.note(local_only).with_fix(enable()),
             StepKind::Route => step.with_fix(format!("Select {link} in the application, or add a route. {add}")),
             _ => step,
         });
@@ -118,7 +118,7 @@ fn send<'a>(case: &'a Case<'a>, path: &mut Path<'a>, site: &Site, steps: &mut Ve
     path.from = endpoint.ips().find(|own| Family::of(*own) == Family::of(group));
     path.source = case.inventory.container(endpoint, true);
     if is_local_only && network.endpoints.iter().any(|other| other.host != site.host) {
-        steps.push(Step::failed(StepKind::Fdb, Cause::Isolated, case.place(&overlay), local_only).with_fix(enable));
+        steps.push(Step::failed(StepKind::Fdb, Cause::Isolated, case.place(&overlay), local_only).with_fix(enable()));
         return None;
     }
     Some(Delivery { case, network, overlay, flow: Flow { source: path.from, ..flow } })

@@ -1,5 +1,6 @@
 //! The state that a host observes in its network namespaces. Hosts of different versions exchange these types.
 
+use crate::remedy::Remedy;
 use crate::{Direction, Protocol};
 use ipnet::IpNet;
 use model::{EndpointId, Lease, MacAddr, NetworkId};
@@ -58,6 +59,8 @@ pub struct State {
     pub blocks: Vec<Block>,
     /// The rules that exempted a traced packet from connection tracking, and therefore from NAT.
     pub untracked: Vec<Block>,
+    /// The rules that changed a traced packet's destination.
+    pub translations: Vec<Block>,
     /// The parts of the firewall that could not be traced.
     pub gaps: Vec<String>,
     /// The local addresses of the sockets that accept the probe's protocol.
@@ -262,8 +265,8 @@ pub struct Block {
     pub rule: String,
     /// Whether Trunkline installed the rule.
     pub is_ours: bool,
-    /// The command that lets the packet pass, if there is one.
-    pub fix: Option<String>,
+    /// The change that lets the packet pass, if there is one.
+    pub fix: Option<Remedy>,
 }
 
 /// The addresses of a probe.

@@ -3,6 +3,7 @@
 use crate::case::Case;
 use crate::diagnose::{Leg, Loss, firewall_block};
 use crate::inventory::{Side, Site};
+use crate::loss::{self, Sample};
 use crate::narrate::{self, narrate};
 use crate::observation::{Class, Flow, Route, Space, Traced};
 use crate::query::{Action, Answer, Outcome, Query};
@@ -47,39 +48,54 @@ impl<'a> Path<'a> {
         }
         let request = trail::of_class(&round, self.source.site.as_ref(), Class::Request);
         self.from = self.from.or(request.first().map(|hop| hop.seen.source.ip()));
-        let leases = [&self.source, &self.destination].map(|side| address::lease_at_risk(case, &round, side));
+        let leg = self.leg(case, &round, &request);
+        let mut tested = self.describe(&leg, &outcome);
+        // These causes say where a probe ended, but not that every probe would.
+        let may_vary = |step: &Step| {
+            step.status == Status::Failed
+                && matches!(step.cause, Some(Cause::PacketLost | Cause::TunnelBlocked | Cause::NotListening))
+        };
+        if tested.verified {
+            tested.steps.extend(retried.then(|| lossy(case, &round)));
+            self.check_working(&leg, &mut tested);
+        } else if outcome != Outcome::Completed
+            && tested.steps.iter().any(may_vary)
+            && let Some(sample) = Sample::take(&leg, outcome == Outcome::Stalled)
+            && (1..sample.sent).contains(&sample.failed)
+        {
+            sample.report(&mut tested.steps);
+        }
+        tested
+    }
+
+    /// Returns the request's leg.
+    fn leg<'b>(&'b self, case: &'b Case<'b>, round: &'b Round, trail: &'b [Hop<'b>]) -> Leg<'b> {
+        let (from, to, origin) = (&self.source, &self.destination, self.source.site.as_ref());
+        Leg { case, round, direction: Direction::Request, from, to, origin, flow: round.flow, trail }
+    }
+
+    /// Returns the steps of one probe.
+    fn describe(&self, leg: &Leg<'_>, outcome: &Outcome) -> Tested {
+        let (case, round, request) = (leg.case, leg.round, leg.trail);
+        let leases = [&self.source, &self.destination].map(|side| address::lease_at_risk(case, round, side));
         let mut tested = Tested { steps: leases.into_iter().flatten().collect(), verified: false };
         tested.steps.dedup();
-        let is_answered = outcome == Outcome::Completed || round.hops_of(Class::Reply).next().is_some();
-        let leg = Leg {
-            case,
-            round: &round,
-            direction: Direction::Request,
-            from: &self.source,
-            to: &self.destination,
-            origin: self.source.site.as_ref(),
-            flow: round.flow,
-            trail: &request,
-        };
-        let hidden = is_answered.then(|| rewritten(case, &round, &request)).flatten();
-        if !is_answered || (hidden.is_none() && self.is_impostor(&round)) {
-            let mut steps = lost(&leg);
+        let is_answered = *outcome == Outcome::Completed || round.hops_of(Class::Reply).next().is_some();
+        let hidden = is_answered.then(|| rewritten(case, round, request)).flatten();
+        if !is_answered || (hidden.is_none() && self.is_impostor(round)) {
+            let mut steps = lost(leg);
             if let Some(step) = steps.last_mut().filter(|step| is_answered && step.cause == Some(Cause::PacketLost)) {
                 step.evidence.push(format!("Something other than {} answered it", self.destination.name));
             }
             tested.steps.extend(steps);
             return tested;
         }
-        tested.steps.extend(network_policy::passed(&leg, policy::Direction::Egress));
-        tested.steps.extend(narrate(case, &round, &request));
-        tested.steps.extend(network_policy::passed(&leg, policy::Direction::Ingress));
-        let visible = if hidden.is_some() { &[] } else { &request[..] };
-        tested.steps.extend(hidden.into_iter().chain(self.delivery(case, &round, visible)));
-        tested.verified = self.follow_reply(&leg, &outcome, &mut tested.steps);
-        if tested.verified {
-            tested.steps.extend(retried.then(|| lossy(case, &round)));
-            self.check_working(&leg, &mut tested);
-        }
+        tested.steps.extend(network_policy::passed(leg, policy::Direction::Egress));
+        tested.steps.extend(narrate(case, round, request));
+        tested.steps.extend(network_policy::passed(leg, policy::Direction::Ingress));
+        let visible = if hidden.is_some() { &[] } else { request };
+        tested.steps.extend(hidden.into_iter().chain(self.delivery(case, round, visible)));
+        tested.verified = self.follow_reply(leg, outcome, &mut tested.steps);
         tested
     }
 
@@ -198,6 +214,28 @@ impl<'a> Path<'a> {
         *outcome == Outcome::Completed && self.source.site.is_some()
     }
 
+    /// Repeats a working probe on other flows, and returns whether all get a reply. If one that fails can be watched,
+    /// its steps replace `steps`.
+    fn check_loss(&self, leg: &Leg<'_>, steps: &mut Vec<Step>) -> bool {
+        let Some(sample) = Sample::take(leg, true) else {
+            steps.push(loss::untested());
+            return false;
+        };
+        let (sample, failure) = match sample.failed {
+            0 if self.protocol == Protocol::Icmp => {
+                loss::beside_pings(leg).map_or((sample, None), |it| (it.0, Some(it.1)))
+            }
+            0 => (sample, None),
+            _ => (sample, loss::watch_failure(leg)),
+        };
+        if let Some((round, outcome)) = failure {
+            let request = trail::of_class(&round, leg.origin, Class::Request);
+            *steps = self.describe(&self.leg(leg.case, &round, &request), &outcome).steps;
+        }
+        sample.report(steps);
+        sample.failed == 0
+    }
+
     /// Looks for the faults that let a small probe through.
     fn check_working(&self, leg: &Leg<'_>, tested: &mut Tested) {
         let (case, round) = (leg.case, leg.round);
@@ -207,10 +245,13 @@ impl<'a> Path<'a> {
         let found = [&self.destination, &self.source]
             .into_iter()
             .find_map(|side| address::duplicate(case, round, side))
-            .or_else(|| address::contested(case, &unwatched?))
-            .or_else(|| mtu::test(leg));
+            .or_else(|| address::contested(case, &unwatched?));
+        // Loss would also make the test of the MTU fail.
+        if found.is_none() && !self.check_loss(leg, &mut tested.steps) {
+            return;
+        }
         // These concern the whole path, so they follow the reply.
-        tested.steps.extend(found.map(|step| step.with_direction(Direction::Reply)));
+        tested.steps.extend(found.or_else(|| mtu::test(leg)).map(|step| step.with_direction(Direction::Reply)));
         let Some(arrival) = leg.trail.last().filter(|hop| !hop.seen.outgoing && hop.at.site.space == Space::Host)
         else {
             return;

@@ -15,6 +15,12 @@ pub trait Observer {
     /// Returns the reason if the host does not answer in time.
     fn ask(&self, host: &HostId, query: &Query) -> Result<Answer, String>;
 
+    /// Tests whether `trunkline network update` would set an option of a network, without changing it.
+    ///
+    /// # Errors
+    /// Returns the message with which the command would fail.
+    fn try_option(&self, network: &str, key: &str, value: &str) -> Result<(), String>;
+
     /// Returns a random number.
     fn random(&self) -> u64;
 
@@ -58,6 +64,9 @@ pub enum Action {
         /// How long to wait, in milliseconds.
         wait_ms: u32,
     },
+    /// Sends a single packet on each flow, and waits for less than a second. TCP handshakes are not completed, so the
+    /// service does not see a connection. Answer: `Outcomes`.
+    Sample(Vec<Flow>),
     /// Makes the macvlan or ipvlan interface with the destination address receive a probe from the flow's source, and
     /// then waits. Answer: `Outcome`.
     Simulate {
@@ -117,6 +126,8 @@ pub enum Answer {
     Owner(Option<Space>),
     /// What became of a probe.
     Outcome(Outcome),
+    /// What became of the packet on each flow.
+    Outcomes(Vec<Outcome>),
     /// The result of the echo requests.
     Echoes {
         /// The path MTU that the kernel knew at the end, in bytes.

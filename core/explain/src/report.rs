@@ -11,9 +11,9 @@ use std::net::IpAddr;
 pub struct Report {
     /// The overall result.
     pub verdict: Verdict,
-    /// The result in one sentence. Unless the destination is reachable, it is the summary of the deciding step.
+    /// The result in one sentence. Unless the destination is reachable, it ends with the deciding step's summary.
     pub summary: String,
-    /// Why the destination is unreachable, or why the result is inconclusive. Null if it is reachable.
+    /// Why probes fail, or why the result is inconclusive. Null if the destination is reachable.
     pub cause: Option<Cause>,
     /// What to do about the cause.
     pub fix: Option<String>,
@@ -38,8 +38,10 @@ pub struct Report {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// A probe reached the intended destination, and its reply came back.
+    /// Probes on different flows reached the intended destination, and all of their replies came back.
     Reachable,
+    /// Some probes got a reply, and others did not.
+    Unreliable,
     /// The path does not work.
     Unreachable,
     /// No fault was found, but the path could not be verified.
@@ -129,6 +131,10 @@ pub enum StepKind {
     Tunnel,
     /// Address translation, for egress or a published port.
     Nat,
+    /// The share of probes that get a reply.
+    Loss,
+    /// The destination's or the source's host as a whole.
+    Host,
     /// The path MTU.
     Mtu,
     /// Netfilter rules and traffic control filters.

@@ -72,7 +72,8 @@ impl Round {
         let mut states = BTreeMap::new();
         for host in hosts {
             if let Some(Answer::States(found)) = ask(host, &Query::Collect(id)) {
-                states.extend(found.into_iter().map(|(space, state)| (Site { host: host.clone(), space }, state)));
+                let site = |space| Site { host: host.clone(), space };
+                states.extend(found.into_iter().map(|(space, state)| (site(space), sanitized(state))));
             }
         }
         (Self { flow, states }, result)
@@ -115,6 +116,17 @@ impl Round {
     pub(crate) fn hops_of(&self, class: Class) -> impl Iterator<Item = Hop<'_>> {
         self.hops().filter(move |hop| hop.seen.class == class)
     }
+}
+
+/// Restricts the names that commands contain, which another host or a container chose. Backticks delimit a command in a
+/// fix, and the kernel allows neither slashes nor spaces in an interface's name.
+fn sanitized(mut state: State) -> State {
+    let is_unsafe = |c: char| c == '`' || c == '&' || c.is_control();
+    state.path = state.path.replace(is_unsafe, "?");
+    for link in &mut state.links {
+        link.name = link.name.replace(|c: char| is_unsafe(c) || c == '/' || c.is_whitespace(), "?");
+    }
+    state
 }
 
 impl Interface<'_> {

@@ -97,6 +97,20 @@ impl<'a> Handoff<'a> {
         Some(Self { at: round.interface(site, link)?, destination: flow.destination.ip(), gateway, table, mac: None })
     }
 
+    /// Returns the decision that a route lookup predicts for a local packet of any protocol.
+    pub(crate) fn toward(case: &Case<'_>, round: &'a Round, site: &Site, address: IpAddr) -> Option<Self> {
+        let Route::Via { link, gateway, table, .. } = case.route_to(site, address)? else { return None };
+        Some(Self { at: round.interface(site, link)?, destination: address, gateway, table, mac: None })
+    }
+
+    /// Returns whether the destination should be a neighbor, but nothing on the link answers for it.
+    pub(crate) fn is_vacant(&self, case: &Case<'_>) -> bool {
+        let Self { at, destination, gateway, .. } = *self;
+        let is_empty = at.link.kind == "bridge" && !at.link.carrier;
+        let is_silent = || case.solicit(at, &[destination]).is_some_and(|owners| owners.is_empty());
+        gateway.is_none() && !at.link.no_arp && (is_empty || is_silent())
+    }
+
     /// Returns the decision that led to the hop at `index`, or `None` if the packet was not routed there.
     pub(crate) fn observed(case: &Case<'_>, round: &'a Round, trail: &[Hop<'a>], index: usize) -> Option<Self> {
         let hop = trail.get(index).filter(|hop| hop.seen.outgoing)?;

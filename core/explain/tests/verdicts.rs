@@ -6,6 +6,7 @@ use model::{HostId, Timestamp};
 use std::cell::Cell;
 use trunkline_explain::observation::{Block, Class, Link, Sighting, Space, State, Traced};
 use trunkline_explain::query::{Action, Answer, Outcome, Query};
+use trunkline_explain::remedy::Remedy;
 use trunkline_explain::{Cause, Direction, Inventory, Observer, Report, Request, Status, Verdict, explain};
 
 /// The packets on a host's only interface, each with whether it is outgoing. `None` if its daemon is down.
@@ -22,6 +23,10 @@ struct Script {
     outcome: Outcome,
     /// The rules that stop the probe on the destination.
     blocks: Vec<Block>,
+    /// How many probes of a sample get the opposite outcome.
+    deviating: usize,
+    /// The hosts that the cluster considers failed.
+    failed_hosts: Vec<HostId>,
     failed_calls: Cell<usize>,
 }
 
@@ -57,11 +62,20 @@ impl Observer for Script {
             }
             Query::Collect(_) => Answer::States(vec![(Space::Host, state(seen))]),
             Query::In(_, Action::Probe { .. }) => Answer::Outcome(self.outcome.clone()),
+            Query::In(_, Action::Sample(flows)) => {
+                let opposite = if self.outcome == Outcome::Completed { Outcome::Silent } else { Outcome::Completed };
+                let outcome = |index| if (1..=self.deviating).contains(&index) { &opposite } else { &self.outcome };
+                Answer::Outcomes((0..flows.len()).map(outcome).cloned().collect())
+            }
             Query::In(_, Action::Route { flow, .. }) if is_destination && flow.destination.ip() == address(2) => {
                 Answer::Route(trunkline_explain::observation::Route::Local)
             }
             _ => Answer::Failed("not scripted".into()),
         })
+    }
+
+    fn try_option(&self, _: &str, _: &str, _: &str) -> Result<(), String> {
+        Ok(())
     }
 
     fn random(&self) -> u64 {
@@ -78,18 +92,67 @@ fn address(index: u8) -> std::net::IpAddr {
 }
 
 fn run(destination: &str, hosts: [Seen; 2], outcome: Outcome) -> Report {
-    run_with(destination, hosts, outcome, Vec::new())
+    Script::new(hosts, outcome).run(destination)
 }
 
-fn run_with(destination: &str, hosts: [Seen; 2], outcome: Outcome, blocks: Vec<Block>) -> Report {
-    let known = [1, 2].map(|index| (host(index), format!("h{index}"), Some(address(index))));
-    let inventory =
-        Inventory { this: host(1), hosts: known.into(), networks: Vec::new(), policies: Default::default() };
-    let script = Script { hosts, outcome, blocks, failed_calls: Cell::new(0) };
-    let request = Request { source: "h1".into(), destination: destination.into(), ..Request::default() };
-    let report = explain(&request, &inventory, &script).unwrap();
-    assert!(script.failed_calls.get() <= 1, "a host that timed out was asked again");
-    report
+impl Script {
+    fn new(hosts: [Seen; 2], outcome: Outcome) -> Self {
+        Self { hosts, outcome, blocks: Vec::new(), deviating: 0, failed_hosts: Vec::new(), failed_calls: Cell::new(0) }
+    }
+
+    fn run(&self, destination: &str) -> Report {
+        let inventory = Inventory {
+            this: host(1),
+            hosts: [1, 2].map(|index| (host(index), format!("h{index}"), Some(address(index)))).into(),
+            failed_hosts: self.failed_hosts.clone(),
+            networks: Vec::new(),
+            policies: Default::default(),
+        };
+        let request = Request { source: "h1".into(), destination: destination.into(), ..Request::default() };
+        let report = explain(&request, &inventory, self).unwrap();
+        assert!(self.failed_calls.get() <= 1, "a host that timed out was asked again");
+        report
+    }
+}
+
+#[test]
+fn path_that_works_for_some_probes_is_unreliable() {
+    for (hosts, outcome, summary) in [
+        ([SENT_AND_ANSWERED, ANSWERED], Outcome::Completed, "1 of 40 probes fail"),
+        ([SENT, NOTHING], Outcome::Silent, "39 of 40 probes fail. The request was last seen"),
+    ] {
+        let report = Script { deviating: 1, ..Script::new(hosts, outcome) }.run("h2:80");
+        assert_eq!((report.verdict, report.cause), (Verdict::Unreliable, Some(Cause::PacketLost)), "{report:#?}");
+        assert!(report.summary.starts_with(summary), "{report:#?}");
+    }
+}
+
+#[test]
+fn failed_host_is_the_verdict_unless_its_traffic_flows() {
+    for (hosts, failed, outcome, cause) in [
+        ([SENT, None], 2, Outcome::Silent, Some(Cause::HostFailed)),
+        ([None, NOTHING], 1, Outcome::Silent, Some(Cause::HostFailed)),
+        ([SENT_AND_ANSWERED, None], 2, Outcome::Completed, None),
+    ] {
+        let report = Script { failed_hosts: vec![host(failed)], ..Script::new(hosts, outcome) }.run("h2:80");
+        assert_eq!(report.cause, cause, "{report:#?}");
+        assert_eq!(report.summary == format!("Host h{failed} has failed"), cause.is_some(), "{report:#?}");
+    }
+}
+
+#[test]
+fn other_host_cannot_choose_the_command() {
+    let block = Block {
+        packet: Some((Traced::Probe((address(2), 80).into()), Direction::Request)),
+        rejects: false,
+        traffic_control: false,
+        location: "a rule".into(),
+        rule: "drop".into(),
+        is_ours: false,
+        fix: Some(Remedy::DeleteQdisc("eth0; reboot".into())),
+    };
+    let report = Script { blocks: vec![block], ..Script::new([SENT, RECEIVED], Outcome::Silent) }.run("h2:80");
+    assert_eq!(report.fix.unwrap(), "Add an exception for this traffic to the firewall of h2");
 }
 
 #[test]
@@ -137,7 +200,7 @@ fn unpredicted_drop_in_a_policy_table_is_a_policy_drop() {
             is_ours: true,
             fix: None,
         };
-        let report = run_with("h2:80", [SENT, RECEIVED], Outcome::Silent, vec![block]);
+        let report = Script { blocks: vec![block], ..Script::new([SENT, RECEIVED], Outcome::Silent) }.run("h2:80");
         assert_eq!(report.cause, Some(Cause::PolicyDrop), "{report:#?}");
         assert!(!report.summary.contains("nftables") && report.fix.unwrap().contains("trunkline policy ls"));
     }

@@ -2,9 +2,10 @@
 
 use crate::{
     Action, Block, Flow, Owner, Protocol,
-    program::{is_plain, printable, run},
+    program::{printable, run},
     report::iptables_location,
 };
+use explain::remedy::Remedy;
 use std::{collections::HashMap, fs, io};
 
 /// The handle of the qdiscs that enforce Trunkline's bandwidth limits (`plan::shaping::QDISC_HANDLE`).
@@ -91,11 +92,6 @@ fn parse_iptables(program: &str, listing: &str) -> Vec<Counter> {
         };
         // The syntax is `[PACKETS:BYTES]`.
         let Some(Ok(packets)) = count.trim_start_matches('[').split(':').next().map(str::parse) else { continue };
-        // The packet's headers are unknown, so the command cannot add an exception for just its flow.
-        let fix = match position {
-            Some(position) => format!("{program} -t {table} -D {chain} {position}"),
-            None => format!("{program} -t {table} -P {chain} ACCEPT"),
-        };
         let block = Block {
             packet: None,
             action: Action::of(&rule),
@@ -103,7 +99,8 @@ fn parse_iptables(program: &str, listing: &str) -> Vec<Counter> {
             rule,
             owner: Owner::of(table, chain),
             hook: matches!(chain, "INPUT" | "FORWARD" | "OUTPUT").then(|| chain.to_lowercase()),
-            fix: (is_plain(table) && is_plain(chain)).then_some(fix),
+            // The packet's headers are unknown, so there is no exception for just its flow.
+            fix: None,
         };
         counters.push(Counter { packets, block, is_ipv4: Some(program.starts_with("iptables")) });
     }
@@ -119,11 +116,12 @@ fn parse_qdiscs(listing: &str) -> Vec<Counter> {
         let [kind, handle, "dev", device, parent, ..] = header.split(' ').collect::<Vec<_>>()[..] else { return None };
         let is_limit = kind == "tbf" && handle == LIMIT_HANDLE;
         let (location, fix) = match kind {
-            _ if is_limit => (format!("the bandwidth limit on {device}"), String::new()),
-            "ingress" | "clsact" => (format!("a tc filter on {device}"), format!("tc qdisc del dev {device} {kind}")),
+            _ if is_limit => (format!("the bandwidth limit on {device}"), None),
+            // Deleting the qdisc would also delete the filters that protect other traffic.
+            "ingress" | "clsact" => (format!("a tc filter on {device}"), None),
             // The kernel's default qdiscs have no handle, and drop only under load.
             _ if parent == "root" && handle != "0:" => {
-                (format!("the {kind} qdisc of {device}"), format!("tc qdisc del dev {device} root"))
+                (format!("the {kind} qdisc of {device}"), Some(Remedy::DeleteQdisc(device.to_owned())))
             }
             _ => return None,
         };
@@ -134,7 +132,7 @@ fn parse_qdiscs(listing: &str) -> Vec<Counter> {
             rule: printable(&format!("qdisc {header}")),
             owner: if is_limit { Owner::Trunkline } else { Owner::Other },
             hook: None,
-            fix: (is_plain(device) && !is_limit).then_some(fix),
+            fix,
         };
         Some(Counter { packets, block, is_ipv4: None })
     };

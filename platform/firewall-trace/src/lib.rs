@@ -76,8 +76,9 @@ impl Trace {
         blocks.extend(Counters::read(&mut gaps).increased_since(&counters, &flows));
         gaps.sort();
         gaps.dedup();
-        let (untracked, blocks) = blocks.into_iter().partition(|block| block.action == Action::Untrack);
-        Ok(Report { blocks, untracked, gaps })
+        let [untracked, translations] =
+            [Action::Untrack, Action::Translate].map(|it| blocks.extract_if(.., |block| block.action == it).collect());
+        Ok(Report { blocks, untracked, translations, gaps })
     }
 }
 

@@ -29,12 +29,6 @@ pub(crate) fn spawn_error(program: &str, error: &io::Error) -> io::Error {
     }
 }
 
-/// Returns whether `name` is safe to use without quotes in an nftables script and in a shell command.
-pub(crate) fn is_plain(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c))
-}
-
 /// Shortens `text` and removes its control characters.
 pub(crate) fn printable(text: &str) -> String {
     text.trim().chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect()
@@ -48,13 +42,5 @@ mod tests {
     fn errors_name_the_program_and_the_cause() {
         assert_eq!(run("trunkline-nosuch", &[]).unwrap_err().to_string(), "trunkline-nosuch: command not found");
         assert_eq!(run("sh", &["-c", "echo denied >&2; exit 1"]).unwrap_err().to_string(), "sh: denied");
-    }
-
-    #[test]
-    fn names_with_script_or_shell_syntax_are_not_plain() {
-        assert!(is_plain("DOCKER-ISOLATION-STAGE-1") && is_plain("eth0.100"));
-        for name in ["", "-f", "a b", "a;include", "$(id)", "a\"", "a\n"] {
-            assert!(!is_plain(name), "{name}");
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! The result of a trace.
 
 use crate::Direction;
+use explain::remedy::Remedy;
 use std::fmt;
 
 /// The rules that blocked packets during a trace.
@@ -10,6 +11,8 @@ pub struct Report {
     pub blocks: Vec<Block>,
     /// The nftables rules that exempted a packet from connection tracking, which also keeps NAT from applying.
     pub untracked: Vec<Block>,
+    /// The nftables rules that changed a packet's destination address.
+    pub translations: Vec<Block>,
     /// Descriptions of what could not be traced, and why.
     pub gaps: Vec<String>,
 }
@@ -30,9 +33,9 @@ pub struct Block {
     pub owner: Owner,
     /// The netfilter hook, such as "input" or "forward", if it is known.
     pub hook: Option<String>,
-    /// A shell command that lets the packet pass when it is run in the traced namespace. `None` for Trunkline's own
-    /// rules, which follow from a network's options.
-    pub fix: Option<String>,
+    /// The change that keeps the rule from applying to the packet. `None` for Trunkline's own filters, which follow
+    /// from a network's options, and if the packet is not known well enough for a narrow exception.
+    pub fix: Option<Remedy>,
 }
 
 /// The effect of a rule on a packet.
@@ -44,6 +47,8 @@ pub enum Action {
     Reject,
     /// The packet continued without connection tracking. This occurs only in [`Report::untracked`].
     Untrack,
+    /// The packet continued to another destination. This occurs only in [`Report::translations`].
+    Translate,
 }
 
 /// The software that manages a rule, as indicated by the names of its table and chain.
@@ -91,6 +96,7 @@ impl fmt::Display for Action {
             Self::Drop => "dropped",
             Self::Reject => "rejected",
             Self::Untrack => "exempted from connection tracking",
+            Self::Translate => "translated",
         })
     }
 }

@@ -6,10 +6,11 @@
 use crate::{
     Action, Block, Flow, Owner,
     events::{Hit, Outcome, Place},
-    fix::Exception,
-    program::{is_plain, printable, run},
+    fix::exception,
+    program::{printable, run},
     report::iptables_location,
 };
+use explain::remedy::{Chain, Remedy, is_plain};
 use std::{fs, io};
 
 /// The base chains of a namespace.
@@ -110,6 +111,9 @@ impl Ruleset {
         let action = match hit.outcome {
             Outcome::Queued if rule.contains("bypass") || has_queue_listener() => return None,
             Outcome::Passed if rule.to_lowercase().contains("notrack") => Action::Untrack,
+            Outcome::Passed if rule.contains("-j DNAT") || rule.contains("dnat ") && rule.contains(" to ") => {
+                Action::Translate
+            }
             Outcome::Passed => return None,
             Outcome::Dropped | Outcome::Queued => Action::of(&rule),
         };
@@ -121,8 +125,13 @@ impl Ruleset {
         };
         let earlier = rules.get(..index.unwrap_or(rules.len())).unwrap_or_default();
         let accepts_replies = earlier.iter().any(|(_, text)| text.contains("established"));
-        let exception = Exception { flow, hit, accepts_replies };
-        let fix = is_plain.then(|| exception.command(owner, iptables.map(|(program, _)| program))).flatten();
+        let (family, table, name) = ((*family).to_owned(), table.clone(), chain.clone());
+        let chain = Chain { family, table, name, iptables: iptables.is_some() };
+        let number = if chain.iptables { position.map(|position| position as u64) } else { *handle };
+        let fix = match action {
+            Action::Translate => number.map(|number| Remedy::DeleteRule(chain, number)),
+            _ => exception(flow, hit, owner, chain, accepts_replies),
+        };
         let (packet, hook) = (Some((hit.flow, hit.direction)), hit.hook.clone());
         Some(Block { packet, action, location, rule, owner, hook, fix })
     }

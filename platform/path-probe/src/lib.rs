@@ -28,6 +28,8 @@ use std::time::Duration;
 pub const MAX_WAIT: Duration = Duration::from_secs(4);
 /// The most packet sizes or target addresses in one action.
 const MAX_ITEMS: usize = 16;
+/// The most flows in one sample.
+const MAX_FLOWS: usize = 40;
 
 /// Runs a lookup or a probe in a namespace. Waits and list lengths are capped, because they can come from another host.
 ///
@@ -37,6 +39,7 @@ pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
     let wait = |milliseconds: &u32| Duration::from_millis((*milliseconds).into()).min(MAX_WAIT);
     namespace.run(|| match action {
         Action::Probe { flow, wait_ms } => probe::send(flow, wait(wait_ms)).map(Answer::Outcome),
+        Action::Sample(flows) => probe::sample(&flows[..flows.len().min(MAX_FLOWS)]).map(Answer::Outcomes),
         Action::Simulate { flow, wait_ms } => simulate::receive(flow, wait(wait_ms)).map(Answer::Outcome),
         Action::Echo { flow, sizes, wait_ms } => {
             let (mtu, answered) = probe::echo(flow, capped(sizes), wait(wait_ms))?;

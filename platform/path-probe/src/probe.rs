@@ -19,6 +19,10 @@ use std::{io, thread};
 const REPEAT: Duration = Duration::from_millis(300);
 /// The time that a TCP peer gets to acknowledge the FIN, which allows for a delayed ACK and a retransmission.
 const ACK_WAIT: Duration = Duration::from_millis(1000);
+/// The time between the packets of a sample, which keeps them from filling a queue.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
+/// How long each packet of a sample waits. TCP would hide a loss by retransmitting after a second (RFC 6298).
+const SAMPLE_WAIT: Duration = Duration::from_millis(900);
 /// The size of an echo request's IP packet, in bytes.
 const ECHO_BYTES: u32 = 68;
 /// A query for the root zone's name servers. A DNS server would ignore an empty datagram.
@@ -29,12 +33,37 @@ pub(crate) fn send(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
     if flow.protocol != Protocol::Icmp && !has_free_port(flow)? {
         return Ok(Outcome::NoFreePort);
     }
-    let (socket, deadline) = (open(flow)?, Instant::now() + limit);
+    attempt(flow, limit, false)
+}
+
+/// Sends a single packet on each flow, and waits for the responses.
+pub(crate) fn sample(flows: &[Flow]) -> io::Result<Vec<Outcome>> {
+    thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for flow in flows {
+            // A new thread starts in its parent's namespace.
+            threads.push(thread::Builder::new().spawn_scoped(scope, move || attempt(flow, SAMPLE_WAIT, true))?);
+            thread::sleep(SAMPLE_INTERVAL);
+        }
+        threads.into_iter().map(|thread| thread.join().map_err(|_| io::Error::other("a probe failed"))?).collect()
+    })
+}
+
+fn attempt(flow: &Flow, limit: Duration, is_single: bool) -> io::Result<Outcome> {
+    let socket = open(flow)?;
+    if is_single && flow.protocol == Protocol::Tcp {
+        // This delays the handshake's last ACK, so the reset comes first and the service has nothing to accept.
+        sockopt::set_tcp_quickack(&socket, false)?;
+    }
+    let deadline = Instant::now() + limit;
     let result = connect(&socket, flow).and_then(|()| match flow.protocol {
-        Protocol::Tcp => handshake(&socket, deadline),
+        Protocol::Tcp if !is_single => handshake(&socket, deadline),
+        Protocol::Tcp if !wait(&socket, PollFlags::OUT, deadline) => Ok(Outcome::Silent),
+        Protocol::Tcp => sockopt::socket_error(&socket)?.map(|()| Outcome::Completed),
         Protocol::Udp => datagram(&socket, if flow.destination.port() == 53 { &DNS_QUERY } else { &[] }, deadline),
         Protocol::Icmp => {
-            let (_, answered) = exchange_echoes(&socket, flow, &[ECHO_BYTES], deadline)?;
+            let repeat = if is_single { limit } else { REPEAT };
+            let (_, answered) = exchange_echoes(&socket, flow, &[ECHO_BYTES], repeat, deadline)?;
             Ok(if answered.is_empty() { Outcome::Silent } else { Outcome::Completed })
         }
     });
@@ -50,7 +79,8 @@ pub(crate) fn send(flow: &Flow, limit: Duration) -> io::Result<Outcome> {
 pub(crate) fn echo(flow: &Flow, sizes: &[u32], limit: Duration) -> io::Result<(u32, Vec<u32>)> {
     let flow = &Flow { protocol: Protocol::Icmp, ..*flow };
     let socket = open(flow)?;
-    let result = connect(&socket, flow).and_then(|()| exchange_echoes(&socket, flow, sizes, Instant::now() + limit));
+    let deadline = Instant::now() + limit;
+    let result = connect(&socket, flow).and_then(|()| exchange_echoes(&socket, flow, sizes, REPEAT, deadline));
     Ok(result.unwrap_or_else(|_| (path_mtu(&socket, flow).unwrap_or(0), Vec::new())))
 }
 
@@ -125,7 +155,7 @@ fn handshake(socket: &OwnedFd, deadline: Instant) -> Result<Outcome, Errno> {
 fn datagram(socket: &OwnedFd, payload: &[u8], deadline: Instant) -> Result<Outcome, Errno> {
     while Instant::now() < deadline {
         net::send(socket, payload, SendFlags::empty())?;
-        if wait(socket, PollFlags::IN, deadline.min(Instant::now() + 3 * REPEAT)) {
+        if wait(socket, PollFlags::IN, deadline.min(Instant::now() + SAMPLE_WAIT)) {
             return net::recv(socket, &mut [0u8; 1][..], RecvFlags::empty()).map(|_| Outcome::Completed);
         }
     }
@@ -138,7 +168,13 @@ fn path_mtu(socket: &OwnedFd, flow: &Flow) -> Result<u32, Errno> {
 }
 
 /// Repeats the unanswered requests until `deadline`. Each request's sequence number is its size.
-fn exchange_echoes(socket: &OwnedFd, flow: &Flow, sizes: &[u32], deadline: Instant) -> Result<(u32, Vec<u32>), Errno> {
+fn exchange_echoes(
+    socket: &OwnedFd,
+    flow: &Flow,
+    sizes: &[u32],
+    repeat: Duration,
+    deadline: Instant,
+) -> Result<(u32, Vec<u32>), Errno> {
     match flow.destination.is_ipv6() {
         true => sockopt::set_ipv6_mtu_discover(socket, Ipv6PathMtuDiscovery::DO)?,
         false => sockopt::set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::DO)?,
@@ -153,7 +189,7 @@ fn exchange_echoes(socket: &OwnedFd, flow: &Flow, sizes: &[u32], deadline: Insta
             return Ok((mtu, answered));
         }
         if Instant::now() >= next_send {
-            next_send = Instant::now() + REPEAT;
+            next_send = Instant::now() + repeat;
             for size in pending {
                 // A firewall may stop only some sizes.
                 let result = net::send(socket, &echo_request(flow, size), SendFlags::empty());

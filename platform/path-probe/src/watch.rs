@@ -162,6 +162,7 @@ impl Subject {
             sightings,
             blocks: report.blocks.into_iter().map(|block| self.block(block)).collect(),
             untracked: report.untracked.into_iter().map(|block| self.block(block)).collect(),
+            translations: report.translations.into_iter().map(|block| self.block(block)).collect(),
             gaps: report.gaps,
             listeners: procfs::listeners(self.protocol),
             proxies: if is_published { procfs::docker_proxies(self.protocol, namespace.inode()) } else { Vec::new() },

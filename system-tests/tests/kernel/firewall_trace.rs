@@ -6,7 +6,7 @@
 //!
 //! The router forwards its port 8080 to the server's port 80, and masquerades with random source ports.
 
-use ::firewall_trace::{Direction, Flow, Owner, Protocol, Report, Trace};
+use ::firewall_trace::{Direction, Flow, Protocol, Report, Trace};
 use rustix::net::{self, AddressFamily, SocketType, sockopt};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -104,8 +104,9 @@ fn check((rules, destination, expected): Case<'_>) -> Report {
     assert_eq!(sh(&network.router, "nft -s list ruleset"), before);
     let block = &report.blocks[0];
     assert!(block.to_string().starts_with(expected), "{rules}: {report:#?}");
-    if let (Some(fix), Owner::Other | Owner::Docker) = (&block.fix, block.owner) {
-        sh(&network.router, fix);
+    if let Some(fix) = &block.fix {
+        let fix = fix.command().unwrap();
+        sh(&network.router, &fix);
         testkit::until(&format!("`{fix}` has an effect"), || {
             let (connected, report) = network.probe(destination);
             connected && report.blocks.is_empty()
@@ -168,20 +169,9 @@ fn rules_are_described_in_the_terms_of_their_tool() {
         ("tc qdisc add dev right root pfifo limit 0", V4, "dropped by the pfifo qdisc of right"),
     ];
     for case in cases {
-        assert!(check(case).blocks[0].fix.is_some(), "{case:?}");
+        // Counters do not show which packet was dropped, so there is no narrow exception.
+        assert_eq!(check(case).blocks[0].fix.is_some(), !case.0.contains("legacy"), "{case:?}");
     }
-}
-
-#[test]
-fn firewalld_rules_are_fixed_with_its_own_command() {
-    let rules = "nft 'add table inet firewalld
-        add chain inet firewalld filter_INPUT { type filter hook input priority 10; }
-        add rule inet firewalld filter_INPUT meta l4proto tcp reject with icmpx admin-prohibited'";
-    let network = Network::new();
-    sh(&network.router, rules);
-    let block = testkit::wait_for("a block", || network.probe("10.0.1.1:443").1.blocks.pop());
-    assert_eq!((block.owner, block.hook.as_deref()), (Owner::Firewalld, Some("input")));
-    assert_eq!(block.fix.unwrap(), "firewall-cmd --add-port=443/tcp && firewall-cmd --permanent --add-port=443/tcp");
 }
 
 #[test]

@@ -8,7 +8,7 @@ export interface ExplainRequest {
 }
 
 export interface Report {
-  verdict: "reachable" | "unreachable" | "inconclusive";
+  verdict: "reachable" | "unreliable" | "unreachable" | "inconclusive";
   summary: string;
   cause: string | null;
   fix: string | null;

@@ -32,7 +32,7 @@ export interface Trace {
   end: Box;
 }
 
-/** Returns the step that made the verdict unreachable or inconclusive. */
+/** Returns the step that decided a verdict other than reachable. */
 export function decidingStep({ verdict, steps, summary }: Report): Step | undefined {
   if (verdict === "reachable") return undefined;
   const unknown = steps.filter((step) => step.status === "unknown");

@@ -11,6 +11,7 @@ import { Section } from "./Sections";
 
 const VERDICTS = {
   reachable: { health: "ok", title: "Reachable" },
+  unreliable: { health: "down", title: "Unreliable" },
   unreachable: { health: "down", title: "Unreachable" },
   inconclusive: { health: "warning", title: "Inconclusive" },
 } as const;

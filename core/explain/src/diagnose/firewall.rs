@@ -4,6 +4,7 @@ use super::Leg;
 use crate::case::Case;
 use crate::inventory::Site;
 use crate::observation::{Block, State, Traced};
+use crate::remedy::Remedy;
 use crate::round::Round;
 use crate::step::list;
 use crate::{Cause, Direction, Step, StepKind, network_policy};
@@ -55,7 +56,7 @@ pub(super) fn counted(leg: &Leg<'_>, site: &Site) -> Option<Step> {
     let first = state.drops.keys().next()?;
     let (reason, fix) = match first.as_str() {
         name if name.starts_with("Xfrm") => ("an IPsec policy", policies.as_str()),
-        name if name.contains("Csum") => ("a bad checksum", "Turn off the sender's checksum offload with `ethtool -K`"),
+        name if name.contains("Csum") => ("a bad checksum", "Turn off the sender's checksum offload with ethtool"),
         name if name.contains("Hdr") => ("an invalid IP header or an expired TTL", "Check the sender's default TTL"),
         name if name.contains("Rcvbuf") => ("a full socket buffer", "Check that the service reads from its socket"),
         _ => ("a kernel check", "Look up the counter in the kernel's SNMP counter documentation"),
@@ -88,12 +89,12 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
     let action = if block.rejects { "rejected" } else { "dropped" };
     let summary = format!("{subject} is {action} in {} by {}", case.name(site), block.location);
     let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
-    let fix = match &block.fix {
-        Some(command) => case.run_in(site, &state.path, command),
+    let fix = match block.fix.as_ref().and_then(Remedy::command) {
+        Some(command) => case.run_in(site, &state.path, &command),
         None if block.is_ours && block.traffic_control => {
             "Other traffic fills the queue. Reduce it, or raise the container's ingress_rate or egress_rate".into()
         }
-        None if !block.is_ours => format!("Allow the traffic in the firewall of {}", case.name(site)),
+        None if !block.is_ours => format!("Add an exception for this traffic to the firewall of {}", case.name(site)),
         None if block.location.contains("trunkline-host-access") => {
             "Host access admits only traffic between the overlay and the host's address on it, and never to the ports \
              of the store or of Trunkline"

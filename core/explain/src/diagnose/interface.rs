@@ -126,7 +126,7 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
 pub(super) fn xdp(leg: &Leg<'_>, at: Interface<'_>) -> Option<Step> {
     at.link.xdp.then(|| {
         let summary = format!("The XDP program on {} does not pass the {}", leg.case.name_of(at), leg.packet());
-        let fix = leg.case.run_at(at, &format!("ip link set {} xdp off", at.link.name));
+        let fix = "Allow this traffic in the software that attached the program";
         Step::failed(StepKind::Firewall, Cause::TrafficControlDrop, leg.case.place_of(at), summary).with_fix(fix)
     })
 }

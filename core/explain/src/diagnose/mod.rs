@@ -5,6 +5,8 @@
 
 mod bridge;
 mod firewall;
+mod forwarding;
+mod host;
 mod interface;
 mod neighbor;
 mod routing;
@@ -53,7 +55,12 @@ impl Leg<'_> {
         };
         let is_accepted = arrived && last.is_some_and(is_addressee);
         let en_route = |check: fn(&Self) -> Option<Step>| if arrived { None } else { check(self) };
-        let at_origin = en_route(interface::of_sender).or_else(|| en_route(routing::detour));
+        let astray = forwarding::stale_translation(self).or_else(|| en_route(forwarding::strayed));
+        if let Some(step) = astray.or_else(|| en_route(forwarding::covered)) {
+            return Loss::AfterTrail(step.with_direction(self.direction));
+        }
+        let at_origin = routing::bypasses_nat(self).or_else(|| en_route(interface::of_sender));
+        let at_origin = at_origin.or_else(|| en_route(routing::detour));
         if let Some(step) = at_origin.or_else(|| en_route(routing::missing_gateway)) {
             return Loss::AtOrigin(step.with_direction(self.direction));
         }
@@ -72,6 +79,7 @@ impl Leg<'_> {
                 Some(hop) => self.after(hop),
             });
         let step = found.or_else(|| self.indirect_evidence()).unwrap_or_else(|| self.last_seen());
+        let step = host::instead_of(self, step).notes(forwarding::context(self));
         // Examining the destination can show that it is the reply that fails.
         Loss::AfterTrail(if self.direction == Direction::Reply { step.with_direction(self.direction) } else { step })
     }
@@ -139,3 +147,4 @@ impl Leg<'_> {
 }
 
 pub(crate) use firewall::{any as firewall_block, counted_on as counted_block};
+pub(crate) use host::failed as failed_host;

@@ -42,7 +42,7 @@ pub(super) fn wrong_mac(leg: &Leg<'_>) -> Option<Step> {
         let answers = answers(leg, &handoff)?;
         let right = known.or(answers.iter().copied().find(|mac| *mac != used))?;
         let fail = |cause, summary: String| Step::failed(StepKind::Neighbor, cause, case.place_of(at), summary);
-        if answers.contains(&used) && at.link.kind != "veth" {
+        if answers.contains(&used) && (at.link.kind != "veth" || leg.round.is_uplink(at)) {
             // A host answers for all of its addresses on each of its interfaces.
             let step = fail(Cause::DuplicateAddress, format!("Both {right} and {used} answer for {next_hop}"));
             return (!is_accepted).then(|| step.with_fix(format!("Find the device {used} and change its address")));

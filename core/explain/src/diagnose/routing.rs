@@ -1,6 +1,6 @@
 //! Routes, forwarding and reverse path filtering.
 
-use super::{Leg, interface, neighbor, socket};
+use super::{Leg, forwarding, interface, neighbor, socket};
 use crate::inventory::Site;
 use crate::narrate::route_text;
 use crate::observation::{Class, Flow, Route, Space};
@@ -16,18 +16,48 @@ pub(super) fn detour(leg: &Leg<'_>) -> Option<Step> {
     let mut subnets = leg.from.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
     let own = subnets.find(|own| own.contains(&destination) && own.addr() != destination)?;
     let expected = leg.round.interfaces_in(site).find(|at| at.has(own.addr()))?;
-    let taken = Handoff::predict(case, leg.round, site, leg.flow, None)?;
+    away(leg, expected, &Handoff::predict(case, leg.round, site, leg.flow, None)?)
+}
+
+/// Reports a route that does not lead straight to `expected`, although that interface has the destination's subnet.
+pub(super) fn away(leg: &Leg<'_>, expected: Interface<'_>, taken: &Handoff<'_>) -> Option<Step> {
+    let (case, destination, link) = (leg.case, taken.destination, &expected.link.name);
+    let subnet = expected.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
     if taken.at.is(expected) && taken.gateway.is_none() {
         return None;
     }
-    let (name, link) = (&leg.from.name, &expected.link.name);
-    let summary = format!("{name} routes {destination} away from its subnet {} on {link}", own.trunc());
-    let table = taken.table.map(|table| format!(" table {table}")).unwrap_or_default();
+    let summary = format!("{} routes {destination} away from its subnet {subnet} on {link}", case.name(expected.site));
+    let route = match taken.table {
+        // The table hides the bridge's other containers too.
+        Some(table) if expected.link.kind == "bridge" => format!("{subnet} dev {link} table {table}"),
+        Some(table) => format!("{destination} dev {link} table {table}"),
+        None => format!("{destination} dev {link}"),
+    };
     Some(
         Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary)
-            .note(format!("The route is {}", route_text(&taken)))
-            .with_fix(case.run_at(expected, &format!("ip route replace {destination} dev {link}{table}"))),
+            .note(format!("The route is {}", route_text(taken)))
+            .with_fix(case.run_at(expected, &format!("ip route replace {route}"))),
     )
+}
+
+/// Reports a reply from a published port that goes straight to the LAN, so that the host cannot translate it back.
+pub(super) fn bypasses_nat(leg: &Leg<'_>) -> Option<Step> {
+    let (case, site) = (leg.case, leg.origin.filter(|_| leg.direction == Direction::Reply)?);
+    let request = leg.round.hops_of(Class::Request).find(|hop| hop.at.site == site && !hop.seen.outgoing)?;
+    let taken = Handoff::predict(case, leg.round, site, leg.flow, None)?;
+    let (name, target, published) = (&leg.from.name, request.seen.destination, leg.round.flow.destination);
+    let own = taken.at.link.addresses.iter().find(|own| own.addr().is_ipv4() == target.is_ipv4())?.addr();
+    (target.ip() != published.ip() && taken.at.shares_parent() && !taken.at.is(request.at)).then(|| {
+        let summary = format!("{name} replies through {}, which bypasses the NAT of {published}", taken.at.link.name);
+        let direct = SocketAddr::new(own, target.port());
+        Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary)
+            .note(format!(
+                "The request arrived on {}, but the route back is {}",
+                request.at.link.name,
+                route_text(&taken)
+            ))
+            .with_fix(format!("Connect to {direct}, the address of {name} on the LAN, instead of the published port"))
+    })
 }
 
 /// Reports a destination on an overlay that the sender is not connected to.
@@ -44,7 +74,10 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
         let publish = format!("publish the port of {to} and use its host's address");
         let fix = match (&site.space, inventory.network(id).is_some_and(|view| view.settings.host_access)) {
             (Space::Host, false) => {
-                format!("Run `trunkline network update {network} -o host_access=true`, or {publish}")
+                format!(
+                    "Either {publish}, or enable host access. {}",
+                    leg.case.set_option(network, "host_access", "true")
+                )
             }
             (Space::Host, true) => format!("Run `trunkline check` on {from}, and see its auto_host_access setting"),
             _ => format!("Connect both to one network, or {publish}"),
@@ -95,7 +128,8 @@ pub(super) fn send(leg: &Leg<'_>, site: &Site, flow: Flow, input: Option<u32>) -
             // The kernel may already have removed a failed entry.
             let was_asked = || leg.round.hops_of(Class::Solicit(handoff.next_hop())).any(|hop| hop.at.is(handoff.at));
             let is_unresolved = entry.map_or_else(was_asked, |entry| entry.mac.is_none());
-            interface::chain(leg, handoff.at).or_else(|| is_unresolved.then(|| neighbor::unanswered(leg, &handoff)))
+            let found = forwarding::covered_by(leg, &handoff).or_else(|| interface::chain(leg, handoff.at));
+            found.or_else(|| is_unresolved.then(|| neighbor::unanswered(leg, &handoff)))
         }
         route => Some(no_route(leg, site, destination, &route)),
     }
@@ -107,7 +141,7 @@ fn no_route(leg: &Leg<'_>, site: &Site, destination: IpAddr, route: &Route) -> S
     let fail = |summary: String| Step::failed(StepKind::Route, Cause::NoRoute, case.place(site), summary);
     let ip = if destination.is_ipv4() { "ip" } else { "ip -6" };
     if let Route::Rejected(kind) = route {
-        let show = case.run_in(site, path, &format!("{ip} rule && {ip} route show table all type {kind}"));
+        let show = case.run_in(site, path, &format!("{ip} rule && {ip} route show table all"));
         return fail(format!("{name} has a route or rule of type {kind} for {destination}"))
             .with_fix(format!("Find the entry and delete it. {show}"));
     }
@@ -176,7 +210,7 @@ fn to_child(leg: &Leg<'_>, child: Interface<'_>) -> Option<Step> {
 }
 
 /// Returns the destination that a received packet has after NAT.
-fn translated(leg: &Leg<'_>, hop: Hop<'_>) -> SocketAddr {
+pub(super) fn translated(leg: &Leg<'_>, hop: Hop<'_>) -> SocketAddr {
     let (site, destination) = (hop.at.site, hop.seen.destination);
     let found = match leg.direction {
         _ if site.space != Space::Host => None,
@@ -191,7 +225,7 @@ fn translated(leg: &Leg<'_>, hop: Hop<'_>) -> SocketAddr {
             requests.find(|request| request.at.site == site).map(|request| request.seen.source)
         }
     };
-    found.unwrap_or(destination)
+    forwarding::translation(leg, hop.at.state).map(|(_, to)| to).or(found).unwrap_or(destination)
 }
 
 /// Reports that `rp_filter` discards packets from `source` on an interface (RFC 3704).
@@ -211,9 +245,11 @@ pub(super) fn reverse_path(leg: &Leg<'_>, at: Interface<'_>, source: IpAddr) -> 
     };
     let summary = format!("Reverse path filtering on {} discards packets from {source}", case.name_of(at));
     let loosen = case.run_at(at, &format!("sysctl -w net/ipv4/conf/{}/rp_filter=2", at.link.name));
+    // The route to a neighbor is the mistake, and it would also lose the replies.
+    let reroute = Handoff::toward(case, leg.round, at.site, source).and_then(|taken| away(leg, at, &taken)?.fix);
     Some(
         Step::failed(StepKind::Route, Cause::ReversePathFilter, case.place_of(at), summary)
             .note(format!("rp_filter is 1 (strict), and the route back to {source} uses {}", other.link.name))
-            .with_fix(format!("{loosen}, or correct the route")),
+            .with_fix(reroute.unwrap_or(format!("{loosen}, or correct the route"))),
     )
 }

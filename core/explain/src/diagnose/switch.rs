@@ -109,7 +109,7 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
             Some(view) if view.settings.host_access && next_hop.is_ipv4() => "Run `trunkline check`".into(),
             Some(view) if view.settings.host_access => "Use IPv4, or an address in `trunkline address ls`".into(),
             Some(view) if view.driver == DriverKind::Ipvlan => "Use a macvlan network with host_access=true".into(),
-            _ => format!("Run `trunkline network update {network} -o host_access=true`"),
+            _ => leg.case.set_option(&network, "host_access", "true"),
         };
         Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
             .note(format!("The kernel passes no frames between {parent_name} and the interfaces on top of it"))
@@ -141,10 +141,10 @@ fn untranslated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
             hop.seen.source.ip()
         );
         let step = Step::failed(StepKind::Nat, Cause::NatMissing, leg.case.place_of(hop.at), summary);
-        match hop.at.state.untracked.iter().find_map(|rule| Some((rule, rule.fix.as_ref()?))) {
+        match hop.at.state.untracked.iter().find_map(|rule| Some((rule, rule.fix.as_ref()?.command()?))) {
             Some((rule, fix)) => step
                 .note(format!("NAT needs connection tracking, which {} turns off: {}", rule.location, rule.rule))
-                .with_fix(leg.case.run_at(hop.at, fix)),
+                .with_fix(leg.case.run_in(hop.at.site, &hop.at.state.path, &fix)),
             None => step
                 .note(format!("No masquerade rule applied to it after {}", bridge.at.link.name))
                 .with_fix("Look for NAT rules that take precedence, and run `trunkline check` on that host"),

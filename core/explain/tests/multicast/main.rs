@@ -77,6 +77,10 @@ impl Observer for Script {
         })
     }
 
+    fn try_option(&self, _: &str, _: &str, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
     fn random(&self) -> u64 {
         0
     }
@@ -94,6 +98,7 @@ impl Script {
         let inventory = Inventory {
             this: host(0),
             hosts: (0..3).map(|n| (host(n), format!("h{n}"), Some(vtep(n)))).collect(),
+            failed_hosts: Vec::new(),
             networks: vec![network(self.multicast)],
             policies: Arc::new(policy::Compiled::new(policies, Default::default())),
         };
@@ -104,7 +109,7 @@ impl Script {
 
 #[test]
 fn faults_are_named() {
-    let enable = "update -o multicast=true app";
+    let enable = "update app -o multicast=true";
     for (script, cause, text) in [
         (Script { multicast: false, ..healthy() }, Cause::Isolated, enable),
         (Script { multicast: false, route: Some(ETH1), ..healthy() }, Cause::WrongRoute, enable),

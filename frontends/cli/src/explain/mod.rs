@@ -54,7 +54,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     printed.or_else(|error| if error.code() == 0 { Ok(()) } else { Err(error) })?;
     Ok(match report.verdict {
         Verdict::Reachable => 0,
-        Verdict::Unreachable => UNREACHABLE,
+        Verdict::Unreachable | Verdict::Unreliable => UNREACHABLE,
         Verdict::Inconclusive => INCONCLUSIVE,
     })
 }

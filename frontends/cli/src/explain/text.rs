@@ -14,17 +14,18 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
     let mut lines = paragraph(Line::default(), Tone::Strong, &title, width);
     let (mut section, mut place) = (None, None);
     for step in &report.steps {
-        let heading = match step.direction {
-            _ if step.kind == StepKind::Mtu => "Path MTU",
-            Direction::Request => "Request",
-            Direction::Reply => "Reply",
+        let heading = match (step.kind, step.direction) {
+            (StepKind::Loss, _) => "Loss",
+            (StepKind::Mtu, _) => "Path MTU",
+            (_, Direction::Request) => "Request",
+            (_, Direction::Reply) => "Reply",
         };
         if section.replace(heading) != Some(heading) {
             lines.extend([Line::default(), Line::new(Tone::Strong, heading)]);
             place = None;
         }
         let location = location(&step.place);
-        if place.as_ref() != Some(&location) && step.kind != StepKind::Mtu {
+        if place.as_ref() != Some(&location) && !matches!(step.kind, StepKind::Loss | StepKind::Mtu) {
             lines.push(Line::new(Tone::Accent, format!("  {location}")));
         }
         place = Some(location);
@@ -80,6 +81,7 @@ fn step_lines(step: &Step, show_fix: bool, width: usize) -> Vec<Line> {
 fn verdict(report: &Report, width: usize) -> Vec<Line> {
     let (label, tone) = match report.verdict {
         Verdict::Reachable => ("Reachable: ", Tone::Good),
+        Verdict::Unreliable => ("Unreliable: ", Tone::Bad),
         Verdict::Unreachable => ("Unreachable: ", Tone::Bad),
         Verdict::Inconclusive => ("Inconclusive: ", Tone::Warning),
     };

@@ -11,7 +11,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use explain::query::{Action, Answer, Query};
 use explain::{Error, Inventory, Observer, Request};
-use model::view::{HostView, StoreState};
+use model::update::NetworkUpdate;
+use model::view::{HostState, HostView, StoreState};
 use model::{ErrorCode, HostId, Timestamp};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
@@ -34,9 +35,11 @@ pub(crate) async fn handle(State(app): State<App>, payload: Payload) -> Result<R
     let starting = "this host has not registered yet; hint: check `trunkline status`";
     let this =
         hosts.iter().find(|host| host.this).ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, starting))?;
+    let has_failed = |host: &&HostView| host.status == HostState::Failed && !host.this;
     let inventory = Inventory {
         this: this.id.clone(),
         hosts: hosts.iter().map(|host| (host.id.clone(), host.name.clone(), host.vtep)).collect(),
+        failed_hosts: hosts.iter().filter(has_failed).map(|host| host.id.clone()).collect(),
         networks: app.engine.networks(),
         policies: app.engine.policies().compiled(),
     };
@@ -69,9 +72,14 @@ impl Observer for Cluster<'_> {
             return Err(format!("the time limit of {} seconds was reached", TIME_LIMIT.as_secs()));
         }
         let waits = match query {
-            Query::In(_, Action::Probe { .. } | Action::Simulate { .. } | Action::Echo { .. } | Action::Dns { .. }) => {
-                path_probe::MAX_WAIT
-            }
+            Query::In(
+                _,
+                Action::Probe { .. }
+                | Action::Sample(_)
+                | Action::Simulate { .. }
+                | Action::Echo { .. }
+                | Action::Dns { .. },
+            ) => path_probe::MAX_WAIT,
             Query::Watch { traced, .. } if !traced.is_empty() => TRACE_TIME,
             Query::Collect(_) => TRACE_TIME,
             _ => Duration::ZERO,
@@ -80,6 +88,11 @@ impl Observer for Cluster<'_> {
         let (_, result) =
             remote::call_each(self.app, hosts, query, QUERY_TIMEOUT + waits).pop().ok_or("the host is unknown")?;
         result.map_err(|error| model::split_hint(&error.message).0.to_owned())
+    }
+
+    fn try_option(&self, network: &str, key: &str, value: &str) -> Result<(), String> {
+        let update = NetworkUpdate { options: [(key.into(), value.into())].into(), ..NetworkUpdate::default() };
+        self.app.engine.update_network(network, &update, true).map(drop).map_err(|error| error.to_string())
     }
 
     fn random(&self) -> u64 {

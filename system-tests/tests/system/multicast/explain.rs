@@ -32,11 +32,11 @@ fn explain_names_the_option_the_hosts_the_members_and_the_policy() {
     let expect = |destination: &str, cause: &str, parts: &[&str]| {
         await_report(&net, sender["name"].as_str().unwrap(), destination, cause, parts);
     };
-    let enable = "trunkline network update -o multicast=true net";
+    let enable = "trunkline network update net -o multicast=true";
     expect("239.1.1.1:5000", "wrong_route", &[enable]);
     expect("10.9.0.255:5000", "isolated", &[enable]);
 
-    net.cluster.ok(0, "network update -o multicast=true net");
+    net.cluster.ok(0, "network update net -o multicast=true");
     expect("239.1.1.1:5000", "not_listening", &["No other container"]);
     for broadcast in ["255.255.255.255", "10.9.0.255", "224.0.0.251"] {
         let _receiver = net.join(1, broadcast);

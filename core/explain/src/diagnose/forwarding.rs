@@ -1,0 +1,119 @@
+//! The routes and NAT rules that lead a packet astray. A filter that then drops it is only a symptom.
+
+use super::{Leg, routing};
+use crate::narrate::{route_text, socket};
+use crate::observation::{Block, Flow, Route, Space, State, Traced};
+use crate::remedy::Remedy;
+use crate::round::{Hop, Interface};
+use crate::trail::{Handoff, flow_of};
+use crate::{Cause, Direction, Step, StepKind};
+use plan::overlay::GATEWAY_BRIDGE;
+use std::net::SocketAddr;
+
+/// Returns the traced rule that changed the request's destination in a namespace, and its target.
+pub(super) fn translation<'a>(leg: &Leg<'_>, state: &'a State) -> Option<(&'a Block, SocketAddr)> {
+    state.translations.iter().find_map(|rule| {
+        let Some((Traced::Probe(original), Direction::Request)) = rule.packet else { return None };
+        let target = rule.rule.split(' ').skip_while(|word| !matches!(*word, "to" | "--to-destination")).nth(1)?;
+        let target = target.parse().or_else(|_| target.parse().map(|ip| SocketAddr::new(ip, original.port()))).ok()?;
+        (leg.direction == Direction::Request).then_some((rule, target))
+    })
+}
+
+/// Returns the trail's last hop and the interface that passes it to IP, if the frame is addressed to that interface.
+fn arrival<'a>(leg: &Leg<'a>) -> Option<(Hop<'a>, Interface<'a>)> {
+    let hop = *leg.trail.last().filter(|hop| !hop.seen.outgoing && hop.seen.tunnel.is_none())?;
+    // With br_netfilter, IP rules apply before the frame appears on the bridge itself.
+    let at = hop.at.master().unwrap_or(hop.at);
+    hop.seen.macs.is_none_or(|(_, to)| Some(to) == at.link.mac).then_some((hop, at))
+}
+
+/// Returns the route that the packet would have taken from the end of its trail.
+fn onward<'a>(leg: &Leg<'a>) -> Option<Handoff<'a>> {
+    if leg.trail.is_empty() {
+        return Handoff::predict(leg.case, leg.round, leg.origin?, leg.flow, None);
+    }
+    let (hop, at) = arrival(leg)?;
+    let flow = Flow { destination: routing::translated(leg, hop), ..flow_of(leg.round, hop.seen, hop.seen) };
+    Handoff::predict(leg.case, leg.round, at.site, flow, Some(at.link.index))
+}
+
+/// Describes the translation and the route of a packet that a namespace received but did not pass on.
+pub(super) fn context(leg: &Leg<'_>) -> Vec<String> {
+    let Some((_, at)) = arrival(leg) else { return Vec::new() };
+    let nat = translation(leg, at.state).map(|(rule, to)| format!("Translated to {} by {}", socket(to), rule.location));
+    let route = onward(leg).map(|route| format!("The route in {} is {}", leg.case.name(at.site), route_text(&route)));
+    nat.into_iter().chain(route).collect()
+}
+
+/// Reports another program's NAT rule that sends the request past its container, or to an address that nothing has.
+pub(super) fn stale_translation(leg: &Leg<'_>) -> Option<Step> {
+    let (case, round) = (leg.case, leg.round);
+    let foreign = |site| Some((site, translation(leg, round.states.get(site)?).filter(|(rule, _)| !rule.is_ours)?));
+    let (site, (rule, target)) = leg.trail.iter().rev().map(|hop| hop.at.site).chain(leg.origin).find_map(foreign)?;
+    let problem = match leg.to.site.as_ref().filter(|to| to.space != Space::Host && *to != site) {
+        Some(to) => (round.states.contains_key(to) && !round.interfaces_in(to).any(|at| at.has(target.ip())))
+            .then(|| format!(" instead of {}", leg.to.name))?,
+        None => Handoff::toward(case, round, site, target.ip())?
+            .is_vacant(case)
+            .then(|| ", where nothing answers".into())?,
+    };
+    let summary = format!("A NAT rule in {} sends the request to {}{problem}", case.name(site), socket(target));
+    let delete = case.run_in(site, &round.states.get(site)?.path, &rule.fix.as_ref().and_then(Remedy::command)?);
+    let step = Step::failed(StepKind::Nat, Cause::WrongRoute, case.place(site), summary);
+    Some(
+        step.note(format!("{}: {}", rule.location, rule.rule))
+            .with_fix(format!("Delete the rule if it is left over. {delete}")),
+    )
+}
+
+/// Returns whether an interface is a host's bridge for containers or virtual machines, without a physical port.
+fn is_local_bridge(leg: &Leg<'_>, at: Interface<'_>) -> bool {
+    let mut ports = leg.round.interfaces_in(at.site).filter(|port| port.link.master == Some(at.link.index));
+    at.site.space == Space::Host
+        && at.link.kind == "bridge"
+        && ports.all(|port| matches!(&*port.link.kind, "veth" | "tun"))
+}
+
+/// Reports a host that routes a container's address away from its bridge, as a VPN's routing table can.
+pub(super) fn strayed(leg: &Leg<'_>) -> Option<Step> {
+    let (case, round) = (leg.case, leg.round);
+    let taken = match arrival(leg) {
+        // Trunkline's filters drop a packet from an address that the host routes elsewhere.
+        Some((hop, at)) if at.state.blocks.iter().any(|block| block.is_ours && block.packet.is_some()) => {
+            Handoff::toward(case, round, at.site, hop.seen.source.ip())?
+        }
+        _ => (0..leg.trail.len()).rev().find_map(|index| Handoff::observed(case, round, leg.trail, index))?,
+    };
+    let owners = round.interfaces().filter(|at| at.link.kind == "veth" && at.has(taken.destination));
+    let bridge = owners.filter_map(|at| round.lower(at)?.master()).find(|bridge| bridge.site == taken.at.site)?;
+    routing::away(leg, bridge, &taken)
+}
+
+/// Reports a local bridge, such as Docker's, whose subnet covers a destination on another machine.
+pub(super) fn covered(leg: &Leg<'_>) -> Option<Step> {
+    covered_by(leg, &onward(leg).filter(|taken| taken.destination == leg.flow.destination.ip())?)
+}
+
+/// Like [`covered`], for a given route.
+pub(super) fn covered_by(leg: &Leg<'_>, taken: &Handoff<'_>) -> Option<Step> {
+    let (case, at, destination) = (leg.case, taken.at, taken.destination);
+    let subnet = at.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
+    let is_here = leg.to.site.as_ref().is_some_and(|to| to.host == at.site.host);
+    if is_here || at.link.name == GATEWAY_BRIDGE || !is_local_bridge(leg, at) || !taken.is_vacant(case) {
+        return None;
+    }
+    let Route::Via { link, gateway: Some(router), .. } = case.default_route(at.site, destination.is_ipv6())? else {
+        return None;
+    };
+    let uplink = leg.round.interface(at.site, link).filter(|uplink| !uplink.is(at))?;
+    let summary =
+        format!("The subnet {subnet} of {} covers {destination}, but nothing on that bridge has it", case.name_of(at));
+    let add = case.run_at(uplink, &format!("ip route add {destination} via {router} dev {}", uplink.link.name));
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(at), summary);
+    Some(
+        step.note(format!("The route is {}", route_text(taken))).with_fix(format!(
+            "If the address is on another network, change the bridge's subnet or add a route. {add}"
+        )),
+    )
+}

@@ -1,0 +1,112 @@
+//! Tests whether a path works for some packets only.
+//!
+//! Bonds and multipath routes choose a link by a hash of the ports, so a fault can hit some flows and spare others.
+//! Retransmissions hide such a fault from a single probe.
+
+use crate::diagnose::{Leg, firewall_block};
+use crate::observation::{Class, Flow};
+use crate::path::to_trace;
+use crate::query::{Action, Answer, Outcome};
+use crate::round::Round;
+use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind};
+
+/// The number of probes, including the watched one. They find a loss of 10% in 98 of 100 runs.
+const PROBES: usize = 40;
+/// The most probes to watch in search of one that fails.
+const MAX_ROUNDS: usize = 8;
+/// The port of the probes that stand in for pings (RFC 863).
+const DISCARD_PORT: u16 = 9;
+
+const FIX: &str = "Look for a faulty link in a bond or multipath route, for congestion, and for rate limits";
+
+/// The results of probes on different flows.
+pub(crate) struct Sample {
+    pub(crate) failed: usize,
+    pub(crate) sent: usize,
+}
+
+impl Sample {
+    /// Repeats the probe of `leg`, which counts as one of the sample. Returns `None` if the source does not answer.
+    pub(crate) fn take(leg: &Leg<'_>, was_answered: bool) -> Option<Self> {
+        let mut outcomes = send(leg, (1..PROBES).map(|_| new_flow(leg)).collect())?;
+        outcomes.retain(|outcome| *outcome != Outcome::PortInUse);
+        // A service such as `nc -l` stops listening after its first connection.
+        if outcomes.iter().all(|outcome| *outcome == Outcome::Refused) {
+            outcomes.clear();
+        }
+        let failed = outcomes.iter().filter(|outcome| is_failure(leg, outcome)).count();
+        Some(Self { failed: failed + usize::from(!was_answered), sent: outcomes.len() + 1 })
+    }
+
+    /// Adds the result to the steps of one of the probes.
+    pub(crate) fn report(&self, steps: &mut Vec<Step>) {
+        let Self { failed, sent } = *self;
+        if failed == 0 {
+            return steps.push(step(format!("{sent} of {sent} probes get a reply")));
+        }
+        let loss = step(format!("{failed} of {sent} probes fail"));
+        let Some(found) = steps.iter_mut().find(|step| step.status == Status::Failed) else {
+            return steps.push(Step { status: Status::Failed, cause: Some(Cause::PacketLost), ..loss }.with_fix(FIX));
+        };
+        if found.place == Place::default() && matches!(found.cause, Some(Cause::PacketLost | Cause::TunnelBlocked)) {
+            found.fix = Some(format!("{FIX} in the network in between"));
+        }
+        let loss = loss.with_status(Status::Warning).with_direction(Direction::Request);
+        steps.insert(0, loss.note("The following steps are those of a probe that failed"));
+    }
+}
+
+/// Returns the step for a sample that could not be taken.
+pub(crate) fn untested() -> Step {
+    let step = step("A probe gets a reply, but the loss could not be measured".into()).with_fix("Repeat the command");
+    Step { status: Status::Unknown, cause: Some(Cause::NotInspected), ..step }
+}
+
+/// Watches single packets on the path of `leg` until one fails.
+pub(crate) fn watch_failure(leg: &Leg<'_>) -> Option<(Round, Outcome)> {
+    let (case, sites, traced) = (leg.case, leg.round.states.keys().cloned().collect(), to_trace(leg.case, leg.round));
+    (0..MAX_ROUNDS).find_map(|_| {
+        let flow = new_flow(leg);
+        let (round, outcome) = Round::run(case, &sites, flow, &traced, || send(leg, vec![flow])?.pop());
+        // The destination retransmits its reply, which can then arrive before the watch ends.
+        let is_back = round.hops_of(Class::Reply).any(|hop| Some(hop.at.site) == leg.origin && !hop.seen.outgoing);
+        let is_late = is_back && firewall_block(case, &round).is_none();
+        let outcome = outcome.filter(|outcome| *outcome != Outcome::PortInUse && is_failure(leg, outcome))?;
+        (!is_late && round.states.len() == sites.len()).then_some((round, outcome))
+    })
+}
+
+/// Tests other flows to a destination on another host that answers pings, because all pings share one flow. Returns the
+/// sample and a failed probe if there is loss on the way.
+pub(crate) fn beside_pings(leg: &Leg<'_>) -> Option<(Sample, (Round, Outcome))> {
+    let to = leg.to.site.as_ref().filter(|to| leg.origin.is_some_and(|from| from.host != to.host))?;
+    let destination = (leg.flow.destination.ip(), DISCARD_PORT).into();
+    let leg = &Leg { flow: Flow { protocol: Protocol::Tcp, destination, ..leg.flow }, ..*leg };
+    // A firewall may drop all of these probes, or limit the rate at which it rejects them.
+    let sample = Sample::take(leg, true).filter(|sample| (1..sample.sent - 1).contains(&sample.failed))?;
+    let failure = watch_failure(leg)?;
+    failure.0.states.get(to)?.blocks.is_empty().then_some((sample, failure))
+}
+
+/// A probe that stands in for a ping needs no service, so any response will do.
+fn is_failure(leg: &Leg<'_>, outcome: &Outcome) -> bool {
+    if leg.flow.protocol == leg.round.flow.protocol {
+        *outcome != Outcome::Completed
+    } else {
+        *outcome == Outcome::Silent
+    }
+}
+
+fn new_flow(leg: &Leg<'_>) -> Flow {
+    leg.case.flow(leg.flow.protocol, leg.flow.source, leg.flow.destination)
+}
+
+fn send(leg: &Leg<'_>, flows: Vec<Flow>) -> Option<Vec<Outcome>> {
+    let Answer::Outcomes(outcomes) = leg.case.act(leg.origin?, Action::Sample(flows))? else { return None };
+    Some(outcomes)
+}
+
+/// Loss concerns the whole path, so its step follows the reply.
+fn step(summary: String) -> Step {
+    Step::ok(StepKind::Loss, Place::default(), summary).with_direction(Direction::Reply)
+}
