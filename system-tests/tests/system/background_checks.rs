@@ -1,5 +1,6 @@
 //! Injects the faults that the background checks look for. Each test also shows that a healthy network raises nothing.
 
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::encrypted::Encrypted;
 use crate::fixtures::host::{TestHost, ip, lan};
@@ -14,7 +15,7 @@ fn cli(daemon: &TestDaemon<'_>, line: &str) -> String {
 /// Waits until `check` reports exactly the `expected` codes, and returns its table.
 pub(crate) fn await_findings(daemon: &TestDaemon<'_>, expected: &[&str]) -> String {
     until(&format!("check reports {expected:?}"), || {
-        let findings: Vec<Value> = serde_json::from_str(&cli(daemon, "check --format json")).unwrap();
+        let findings = advice::findings(daemon);
         let is_expected = findings.iter().map(|finding| finding["code"].as_str().unwrap()).eq(expected.iter().copied());
         // The checks take many seconds, so polling faster would only waste CPU time.
         std::thread::sleep(Duration::from_secs((!is_expected).into()));
@@ -78,8 +79,7 @@ fn assert_small_mtu_and_host_loss(underlay: &Underlay, cluster: &Cluster<'_>, fi
     filter(h1.host(), "ip", "ip protocol udp ip length > 1400 drop");
     let table = await_findings(h0, &["path_mtu_too_small"]);
     assert!(table.contains("1400-byte packets do") && table.contains(&format!("-o mtu={fitting_mtu} ")), "{table}");
-    cluster.ok(0, &format!("network update -o mtu={fitting_mtu} net"));
-    await_findings(h0, &[]);
+    advice::follow_check(h0);
     let events = finding_events(h0);
     underlay.connect(1, false);
     await_findings(h0, &["host_unreachable"]);

@@ -331,8 +331,7 @@ fn check_status_and_events_report_same_findings() {
         while !events().contains(code) {}
     }
     other.set_up("eth0").unwrap();
-    host.set_up("lan0").unwrap();
-    fixture.check();
+    crate::fixtures::advice::follow_check(&fixture.daemon);
 }
 
 #[test]

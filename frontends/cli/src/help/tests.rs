@@ -3,6 +3,7 @@
 use super::*;
 use crate::network::create;
 use clap::FromArgMatches;
+use clap::error::{ContextKind, ErrorKind};
 use std::collections::BTreeSet;
 
 /// Returns the arguments of each `trunkline` command in a script, up to any redirection.
@@ -94,6 +95,43 @@ fn examples_parse_and_define_valid_networks() {
             }
         }
     }
+}
+
+/// Returns the `trunkline` commands that the messages in the source files under `path` quote.
+fn quoted_commands(path: &std::path::Path) -> Vec<String> {
+    if path.is_dir() && !path.ends_with("tests") {
+        return path.read_dir().unwrap().flat_map(|entry| quoted_commands(&entry.unwrap().path())).collect();
+    }
+    if path.extension().is_none_or(|extension| extension != "rs") || path.ends_with("tests.rs") {
+        return Vec::new();
+    }
+    let source = std::fs::read_to_string(path).unwrap();
+    let lines: Vec<_> = source.lines().map(str::trim).filter(|line| !line.starts_with("//")).collect();
+    let text = lines.join("\n").replace("\\\n", "");
+    text.split("`trunkline ").skip(1).map(|rest| format!("trunkline {}", rest.split('`').next().unwrap())).collect()
+}
+
+#[test]
+fn commands_in_hints_and_advice_parse() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let directories = ["cluster", "core", "engine", "frontends", "platform"];
+    let lines: BTreeSet<_> = directories.iter().flat_map(|directory| quoted_commands(&root.join(directory))).collect();
+    assert!(lines.contains("trunkline check --peers"), "{lines:?}");
+    let is_placeholder = |word: &str| word.contains(|c: char| c == '{' || c.is_ascii_uppercase());
+    let is_invalid = |line: &&String| {
+        let mut options = line.split(" -o ").skip(1).filter_map(|option| option.split(['=', ' ']).next());
+        let is_known = |key| is_placeholder(key) || model::option::TABLE.iter().any(|option| option.key == key);
+        let parses = command().try_get_matches_from(line.split(' ')).err().is_none_or(|error| match error.kind() {
+            // A message may name a command or a flag without its arguments.
+            ErrorKind::MissingRequiredArgument | ErrorKind::DisplayHelp => true,
+            ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
+            _ => [ContextKind::InvalidValue, ContextKind::InvalidSubcommand].into_iter().any(|kind| {
+                error.get(kind).map(ToString::to_string).is_some_and(|word| word.is_empty() || is_placeholder(&word))
+            }),
+        });
+        !parses || !options.all(is_known)
+    };
+    assert_eq!(lines.iter().filter(is_invalid).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]

@@ -33,6 +33,15 @@ fn verdict_claims_only_what_was_verified() {
         lab.sh("internet", "drop inet input icmp type echo-request");
         assert_eq!(outcome("ov1 203.0.113.10:80"), json!(["inconclusive", "mtu_unverified"]));
 
+        // Pings all take one flow, which this fault either hits or spares.
+        let verdicts = [0, 1].map(|parity| {
+            lab.sh("switch", &format!("drop bridge forward iifname p-h1 udp dport 4789 'udp sport & 1 == {parity}'"));
+            let verdict = lab.explain("h1", "ov1 ov2")["verdict"].clone();
+            lab.sh("switch", "undrop bridge");
+            verdict
+        });
+        assert!(verdicts.contains(&json!("unreliable")) && !verdicts.contains(&json!("reachable")), "{verdicts:?}");
+
         // The address in the store works, but an application would use the one in /etc/hosts.
         lab.sh("h1", "echo 10.9.0.77 ov2 >/run/hosts; trunkline exec ov1 mount --bind /run/hosts /etc/hosts");
         assert!(lab.sh("h1", "trunkline exec ov1 getent ahostsv4 ov2").starts_with("10.9.0.77"));

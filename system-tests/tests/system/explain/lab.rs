@@ -44,10 +44,12 @@ const DNSMASQ: &str = "-k --conf-file=/dev/null --user=root --pid-file=/run/dnsm
 
 /// Shell functions for faults. `drop FAMILY HOOK MATCH...` adds a table with one rule, and `undrop FAMILY` removes it.
 /// `forward_policy_drop` waits for Trunkline's accept rules, so that a later rule can be inserted above them.
-/// `guard CONTAINER FIELDS` applies a network policy.
+/// `guard CONTAINER FIELDS` applies a network policy. The lab has no systemd, so `systemctl` stands in for the one
+/// restart that a fix needs.
 const PRELUDE: &str = r#"
 drop() { f=$1 h=$2; shift 2; nft "add table $f f; add chain $f f c { type filter hook $h priority -10; }
     add rule $f f c $* drop"; }
+systemctl() { [ "$*" != "restart trunkline-dns" ] || kill -CONT $trunkline_dns; }
 undrop() { nft delete table $1 f; }
 guard() { echo "{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {name: guard},
     spec: {containerSelector: {matchNames: [$1]}, $2}}" | trunkline policy apply -f -; }
@@ -158,6 +160,24 @@ impl Lab<'_> {
         output.stdout
     }
 
+    /// Describes what Trunkline has set up in the containers and overlays, one fact per line.
+    pub(super) fn managed_state(&self) -> Vec<String> {
+        // A floating IP is the application's own.
+        let of_container = "ip -br link; ip route; ip -o address show scope global | awk '$4 !~ /\\/32/ { print $4 }'";
+        let of_overlay = "ip -br link; bridge link | sed 's/mtu [0-9]*//'";
+        let mut places = Vec::new();
+        for name in self.containers.keys() {
+            let (network, host) = name.split_at(name.len() - 1);
+            let is_overlay = NETWORKS.iter().any(|known| known[..2] == [network, "overlay"]);
+            places.push(((*name).to_owned(), of_container));
+            places.extend(is_overlay.then(|| (format!("h{host}/{network}"), of_overlay)));
+        }
+        let facts = |(place, script): &(String, &str)| {
+            self.sh(place, script).lines().map(|line| format!("{place}: {line}")).collect::<Vec<_>>()
+        };
+        places.iter().flat_map(facts).collect()
+    }
+
     pub(super) fn daemon(&self, host: &str) -> &TestDaemon<'_> {
         &self.daemons[usize::from(host == "h2")]
     }
@@ -166,7 +186,7 @@ impl Lab<'_> {
     pub(super) fn explain(&self, host: &str, arguments: &str) -> Value {
         let output = self.explain_output(host, &format!("--format json {arguments}"));
         let report: Value = serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{output}"));
-        let codes = [("reachable", 0), ("unreachable", 1), ("inconclusive", 3)];
+        let codes = [("reachable", 0), ("unreliable", 1), ("unreachable", 1), ("inconclusive", 3)];
         let code = codes.into_iter().find_map(|(verdict, code)| (report["verdict"] == verdict).then_some(code));
         assert_eq!(output.code(), code, "{output}");
         report

@@ -1,6 +1,11 @@
 //! Runs a table of faults.
+//!
+//! Two rules apply to every fault, whatever its entry expects. If it breaks something that Trunkline has set up,
+//! `trunkline check` must report it. And each command that `explain` or `check` suggests must run, and must repair the
+//! path unless it only shows something.
 
 use super::{lab::Lab, service::Service, traffic::flows};
+use crate::fixtures::advice::{self, Suggestion};
 use crate::fixtures::testbed::Runtime;
 use serde_json::Value;
 
@@ -29,6 +34,8 @@ pub(super) enum Change {
 enum Effect {
     /// No traffic flows, so the first complete report must name the fault.
     Broken,
+    /// Some flows work, so the verdict must be `unreliable`.
+    Partial,
     /// Traffic flows only at times, so some report must name the fault, as a failure or a warning.
     Intermittent,
     /// Traffic still flows, but a report must eventually warn.
@@ -74,12 +81,17 @@ impl Diagnosis {
         Self { effect: Effect::Intermittent, ..self }
     }
 
-    /// Returns the first way in which `report` differs from the diagnosis.
-    fn compare(&self, report: &Value) -> Result<(), String> {
+    pub(super) const fn on_some_flows(self) -> Self {
+        Self { effect: Effect::Partial, ..self }
+    }
+
+    /// Returns the fix in `report`, or the first way in which the report differs from the diagnosis.
+    fn compare(&self, report: &Value) -> Result<String, String> {
         let ensure = |holds: bool, expected: &str| if holds { Ok(()) } else { Err(format!("expected {expected}")) };
         let (verdicts, statuses): (&[&str], &[&str]) = match self.effect {
             Effect::Broken => (&["unreachable"], &["failed"]),
-            Effect::Intermittent => (&["unreachable", "reachable"], &["failed", "warning"]),
+            Effect::Partial => (&["unreliable"], &["failed"]),
+            Effect::Intermittent => (&["unreachable", "unreliable", "reachable"], &["failed", "warning"]),
             Effect::Latent => (&["reachable"], &["warning"]),
         };
         ensure(verdicts.iter().any(|verdict| report["verdict"] == *verdict), verdicts[0])?;
@@ -93,9 +105,11 @@ impl Diagnosis {
         let place = place.map(|place| place.trim_start_matches("default/"));
         ensure(self.place.is_none() || place == self.place, &format!("a step in {:?}, not {place:?}", self.place))?;
         ensure(self.direction.is_none_or(|direction| step["direction"] == direction), "a step of the reply")?;
-        ensure(step["fix"].is_string(), "a fix")?;
         let text = format!("{} {} {}", step["summary"], step["evidence"], step["fix"]);
-        self.texts.iter().try_for_each(|expected| ensure(text.contains(expected), &format!("{expected:?} in {text}")))
+        self.texts
+            .iter()
+            .try_for_each(|expected| ensure(text.contains(expected), &format!("{expected:?} in {text}")))?;
+        Ok(step["fix"].as_str().ok_or("expected a fix")?.to_owned())
     }
 }
 
@@ -117,50 +131,116 @@ pub(super) fn run(runtime: Runtime, containers: &[&'static str], faults: &[&[Fau
 }
 
 impl Fault {
-    /// Injects and undoes the fault, and returns what was wrong with the report for each state.
+    /// Injects, repairs and undoes the fault, and returns what was wrong with the diagnosis in each state.
     fn check(&self, lab: &Lab<'_>) -> Vec<String> {
         let Self { name, path, .. } = self;
         println!("{name}");
-        let wait_for_traffic = || testkit::until(&format!("traffic flows ({name})"), || flows(lab, path));
         let describe =
             |state: &str, miss: String| format!("{name}, {state}: {miss}\n{}", lab.explain_output("h1", path));
         // Real faults hit paths that were in use, whose neighbor and conntrack entries exist.
         flows(lab, path);
-        self.inject.iter().for_each(|change| change.apply(lab));
-        let diagnose = || self.expect.compare(&lab.explain("h1", path));
-        let faulty = match self.expect.effect {
-            Effect::Broken => {
-                testkit::until(&format!("traffic stops ({name})"), || !flows(lab, path));
-                let report = lab.explain("h1", path);
-                let result = match self.expect.compare(&report) {
-                    // A busy host can miss a query's deadline, which the report then states.
-                    Err(_) if report["partial"] == true => retry(diagnose),
-                    result => result,
-                };
-                assert!(!flows(lab, path), "{name}: the fault disappeared");
-                result
+        let (state, findings) = (lab.managed_state(), all_findings(lab));
+        self.apply(lab);
+        let mut misses = Vec::new();
+        let diagnoses =
+            [self.ask_check(lab, &state, &findings), self.diagnose(lab).map(|fix| Suggestion::in_text(&fix))];
+        let advice = diagnoses.map(|found| found.map_err(|miss| misses.push(describe("injected", miss))));
+        let (repairs, inspections): (Vec<_>, _) =
+            advice.into_iter().flatten().flatten().partition(Suggestion::is_repair);
+        for Suggestion { place, command } in inspections {
+            // `check` fails if it finds a problem.
+            let tolerance = if command.starts_with("trunkline check") { " || [ $? = 1 ]" } else { "" };
+            lab.sh(place.as_deref().unwrap_or("h1"), &format!("{command}{tolerance}"));
+        }
+        if repairs.is_empty() {
+            self.undo.iter().for_each(|change| change.apply(lab, ""));
+        }
+        for (index, repair) in repairs.iter().enumerate() {
+            if index > 0 {
+                self.apply(lab);
             }
-            effect => {
-                let result = retry(diagnose);
-                if effect == Effect::Latent {
-                    wait_for_traffic();
-                }
-                result
-            }
-        };
-        let faulty = faulty.map_err(|miss| describe("injected", miss));
+            misses.extend(self.repair(lab, repair).err());
+        }
 
-        self.undo.iter().for_each(|change| change.apply(lab));
-        wait_for_traffic();
+        testkit::until(&format!("traffic flows ({name})"), || flows(lab, path));
         // The other end of the path must come to the same conclusion. It may first have to reconnect to h1.
         let healthy = retry(|| is_healthy(&lab.explain("h2", path)));
         let healthy = healthy.and_then(|()| is_healthy(&lab.explain("h1", path)));
-        [faulty.err(), healthy.map_err(|miss| describe("undone", miss)).err()].into_iter().flatten().collect()
+        misses.extend(healthy.map_err(|miss| describe("undone", miss)).err());
+        misses
+    }
+
+    /// Injects the fault, and waits until it has its effect.
+    fn apply(&self, lab: &Lab<'_>) {
+        self.inject.iter().for_each(|change| change.apply(lab, ""));
+        if self.expect.effect == Effect::Broken {
+            testkit::until(&format!("traffic stops ({})", self.name), || !flows(lab, self.path));
+        }
+    }
+
+    /// Compares the report of `explain` with the expected diagnosis, and returns its fix.
+    fn diagnose(&self, lab: &Lab<'_>) -> Result<String, String> {
+        let Self { name, path, expect, .. } = self;
+        let again = || expect.compare(&lab.explain("h1", path));
+        if matches!(expect.effect, Effect::Intermittent | Effect::Latent) {
+            let result = retry(again);
+            testkit::until(&format!("traffic flows ({name})"), || expect.effect != Effect::Latent || flows(lab, path));
+            return result;
+        }
+        let report = lab.explain("h1", path);
+        // A busy host can miss a query's deadline, which the report then states. Also, all watched probes may pass.
+        let is_incomplete = report["partial"] == true || report["verdict"] == "unreliable";
+        let result = expect.compare(&report).or_else(|miss| if is_incomplete { retry(again) } else { Err(miss) });
+        assert!(expect.effect == Effect::Partial || !flows(lab, path), "{name}: the fault disappeared");
+        result
+    }
+
+    /// If the fault has removed something from `state`, requires a finding that is not `known`, and returns its advice.
+    fn ask_check(&self, lab: &Lab<'_>, state: &[String], known: &[HostFinding]) -> Result<Vec<Suggestion>, String> {
+        let is_setting = |change: &Change| matches!(change, Change::Sh(_, script) if script.starts_with("trunkline "));
+        let now = lab.managed_state();
+        let Some(lost) = state.iter().find(|fact| !now.contains(fact) && !self.inject.iter().any(is_setting)) else {
+            return Ok(Vec::new());
+        };
+        let found = retry(|| {
+            let new: Vec<_> = all_findings(lab).into_iter().filter(|finding| !known.contains(finding)).collect();
+            if new.is_empty() { Err(format!("expected check to report the change of `{lost}`")) } else { Ok(new) }
+        })?;
+        let suggestions = |(host, finding): HostFinding| {
+            let on_host = move |it: Suggestion| Suggestion { place: it.place.or(Some(host.into())), ..it };
+            Suggestion::in_finding(&finding).into_iter().map(on_host)
+        };
+        Ok(found.into_iter().flat_map(suggestions).collect())
+    }
+
+    /// Runs a command that must repair the path, and then undoes the fault.
+    fn repair(&self, lab: &Lab<'_>, Suggestion { place, command }: &Suggestion) -> Result<(), String> {
+        let place = place.as_deref().unwrap_or("h1");
+        println!("  on {place}: {command}");
+        lab.sh(place, command);
+        let result = retry(|| flows(lab, self.path).then_some(()).ok_or_else(String::new));
+        let report = || lab.explain_output("h1", self.path);
+        let result = result.map_err(|_| format!("{}: `{command}` does not repair it\n{}", self.name, report()));
+        // An exception in a built-in chain would outlive the fault, and hide the next one.
+        if command.contains("tables ") && command.contains(" -I ") {
+            lab.sh(place, &command.replace(" -I ", " -D "));
+        }
+        // The repair may have undone a part of the fault already.
+        self.undo.iter().for_each(|change| change.apply(lab, "|| true"));
+        result
     }
 }
 
+/// A finding of `trunkline check`, with the host that reports it.
+type HostFinding = (&'static str, Value);
+
+fn all_findings(lab: &Lab<'_>) -> Vec<HostFinding> {
+    let of = |host| advice::findings(lab.daemon(host)).into_iter().map(move |finding| (host, finding));
+    ["h1", "h2"].into_iter().flat_map(of).collect()
+}
+
 /// Repeats `attempt` until it succeeds, and returns the last error if it has not done so after two minutes.
-fn retry(mut attempt: impl FnMut() -> Result<(), String>) -> Result<(), String> {
+fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(120);
     loop {
         match attempt() {
@@ -179,14 +259,15 @@ fn is_healthy(report: &Value) -> Result<(), String> {
 }
 
 impl Change {
-    fn apply(&self, lab: &Lab<'_>) {
+    /// Makes the change. `suffix` follows a script as a whole.
+    fn apply(&self, lab: &Lab<'_>, suffix: &str) {
         let replace = |container: &'static str, start: &(dyn Fn() -> Service + Sync)| {
             let mut servers = lab.web_servers.borrow_mut();
             servers.remove(container);
             servers.insert(container, lab.enter(container, start));
         };
         match *self {
-            Self::Sh(place, script) => drop(lab.sh(place, script)),
+            Self::Sh(place, script) => drop(lab.sh(place, &format!("{{ {script}\n}} {suffix}"))),
             Self::Listen(container, address) => replace(container, &|| Service::tcp(address)),
             Self::Hang(container) => replace(container, &Service::hung),
         }

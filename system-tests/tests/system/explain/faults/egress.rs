@@ -34,6 +34,34 @@ pub(super) const FAULTS: &[Fault] = &[
         expect: fails("route", "no_route").at("h1"),
     },
     Fault {
+        name: "a VPN's routing table captures the egress subnet",
+        path: "ov1 203.0.113.10:80",
+        inject: &[Sh(
+            "h1",
+            "ip link add vpn up type bridge; ip route add 172.16.0.0/12 dev vpn table 52; ip rule add table 52",
+        )],
+        undo: &[Sh("h1", "ip rule del table 52; ip route flush table 52; ip link del vpn")],
+        expect: fails("route", "wrong_route").at("h1").showing(&["dev vpn table 52"]),
+    },
+    Fault {
+        name: "a bridge's subnet covers the destination",
+        path: "ov1 203.0.113.10:80",
+        inject: &[Sh("h1", "ip link add docker0 up type bridge; ip address add 203.0.113.1/24 dev docker0")],
+        undo: &[Sh("h1", "ip link del docker0; ip route flush 203.0.113.10")],
+        expect: fails("route", "wrong_route").at("h1").showing(&["203.0.113.0/24 of docker0"]),
+    },
+    Fault {
+        name: "a leftover NAT rule takes a published port",
+        path: "h1 h2:8082",
+        inject: &[Sh(
+            "h2",
+            "nft 'add table ip f; add chain ip f c { type nat hook prerouting priority -110; }
+                add rule ip f c tcp dport 8082 dnat to 192.168.1.99:80'",
+        )],
+        undo: &[Sh("h2", "undrop ip")],
+        expect: fails("nat", "wrong_route").at("h2").showing(&["192.168.1.99:80 instead of ov2", "nft delete rule"]),
+    },
+    Fault {
         name: "the host drops a published port before translation",
         path: "h1 h2:8082",
         inject: &[Sh("h2", "iptables -t raw -I PREROUTING -p tcp --dport 8082 -j DROP")],

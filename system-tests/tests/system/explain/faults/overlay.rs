@@ -41,6 +41,13 @@ pub(super) const PLAIN: &[Fault] = &[
         expect: fails("tunnel", "tunnel_blocked").showing(&["4789"]),
     },
     Fault {
+        name: "the switch drops half of the VXLAN flows",
+        path: "ov1 ov2:80",
+        inject: &[Sh("switch", "drop bridge forward iifname p-h1 udp dport 4789 'udp sport & 1 == 1'")],
+        undo: &[Sh("switch", "undrop bridge")],
+        expect: fails("tunnel", "tunnel_blocked").showing(&["multipath"]).on_some_flows(),
+    },
+    Fault {
         name: "the underlay's MTU is too small",
         path: "ov1 ov2",
         inject: &[Sh("switch", "ip link set p-h2 mtu 1400")],
