@@ -41,10 +41,11 @@ const MAX_ATTEMPTS: usize = 3;
 const MIN_IPV4_MTU: u32 = 576;
 const MIN_IPV6_MTU: u32 = 1280;
 
-/// Asks for a DHCP offer on behalf of a network that is about to be created.
+/// Asks for a DHCP offer on behalf of a network that is about to be created. The server may be a container that
+/// starts later, so its absence only adds a warning to `resolved`.
 ///
 /// Returns `None` if the network does not use DHCP, or if its parent is down or does not exist yet.
-pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option<Outcome>, Error> {
+pub(crate) fn discover_offer(cx: &Context, resolved: &mut Resolved) -> Result<Option<Outcome>, Error> {
     let (Parent::Named { name: parent, .. } | Parent::Vlan(VlanStep { name: parent, .. })) = &resolved.parent else {
         return Ok(None);
     };
@@ -60,7 +61,12 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &Resolved) -> Result<Option
     let client = LeaseClient { vendor_class: settings.vendor_class.clone(), ..LeaseClient::new(mac, lan.mac) };
     let timeout = Duration::from_secs(settings.timeout.into()).min(DISCOVER_TIMEOUT);
     let exchange = new_exchange(client, Goal::Discover, lease_policy(&resolved.settings, &[]), timeout)?;
-    run_exchange(cx, &lan, exchange, &|| false).map(Some)
+    let outcome = run_exchange(cx, &lan, exchange, &|| false)?;
+    if !matches!(outcome, Outcome::Lease(_)) {
+        let reason = describe_failure(cx, &outcome, &lan, find_gateway(cx, &lan.parent, &[]));
+        resolved.warnings.push(format!("containers cannot start yet: {reason}"));
+    }
+    Ok(Some(outcome))
 }
 
 impl DhcpManager {

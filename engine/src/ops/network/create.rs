@@ -216,22 +216,15 @@ fn sample_endpoint(
     Ok(commands)
 }
 
-/// Looks for a new network's DHCP server, and adds its subnet if none was given.
-///
-/// The server may be a container that starts later, so its absence is only a warning. The first lease adds the subnet.
+/// Looks for a new network's DHCP server, and adds its subnet if none was given. Otherwise, the first lease adds it.
 fn discover(cx: &Context, resolved: &mut Resolved) -> Result<Option<Outcome>, Error> {
     let outcome = discover_offer(cx, resolved)?;
-    match &outcome {
-        Some(Outcome::Lease(offer)) if resolved.learns_ipv4() => {
-            let subnet = subnet_from_offer(&cx.registry.lock(), offer);
-            resolved.warnings.push(format!("using subnet {} from DHCP server {}", subnet.prefix, offer.server));
-            resolved.subnets.insert(0, subnet);
-        }
-        None | Some(Outcome::Lease(_)) => {}
-        Some(Outcome::TimedOut(Some(unusable))) => resolved.warnings.push(unusable.to_string()),
-        Some(_) => {
-            resolved.warnings.push("no DHCP server responds yet, so containers cannot start until one does".into())
-        }
+    if let Some(Outcome::Lease(offer)) = &outcome
+        && resolved.learns_ipv4()
+    {
+        let subnet = subnet_from_offer(&cx.registry.lock(), offer);
+        resolved.warnings.push(format!("using subnet {} from DHCP server {}", subnet.prefix, offer.server));
+        resolved.subnets.insert(0, subnet);
     }
     Ok(outcome)
 }

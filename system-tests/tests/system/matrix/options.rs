@@ -56,8 +56,8 @@ pub(super) fn update(scene: &Scene<'_>) -> Outcome {
 /// Passes an unknown option, an invalid value for every option, and every option that belongs to another runtime.
 pub(super) fn rejects_bad_options(scene: &Scene<'_>) -> Outcome {
     expect_error(scene, "macvlan", "-o=parent=eth0 -o=parnet=eth0", "did you mean parent?")?;
-    // As in Docker, `encrypted` has no invalid values.
-    for option in TABLE.iter().filter(|option| option.key != "encrypted") {
+    // As in Docker, `encrypted` has no invalid values. Any printable text is a vendor class.
+    for option in TABLE.iter().filter(|option| !["encrypted", "vendor_class"].contains(&option.key)) {
         let companions = match option.key {
             "parent" => "",
             "vlan_protocol" | "link" => "-o=parent=eth0 -o=vlan=5",
