@@ -63,9 +63,11 @@ impl Observer for Script {
             Query::Collect(_) => Answer::States(vec![(Space::Host, state(seen))]),
             Query::In(_, Action::Probe { .. }) => Answer::Outcome(self.outcome.clone()),
             Query::In(_, Action::Sample(flows)) => {
-                let opposite = if self.outcome == Outcome::Completed { Outcome::Silent } else { Outcome::Completed };
-                let outcome = |index| if (1..=self.deviating).contains(&index) { &opposite } else { &self.outcome };
-                Answer::Outcomes((0..flows.len()).map(outcome).cloned().collect())
+                // A sample's probes end with the handshake, so they cannot stall.
+                let is_answered = matches!(self.outcome, Outcome::Completed | Outcome::Stalled);
+                let deviates = |index| (1..=self.deviating).contains(&index);
+                let outcome = |index| if is_answered == deviates(index) { Outcome::Silent } else { Outcome::Completed };
+                Answer::Outcomes((0..flows.len()).map(outcome).collect())
             }
             Query::In(_, Action::Route { flow, .. }) if is_destination && flow.destination.ip() == address(2) => {
                 Answer::Route(trunkline_explain::observation::Route::Local)
