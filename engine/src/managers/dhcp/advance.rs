@@ -6,22 +6,10 @@
 use crate::context::Context;
 use crate::managers::dhcp::DhcpManager;
 use crate::managers::dhcp::last_lease::{last_lease, last_leases};
-use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::lease::{Advance, HeldLease};
 use crate::system::now;
-use model::{EndpointId, MacAddr, Network, NetworkId, Timestamp};
+use model::{MacAddr, NetworkId};
 use std::net::Ipv4Addr;
-
-/// An address that Docker was given for its next endpoint on a network.
-#[derive(Debug, Clone)]
-pub(crate) struct Advance {
-    pub(crate) network: Network,
-    pub(crate) address: Ipv4Addr,
-    /// Whether the user chose the address.
-    pub(crate) is_requested: bool,
-    /// The lease and the ID that it is saved under. A requested address may be leased only with its endpoint.
-    pub(crate) lease: Option<(EndpointId, HeldLease)>,
-    pub(crate) since: Timestamp,
-}
 
 impl DhcpManager {
     /// Records the advance of Docker's network `id`. There is at most one, because Docker creates endpoints in turn.

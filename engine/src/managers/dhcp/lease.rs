@@ -1,6 +1,6 @@
 //! DHCPv4 lease state and renewal scheduling.
 
-use model::{FindingCode, Lease, Problem, Timestamp};
+use model::{EndpointId, FindingCode, Lease, Network, Problem, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -34,6 +34,18 @@ pub(crate) struct HeldLease {
     pub(crate) problem: Option<Problem>,
     /// The host name to send. It differs from the lease's until the server has acknowledged a new name.
     pub(crate) hostname: Option<String>,
+}
+
+/// An address that Docker was given for its next endpoint on a network.
+#[derive(Debug, Clone)]
+pub(crate) struct Advance {
+    pub(crate) network: Network,
+    pub(crate) address: Ipv4Addr,
+    /// Whether the user chose the address.
+    pub(crate) is_requested: bool,
+    /// The lease and the ID that it is saved under. A requested address may be leased only with its endpoint.
+    pub(crate) lease: Option<(EndpointId, HeldLease)>,
+    pub(crate) since: Timestamp,
 }
 
 impl HeldLease {

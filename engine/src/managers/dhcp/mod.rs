@@ -21,8 +21,7 @@ pub(crate) mod subnet;
 mod unused_subnets;
 
 use crate::managers::alarms::AlarmManager;
-use crate::managers::dhcp::advance::Advance;
-use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::lease::{Advance, HeldLease};
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::probe::ProbeManager;
 use crate::registry::Registry;

@@ -6,7 +6,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::host_access::addresses::lock_host_access;
-use crate::managers::host_access::link::converge;
+use crate::managers::host_access::converge::converge;
 use crate::registry::Registry;
 use crate::registry::orphans::OrphanedLink;
 use ipnet::IpNet;

@@ -3,42 +3,16 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::refresh_host_addresses;
-use crate::host::drift::{Drift, drifts, host_drift, log_repair};
+use crate::host::drift::{Drift, host_drift, log_repair};
 use crate::host::links::{apply_skipping_existing_routes, entry_ops, remove_host_link};
 use crate::locks::Lock;
 use crate::managers::host_access::addresses::lock_host_access;
 use crate::managers::host_access::addressless::Lan;
+use crate::managers::host_access::converge::{converge, remove_orphaned_links};
 use crate::managers::host_access::{HostAccessManager, addressless, uses_macvlan};
 use kernel::Netns;
 use model::{Endpoint, Network, NetworkId};
-use plan::{LinkInfo, LinkPlan, LinkTag, Op};
-
-/// Deletes host-access interfaces left by a lost network of the same name, because they hold routes that `plan` needs.
-fn remove_orphaned_links(cx: &Context, plan: &LinkPlan) -> Result<(), Error> {
-    let failed = || Error::kernel("replace", &plan.link.alias);
-    let links = cx.kernel.host_links().map_err(failed())?;
-    let known: Vec<u32> =
-        cx.registry.lock().networks.values().map(|network| plan::host_access_tag(&network.id).0).collect();
-    let is_lost =
-        |link: &&LinkInfo| link.alias.as_deref() == Some(plan.link.alias.as_str()) && !known.contains(&link.group);
-    for link in links.iter().filter(is_lost) {
-        cx.kernel.apply(&Netns::Host, LinkTag(link.group), &[Op::DelLink]).map_err(failed())?;
-    }
-    Ok(())
-}
-
-/// Makes the network's host-access interface match `plan`. The caller holds the host-access lock.
-pub(super) fn converge(cx: &Context, network: &Network, plan: LinkPlan) -> Result<(), Error> {
-    let failed = || Error::kernel("set up host access to network", &network.name);
-    let observed = cx.kernel.observe(&Netns::Host, Some(&[plan.link.tag])).map_err(failed())?;
-    if observed.is_empty() && network.settings.dhcp {
-        remove_orphaned_links(cx, &plan)?;
-    }
-    for drift in drifts(vec![plan], &observed) {
-        apply_skipping_existing_routes(cx, &Netns::Host, drift.plan.link.tag, drift.ops).map_err(failed())?;
-    }
-    Ok(())
-}
+use plan::{LinkPlan, Op};
 
 impl HostAccessManager {
     /// Creates, updates or removes the network's host-access interface to match the local endpoints.

@@ -5,6 +5,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod addressless;
+mod converge;
 mod hooks;
 pub(crate) mod link;
 pub(crate) mod permission;

@@ -7,7 +7,8 @@
 use crate::Error;
 use crate::context::Context;
 use crate::locks::Lock;
-use crate::managers::dhcp::advance::{Advance, is_known_client};
+use crate::managers::dhcp::advance::is_known_client;
+use crate::managers::dhcp::lease::Advance;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
 use crate::ops::attach::pipeline::lease_in_advance;
