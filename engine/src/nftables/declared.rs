@@ -1,4 +1,4 @@
-//! Keeps one table, and its accept rules in the host's other firewalls, in line with its declaration.
+//! Keeps one table, its gate, and its accept rules in the host's other firewalls in line with its declaration.
 
 use crate::findings::AUTO_REPAIR_HINT;
 use ipnet::IpNet;
@@ -23,12 +23,14 @@ pub(super) struct Declared {
     restore_attempts: u32,
     /// The foreign rules that block forwarding and have been logged.
     blocked: Vec<String>,
+    /// Whether the gate's bridge existed when the gate was last installed, or the reason why that failed.
+    gated: Result<bool, Error>,
 }
 
 impl Declared {
     pub(super) fn new(netns: Netns, table: Table) -> Self {
         let (error, was_missing, allowed, restore_attempts, blocked) = Default::default();
-        Self { netns, table, error, was_missing, allowed, restore_attempts, blocked }
+        Self { netns, table, error, was_missing, allowed, restore_attempts, blocked, gated: Ok(false) }
     }
 
     /// Returns whether there is nothing left to maintain.
@@ -57,7 +59,19 @@ impl Declared {
         let changes = self.table.update(remove, add);
         // The transaction fails if another program has deleted what it refers to.
         let send = || changes.is_empty() || kernel.update_sets(&self.netns, &self.table, &changes).is_ok();
-        if self.error.is_none() && send() { Ok(()) } else { self.sync(kernel) }
+        if self.error.is_some() || !send() {
+            return self.sync(kernel);
+        }
+        // The bridge can be newer than the table, and a new element can stand for a new port.
+        if self.gated == Ok(false) || !changes.is_empty() && self.table.gate.is_some_and(|gate| gate.has_open_ports) {
+            self.install_gate(kernel);
+        }
+        Ok(())
+    }
+
+    /// Installs the gate. The table works without it, so only `check` reports a failure.
+    fn install_gate(&mut self, kernel: &dyn Kernel) {
+        self.gated = self.table.gate.map_or(Ok(true), |gate| kernel.set_gate(gate, true));
     }
 
     pub(super) fn repair(&mut self, kernel: &dyn Kernel) {
@@ -84,7 +98,18 @@ impl Declared {
             let ForwardingStatus { missing, blocked } = self.inspect_accept_rules(kernel)?;
             let missing = damage.into_iter().chain(missing.iter().map(|rule| format!("missing {rule}")));
             let blocked = blocked.iter().map(|reason| Problem::new(FindingCode::EgressBlocked, reason));
-            Ok(missing.map(repairable).chain(blocked).collect())
+            let mut problems: Vec<Problem> = missing.map(repairable).chain(blocked).collect();
+            if let Some(gate) = self.table.gate
+                && kernel.lacks_gate(gate)?
+            {
+                let risk =
+                    format!("`nft flush ruleset` would open {}, because its tc filters are missing", gate.bridge);
+                problems.push(match &self.gated {
+                    Err(error) => Problem::new(*code, format!("{risk}: {error}")),
+                    Ok(_) => repairable(risk),
+                });
+            }
+            Ok(problems)
         };
         // Other checks report a namespace that is gone.
         inspect().unwrap_or_else(|error: Error| {
@@ -102,6 +127,7 @@ impl Declared {
     fn converge(&mut self, kernel: &dyn Kernel) -> Result<(), Error> {
         let mut observed = kernel.read_table(&self.netns, &self.table)?;
         if !self.table.is_needed {
+            self.table.gate.map(|gate| kernel.set_gate(gate, false)).transpose()?;
             self.revoke_accept_rules(kernel, observed.as_ref())?;
             return observed.map_or(Ok(()), |_| kernel.delete_table(&self.netns, &self.table));
         }
@@ -115,6 +141,7 @@ impl Declared {
         if let Some(changes) = observed.map(|it| self.table.delta(&it)).filter(|changes| !changes.is_empty()) {
             kernel.update_sets(&self.netns, &self.table, &changes)?;
         }
+        self.install_gate(kernel);
         for (link, subnets) in &self.table.forwarded {
             if self.allowed.get(link) != Some(subnets) {
                 kernel.allow_forwarding(link, subnets)?;

@@ -374,6 +374,16 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.read_table(netns, table)
     }
 
+    fn set_gate(&self, gate: plan::nft::Gate, is_needed: bool) -> Result<bool, Error> {
+        self.alive()?;
+        self.inner.set_gate(gate, is_needed)
+    }
+
+    fn lacks_gate(&self, gate: plan::nft::Gate) -> Result<bool, Error> {
+        self.alive()?;
+        self.inner.lacks_gate(gate)
+    }
+
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
         self.alive()?;
         self.inner.load_table(netns, table)

@@ -319,6 +319,12 @@ pub trait Kernel: Send + Sync {
     /// that nft cannot read are left out.
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error>;
 
+    /// Adds or removes the filters of `gate`, and returns whether its bridge exists. Idempotent.
+    fn set_gate(&self, gate: plan::nft::Gate, is_needed: bool) -> Result<bool, Error>;
+
+    /// Returns whether the bridge of `gate` exists, and a filter is missing.
+    fn lacks_gate(&self, gate: plan::nft::Gate) -> Result<bool, Error>;
+
     /// Deletes `table`. Idempotent.
     fn delete_table(&self, netns: &Netns, table: &Table) -> Result<(), Error>;
 

@@ -2,7 +2,7 @@
 
 use super::element::{Field, for_family};
 use super::text::by_family;
-use super::{Element, Table, Text};
+use super::{Element, Gate, Table, Text};
 use crate::egress::{EgressRules, HostForwarding, Publication};
 use crate::overlay::{GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
 use crate::{Neighbor, SysctlFamily};
@@ -33,6 +33,7 @@ pub fn table(egress: &EgressRules, host: &HostForwarding) -> Table {
     let rules = Text::new(include_str!("egress.nft"))
         .with("bridge", GATEWAY_BRIDGE)
         .with("port_prefix", GATEWAY_PORT_PREFIX)
+        .with("unverified", Gate::STAMP ^ 1)
         .with("subnets4", subnets4)
         .with("subnets6", subnets6)
         .with("closed_ports", Vec::from_iter(egress.closed_ports.iter().copied()))

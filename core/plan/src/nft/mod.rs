@@ -44,6 +44,25 @@ pub struct Table {
     pub elements: BTreeSet<Element>,
     /// The interfaces whose forwarded traffic the host's other firewalls must accept, with their subnets.
     pub forwarded: BTreeMap<LinkName, Vec<IpNet>>,
+    /// The bridge whose traffic must stop if another program deletes the table.
+    pub gate: Option<Gate>,
+}
+
+/// Traffic control filters that drop a host bridge's frames, except for ARP and those that a table has stamped.
+///
+/// `nft flush ruleset` deletes the stamping rules but not the filters, so it closes the bridge instead of opening it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gate {
+    /// The bridge's name.
+    pub bridge: &'static str,
+    /// Whether the ports get filters too, because they can reach each other.
+    pub has_open_ports: bool,
+}
+
+impl Gate {
+    /// The mark of a frame that goes to a container, in which the lowest bit is ignored. A frame for the host instead
+    /// has it at the start of its destination MAC address, because a mark would affect routing.
+    pub const STAMP: u32 = u32::from_be_bytes(*b"trnk");
 }
 
 /// The kernel's state of a [`Table`].
@@ -68,9 +87,9 @@ pub enum SetChange {
 
 impl Table {
     fn new(name: Text, code: FindingCode, rules: Text) -> Self {
-        let (rules, (fallback, elements, forwarded)) = (rules.with("table", &name), Default::default());
+        let (rules, (fallback, elements, forwarded, gate)) = (rules.with("table", &name), Default::default());
         let sets = rules.sets();
-        Self { name, code, is_needed: true, rules, fallback, uses_br_netfilter: false, sets, elements, forwarded }
+        Self { name, code, is_needed: true, rules, fallback, uses_br_netfilter: false, sets, elements, forwarded, gate }
     }
 
     /// Creates a table whose `${deny}` lets the sender fail at once, or drops if the kernel lacks `nft_reject_inet`.

@@ -470,6 +470,14 @@ impl Kernel for FakeKernel {
         self.state().read_table(netns, table)
     }
 
+    fn set_gate(&self, _gate: plan::nft::Gate, _is_needed: bool) -> Result<bool, Error> {
+        Ok(true)
+    }
+
+    fn lacks_gate(&self, _gate: plan::nft::Gate) -> Result<bool, Error> {
+        Ok(false)
+    }
+
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
         self.state().load_table(netns, table)
     }

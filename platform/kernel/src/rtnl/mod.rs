@@ -15,6 +15,7 @@ mod dns_sockets;
 mod editor;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod gate;
 mod host;
 mod kinds;
 mod lan_prober;
@@ -372,6 +373,15 @@ impl Kernel for Rtnl {
         self.within(netns, || {
             nft::read(table).map_err(|error| error.with_op(format!("read nftables table {}", table.name)))
         })
+    }
+
+    fn set_gate(&self, gate: plan::nft::Gate, is_needed: bool) -> Result<bool, Error> {
+        self.within(&Netns::Host, || gate::set(&mut host::open_socket()?, gate, is_needed))
+    }
+
+    fn lacks_gate(&self, gate: plan::nft::Gate) -> Result<bool, Error> {
+        let missing = self.within(&Netns::Host, || gate::differences(&mut host::open_socket()?, gate, true))?;
+        Ok(missing.is_some_and(|missing| !missing.is_empty()))
     }
 
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {

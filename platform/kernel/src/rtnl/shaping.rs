@@ -107,7 +107,7 @@ fn add_redirect(socket: &mut Socket, link: u32, hook: Hook, priority: u16, devic
 }
 
 /// Sends a deletion request. Succeeds if the object or its link no longer exists.
-fn remove(socket: &mut Socket, message: Request, op: &str) -> Result<(), Error> {
+pub(super) fn remove(socket: &mut Socket, message: Request, op: &str) -> Result<(), Error> {
     match socket.request(message, 0) {
         Err(error) if ![libc::ENOENT, libc::ENODEV].contains(&error.errno) => Err(error.with_op(op)),
         _ => Ok(()),
@@ -116,7 +116,7 @@ fn remove(socket: &mut Socket, message: Request, op: &str) -> Result<(), Error> 
 
 /// Converts a creation error. The kernel reports an unknown qdisc, classifier or action as ENOENT, and has no handler
 /// for the request if it was built without traffic control.
-fn creation_error(error: NetlinkError, op: &str, modules: &'static str) -> Error {
+pub(super) fn creation_error(error: NetlinkError, op: &str, modules: &'static str) -> Error {
     if [libc::ENOENT, libc::EOPNOTSUPP].contains(&error.errno) {
         return Error::MissingTrafficControl { op: op.into(), modules };
     }

@@ -2,6 +2,7 @@
 
 use crate::sys::netlink::{self, Request, find, text};
 use libc::{TCA_KIND, TCA_OPTIONS, TCA_STATS2};
+use plan::nft::Gate;
 use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Queues, Redirect, TokenBucket};
 
 /// The length of `struct tcmsg` in bytes.
@@ -17,11 +18,20 @@ const TCA_TBF_BURST: u16 = 6;
 const TCA_U32_SEL: u16 = 5;
 const TCA_U32_ACT: u16 = 7;
 const TCA_MIRRED_PARMS: u16 = 2;
+const TCA_BPF_OPS_LEN: u16 = 4;
+const TCA_BPF_OPS: u16 = 5;
+const TCA_BPF_FLAGS: u16 = 8;
+const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
+const TC_ACT_UNSPEC: u32 = u32::MAX;
+const TC_ACT_SHOT: u32 = 2;
 const FIRST_ACTION: u16 = 1;
 const TC_LINKLAYER_ETHERNET: u8 = 1;
 const TC_U32_TERMINAL: u8 = 1;
 const TC_ACT_STOLEN: u32 = 4;
 const TCA_EGRESS_REDIR: u32 = 1;
+
+/// The priority and the handle of a gate's filters.
+const GATE: u16 = 0x746c;
 
 /// The length of the scheduler's clock tick (`PSCHED_SHIFT` in include/net/pkt_sched.h).
 const TICK_NANOSECONDS: u128 = 64;
@@ -145,4 +155,44 @@ pub(super) fn read_filter(hook: Hook, kind: u16, payload: &[u8]) -> Option<Optio
         (priority >= MIN_PRIORITY).then_some(Redirect { hook, priority, handle: word(payload, 2)?, target })
     };
     Some(redirect())
+}
+
+/// Builds a gate's classic BPF program (Documentation/networking/filter.rst), which needs no action modules.
+fn gate_program(hook: Hook) -> Vec<u8> {
+    use libc::{BPF_ABS, BPF_ALU, BPF_H, BPF_JEQ, BPF_JMP, BPF_LD, BPF_OR, BPF_RET, BPF_W, SKF_AD_MARK, SKF_AD_OFF};
+    let stamp = if hook == Hook::Receive { 0 } else { (SKF_AD_OFF + SKF_AD_MARK) as u32 };
+    // The operation, the number of instructions to skip after a match, and the operand.
+    let program = [
+        (BPF_LD | BPF_W | BPF_ABS, 0, stamp),
+        (BPF_ALU | BPF_OR, 0, 1),
+        (BPF_JMP | BPF_JEQ, 3, Gate::STAMP | 1),
+        (BPF_LD | BPF_H | BPF_ABS, 0, 12),
+        (BPF_JMP | BPF_JEQ, 1, libc::ETH_P_ARP as u32),
+        (BPF_RET, 0, TC_ACT_SHOT),
+        (BPF_RET, 0, TC_ACT_UNSPEC),
+    ];
+    program.map(|(code, skip, k)| [&(code as u16).to_ne_bytes()[..], &[skip, 0], &k.to_ne_bytes()].concat()).concat()
+}
+
+pub(super) fn put_gate(link: u32, hook: Hook) -> Request {
+    let program = gate_program(hook);
+    let options = [
+        attribute(TCA_BPF_OPS_LEN, &(program.len() as u16 / 8).to_ne_bytes()),
+        attribute(TCA_BPF_OPS, &program),
+        attribute(TCA_BPF_FLAGS, &TCA_BPF_FLAG_ACT_DIRECT.to_ne_bytes()),
+    ];
+    request(
+        libc::RTM_NEWTFILTER,
+        [link, GATE.into(), parent(hook), filter_info(GATE)],
+        &object("bpf", &options.concat()),
+    )
+}
+
+pub(super) fn delete_gate(link: u32, hook: Hook) -> Request {
+    request(libc::RTM_DELTFILTER, [link, GATE.into(), parent(hook), filter_info(GATE)], &[])
+}
+
+/// Parses a filter. Returns `None` unless [`put_gate`] created it.
+pub(super) fn read_gate(hook: Hook, payload: &[u8]) -> Option<()> {
+    (find(options(payload.get(HEADER_LEN..)?, "bpf")?, TCA_BPF_OPS)? == gate_program(hook)).then_some(())
 }

@@ -3,8 +3,8 @@
 pub mod elements;
 
 use super::element::Field;
-use super::{Element, Family, InterfaceName, Table, Text};
-use crate::{LinkTag, overlay::GATEWAY_BRIDGE};
+use super::{Element, Family, Gate, InterfaceName, Table, Text};
+use crate::{LinkTag, overlay::GATEWAY_BRIDGE, overlay::GATEWAY_PORT_PREFIX};
 use elements::{DOCKER_BRIDGE, UNRESTRICTED};
 use model::FindingCode;
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ pub const DROP_CHAINS: [&str; 2] = ["drop_ingress", "drop_egress"];
 /// The sets of an overlay's table that make it guess the direction of connections for ten minutes after it was loaded.
 pub const ADOPTING: [&str; 2] = ["adopting", "adopting_bridged"];
 
-/// A mark that other software is unlikely to use.
-const MARK: u32 = u32::from_be_bytes(*b"trnk");
+/// The MAC address that starts with [`Gate::STAMP`].
+const STAMP_MAC: &str = "74:72:6e:6b:00:00";
 
 /// Accepts IGMP (RFC 9776) and MLD (RFC 9777), which are never routed.
 const GROUP_MANAGEMENT: &str = "
@@ -84,6 +84,8 @@ pub fn table(site: &Site, elements: BTreeSet<Element>) -> Table {
             table.uses_br_netfilter = true;
         }
         Site::Sandbox { tag, seal: Some(seal) } => table.elements.extend(stamps(*tag, seal)),
+        Site::Egress => table.gate = Some(Gate { bridge: GATEWAY_BRIDGE, has_open_ports: false }),
+        Site::DockerPorts => table.gate = Some(Gate { bridge: DOCKER_BRIDGE, has_open_ports: true }),
         _ => {}
     }
     table
@@ -92,7 +94,8 @@ pub fn table(site: &Site, elements: BTreeSet<Element>) -> Table {
 fn rules(site: &Site) -> Text {
     let host = |bridge, is_docker: bool| {
         let rules = Text::new(include_str!("host.nft")).with("bridge", bridge);
-        rules.when("if_docker", is_docker).when("if_own", !is_docker)
+        let gate = (!is_docker).then(|| Text::new(include_str!("gate.nft")).with("bridge", bridge));
+        rules.with("gate", gate).when("if_docker", is_docker).when("if_own", !is_docker)
     };
     let (family, rules) = match site {
         Site::Overlay => (Family::Bridge, Text::new(include_str!("overlay.nft"))),
@@ -114,7 +117,10 @@ fn rules(site: &Site) -> Text {
         .with("looks_like_reply", LOOKS_LIKE_REPLY)
         .with("is_ipv4", if is_bridge { "meta protocol ip" } else { "meta nfproto ipv4" })
         .with("is_ipv6", if is_bridge { "meta protocol ip6" } else { "meta nfproto ipv6" })
-        .with("mark", MARK)
+        .with("port_prefix", GATEWAY_PORT_PREFIX)
+        .with("stamp_mac", STAMP_MAC)
+        .with("mark", Gate::STAMP)
+        .with("other_mark", Gate::STAMP ^ 1)
 }
 
 fn tracking(adopting: &'static str) -> Text {

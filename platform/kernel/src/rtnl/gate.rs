@@ -1,0 +1,39 @@
+//! Installs, inspects and removes the filters of a [`Gate`].
+
+use super::shaping::{creation_error, remove};
+use super::{observe, socket::Socket, tc};
+use crate::Error;
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
+use plan::nft::Gate;
+use plan::shaping::Hook;
+
+/// Returns the links and hooks whose filter differs from `is_needed`, or `None` if the bridge does not exist.
+pub(super) fn differences(socket: &mut Socket, gate: Gate, is_needed: bool) -> Result<Option<Vec<(u32, Hook)>>, Error> {
+    let Some(bridge) = observe::by_name(socket, gate.bridge)? else { return Ok(None) };
+    let links = if gate.has_open_ports { observe::links(socket)? } else { Vec::new() };
+    let ports = links.iter().filter(|link| link.master == Some(bridge.index)).map(|port| (port.index, Hook::Transmit));
+    let mut found = Vec::new();
+    for (link, hook) in Hook::BOTH.map(|hook| (bridge.index, hook)).into_iter().chain(ports) {
+        // The request fails only on a kernel without traffic control.
+        let filters = socket.dump(tc::get_filters(link, hook), |_, payload| tc::read_gate(hook, payload));
+        found.extend((filters.is_ok_and(|filters| !filters.is_empty()) != is_needed).then_some((link, hook)));
+    }
+    Ok(Some(found))
+}
+
+/// Adds or removes the filters, and returns whether the bridge exists.
+pub(super) fn set(socket: &mut Socket, gate: Gate, is_needed: bool) -> Result<bool, Error> {
+    let Some(differences) = differences(socket, gate, is_needed)? else { return Ok(false) };
+    for (link, hook) in differences {
+        if !is_needed {
+            remove(socket, tc::delete_gate(link, hook), "filter del bpf")?;
+            continue;
+        }
+        let hooks = socket.request(tc::put_hooks(link), NLM_F_CREATE);
+        match hooks.and_then(|()| socket.request(tc::put_gate(link, hook), NLM_F_CREATE | NLM_F_REPLACE)) {
+            Err(error) if error.errno == libc::ENODEV => {}
+            added => added.map_err(|error| creation_error(error, "filter add bpf", "sch_ingress cls_bpf"))?,
+        }
+    }
+    Ok(true)
+}
