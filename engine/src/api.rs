@@ -396,6 +396,20 @@ impl Engine {
         name_endpoint(&self.cx, &self.managers, endpoint, container, aliases, labels)
     }
 
+    /// Returns the container ID of each local endpoint whose labels Podman may have.
+    pub fn unlabeled_containers(&self) -> BTreeMap<model::EndpointId, model::Name> {
+        crate::ops::runtime_names::unlabeled_containers(&self.cx)
+    }
+
+    /// Records the labels of an endpoint's container. Ignores an unknown endpoint.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the endpoint's record cannot be written.
+    pub fn label_endpoint(&self, id: &model::EndpointId, labels: &BTreeMap<String, String>) -> Result<(), Error> {
+        crate::ops::runtime_names::identify(&self.cx, &self.managers, id, Some(labels), |endpoint| endpoint)
+    }
+
     /// Marks a local container's endpoints as ready or not, and returns them. `reference` is the name or ID of the
     /// container, or the ID of one endpoint. Other hosts learn of the change within seconds, or after a store outage.
     ///
@@ -581,7 +595,7 @@ impl Engine {
 
     /// Returns the risks that do not affect traffic yet, such as probable mistakes in the definition of a network.
     pub fn warnings(&self) -> Vec<Finding> {
-        crate::ops::reconcile::check::warnings(&self.cx)
+        crate::ops::reconcile::check::warnings(&self.cx, &self.managers)
     }
 
     /// Compares a network, and optionally one of its endpoints, with the kernel and returns the differences.

@@ -71,15 +71,21 @@ impl<'a> Scope<'a> {
         Self { table, client, own: sender.into_iter().flat_map(|sender| table.siblings(sender)).collect() }
     }
 
-    /// Decides whether to forward. A container that is only on internal networks could exfiltrate data through DNS,
-    /// so it must not be able to pose as a peer that also has egress.
+    /// Decides whether to forward. A container without egress could exfiltrate data through DNS, so it must not be
+    /// able to pose as a peer that has egress, or as an unknown client.
     pub(crate) fn forwarding(&self) -> Forwarding {
         let is_verified = |sender: &&DnsEndpoint| sender.local.as_ref().is_some_and(|local| local.verified);
+        let is_confined = |e: &&DnsEndpoint| e.internal || e.upstreams().is_some_and(<[_]>::is_empty);
         match self.client {
             // An open resolver could be abused to attack third parties.
             Client::External => Forwarding::Denied,
-            Client::Endpoint { internal: false, .. } => Forwarding::Allowed,
-            _ if self.own.iter().all(|endpoint| endpoint.internal) => Forwarding::Denied,
+            Client::Endpoint { network, .. } if self.own.is_empty() && self.table.has_restricted(network) => {
+                Forwarding::Denied
+            }
+            Client::Endpoint { internal: false, .. } if !self.own.first().is_some_and(is_confined) => {
+                Forwarding::Allowed
+            }
+            _ if self.own.iter().all(is_confined) => Forwarding::Denied,
             _ if self.own.first().is_some_and(is_verified) => Forwarding::Allowed,
             _ => Forwarding::OverTcp,
         }

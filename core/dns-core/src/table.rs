@@ -22,6 +22,8 @@ pub struct Table {
     by_sandbox: Index<NamespaceId>,
     /// Endpoints by lowercase network name.
     by_network: Index<String>,
+    /// The endpoints whose upstream servers a policy restricts, by network name.
+    restricted: Index<String>,
 }
 
 impl Table {
@@ -47,6 +49,7 @@ impl Table {
         update(&mut self.by_source, endpoint.local.iter().flat_map(|local| &local.sources).copied(), id, present);
         update(&mut self.by_sandbox, endpoint.sandbox.clone(), id, present);
         update(&mut self.by_network, [endpoint.network.to_ascii_lowercase()], id, present);
+        update(&mut self.restricted, endpoint.upstreams().map(|_| endpoint.network.clone()), id, present);
     }
 
     /// Iterates over all endpoints.
@@ -79,6 +82,11 @@ impl Table {
     /// Returns the endpoints that have the lowercase `name` as their name or as an alias.
     pub(crate) fn with_name<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a DnsEndpoint> + use<'a> {
         self.get(&self.by_name, name)
+    }
+
+    /// Returns whether a policy restricts the upstream servers of any endpoint on `network`.
+    pub(crate) fn has_restricted(&self, network: &str) -> bool {
+        self.restricted.contains_key(network)
     }
 
     /// Returns one endpoint of the network with the lowercase name `network`.

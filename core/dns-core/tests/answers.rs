@@ -286,6 +286,25 @@ fn queries_from_internal_network_are_not_forwarded() {
 }
 
 #[test]
+fn queries_without_allowed_upstreams_are_not_forwarded() {
+    let mut table = Table::default();
+    let local = Some(LocalDnsEndpoint { upstreams: Some(Vec::new()), ..LocalDnsEndpoint::default() });
+    table.put(DnsEndpoint { local, ..endpoint(2, "jailed", "lan", &["10.0.0.2"]) });
+    table.put(endpoint(3, "free", "lan", &["10.0.0.3"]));
+    for (last, name, expected) in [
+        (2, "example.com", "REFUSED"),
+        (2, "free", "10.0.0.3"),
+        (3, "example.com", "Forward"),
+        // The container could send from an address that is not in its record, such as a floating one.
+        (9, "example.com", "REFUSED"),
+    ] {
+        let client = Client::Endpoint { network: "lan", address: [10, 0, 0, last].into(), internal: false };
+        let reply = reply(&table, &Domain::default(), &question(name, RecordType::A, None), client, false);
+        assert_eq!(describe(reply), expected, "{name} from {last}");
+    }
+}
+
+#[test]
 fn reverse_lookup_returns_qualified_name() {
     assert_eq!(resolve(WEB, "2.0.0.10.in-addr.arpa", RecordType::PTR), "web.lan.internal.");
     assert_eq!(resolve(WEB, "2.0.1.10.in-addr.arpa", RecordType::PTR), "Forward");

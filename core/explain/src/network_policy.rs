@@ -198,6 +198,9 @@ impl Decision<'_> {
         rules.extend((omitted > 0).then(|| format!("{omitted} more rules do not match either")));
         let step = Step::failed(StepKind::Firewall, Cause::PolicyDrop, place, summary).notes(rules);
         Some(match self.subject.container {
+            Some(_) if !isolating.iter().any(|policy| policy.selects(&self.subject)) => step
+                .note(format!("The labels of {name} are unknown or come from its image, so no rule applies to it"))
+                .with_fix("Run `trunkline check` on its host, and follow the hint"),
             Some(_) => step.with_fix(format!("Add an {direction} rule for it, and apply the policy again")),
             None => step
                 .note(format!("The name and labels of {name} are not known yet, so it is treated as selected"))

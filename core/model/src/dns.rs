@@ -5,6 +5,7 @@
 use crate::{EndpointId, NamespaceId, Resolver};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The DNS server's link-local address (RFC 3927), which is the same on every network and host.
@@ -99,6 +100,11 @@ impl DnsEndpoint {
             local: None,
         }
     }
+
+    /// Returns [`LocalDnsEndpoint::upstreams`].
+    pub fn upstreams(&self) -> Option<&[RangeInclusive<IpAddr>]> {
+        self.local.as_ref()?.upstreams.as_deref()
+    }
 }
 
 /// The data that the DNS server needs to forward queries from, and to, an endpoint on its own host.
@@ -115,6 +121,8 @@ pub struct LocalDnsEndpoint {
     pub lease: Resolver,
     /// What the endpoint adds to the lookups of a Docker container.
     pub redirect: Redirect,
+    /// The only servers to which network policies let the endpoint's queries be forwarded, or `None` for any.
+    pub upstreams: Option<Vec<RangeInclusive<IpAddr>>>,
 }
 
 /// The queries that the DNS server takes over from Docker's resolver.
@@ -124,6 +132,9 @@ pub struct Redirect {
     pub names: bool,
     /// Whether it forwards other queries to the servers in the DHCP lease.
     pub lease: bool,
+    /// Whether it takes all queries, because Docker would forward them from the host, where no policy applies.
+    #[serde(default)]
+    pub all: bool,
 }
 
 /// An address on which the DNS server accepts queries.

@@ -25,14 +25,44 @@ impl Labels {
     /// Stands for a value that is not recorded. It equals no valid value, so selectors can test only for its key.
     pub const OMITTED: &str = "<omitted>";
 
+    /// Precedes a value that the container's image also has, so that nobody can tell whether the operator set it.
+    pub const FROM_IMAGE: &str = "image:";
+
+    /// A key that stands for the container's own labels until they are known.
+    pub const UNKNOWN: &str = "*";
+
     /// Validates the labels that a user specified for an endpoint.
     ///
     /// # Errors
     /// Fails if a label fails [`Self::check`], or if the labels exceed [`Self::MAX_BYTES`].
     pub fn new(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, Error> {
         let labels: BTreeMap<String, String> = pairs.into_iter().collect();
-        labels.iter().try_for_each(|(key, value)| Self::check(key, value))?;
+        labels.iter().filter(|(key, _)| *key != Self::UNKNOWN).try_for_each(|(key, value)| Self::check(key, value))?;
         labels.try_into()
+    }
+
+    /// Records that the container may have more labels, which its runtime does not pass on.
+    #[must_use]
+    pub fn with_unknown(mut self) -> Self {
+        self.0.insert(Self::UNKNOWN.into(), String::new());
+        self
+    }
+
+    /// Returns the labels of a container, with [`Self::FROM_IMAGE`] before those that it may have inherited. `image`
+    /// is `None` if the image's labels are unknown.
+    pub fn mark_inherited(
+        container: &BTreeMap<String, String>,
+        image: Option<&BTreeMap<String, String>>,
+    ) -> BTreeMap<String, String> {
+        let is_own = |key: &String| image.is_some_and(|image| image.get(key) != container.get(key));
+        // Compose sets these two labels on all of its containers, and also on the images that it builds.
+        let is_composed = container.keys().any(|key| key.ends_with(".compose.config-hash") && is_own(key));
+        let mark = |(key, value): (&String, &String)| {
+            let is_composes =
+                is_composed && matches!(key.strip_prefix("com.docker.compose."), Some("project" | "service"));
+            (key.clone(), [if is_own(key) || is_composes { "" } else { Self::FROM_IMAGE }, value].concat())
+        };
+        container.iter().map(mark).collect()
     }
 
     /// Adds the labels of a container, which can be any text. Existing labels take precedence.
@@ -44,9 +74,12 @@ impl Labels {
     /// Fails if the result exceeds [`Self::MAX_BYTES`]. Dropping labels instead could hide a container from a policy.
     pub fn with_container_labels(&self, container: &BTreeMap<String, String>) -> Result<Self, Error> {
         let mut labels = self.0.clone();
+        labels.remove(Self::UNKNOWN);
         for (key, value) in container.iter().filter(|(key, _)| Self::check_key(key).is_ok()) {
-            let value = if Self::check(key, value).is_ok() { value.as_str() } else { Self::OMITTED };
-            labels.entry(key.clone()).or_insert_with(|| value.to_owned());
+            let (origin, value) =
+                value.strip_prefix(Self::FROM_IMAGE).map_or(("", &**value), |it| (Self::FROM_IMAGE, it));
+            let value = if Self::check(key, value).is_ok() { value } else { Self::OMITTED };
+            labels.entry(key.clone()).or_insert_with(|| [origin, value].concat());
         }
         labels.try_into()
     }
@@ -100,7 +133,8 @@ impl TryFrom<BTreeMap<String, String>> for Labels {
     type Error = Error;
 
     fn try_from(labels: BTreeMap<String, String>) -> Result<Self, Error> {
-        for (key, value) in &labels {
+        for (key, value) in labels.iter().filter(|(key, value)| *key != Self::UNKNOWN || !value.is_empty()) {
+            let value = value.strip_prefix(Self::FROM_IMAGE).unwrap_or(value);
             check_syntax(key, if value == Self::OMITTED { "" } else { value })?;
         }
         let bytes: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
@@ -156,6 +190,21 @@ mod tests {
         let options = Labels::new(map(&[("app", "db")])).unwrap();
         let labels = options.with_container_labels(&map(&[("app", "web"), ("tier", "back")])).unwrap();
         assert_eq!(*labels, map(&[("app", "db"), ("tier", "back")]));
+    }
+
+    #[test]
+    fn labels_that_the_image_also_has_are_marked() {
+        let (service, hash) = ("com.docker.compose.service", "com.docker.compose.config-hash");
+        let image = map(&[("app", "web"), ("tier", "front"), ("title", "A b"), (service, "web")]);
+        let recorded = |own: &[(&str, &str)], image: Option<&BTreeMap<String, String>>| {
+            let container = image.cloned().unwrap_or_default().into_iter().chain(map(own)).collect();
+            Labels::default().with_unknown().with_container_labels(&Labels::mark_inherited(&container, image)).unwrap()
+        };
+        let expected = [("app", "image:web"), ("tier", "back"), ("title", "image:<omitted>"), (service, "image:web")];
+        assert_eq!(*recorded(&[("tier", "back")], Some(&image)), map(&expected));
+        assert_eq!(recorded(&[(hash, "1")], Some(&image))[service], "web");
+        assert_eq!(recorded(&[], Some(&map(&[(hash, "1"), (service, "web")])))[service], "image:web");
+        assert_eq!(recorded(&[("app", "db")], None)["app"], "image:db");
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! Groups endpoints by the policies and selectors that match them, and computes what each group may do.
 
 use crate::disjoint::{Block, BlockBuilder};
+use crate::internet;
 use crate::policy::{Direction, Peer, Policy, Rule, Subnets};
 use crate::selector::{Identity, Selector};
 use crate::services::{Services, union};
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 /// All policies, prepared for computing [`Tables`](crate::Tables). The default value has no policies.
 #[derive(Debug, Default)]
@@ -31,10 +34,14 @@ pub(crate) type SelectorServices = BTreeMap<usize, Vec<Services>>;
 
 impl Compiled {
     /// Prepares `policies`. A peer network that `subnets` lacks matches no address.
-    pub fn new(policies: Vec<Policy>, subnets: Subnets) -> Self {
+    pub fn new(mut policies: Vec<Policy>, subnets: Subnets) -> Self {
+        let namespaces = policies.iter().filter_map(|policy| policy.declares.clone()).collect();
         let mut selectors = BTreeMap::new();
-        for peer in policies.iter().flat_map(Policy::peers) {
+        let rules =
+            policies.iter_mut().flat_map(|policy| policy.ingress.iter_mut().chain(&mut policy.egress)).flatten();
+        for peer in rules.flat_map(|rule| &mut rule.peers) {
             if let Peer::Containers(selector) = peer {
+                selector.resolve(&namespaces);
                 let number = selectors.len();
                 selectors.entry(selector.clone()).or_insert(number);
             }
@@ -79,6 +86,22 @@ impl Compiled {
         Some(self.rules_of(&self.profile(identity, direction)?).collect())
     }
 
+    /// Returns the addresses of the DNS servers to which an endpoint's queries may be forwarded, or `None` for any.
+    ///
+    /// These are the servers that it could query itself. If those include the internet, nothing is left to protect.
+    pub fn dns_servers(&self, identity: &Identity) -> Option<Vec<RangeInclusive<IpAddr>>> {
+        let profile = self.profile(identity, Direction::Egress)?;
+        let has_dns = |services: &Services| services.contains(17, 53);
+        let is_internet = |peer: &Peer| match peer {
+            Peer::Addresses { cidr, .. } => cidr.prefix_len() == 0,
+            _ => matches!(peer, Peer::Any | Peer::Internet(_)),
+        };
+        if self.rules_of(&profile).any(|rule| rule.services.iter().any(has_dns) && rule.peers.iter().any(is_internet)) {
+            return None;
+        }
+        Some(self.expand(&profile).0.into_iter().filter(|it| has_dns(&it.services)).map(|it| it.addresses).collect())
+    }
+
     /// Returns the profile of an endpoint, or `None` if it is not isolated.
     pub(crate) fn profile(&self, identity: &Identity, direction: Direction) -> Option<Profile> {
         let applies = |policy: &Policy| policy.rules(direction).is_some() && policy.selects(identity);
@@ -98,6 +121,11 @@ impl Compiled {
                 let whole = match peer {
                     Peer::Any => vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())],
                     Peer::Network(name) => self.subnets.get(name).cloned().unwrap_or_default(),
+                    Peer::Internet(except) => {
+                        let parts = internet::blocks(except, &self.subnets);
+                        parts.iter().for_each(|(cidr, except)| blocks.add(*cidr, except, services));
+                        continue;
+                    }
                     Peer::Addresses { cidr, except } => {
                         blocks.add(*cidr, except, services);
                         continue;

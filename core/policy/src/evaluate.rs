@@ -1,10 +1,12 @@
 //! The reference evaluator, which defines what policies mean.
 //!
-//! It reads the rules one by one and shares no logic with the compiler except for selectors. Tests compare it with the
+//! It reads the rules one by one and shares no logic with the compiler except for peers. Tests compare it with the
 //! lookup tables and with real packets, and `trunkline explain` uses it to name a rule.
 
+use crate::internet;
 use crate::policy::{Direction, Peer, Policy, Rule, Subnets};
 use crate::selector::Identity;
+use ipnet::IpNet;
 use std::net::IpAddr;
 
 /// The first packet of a connection, as one of its two ends sees it.
@@ -67,13 +69,16 @@ pub fn evaluate<'a>(policies: &'a [Policy], subnets: &Subnets, packet: &Packet<'
 
 fn allows(rule: &Rule, subnets: &Subnets, packet: &Packet<'_>) -> bool {
     let address = &packet.address;
+    let is_in =
+        |cidr: &IpNet, except: &[IpNet]| cidr.contains(address) && !except.iter().any(|it| it.contains(address));
     let is_peer = |peer: &Peer| match peer {
         Peer::Any => true,
         Peer::Containers(selector) => {
             packet.peer.is_some_and(|peer| peer.network == packet.subject.network && selector.matches(peer))
         }
         Peer::Network(name) => subnets.get(name).into_iter().flatten().any(|subnet| subnet.contains(address)),
-        Peer::Addresses { cidr, except } => cidr.contains(address) && !except.iter().any(|part| part.contains(address)),
+        Peer::Internet(except) => internet::blocks(except, subnets).iter().any(|(cidr, except)| is_in(cidr, except)),
+        Peer::Addresses { cidr, except } => is_in(cidr, except),
     };
     rule.peers.iter().any(is_peer) && rule.services.iter().any(|set| set.contains(packet.protocol, packet.port))
 }

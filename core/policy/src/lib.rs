@@ -24,6 +24,7 @@
 mod compile;
 mod disjoint;
 mod evaluate;
+pub mod internet;
 mod parse;
 mod policy;
 #[cfg(any(test, feature = "random"))]

@@ -58,6 +58,8 @@ pub struct Policy {
     pub egress: Option<Vec<Rule>>,
     /// The YAML document, including its comments.
     pub source: String,
+    /// For a `Namespace` document, its name and labels. It is stored like a policy that applies to no network.
+    pub declares: Option<(String, BTreeMap<String, String>)>,
 }
 
 /// Allows the connections that match one of the peers and one of the services. Neither list is empty.
@@ -78,6 +80,8 @@ pub enum Peer {
     Containers(Selector),
     /// The addresses in the subnets of the network with this name.
     Network(String),
+    /// The global unicast addresses that are not in a local subnet or in these prefixes.
+    Internet(Vec<IpNet>),
     /// The addresses in a prefix, whether or not they belong to containers.
     Addresses {
         /// The prefix.
@@ -92,7 +96,7 @@ impl Policy {
     pub fn deny_all(name: &str, networks: BTreeSet<String>) -> Self {
         let (ingress, egress) = (Some(Vec::new()), Some(Vec::new()));
         let (name, networks) = (name.to_owned(), Some(networks));
-        Self { name, networks, selector: Selector::default(), ingress, egress, source: String::new() }
+        Self { name, networks, selector: Selector::default(), ingress, egress, source: String::new(), declares: None }
     }
 
     /// Returns the rules for `direction`, or `None` if the policy does not isolate that direction.
@@ -115,12 +119,17 @@ impl Policy {
 
     /// Returns whether the policy selects `identity`, or might do so once its container is known.
     pub fn may_select(&self, identity: &Identity) -> bool {
-        self.selects(identity) || (self.covers(&identity.network) && identity.container.is_none())
+        self.covers(&identity.network) && self.selector.may_match(identity)
     }
 
     /// Returns the peers of all rules.
     pub fn peers(&self) -> impl Iterator<Item = &Peer> {
         self.all_rules().flat_map(|rule| &rule.peers)
+    }
+
+    /// Returns the selectors among the peers.
+    pub fn peer_selectors(&self) -> BTreeSet<&Selector> {
+        self.peers().filter_map(|peer| if let Peer::Containers(it) = peer { Some(it) } else { None }).collect()
     }
 
     /// Returns the names of the networks that are peers.
@@ -130,13 +139,20 @@ impl Policy {
 
     /// Estimates the number of table entries that the rules need: one for each address range and service.
     pub fn combinations(&self) -> usize {
-        let ranges = |peer: &Peer| if let Peer::Addresses { except, .. } = peer { except.len() + 1 } else { 1 };
+        let ranges = |peer: &Peer| match peer {
+            Peer::Addresses { except, .. } => except.len() + 1,
+            Peer::Internet(except) => except.len() + 12,
+            _ => 1,
+        };
         let of_rule = |rule: &Rule| rule.peers.iter().map(ranges).sum::<usize>().saturating_mul(rule.services.len());
         self.all_rules().map(of_rule).fold(0, usize::saturating_add)
     }
 
     /// Describes the policy with one line for its selector, each isolated direction and each rule.
     pub fn summary(&self) -> Vec<String> {
+        if let Some((_, labels)) = &self.declares {
+            return labels.iter().map(|(key, value)| format!("label {key}={value}")).collect();
+        }
         let networks = self.networks.as_ref().map_or_else(|| "all networks".to_owned(), join);
         let mut lines = vec![format!("select {} on {networks}", self.selector)];
         for direction in Direction::BOTH {
@@ -165,6 +181,8 @@ impl fmt::Display for Peer {
             Self::Any => f.write_str("anywhere"),
             Self::Containers(selector) => write!(f, "{selector}"),
             Self::Network(name) => write!(f, "network {name}"),
+            Self::Internet(except) if except.is_empty() => f.write_str("the internet"),
+            Self::Internet(except) => write!(f, "the internet (except {})", join(except)),
             Self::Addresses { cidr, except } if except.is_empty() => write!(f, "{cidr}"),
             Self::Addresses { cidr, except } => write!(f, "{cidr} (except {})", join(except)),
         }

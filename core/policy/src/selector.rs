@@ -1,5 +1,6 @@
 //! The identity of an endpoint, and the selectors that match it.
 
+use model::Labels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -22,7 +23,7 @@ pub struct Workload {
     pub name: String,
     /// The Kubernetes or Nomad namespace, or [`Workload::DEFAULT_NAMESPACE`] under other runtimes.
     pub namespace: String,
-    /// The container's labels.
+    /// The container's labels, with the markers of [`Labels`] for those that are unknown or may come from its image.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -46,6 +47,8 @@ pub(crate) enum Key {
     Name,
     Namespace,
     Label(String),
+    /// A label of namespaces, and the declared namespaces that meet the requirement. Others have unknown labels.
+    NamespaceLabel(String, BTreeSet<String>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +68,27 @@ impl Selector {
 
     /// Returns whether the selector is certain to match `identity`.
     pub fn matches(&self, identity: &Identity) -> bool {
-        self.0.iter().all(|requirement| identity.container.as_ref().is_some_and(|known| requirement.is_met(known)))
+        self.0.iter().all(|requirement| requirement.is_met(identity) == Some(true))
+    }
+
+    /// Returns whether the selector matches `identity`, or might do so if all of its labels were known and trusted.
+    pub fn may_match(&self, identity: &Identity) -> bool {
+        self.0.iter().all(|requirement| requirement.is_met(identity) != Some(false))
+    }
+
+    /// Finds the `namespaces` that meet the requirements on their labels.
+    pub(crate) fn resolve(&mut self, namespaces: &BTreeMap<String, BTreeMap<String, String>>) {
+        for Requirement { key, operator } in &mut self.0 {
+            let Key::NamespaceLabel(label, found) = key else { continue };
+            let meeting =
+                namespaces.iter().filter(|(_, labels)| operator.accepts(labels.get(label).map(String::as_str)));
+            *found = meeting.map(|(name, _)| name.clone()).collect();
+        }
+    }
+
+    /// Returns whether the selector has a requirement on namespace labels that no declared namespace meets.
+    pub fn lacks_namespace(&self) -> bool {
+        self.0.iter().any(|it| matches!(&it.key, Key::NamespaceLabel(_, found) if found.is_empty()))
     }
 }
 
@@ -74,13 +97,27 @@ impl Requirement {
         Self { key, operator: Operator::In(BTreeSet::from([value.to_owned()])) }
     }
 
-    fn is_met(&self, container: &Workload) -> bool {
+    /// Returns `None` if the answer depends on something unknown, or on a label that may come from an image.
+    fn is_met(&self, identity: &Identity) -> Option<bool> {
+        let Workload { name, namespace, labels } = identity.container.as_ref()?;
         let value = match &self.key {
-            Key::Name => Some(&container.name),
-            Key::Namespace => Some(&container.namespace),
-            Key::Label(key) => container.labels.get(key),
+            Key::Name => name,
+            Key::Namespace => namespace,
+            Key::NamespaceLabel(_, found) => return Some(found.contains(namespace)),
+            Key::Label(key) => match labels.get(key) {
+                Some(value) => value,
+                None => return (!labels.contains_key(Labels::UNKNOWN)).then(|| self.operator.accepts(None)),
+            },
         };
-        match &self.operator {
+        let inherited = value.strip_prefix(Labels::FROM_IMAGE);
+        let is_met = self.operator.accepts(inherited.or(Some(value)));
+        (inherited.is_none() || is_met == self.operator.accepts(None)).then_some(is_met)
+    }
+}
+
+impl Operator {
+    fn accepts(&self, value: Option<&str>) -> bool {
+        match self {
             Operator::In(values) => value.is_some_and(|value| values.contains(value)),
             Operator::NotIn(values) => !value.is_some_and(|value| values.contains(value)),
             Operator::Exists => value.is_some(),
@@ -102,16 +139,17 @@ impl fmt::Display for Selector {
 impl fmt::Display for Requirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (key, equals) = match &self.key {
-            Key::Name => ("name", " "),
-            Key::Namespace => ("namespace", " "),
-            Key::Label(key) => (key.as_str(), "="),
+            Key::Name => ("name".into(), " "),
+            Key::Namespace => ("namespace".into(), " "),
+            Key::Label(key) => (key.clone(), "="),
+            Key::NamespaceLabel(key, _) => (format!("namespace:{key}"), "="),
         };
         let list = |values: &BTreeSet<String>| values.iter().map(String::as_str).collect::<Vec<_>>().join(",");
         match &self.operator {
             Operator::In(values) if values.len() == 1 => write!(f, "{key}{equals}{}", list(values)),
             Operator::In(values) => write!(f, "{key} in ({})", list(values)),
             Operator::NotIn(values) => write!(f, "{key} notin ({})", list(values)),
-            Operator::Exists => f.write_str(key),
+            Operator::Exists => f.write_str(&key),
             Operator::DoesNotExist => write!(f, "!{key}"),
         }
     }

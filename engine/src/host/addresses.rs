@@ -44,12 +44,16 @@ pub(crate) fn refresh_host_addresses(cx: &Context) -> Result<(), Error> {
     let addresses = cx.kernel.host_addresses(None).map_err(failed())?;
     let links: BTreeMap<u32, String> =
         cx.kernel.host_links().map_err(failed())?.into_iter().map(|link| (link.index, link.name)).collect();
+    let subnets: Vec<_> = addresses.iter().map(|observed| observed.address).collect();
     let local = |observed: HostAddress| Some((links.get(&observed.link)?.clone(), observed.address.addr()));
     let local = addresses.into_iter().filter_map(local).filter(|(_, address)| !address.is_loopback()).collect();
     let mut routes = cx.kernel.host_routes(None).map_err(Error::kernel("inspect", "the host's routes"))?;
     // Put default routes first, because a new network uses the first gateway that matches its subnet.
     routes.sort_by_key(|route| route.route.destination.prefix_len());
-    cx.registry.lock().set_host_addresses(local, routes.into_iter().filter_map(|r| r.route.via).collect());
+    let routers: Vec<IpAddr> = routes.into_iter().filter_map(|r| r.route.via).collect();
+    let mut registry = cx.registry.lock();
+    registry.addresses.excluded.connected = subnets.into_iter().chain(routers.iter().map(|it| (*it).into())).collect();
+    registry.set_host_addresses(local, routers);
     Ok(())
 }
 

@@ -61,7 +61,7 @@ impl Managers {
         let egress = Arc::new(EgressManager::default());
         let wireguard = Arc::new(WireguardManager::default());
         let overlay = Arc::new(OverlayManager::new(Box::new(WireguardUnderlay), Arc::clone(&egress)));
-        let policy = Arc::new(PolicyManager::new(Arc::clone(&overlay)));
+        let policy = Arc::new(PolicyManager::new(Arc::clone(&overlay), Arc::clone(&dns)));
         // Teardown runs in reverse, so a DHCP lease is released only after everything else has stopped using it.
         let mut ordered: Vec<Arc<dyn Manager>> = vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone()];
         // An encrypted overlay needs the tunnel's namespace, and policies must be in force before a path is restored.

@@ -12,7 +12,7 @@ use crate::registry::runtime_networks::{
     Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name, listed_pools, name_in_docker,
 };
 use crate::registry::sticky::is_leased;
-use model::{Container, Endpoint, Name, Network, Runtime, Stage};
+use model::{Container, Endpoint, EndpointId, Labels, Name, Network, Runtime, Stage};
 use std::collections::BTreeMap;
 
 /// One of a container runtime's networks on this host.
@@ -138,10 +138,30 @@ pub(crate) fn name_endpoint(
     let known =
         |e: &&Endpoint| e.owner.as_ref().is_some_and(|o| o.runtime == Runtime::Docker && o.container == endpoint);
     let Some(id) = cx.registry.lock().endpoints.values().find(known).map(|e| e.id.clone()) else { return Ok(()) };
-    let _guard = cx.locks.endpoint(&id);
+    identify(cx, managers, &id, labels, |current| Endpoint { aliases, container: container.clone(), ..current })
+}
+
+/// Returns the runtime's ID of the container of each local endpoint whose labels are unknown. Omits pods.
+pub(crate) fn unlabeled_containers(cx: &Context) -> BTreeMap<EndpointId, Name> {
+    let registry = cx.registry.lock();
+    let is_unlabeled =
+        |e: &&Endpoint| e.options.labels.contains_key(Labels::UNKNOWN) && e.container.namespace.is_none();
+    let unlabeled = registry.endpoints.values().filter(is_unlabeled);
+    unlabeled.filter_map(|e| Some((e.id.clone(), e.container.id.clone()?))).collect()
+}
+
+/// Replaces an endpoint with its `renamed` version, and records its container's `labels`.
+pub(crate) fn identify(
+    cx: &Context,
+    managers: &Managers,
+    id: &EndpointId,
+    labels: Option<&BTreeMap<String, String>>,
+    renamed: impl FnOnce(Endpoint) -> Endpoint,
+) -> Result<(), Error> {
+    let _guard = cx.locks.endpoint(id);
     // The endpoint may have been removed while this thread waited for the lock.
-    let Some(current) = cx.registry.lock().endpoints.get(&id).cloned() else { return Ok(()) };
-    let mut named = Endpoint { aliases, container: container.clone(), ..current.clone() };
+    let Some(current) = cx.registry.lock().endpoints.get(id).cloned() else { return Ok(()) };
+    let mut named = renamed(current.clone());
     match labels.map(|labels| current.options.labels.with_container_labels(labels)) {
         Some(Ok(labels)) => (named.options.labels, named.identified) = (labels, true),
         Some(Err(error)) => tracing::warn!(
@@ -153,7 +173,7 @@ pub(crate) fn name_endpoint(
     if named == current {
         return Ok(());
     }
-    let is_queued = cx.registry.lock().outbox.is_queued(&id);
+    let is_queued = cx.registry.lock().outbox.is_queued(id);
     match is_queued || cx.records.outage().is_some() {
         true => update_locally(cx, &named)?,
         false => rewrite_endpoint(cx, &named, |txn| txn)?,

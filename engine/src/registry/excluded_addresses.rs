@@ -12,6 +12,8 @@ use std::net::IpAddr;
 pub(crate) struct ExcludedAddresses {
     /// This host's addresses, with their interface names.
     local: Vec<(String, IpAddr)>,
+    /// The subnets of this host's addresses, and its gateways.
+    pub(crate) connected: Vec<ipnet::IpNet>,
     /// The next hops of this host's routes.
     routers: Vec<IpAddr>,
     /// The configured DNS servers and store endpoints, each with a description.

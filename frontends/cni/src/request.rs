@@ -71,9 +71,7 @@ pub fn endpoint_spec(
 /// Describes the Kubernetes pod or the Nomad allocation. A pod name takes precedence, because a job can set one.
 fn container(id: &str, arguments: &Arguments) -> Container {
     let field = |value: &Option<String>| value.as_deref().and_then(Container::sanitized_field);
-    // Podman has no namespaces, and passes the container's name in place of one.
-    let is_podman = !arguments.has_pod_uid && arguments.pod_namespace == arguments.pod;
-    let pod_namespace = field(&arguments.pod_namespace).filter(|_| !is_podman);
+    let pod_namespace = field(&arguments.pod_namespace).filter(|_| !is_podman(arguments));
     // A job can set the pod namespace too, but must not be able to pose as a member of another namespace.
     let namespace = field(&arguments.job_namespace).or(pod_namespace);
     let (name, group) = match &arguments.pod {
@@ -81,6 +79,11 @@ fn container(id: &str, arguments: &Arguments) -> Container {
         None => (field(&arguments.job), field(&arguments.job_group)),
     };
     Container { id: Container::field(id), name, namespace, group, hostname: None }
+}
+
+/// Podman has no namespaces, and passes the container's name in place of one.
+fn is_podman(arguments: &Arguments) -> bool {
+    !arguments.has_pod_uid && arguments.pod.is_some() && arguments.pod_namespace == arguments.pod
 }
 
 /// Derives an endpoint name from the container ID, appending the interface name unless it is `eth0`.
@@ -123,7 +126,11 @@ fn labels(arguments: &Arguments, config: &Config, container: &Container) -> Resu
     let group = container.group.iter().map(|group| (GROUP_LABEL.to_owned(), group.to_string()));
     let group = group.filter(|(key, value)| Labels::check(key, value).is_ok());
     let all = (*arguments.options.labels).clone().into_iter().chain(configured.ok_or_else(invalid)?).chain(group);
-    Labels::new(all).map_err(|error| Error::Config(format!("args.cni.labels: {error}")))
+    let labels = Labels::new(all).map_err(|error| Error::Config(format!("args.cni.labels: {error}")))?;
+    // Neither Podman nor Kubernetes passes a container's own labels. A pod can declare them instead.
+    let is_declared =
+        !labels.is_empty() || config.args.as_ref().is_some_and(|it| it.cni.iter().any(|it| it.labels.is_some()));
+    Ok(if is_podman(arguments) || arguments.has_pod_uid && !is_declared { labels.with_unknown() } else { labels })
 }
 
 /// Returns the first MAC address found in `runtimeConfig`, `args.cni`, `CNI_ARGS` or the top-level `mac` field.

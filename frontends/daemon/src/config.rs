@@ -77,6 +77,8 @@ pub struct Config {
     pub docker_plugins: Option<PathBuf>,
     /// Path of the Docker API socket for looking up container and network names. `None` disables the lookups.
     pub docker_socket: Option<PathBuf>,
+    /// Podman's API socket, from which labels are read.
+    pub podman_socket: Option<PathBuf>,
 }
 
 /// A configuration value and its source, which error messages refer to.
@@ -154,6 +156,7 @@ impl Config {
         let socket = layers.value(|l| &l.socket).unwrap_or_else(|| run_dir.join("trunkline.sock"));
         let default_store = state_dir.join(STORE_FILE);
         let docker_socket = layers.value(|l| &l.docker_socket).unwrap_or_else(|| "/run/docker.sock".into());
+        let podman_socket = layers.value(|l| &l.podman_socket).unwrap_or_else(|| "/run/podman/podman.sock".into());
         let public = layers.value(|l| &l.public_socket).unwrap_or_else(|| run_dir.join(api::PUBLIC_SOCKET));
         let store = store::load(layers)?.unwrap_or_else(|| StoreConfig::file(default_store.clone()));
         let local = store.path().map_or(default_store, Path::to_path_buf);
@@ -214,6 +217,7 @@ impl Config {
             dns_listen: dns_listen.unwrap_or_default(),
             docker_plugins: layers.value(|l| &l.docker_plugins),
             docker_socket: Some(docker_socket).filter(|path| path != Path::new("none")),
+            podman_socket: Some(podman_socket).filter(|path| path != Path::new("none")),
         })
     }
 

@@ -5,6 +5,7 @@ mod client;
 mod configuration;
 pub(crate) mod names;
 mod objects;
+pub(crate) mod podman;
 mod starting;
 pub(crate) mod watch;
 

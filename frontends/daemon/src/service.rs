@@ -246,6 +246,8 @@ fn serve(
     let forget = move |host: &str| members.upgrade().into_iter().for_each(|members| members.force_leave(host));
     let app = App { membership, managed: Some(managed.clone()), metrics, ..App::new(engine.clone(), stopping) };
     managed.cluster.start(&engine, remote::Service(app.clone()), forget).inspect_err(|_| engine.stop())?;
+    let podman = config.podman_socket.clone().map(|socket| docker::podman::start(Arc::clone(&engine), socket));
+    let podman = podman.transpose().map_err(server("start the Podman label thread")).inspect_err(|_| engine.stop())?;
     let exit = next_exit(signals, switch);
     let outcome = runtime.block_on(serve_until(exit, app, docker_names, stop, listeners, config));
     managed.cluster.stop();
@@ -255,9 +257,9 @@ fn serve(
     engine.stop();
     // These threads hold references to the engine, and the store stays open until the last reference is dropped.
     drop(docker);
-    for thread in runtime.block_on(dns_feed).into_iter().flatten() {
+    for thread in runtime.block_on(dns_feed).into_iter().flatten().chain(podman) {
         if thread.join().is_err() {
-            tracing::error!("DNS update thread panicked");
+            tracing::error!("DNS update or Podman label thread panicked");
         }
     }
     outcome

@@ -1,7 +1,8 @@
 //! Serves the queries that a Docker container sends to Docker's resolver, and that nftables redirects to this server.
 //!
 //! Docker's own names come first, then those of Trunkline's containers. All other queries go to the servers in the
-//! container's DHCP lease, or else to Docker, which knows the container's `--dns` servers and the host's.
+//! container's DHCP lease, or else to Docker, which knows the container's `--dns` servers and the host's. If a policy
+//! restricts the container's upstream servers, Docker gets no queries at all.
 
 use crate::exchange::Target;
 use crate::failover::Plan;
@@ -30,7 +31,7 @@ const SILENT_OWNERSHIP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The server's side of one Docker container.
 pub(crate) struct Container {
-    listener: DnsListener,
+    listener: Arc<DnsListener>,
     /// The directory in which Docker mounts namespaces.
     directory: OwnedFd,
     socket: Arc<UdpSocket>,
@@ -49,7 +50,7 @@ impl Container {
         udp: &Arc<UdpSocket>,
         relay: &Arc<Relay>,
     ) -> Arc<Self> {
-        let (listener, socket, relay) = (listener.clone(), Arc::clone(udp), Arc::clone(relay));
+        let (listener, socket, relay) = (Arc::new(listener.clone()), Arc::clone(udp), Arc::clone(relay));
         let container =
             Self { listener, directory, socket, relay, health: Arc::default(), is_docker_silent: false.into() };
         container.send_heartbeat();
@@ -88,6 +89,10 @@ impl Container {
         // The UDP socket is also on the container's networks, and must not answer Docker or itself.
         if !tcp && (!from.ip().is_loopback() || [DOCKER_RESOLVER.port(), REDIRECT_PORT].contains(&from.port())) {
             return Response::Ready(None);
+        }
+        let takes_all = |e: &DnsEndpoint| e.local.as_ref().is_some_and(|local| local.redirect.all);
+        if self.listener.namespace.as_ref().is_some_and(|id| service.table().inside(id).any(takes_all)) {
+            return service.respond(query, &self.listener, from.ip(), tcp);
         }
         let (answer, servers) = self.look_up(service, query, tcp);
         let is_dockers = answer.is_none() && servers.is_empty();

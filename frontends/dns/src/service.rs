@@ -92,11 +92,17 @@ impl Service {
         from: IpAddr,
         tcp: bool,
     ) -> Response {
+        let table = self.table();
         let client = match &listener.network {
-            Some(network) => Client::Endpoint { network, address: from.to_canonical(), internal: listener.internal },
-            None => Client::External,
+            Some(network) => {
+                Some(Client::Endpoint { network, address: from.to_canonical(), internal: listener.internal })
+            }
+            None => listener.sandbox.as_ref().and_then(|_| sender(&table, listener, from)).and_then(|e| {
+                Some(Client::Endpoint { network: &e.network, address: *e.addresses.first()?, internal: e.internal })
+            }),
         };
-        let reply = dns_core::reply(&self.table(), &self.domain, query, client, tcp);
+        let reply = dns_core::reply(&table, &self.domain, query, client.unwrap_or(Client::External), tcp);
+        drop(table);
         let response = match reply {
             Reply::Answer(response) => Some(response),
             Reply::Drop => None,
@@ -165,7 +171,11 @@ impl Service {
             for address in servers {
                 // A DNS server in a container may itself use this server, which must not start a loop.
                 let is_client = own.iter().any(|endpoint| endpoint.addresses.contains(&address.ip()));
-                if !is_client && targets.iter().all(|target| target.address != address) {
+                let allows = |e: &&DnsEndpoint| {
+                    !e.internal && e.upstreams().is_none_or(|all| all.iter().any(|it| it.contains(&address.ip())))
+                };
+                let is_allowed = own.is_empty() || own.iter().any(allows);
+                if is_allowed && !is_client && targets.iter().all(|target| target.address != address) {
                     targets.push(self.target(&table, address, tcp || host.tcp));
                 }
             }

@@ -40,7 +40,12 @@ pub(super) fn create_endpoint(
         Some(Value::String(name)) => Some(parsed(IFNAME, name, "interface name")?),
         _ => None,
     };
-    let options = options(&request.options)?;
+    let mut options = options(&request.options)?;
+    // Without Docker's API, nothing more will become known about the container.
+    let identified = !options.labels.is_empty() && !lookup.is_some_and(Lookup::is_available);
+    if identified {
+        options.labels = options.labels.with_unknown();
+    }
     let endpoint_request = endpoint_request(&interface)?;
     // Addresses are returned only if Docker assigned none; the two sources are never mixed.
     let driver_assigned = endpoint_request.addr.is_none() && endpoint_request.addrv6.is_none();
@@ -56,8 +61,7 @@ pub(super) fn create_endpoint(
         is_named: named.is_some(),
         candidates: named.map_or_else(identify, |container| vec![container]),
         fingerprint: fingerprint(&request.options),
-        // Without Docker's API, nothing more will become known about the container.
-        identified: !options.labels.is_empty() && !lookup.is_some_and(Lookup::is_available),
+        identified,
         options,
         ..endpoint_request
     };

@@ -253,6 +253,7 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
         publish: if publishes(&attachment.network) { published(attachment).map_err(unsupported)? } else { Vec::new() },
         ..EndpointSpec::default()
     };
+    spec.options.labels = spec.options.labels.with_unknown();
     routes::add(&mut spec, attachment).map_err(unsupported)?;
     spec.add_static_addresses(options.static_ips.iter().flatten().copied());
     spec.set_range_sets(&range_sets(&attachment.network));

@@ -65,7 +65,7 @@ fn unknown_container_option_is_rejected() {
         spec::endpoint(&serde_json::from_value::<Attachment>(document).unwrap()).map(|e| e.options)
     };
     let options = requested(json!({ "egress_rate": "1mbit", "label.app": "db" })).unwrap();
-    assert_eq!((options.bandwidth.to_string().as_str(), options.labels.len()), ("out 1mbit", 1));
+    assert_eq!((options.bandwidth.to_string().as_str(), options.labels.len()), ("out 1mbit", 2));
     let error = requested(json!({ "egres_rate": "1mbit" })).unwrap_err();
     assert!(error.to_string().contains("did you mean egress_rate?"), "{error}");
 }

@@ -130,8 +130,17 @@ codes! {
             "The nftables rules that enforce network policies are missing, were modified or could not be installed.",
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
         PolicyIdentityUnknown = "policy_identity_unknown",
-            "A container's name and labels are unknown, so the network policies that depend on them deny its traffic.",
-            "Check that the daemon can reach Docker's API, and that the container has at most 8 KiB of labels.";
+            "A container's labels are unknown or come from its image, so a policy that might select it isolates it.",
+            "Follow the hint, which depends on the runtime. A container can have at most 8 KiB of labels.";
+        PolicyPeerUnverified = "policy_peer_unverified",
+            "Warning: a rule does not admit a container, because its labels are unknown or come from its image.",
+            "If the rule should admit it, follow the hint.";
+        PolicySelectorUnmatched = "policy_selector_unmatched",
+            "Warning: a selector of a network policy matches no running container.",
+            "Compare it with the names and labels in `trunkline endpoint ls --format json`.";
+        PolicyBlocksNames = "policy_blocks_names",
+            "Warning: a policy closes Docker's resolver for a container, and no DNS server takes its place.",
+            "Run `systemctl start trunkline-dns`.";
         InterfaceUnprotected = "interface_unprotected",
             "A container that a network policy isolates has another interface, which Trunkline does not manage.",
             "Disconnect the container from that interface's network.";

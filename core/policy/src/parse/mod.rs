@@ -10,7 +10,7 @@ use crate::policy::{Direction, Policy, Rule};
 use crate::selector::{Key, Requirement, Workload};
 use rule::read_rule;
 use selector::{read_container_selector, read_name, read_names};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use yaml::{Fields, Node};
 
 pub use yaml::ParseError;
@@ -24,11 +24,13 @@ pub const MAX_COMBINATIONS: usize = 16_384;
 const TRUNKLINE: &str = "trunkline/v1";
 const KUBERNETES: &str = "networking.k8s.io/v1";
 
-/// The fields after the first two have no effect in Kubernetes either, and appear in the output of `kubectl get`.
-const METADATA: &[&str] =
-    &["name", "namespace", "labels", "annotations", "creationTimestamp", "generation", "resourceVersion", "uid"];
+const OBJECT: &[&str] = &["apiVersion", "kind", "metadata", "spec", "status"];
 
-/// Parses a file with one or more YAML documents, each of which is a policy.
+/// The fields of `ObjectMeta`. Most have no effect, but appear in the output of `kubectl get`.
+const METADATA: &str = "name namespace labels annotations creationTimestamp generation resourceVersion uid selfLink \
+    generateName finalizers managedFields ownerReferences deletionTimestamp deletionGracePeriodSeconds";
+
+/// Parses a file with one or more YAML documents, each of which is a policy, a namespace or a list of those.
 ///
 /// # Errors
 /// Returns the first problem and its line. A file without policies is an error.
@@ -37,15 +39,18 @@ pub fn parse(text: &str) -> Result<Vec<Policy>, ParseError> {
     let (mut policies, mut names, mut combinations) = (Vec::new(), BTreeSet::new(), 0_usize);
     for (first_line, source) in documents(&text) {
         let Some(root) = yaml::read(&source, first_line)? else { continue };
-        let policy = read_policy(&root, &source, &mut names)?;
-        combinations = combinations.saturating_add(policy.combinations());
+        let read = match kind(&root)? {
+            Some("List" | "NetworkPolicyList") => read_list(&root, &mut names)?,
+            _ => vec![read_object(&root, &source, &mut names)?],
+        };
+        combinations = read.iter().map(Policy::combinations).fold(combinations, usize::saturating_add);
         if combinations > MAX_COMBINATIONS {
             return Err(root.error(format!(
                 "the rules have more than {MAX_COMBINATIONS} combinations of a peer and a port; hint: use larger \
                  prefixes and port ranges"
             )));
         }
-        policies.push(policy);
+        policies.extend(read);
     }
     if policies.is_empty() {
         return Err(ParseError { line: 1, message: "the file contains no policies".into() });
@@ -87,20 +92,52 @@ fn documents(text: &str) -> Vec<(usize, String)> {
     documents
 }
 
-fn read_policy(root: &Node, source: &str, names: &mut BTreeSet<String>) -> Result<Policy, ParseError> {
-    // Another kind of object is a more useful error than its unknown fields.
-    if let Some((.., kind)) = root.entries("a policy")?.into_iter().find(|(key, ..)| *key == "kind")
-        && kind.text("kind")? != "NetworkPolicy"
-    {
-        return Err(kind.error("kind must be NetworkPolicy; hint: separate several policies with a line of ---"));
+/// Reads an object's kind. Another kind of object is a more useful error than its unknown fields.
+fn kind(root: &Node) -> Result<Option<&str>, ParseError> {
+    let Some((.., node)) = root.entries("a policy")?.into_iter().find(|(key, ..)| *key == "kind") else {
+        return Ok(None);
+    };
+    match node.text("kind")? {
+        kind @ ("NetworkPolicy" | "Namespace" | "List" | "NetworkPolicyList") => Ok(Some(kind)),
+        _ => Err(node.error("kind must be NetworkPolicy, Namespace or List")),
     }
-    let fields = root.fields("a policy", &["apiVersion", "kind", "metadata", "spec"])?;
+}
+
+/// Reads the items of a list. Each is stored on its own, so it gets a document of its own.
+fn read_list(root: &Node, names: &mut BTreeSet<String>) -> Result<Vec<Policy>, ParseError> {
+    let read = |item: &Node| {
+        let policy = read_object(item, &format!("{}\n", item.to_yaml(0).trim()), names)?;
+        let is_stable = parse(&policy.source).is_ok_and(|again| again == std::slice::from_ref(&policy));
+        if is_stable { Ok(policy) } else { Err(item.error("the item is too large, or has a key that is not text")) }
+    };
+    root.fields("a list", &["apiVersion", "kind", "metadata", "items"])?.list("items")?.iter().map(read).collect()
+}
+
+fn read_object(root: &Node, source: &str, names: &mut BTreeSet<String>) -> Result<Policy, ParseError> {
+    let (is_namespace, fields) = (kind(root)? == Some("Namespace"), root.fields("a policy", OBJECT)?);
     fields.required("kind")?;
+    let metadata = fields.required("metadata")?.fields("metadata", &Vec::from_iter(METADATA.split(' ')))?;
+    let policy = if is_namespace { read_namespace(&metadata)? } else { read_policy(&fields, &metadata)? };
+    if !names.insert(policy.name.clone()) {
+        return Err(metadata.error("name", format!("policy {} is defined twice", policy.name)));
+    }
+    Ok(Policy { source: source.to_owned(), ..policy })
+}
+
+fn read_namespace(metadata: &Fields<'_>) -> Result<Policy, ParseError> {
+    let (name, mut labels) = (read_name(metadata.required("name")?, "name")?, BTreeMap::new());
+    for (key, _, value) in metadata.get("labels").map_or(Ok(Vec::new()), |node| node.entries("labels"))? {
+        labels.insert(key.to_owned(), value.text("a label's value")?.to_owned());
+    }
+    let empty = Policy::deny_all(&format!("namespace:{name}"), BTreeSet::new());
+    Ok(Policy { ingress: None, egress: None, declares: Some((name.to_owned(), labels)), ..empty })
+}
+
+fn read_policy(fields: &Fields<'_>, metadata: &Fields<'_>) -> Result<Policy, ParseError> {
     let version = fields.required("apiVersion")?.text("apiVersion")?;
     if ![TRUNKLINE, KUBERNETES].contains(&version) {
         return Err(fields.error("apiVersion", format!("apiVersion must be {TRUNKLINE} or {KUBERNETES}")));
     }
-    let metadata = fields.required("metadata")?.fields("metadata", METADATA)?;
     let namespace = metadata.get("namespace").map(|node| read_name(node, "namespace")).transpose()?;
     let namespace = namespace.or((version == KUBERNETES).then_some(Workload::DEFAULT_NAMESPACE));
     let name = read_name(metadata.required("name")?, "name")?;
@@ -108,9 +145,6 @@ fn read_policy(root: &Node, source: &str, names: &mut BTreeSet<String>) -> Resul
         None | Some(Workload::DEFAULT_NAMESPACE) => name.to_owned(),
         Some(namespace) => format!("{namespace}/{name}"),
     };
-    if !names.insert(name.clone()) {
-        return Err(metadata.error("name", format!("policy {name} is defined twice")));
-    }
     let known = ["networks", "containerSelector", "podSelector", "policyTypes", "ingress", "egress"];
     let spec = fields.required("spec")?.fields("spec", &known)?;
     let mut selector = read_container_selector(&spec)?.unwrap_or_default();
@@ -121,7 +155,8 @@ fn read_policy(root: &Node, source: &str, names: &mut BTreeSet<String>) -> Resul
         selector,
         ingress: read_rules(&spec, Direction::Ingress, namespace)?,
         egress: read_rules(&spec, Direction::Egress, namespace)?,
-        source: source.to_owned(),
+        source: String::new(),
+        declares: None,
     })
 }
 

@@ -7,7 +7,8 @@ use crate::selector::{Key, Requirement};
 use crate::services::{ALL_PORTS, ICMP, ICMPV6, PROTOCOLS, Services};
 use ipnet::IpNet;
 
-const PEER_FIELDS: &[&str] = &["containerSelector", "podSelector", "namespaceSelector", "network", "ipBlock"];
+const PEER_FIELDS: &[&str] =
+    &["containerSelector", "podSelector", "namespaceSelector", "network", "ipBlock", "internet"];
 
 /// Reads a rule of a policy in `namespace`. As in Kubernetes, an absent or empty list matches everything.
 pub(super) fn read_rule(node: &Node, direction: Direction, namespace: Option<&str>) -> Result<Rule, ParseError> {
@@ -25,7 +26,13 @@ pub(super) fn read_rule(node: &Node, direction: Direction, namespace: Option<&st
 fn read_peer(node: &Node, namespace: Option<&str>) -> Result<Peer, ParseError> {
     let fields = node.fields("a peer", PEER_FIELDS)?;
     if let Some(field) = PEER_FIELDS.iter().find(|field| fields.entry(field).is_some() && fields.get(field).is_none()) {
-        return Err(fields.error(field, format!("{field} needs a value; hint: check the indentation of the next line")));
+        return Err(fields
+            .error(field, format!("{field} needs a value; hint: check the next line's indentation, or write {{}}")));
+    }
+    if let Some(internet) = fields.get("internet") {
+        node.fields("a peer with internet", &["internet"])?;
+        let except = internet.fields("internet", &["except"])?.list("except")?;
+        return except.iter().map(read_prefix).collect::<Result<_, _>>().map(Peer::Internet);
     }
     let (containers, namespaces) = (read_container_selector(&fields)?, fields.get("namespaceSelector"));
     match (containers.is_some() || namespaces.is_some(), fields.get("network"), fields.get("ipBlock")) {
@@ -39,7 +46,7 @@ fn read_peer(node: &Node, namespace: Option<&str>) -> Result<Peer, ParseError> {
         }
         (false, Some(network), None) => Ok(Peer::Network(read_name(network, "network")?.to_owned())),
         (false, None, Some(block)) => read_block(block),
-        (false, None, None) => Err(node.error("a peer needs a containerSelector, a network or an ipBlock")),
+        (false, None, None) => Err(node.error("a peer needs a containerSelector, a network, an ipBlock or internet")),
         _ => Err(node.error(
             "a peer can have only one of a selector, a network and an ipBlock; hint: start each peer with a dash",
         )),

@@ -38,22 +38,21 @@ pub(super) fn read_container_selector(fields: &Fields<'_>) -> Result<Option<Sele
     let names = read_names(&fields, "matchNames")?;
     let mut requirements =
         Vec::from_iter(names.map(|names| Requirement { key: Key::Name, operator: Operator::In(names) }));
-    requirements.extend(read_requirements(&fields, |node| {
-        let label = node.text("a label")?;
-        Labels::check_key(label).map(|()| Key::Label(label.to_owned())).map_err(|error| node.error(error.to_string()))
-    })?);
+    requirements.extend(read_requirements(&fields, |node| read_label(node).map(Key::Label))?);
     Ok(Some(Selector(requirements)))
 }
 
-/// Reads a `namespaceSelector`, which can refer only to the names of namespaces.
+fn read_label(node: &Node) -> Result<String, ParseError> {
+    let label = node.text("a label")?;
+    Labels::check_key(label).map(|()| label.to_owned()).map_err(|error| node.error(error.to_string()))
+}
+
+/// Reads a `namespaceSelector`.
 pub(super) fn read_namespace_selector(node: &Node) -> Result<Vec<Requirement>, ParseError> {
     let fields = node.fields("namespaceSelector", &["matchLabels", "matchExpressions"])?;
     read_requirements(&fields, |node| match node.text("a label")? {
         NAMESPACE_LABEL => Ok(Key::Namespace),
-        label => Err(node.error(format!(
-            "cannot select namespaces by label {label:?}, because runtimes do not report the labels of namespaces; \
-             hint: select them by name with {NAMESPACE_LABEL}"
-        ))),
+        _ => Ok(Key::NamespaceLabel(read_label(node)?, BTreeSet::new())),
     })
 }
 
@@ -80,7 +79,7 @@ fn read_requirements(
 
 /// Reads a value that an endpoint can have. A selector for any other value would leave its container unprotected.
 fn read_value<'a>(key: &Key, node: &'a Node) -> Result<&'a str, ParseError> {
-    let Key::Label(label) = key else { return read_name(node, "namespaceSelector") };
+    let (Key::Label(label) | Key::NamespaceLabel(label, _)) = key else { return read_name(node, "namespaceSelector") };
     let value = node.text("a label's value")?;
     Labels::check(label, value).map(|()| value).map_err(|error| node.error(error.to_string()))
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Identity, Packet, Subnets, evaluate};
+use crate::{Identity, Packet, Peer, Subnets, evaluate};
 
 /// The first four lines of a policy.
 const HEADER: &str = "apiVersion: trunkline/v1\nkind: NetworkPolicy\nmetadata: {name: p}\nspec:\n";
@@ -64,7 +64,9 @@ fn invalid_specs_are_rejected_at_their_line() {
         ("  ingress:\n  - from:\n    - {}", "a peer needs"),
         ("  ingress:\n  - from:\n    - podSelector:", "needs a value"),
         ("  ingress:\n  - from:\n    - {network: a, podSelector: {}}", "only one"),
-        ("  ingress:\n  - from:\n    - namespaceSelector:\n        matchLabels: {team: a}", "labels of namespaces"),
+        ("  ingress:\n  - from:\n    - namespaceSelector:\n        matchLabels: {a b: a}", "label key"),
+        ("  egress:\n  - to:\n    - internet: {}\n      network: a", "unknown field \"network\""),
+        ("  egress:\n  - to:\n    - internet: false", "must be a mapping"),
         ("  egress:\n  - to:\n    - ipBlock:\n        cidr: 10.0.0.0/33", "invalid CIDR"),
         ("  egress:\n  - to:\n    - ipBlock:\n        cidr: 010.0.0.0/8", "invalid CIDR"),
         ("  egress:\n  - to:\n    - ipBlock:\n        cidr: 10.0.0.1/8", "10.0.0.0/8 for the subnet"),
@@ -93,7 +95,7 @@ fn invalid_specs_are_rejected_at_their_line() {
 fn invalid_files_are_rejected_at_their_line() {
     let valid = format!("{HEADER}  ingress: []\n");
     assert_rejected("# nothing\n---\n", 1, "no policies");
-    assert_rejected("apiVersion: v1\nitems: []\nkind: List\n", 3, "kind must be");
+    assert_rejected("apiVersion: v1\nitems: []\nkind: Pod\n", 3, "kind must be");
     assert_rejected(&valid.replace("trunkline/v1", "v2"), 1, "apiVersion must be");
     assert_rejected(HEADER, 4, "needs a value for spec");
     assert_rejected(&format!("{valid}---\n{valid}"), 9, "defined twice");
@@ -161,5 +163,99 @@ fn kubernetes_example_means_what_its_documentation_says() {
     ] {
         let packet = Packet { subject, direction, address: address.parse().unwrap(), peer, protocol: 6, port };
         assert_eq!(evaluate(&policies, &Subnets::new(), &packet).is_allowed(), is_allowed, "{packet:?}");
+    }
+}
+
+fn compile(spec: &str, subnets: Subnets) -> crate::Compiled {
+    crate::Compiled::new(parse(&format!("{HEADER}  {spec}")).unwrap(), subnets)
+}
+
+#[test]
+fn kubectl_list_with_namespaces_is_accepted() {
+    let file = r#"
+apiVersion: v1
+kind: List
+metadata: {resourceVersion: ""}
+items:
+- {apiVersion: v1, kind: Namespace, metadata: {name: ops, labels: {team: a}}, spec: {finalizers: [x]}, status: {}}
+- {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
+- apiVersion: networking.k8s.io/v1
+  kind: NetworkPolicy
+  metadata:
+    name: p
+    annotations: {last-applied: "{\"a\": \"\x85\"}\n---\n", "null": ""}
+    managedFields: [{fieldsV1: {"f:spec": {.: {}}}}]
+  spec:
+    podSelector: {}
+    ingress:
+    - from: [{namespaceSelector: {matchLabels: {team: a}}}]
+    - from: [{namespaceSelector: {matchExpressions: [{key: team, operator: DoesNotExist}]}}]
+  status: {}
+"#;
+    let policies = parse(file).unwrap();
+    assert_eq!(Vec::from_iter(policies.iter().map(|it| &it.name[..])), ["namespace:ops", "namespace:shop", "p"]);
+    let compiled = crate::Compiled::new(policies, Subnets::new());
+    let rules = compiled.policies()[2].ingress.as_ref().unwrap();
+    let admits = |rule: &Rule, name| matches!(&rule.peers[0], Peer::Containers(it) if it.matches(&pod(name, "x")));
+    let admitted = |rule| ["ops", "shop", "undeclared"].map(|namespace| admits(rule, namespace));
+    assert_eq!([admitted(&rules[0]), admitted(&rules[1])], [[true, false, false], [false, true, false]]);
+    assert_rejected(&file.replace("podSelector", "podSelecter"), 15, "unknown field");
+}
+
+#[test]
+fn unknown_and_inherited_labels_isolate_but_grant_nothing() {
+    // The label, the requirement on `role`, and whether it is certain and possible that the container meets it.
+    for (label, operator, expected) in [
+        (("*", ""), "In, values: [db]", (false, true)),
+        (("*", ""), "NotIn, values: [db]", (false, true)),
+        (("*", ""), "DoesNotExist", (false, true)),
+        (("role", "image:db"), "In, values: [db]", (false, true)),
+        (("role", "image:db"), "NotIn, values: [db]", (false, true)),
+        (("role", "image:db"), "Exists", (false, true)),
+        (("role", "image:web"), "In, values: [db]", (false, false)),
+        (("role", "image:web"), "NotIn, values: [db]", (true, true)),
+    ] {
+        let spec = format!("podSelector: {{matchExpressions: [{{key: role, operator: {operator}}}]}}");
+        let (compiled, mut identity) = (compile(&spec, Subnets::new()), pod("default", ""));
+        identity.container.as_mut().unwrap().labels = [(label.0.into(), label.1.into())].into();
+        let found = (compiled.policies()[0].selects(&identity), compiled.isolates(&identity, Direction::Ingress));
+        assert_eq!(found, expected, "{label:?} {operator}");
+    }
+}
+
+#[test]
+fn internet_excludes_reserved_and_local_addresses() {
+    let subject = pod("default", "x");
+    let reaches = |local: &[&str], address: &str| {
+        let local = crate::internet::local_prefixes(local.iter().map(|prefix| prefix.parse().unwrap()));
+        let spec = "egress: [{to: [{internet: {except: [8.8.8.0/24]}}]}]";
+        let (compiled, address) =
+            (compile(spec, [(crate::internet::LOCAL.into(), local)].into()), address.parse().unwrap());
+        let packet =
+            Packet { subject: &subject, direction: Direction::Egress, address, peer: None, protocol: 6, port: 1 };
+        let (blocks, _) = compiled.expand(&compiled.profile(&subject, Direction::Egress).unwrap());
+        let is_allowed = evaluate(compiled.policies(), compiled.subnets(), &packet).is_allowed();
+        assert_eq!(blocks.iter().any(|block| block.addresses.contains(&address)), is_allowed, "{address}");
+        is_allowed
+    };
+    let local = ["192.168.1.5/24", "198.51.100.7/25", "2001:db8:1:2::5/64", "fe80::1/64"];
+    let closed = "255.255.255.255 224.0.0.1 169.254.169.254 100.100.100.100 10.0.0.1 198.51.100.1 8.8.8.8 ff02::1 \
+                  fe80::2 fd00::1 2001:db8:1:2::1 2001:db8:1:3::1";
+    closed.split(' ').for_each(|address| assert!(!reaches(&local, address), "{address}"));
+    assert!(["1.1.1.1", "198.51.100.200", "2001:db8:2::1"].iter().all(|address| reaches(&local, address)));
+    assert!(!reaches(&["fe80::1/64"], "2001:db8:2::1"));
+}
+
+#[test]
+fn dns_is_forwarded_only_to_servers_that_the_container_could_query() {
+    for (egress, expected) in [
+        ("[]", "Some([])"),
+        ("[{ports: [{port: 443}, {port: 53}]}, {to: [{podSelector: {}}]}]", "Some([])"),
+        ("[{to: [{ipBlock: {cidr: 10.0.0.0/30}}]}]", "Some([10.0.0.0..=10.0.0.3])"),
+        ("[{ports: [{protocol: UDP, port: 53}]}]", "None"),
+        ("[{to: [{internet: {}}]}]", "None"),
+    ] {
+        let compiled = compile(&format!("{{policyTypes: [Egress], egress: {egress}}}"), Subnets::new());
+        assert_eq!(format!("{:?}", compiled.dns_servers(&pod("default", "x"))), expected);
     }
 }

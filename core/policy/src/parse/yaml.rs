@@ -126,6 +126,31 @@ impl Node {
         Ok(checked)
     }
 
+    /// Writes the node as YAML that can follow a key or a dash, with nested lines indented by `depth` levels.
+    pub(super) fn to_yaml(&self, depth: usize) -> String {
+        let line = |key: &str, value: &Self| format!("\n{}{key}{}", "  ".repeat(depth), value.to_yaml(depth + 1));
+        let escape = |c: char| match c {
+            ' '..='~' if !matches!(c, '"' | '\\') => c.to_string(),
+            '"' | '\\' | '\n' => c.escape_default().to_string(),
+            _ => format!("\\U{:08x}", u32::from(c)),
+        };
+        let is_plain = |text: &str| {
+            let is_word = text.chars().all(|c| c.is_ascii_alphanumeric() || "./_-".contains(c));
+            is_word && text.starts_with(char::is_alphanumeric) && !text.eq_ignore_ascii_case("null")
+        };
+        match &self.value {
+            Value::Null => " null".into(),
+            Value::Scalar(text) if is_plain(text) => format!(" {text}"),
+            Value::Scalar(text) => format!(" \"{}\"", text.chars().map(escape).collect::<String>()),
+            Value::List(items) if items.is_empty() => " []".into(),
+            Value::Map(entries) if entries.is_empty() => " {}".into(),
+            Value::List(items) => items.iter().map(|item| line("-", item)).collect(),
+            Value::Map(all) => {
+                all.iter().map(|(key, value)| line(&format!("{}:", key.to_yaml(0).trim()), value)).collect()
+            }
+        }
+    }
+
     /// Returns the entries of a mapping. Fails if a key is not in `known`.
     pub(super) fn fields<'a>(&'a self, name: &'a str, known: &[&str]) -> Result<Fields<'a>, ParseError> {
         let entries = self.entries(name)?;

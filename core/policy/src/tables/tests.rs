@@ -90,6 +90,10 @@ fn random_identity(below: &mut dyn FnMut(usize) -> usize) -> Identity {
     let container = match below(8) {
         0 => None,
         1 => known.container.map(|container| Workload { namespace: "other".into(), ..container }),
+        2 => known.container.map(|mut container| {
+            container.labels.values_mut().for_each(|value| value.insert_str(0, model::Labels::FROM_IMAGE));
+            container
+        }),
         _ => known.container,
     };
     Identity { container, ..known }

@@ -20,6 +20,7 @@ impl Manager for DnsManager {
     fn start(self: Arc<Self>, cx: &Arc<Context>) -> Result<(), Error> {
         // Recovery has found all redirects, so a table on the host may be a leftover.
         self.sync_host_table(cx);
+        self.remove_leftover_tables(cx);
         let context = Arc::clone(cx);
         cx.threads.spawn("dns-redirect", move || self.run_scheduled_redirects(&context))
     }
@@ -43,6 +44,7 @@ impl Manager for DnsManager {
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         update_dns_entries(cx, network, endpoint);
         self.sync_redirect(cx, &endpoint.id);
+        self.upstreams.lock().remove(&endpoint.id);
         Ok(())
     }
 

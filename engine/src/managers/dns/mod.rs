@@ -13,8 +13,9 @@ pub(crate) mod subscriber;
 
 use model::{EndpointId, HostId, Lease, Network};
 use parking_lot::{Condvar, Mutex};
-use std::collections::BTreeSet;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,6 +44,8 @@ pub(crate) struct DnsManager {
     progressed: Condvar,
     /// The hosts whose endpoints are the last choice for a name.
     down_hosts: Mutex<BTreeSet<HostId>>,
+    /// The only upstream servers of the endpoints that policies restrict. No other lock is taken while this is held.
+    upstreams: Mutex<BTreeMap<EndpointId, Vec<RangeInclusive<IpAddr>>>>,
     redirects: Mutex<redirect::Redirects>,
     /// Notified when a redirect is scheduled, and at shutdown.
     scheduled: Condvar,
@@ -69,8 +72,8 @@ impl DnsManager {
             confirmed: 0,
             unresponsive: Vec::new(),
         });
-        let (progressed, down_hosts, redirects, scheduled) = Default::default();
-        Self { leases, subscribers, progressed, down_hosts, redirects, scheduled }
+        let (progressed, down_hosts, upstreams, redirects, scheduled) = Default::default();
+        Self { leases, subscribers, progressed, down_hosts, upstreams, redirects, scheduled }
     }
 
     /// Returns the hosts whose endpoints are the last choice for a name.
@@ -102,7 +105,7 @@ impl DnsManager {
     }
 
     /// Waits until the DNS server has applied the changes up to `position`. Gives up if it is stopped or stuck.
-    fn await_confirmation(&self, position: u64) {
+    pub(crate) fn await_confirmation(&self, position: u64) {
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
         let mut subscribers = self.subscribers.lock();
         while subscribers.confirmed < position {

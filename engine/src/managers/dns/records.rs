@@ -1,6 +1,5 @@
 //! Converts endpoints to the records that the DNS server uses.
 
-use crate::managers::dns::redirect::redirect_of;
 use crate::managers::dns::resolver::lease_settings;
 use crate::managers::dns::{DnsManager, is_internal};
 use crate::netns::netns_of;
@@ -37,12 +36,8 @@ impl DnsManager {
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
             isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
             lease: self.leases.lease_of(&endpoint.id).as_ref().map(lease_settings).unwrap_or_default(),
-            redirect: registry
-                .runtimes
-                .handoffs
-                .get(&endpoint.id)
-                .map(|it| redirect_of(network, it))
-                .unwrap_or_default(),
+            redirect: self.redirect_of(registry, &endpoint.id).unwrap_or_default(),
+            upstreams: self.upstreams.lock().get(&endpoint.id).cloned(),
         };
         let availability = match endpoint.not_ready {
             _ if self.down_hosts.lock().contains(&endpoint.host) => Availability::HostDown,

@@ -8,18 +8,25 @@ use crate::findings::endpoint_finding;
 use crate::managers::dns::{DnsManager, is_internal};
 use crate::nftables::Owner;
 use crate::persist::find_handoff;
+use crate::registry::Registry;
 use kernel::{Netns, SandboxPath};
 use model::dns::{DOCKER_RESOLVER, DnsListener, HEARTBEAT_INTERVAL, REDIRECT_PORT, Redirect};
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, Handoff, NamespaceId, Network};
+use model::{Endpoint, EndpointId, FindingCode, NamespaceId};
 use plan::nft::{Table, docker_dns};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long to poll for a container's namespace. A later one is found when the interface moves into it.
 const POLL_TIME: Duration = Duration::from_secs(30);
+
+/// The number of address ranges that fit into an update for the DNS server. Servers in further ranges are not used.
+const MAX_UPSTREAM_RANGES: usize = 64;
 
 /// The Docker endpoints whose containers' lookups are redirected, or are about to be.
 #[derive(Default)]
@@ -29,14 +36,63 @@ pub(super) struct Redirects {
     pending: BTreeMap<EndpointId, Instant>,
 }
 
-/// Returns what an endpoint adds to its container's lookups. On an internal network, Docker does not report `--dns`,
-/// which the lease must not override.
-pub(super) fn redirect_of(network: &Network, handoff: &Handoff) -> Redirect {
-    let lease = network.settings.dhcp && !handoff.has_dns_servers && !is_internal(network);
-    Redirect { names: network.settings.dns, lease }
-}
-
 impl DnsManager {
+    /// Returns what a Docker endpoint adds to its container's lookups.
+    ///
+    /// Docker queries `--dns` servers from the container, where policies apply. On an internal network, it does not
+    /// report them, and the lease must not override them.
+    pub(super) fn redirect_of(&self, registry: &Registry, id: &EndpointId) -> Option<Redirect> {
+        let uses_host = !registry.runtimes.handoffs.get(id)?.has_dns_servers;
+        let network = registry.networks.get(&registry.endpoints.get(id)?.network)?;
+        let lease = network.settings.dhcp && uses_host && !is_internal(network);
+        Some(Redirect { names: network.settings.dns, lease, all: uses_host && self.upstreams.lock().contains_key(id) })
+    }
+
+    /// Limits the servers to which an endpoint's queries are forwarded, by the DNS server and by Docker.
+    pub(crate) fn restrict(&self, cx: &Context, id: &EndpointId, mut servers: Option<Vec<RangeInclusive<IpAddr>>>) {
+        servers.iter_mut().for_each(|ranges| ranges.truncate(MAX_UPSTREAM_RANGES));
+        let previous = match servers.clone() {
+            Some(ranges) => self.upstreams.lock().insert(id.clone(), ranges),
+            None => self.upstreams.lock().remove(id),
+        };
+        if previous != servers {
+            cx.registry.lock().endpoints.republish(id);
+            self.schedule_redirects((!self.sync_redirect(cx, id)).then(|| id.clone()));
+        }
+    }
+
+    /// Removes the tables that an earlier process left in containers, because they may close Docker's resolver.
+    pub(super) fn remove_leftover_tables(&self, cx: &Context) {
+        let ids: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
+        let unneeded = ids.iter().filter(|id| self.redirected_sandbox(id).is_none());
+        unneeded
+            .filter_map(|id| sandbox_at(cx, find_handoff(cx, id)?.2.sandbox?))
+            .for_each(|at| self.declare(cx, &at, None));
+    }
+
+    /// Declares the table that the endpoints in `sandbox` need, including one that is `joining`.
+    fn declare(&self, cx: &Context, sandbox: &SandboxPath, joining: Option<&EndpointId>) {
+        declare(cx, &Owner::Sandbox(sandbox.id.clone()), &Netns::Sandbox(sandbox.clone()), || {
+            let (registry, redirects) = (cx.registry.lock(), self.redirects.lock());
+            let inside = redirects.sandboxes.iter().filter(|(_, at)| *at == sandbox).map(|(id, _)| id);
+            let ids: Vec<&EndpointId> = inside.chain(joining).collect();
+            let is_closed = ids.iter().any(|id| self.redirect_of(&registry, id).is_some_and(|it| it.all));
+            Table { is_needed: !ids.is_empty(), ..docker_dns::container(is_closed) }
+        });
+    }
+
+    /// Reports the containers that resolve no names, because Docker's resolver is closed and no DNS server runs.
+    pub(crate) fn warnings(&self, cx: &Context) -> Vec<Finding> {
+        let ids: Vec<EndpointId> =
+            if self.is_stopped() { self.upstreams.lock().keys().cloned().collect() } else { Vec::new() };
+        let problem = "a network policy closes Docker's resolver, so the container resolves no names; hint: run \
+                       `systemctl start trunkline-dns`";
+        let registry = cx.registry.lock();
+        let closed = ids.iter().filter(|id| self.redirect_of(&registry, id).is_some_and(|it| it.all));
+        let endpoints = closed.filter_map(|id| registry.endpoints.get(id));
+        endpoints.map(|endpoint| endpoint_finding(FindingCode::PolicyBlocksNames, endpoint, problem)).collect()
+    }
+
     /// Redirects a container's lookups before its process starts.
     ///
     /// Before version 28, Docker creates the namespace later and does not call the plugin again. The background thread
@@ -72,12 +128,12 @@ impl DnsManager {
     /// Adds or removes the redirect of an endpoint, which may be gone. Returns `false` if its namespace is missing.
     pub(super) fn sync_redirect(&self, cx: &Context, id: &EndpointId) -> bool {
         let has_server = self.subscribers.lock().is_expected;
-        let joined = find_handoff(cx, id).filter(|(n, _, it)| has_server && redirect_of(n, it) != Redirect::default());
+        let redirect = self.redirect_of(&cx.registry.lock(), id).unwrap_or_default();
+        let joined = find_handoff(cx, id).filter(|_| redirect.all || has_server && redirect != Redirect::default());
         let path = joined.and_then(|(_, _, handoff)| handoff.sandbox);
-        let sandbox = path.clone().and_then(|path| Some(SandboxPath { id: cx.kernel.namespace(&path).ok()?, path }));
-        let sandbox = sandbox.filter(|sandbox| sandbox.id != cx.this_host.namespace);
+        let sandbox = path.clone().and_then(|path| sandbox_at(cx, path));
         // The table comes first, so that it sees the server's first heartbeat.
-        sandbox.iter().for_each(|sandbox| declare(cx, Some(sandbox), || true));
+        sandbox.iter().for_each(|sandbox| self.declare(cx, sandbox, Some(id)));
         let (previous, current) = {
             // The endpoint's lock is not held, so its teardown may have run in the meantime.
             let (registry, sandboxes) = (cx.registry.lock(), &mut self.redirects.lock().sandboxes);
@@ -90,7 +146,7 @@ impl DnsManager {
             (previous, current)
         };
         for left in previous.iter().chain(&sandbox).filter(|left| Some(*left) != current.as_ref()) {
-            declare(cx, Some(left), || self.redirects.lock().sandboxes.values().any(|other| other == left));
+            self.declare(cx, left, None);
         }
         if previous != current {
             self.sync_host_table(cx);
@@ -99,7 +155,8 @@ impl DnsManager {
     }
 
     pub(super) fn sync_host_table(&self, cx: &Context) {
-        declare(cx, None, || !self.redirects.lock().sandboxes.is_empty());
+        let build = || Table { is_needed: !self.redirects.lock().sandboxes.is_empty(), ..docker_dns::host() };
+        declare(cx, &Owner::Host, &Netns::Host, build);
     }
 
     /// Returns the namespace of an endpoint's container, if its lookups are redirected.
@@ -142,20 +199,19 @@ impl DnsManager {
     }
 }
 
-/// Declares the table of `sandbox`, or the host's. Audits retry after a failure, and `check` reports it.
-fn declare(cx: &Context, sandbox: Option<&SandboxPath>, is_needed: impl FnOnce() -> bool) {
-    let (owner, netns, table) = match sandbox {
-        Some(at) => (Owner::Sandbox(at.id.clone()), Netns::Sandbox(at.clone()), docker_dns::container()),
-        None => (Owner::Host, Netns::Host, docker_dns::host()),
-    };
-    let build = || Table { is_needed: is_needed(), ..table };
-    if let Err(error) = cx.nftables.set_with(&owner, &netns, docker_dns::NAME, build) {
+fn sandbox_at(cx: &Context, path: PathBuf) -> Option<SandboxPath> {
+    Some(SandboxPath { id: cx.kernel.namespace(&path).ok().filter(|id| *id != cx.this_host.namespace)?, path })
+}
+
+/// Declares a container's table, or the host's. Audits retry after a failure, and `check` reports it.
+fn declare(cx: &Context, owner: &Owner, netns: &Netns, build: impl FnOnce() -> Table) {
+    if let Err(error) = cx.nftables.set_with(owner, netns, docker_dns::NAME, build) {
         tracing::debug!(%error, "failed to update the redirect of Docker's DNS queries");
     }
 }
 
 fn lacks_heartbeat(cx: &Context, sandbox: &SandboxPath) -> bool {
-    let mut table = docker_dns::container();
+    let mut table = docker_dns::container(false);
     // The elements of a dynamic set are normally not read.
     table.sets.values_mut().for_each(|set| set.is_dynamic = false);
     let observed = cx.kernel.read_table(&Netns::Sandbox(sandbox.clone()), &table).ok().flatten();

@@ -11,8 +11,8 @@ use crate::managers::policy::PolicyManager;
 use crate::managers::policy::docker_names::DockerNames;
 use crate::managers::policy::impact::{affected, check_enforceable, members, warnings};
 use crate::schema::access::stored_endpoints;
-use policy::Policy;
 use policy::view::{PoliciesChanged, PolicyAction, PolicyChange};
+use policy::{Compiled, Policy};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of attempts when other clients change the policies concurrently.
@@ -76,7 +76,7 @@ impl PolicyManager {
 
 fn effective(cx: &Context, policies: &[Policy]) -> Vec<Policy> {
     let names = DockerNames::find(&cx.registry.lock(), policies);
-    names.apply(policies)
+    Compiled::new(names.apply(policies), Default::default()).policies().to_vec()
 }
 
 fn compare(name: &str, old: Option<&Policy>, new: Option<&Policy>) -> Result<PolicyChange, Error> {

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::PolicyManager;
-use crate::managers::policy::impact::{describe, members};
+use crate::managers::policy::impact::{describe, known_members};
 use crate::schema::access::commit_to;
 use crate::schema::{POLICY, SNAPSHOT};
 use model::ErrorCode;
@@ -29,9 +29,7 @@ impl<'a> Policies<'a> {
         if compiled.is_empty() {
             return Vec::new();
         }
-        let mut remote = self.cx.records.unwatched_endpoints();
-        remote.extend(self.cx.registry.lock().remote.values().cloned());
-        let members = members(self.cx, remote);
+        let members = known_members(self.cx);
         compiled.policies().iter().map(|policy| describe(policy, &members)).collect()
     }
 
@@ -88,6 +86,7 @@ impl<'a> Policies<'a> {
             return Err(Error::record(POLICY, "this host cannot read the latest policies"));
         }
         manager.sync(cx)?;
+        manager.dns.await_confirmation(cx.changes.cursor());
         manager.refresh_unprotected(cx);
         if cx.records.origin().is_some() && record.generation > 0 {
             // The watch caches the record later, and a restart during an outage must not undo a confirmed change.

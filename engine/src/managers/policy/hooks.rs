@@ -87,6 +87,10 @@ impl Manager for PolicyManager {
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         self.on_link_event(cx, event);
+        // The host's subnets are not part of the internet.
+        if matches!(event, KernelEvent::AddressesChanged) {
+            self.sync_or_log(cx);
+        }
         Vec::new()
     }
 

@@ -5,9 +5,9 @@ use crate::context::Context;
 use crate::managers::policy::docker_names::docker_name;
 use crate::managers::policy::identity::identity;
 use crate::registry::in_use::host_name;
-use model::{Driver, Endpoint, ErrorCode, IpvlanMode};
+use model::{Driver, Endpoint, EndpointId, ErrorCode, IpvlanMode};
 use policy::view::{AffectedEndpoint, PolicySubject, PolicyView};
-use policy::{Compiled, Direction, Identity, Peer, Policy, Rule};
+use policy::{Compiled, Direction, Identity, Policy, Rule};
 use std::collections::BTreeSet;
 
 /// The maximum number of endpoints that a message lists.
@@ -15,8 +15,9 @@ const MAX_LISTED: usize = 5;
 
 /// An endpoint on any host.
 pub(super) struct Member {
+    pub(super) id: EndpointId,
     subject: PolicySubject,
-    identity: Identity,
+    pub(super) identity: Identity,
     /// Whether the network is in ipvlan L3S mode, in which no policy can be enforced.
     is_l3s: bool,
 }
@@ -32,11 +33,18 @@ pub(super) fn members(cx: &Context, others: Vec<Endpoint>) -> Vec<Member> {
         let host = host.unwrap_or_else(|| endpoint.host.short().to_owned());
         let subject = PolicySubject { container: endpoint.display_name(), network: network.name.to_string(), host };
         let is_l3s = matches!(network.settings.driver, Driver::Ipvlan { mode: IpvlanMode::L3s, .. });
-        Some(Member { subject, identity: identity(network, endpoint), is_l3s })
+        Some(Member { id: endpoint.id.clone(), subject, identity: identity(network, endpoint), is_l3s })
     };
     let mut members: Vec<Member> = registry.endpoints.values().chain(remote).filter_map(member).collect();
     members.sort_by(|a, b| a.subject.cmp(&b.subject));
     members
+}
+
+/// Describes the endpoints of all hosts, as far as this host knows them.
+pub(super) fn known_members(cx: &Context) -> Vec<Member> {
+    let mut remote = cx.records.unwatched_endpoints();
+    remote.extend(cx.registry.lock().remote.values().cloned());
+    members(cx, remote)
 }
 
 pub(super) fn describe(policy: &Policy, members: &[Member]) -> PolicyView {
@@ -45,7 +53,7 @@ pub(super) fn describe(policy: &Policy, members: &[Member]) -> PolicyView {
     PolicyView {
         name: policy.name.clone(),
         networks: policy.networks.as_ref().map(|networks| networks.iter().cloned().collect()),
-        selector: policy.selector.to_string(),
+        selector: if policy.declares.is_some() { policy.summary().join(", ") } else { policy.selector.to_string() },
         ingress: rules(Direction::Ingress),
         egress: rules(Direction::Egress),
         endpoints: selected.map(|member| member.subject.clone()).collect(),
@@ -99,11 +107,17 @@ pub(super) fn warnings(cx: &Context, policy: &Policy, members: &[Member]) -> Vec
         warnings.push(format!("policy {name} selects none of the running containers; hint: {hint}"));
     }
     if let Some(list) = list(selected.iter().copied().filter(|member| !policy.selects(&member.identity))) {
-        warnings.push(format!("policy {name} isolates containers whose names and labels are not known yet: {list}"));
+        warnings.push(format!(
+            "policy {name} isolates containers whose labels are unknown or come from their image: {list}; hint: run \
+             `trunkline check` on their hosts"
+        ));
+    }
+    for selector in policy.peer_selectors().into_iter().filter(|selector| selector.lacks_namespace()) {
+        let hint = "apply the output of `kubectl get namespaces -o yaml`";
+        warnings.push(format!("in policy {name}, the peer {selector} matches no declared namespace; hint: {hint}"));
     }
     let networks: BTreeSet<&String> = selected.iter().map(|member| &member.identity.network).collect();
-    let selectors = policy.peers().filter_map(|peer| if let Peer::Containers(it) = peer { Some(it) } else { None });
-    for selector in selectors.collect::<BTreeSet<_>>().into_iter().filter(|_| !networks.is_empty()) {
+    for selector in policy.peer_selectors().into_iter().filter(|_| !networks.is_empty()) {
         let matches = || members.iter().filter(|member| selector.matches(&member.identity));
         if let Some(list) = list(matches()).filter(|_| !matches().any(|it| networks.contains(&it.identity.network))) {
             warnings.push(format!(

@@ -21,6 +21,7 @@ mod source;
 mod status;
 
 use crate::context::Context;
+use crate::managers::dns::DnsManager;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::policy::ruleset::Drops;
 use enforce::Enforcement;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 pub(crate) struct PolicyManager {
     source: PolicySource,
     overlay: Arc<OverlayManager>,
+    dns: Arc<DnsManager>,
     /// Held during kernel calls. Taken after object locks and change delivery, and before the registry lock.
     enforcement: Mutex<Enforcement>,
     /// The effect of the policies on each isolated endpoint of this host.
@@ -44,9 +46,9 @@ pub(crate) struct PolicyManager {
 }
 
 impl PolicyManager {
-    pub(crate) fn new(overlay: Arc<OverlayManager>) -> Self {
+    pub(crate) fn new(overlay: Arc<OverlayManager>, dns: Arc<DnsManager>) -> Self {
         let (source, enforcement, views, unprotected) = Default::default();
-        Self { source, overlay, enforcement, views, unprotected }
+        Self { source, overlay, dns, enforcement, views, unprotected }
     }
 
     /// Returns the numbers of packets that were dropped since the daemon started.

@@ -31,7 +31,8 @@ impl PolicyManager {
     /// Fails if Docker has not reported the network's name yet, and that name could decide which policies apply.
     pub(super) fn require_final_name(&self, network: &Network) -> Result<(), Error> {
         let is_unnamed = is_provisional(network) && !network.labels.contains_key(DOCKER_NAME_LABEL);
-        if !is_unnamed || self.source.record().policies.iter().all(|policy| policy.covers(network.name.as_str())) {
+        let is_decided = |policy: &policy::Policy| policy.declares.is_some() || policy.covers(network.name.as_str());
+        if !is_unnamed || self.source.record().policies.iter().all(is_decided) {
             return Ok(());
         }
         let message = "cannot select the network's policies, because Docker has not reported its name; hint: try \

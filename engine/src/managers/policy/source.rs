@@ -12,7 +12,7 @@ use crate::schema::POLICY;
 use crate::schema::access::commit_to;
 use crate::schema::keys::log_invalid_record;
 use parking_lot::Mutex;
-use policy::{Compiled, Policy, Subnets};
+use policy::{Compiled, Peer, Policy, Subnets, internet};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::{Entry, EventKind, Txn};
@@ -29,7 +29,7 @@ pub(super) struct PolicySource(Mutex<State>);
 #[derive(Default)]
 struct State {
     record: Arc<PolicyRecord>,
-    /// The networks that the rules of `record` name as peers.
+    /// The networks that the rules of `record` name as peers, and [`internet::LOCAL`] if they name the internet.
     peer_networks: BTreeSet<String>,
     docker_names: DockerNames,
     /// Whether `docker_names` must be found again.
@@ -87,7 +87,13 @@ impl PolicySource {
             }
         }
         let networks = state.peer_networks.iter().filter_map(|name| registry.networks.named(name));
-        let subnets = networks.map(|it| (it.name.to_string(), it.subnets.iter().map(|s| s.prefix).collect())).collect();
+        let mut subnets: Subnets =
+            networks.map(|it| (it.name.to_string(), it.subnets.iter().map(|s| s.prefix).collect())).collect();
+        if state.peer_networks.contains(internet::LOCAL) {
+            let managed = registry.networks.values().flat_map(|it| &it.subnets).map(|subnet| subnet.prefix);
+            let local = managed.chain(registry.addresses.excluded.connected.iter().copied());
+            subnets.insert(internet::LOCAL.into(), internet::local_prefixes(local));
+        }
         state.compile(subnets)
     }
 
@@ -161,6 +167,8 @@ impl PolicySource {
         (state.is_invalid, state.is_lost) = (false, record.generation < state.record.generation);
         if !state.is_lost && *state.record != record {
             state.peer_networks = record.policies.iter().flat_map(Policy::peer_networks).cloned().collect();
+            let has_internet = record.policies.iter().flat_map(Policy::peers).any(|it| matches!(it, Peer::Internet(_)));
+            state.peer_networks.extend(has_internet.then(|| internet::LOCAL.into()));
             (state.record, state.is_outdated, state.must_review_networks) = (Arc::new(record), true, true);
         }
     }

@@ -4,13 +4,14 @@ use crate::context::Context;
 use crate::findings::endpoint_finding;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::identity::identity;
+use crate::managers::policy::impact::{Member, known_members};
 use model::view::{EndpointPolicy, Finding};
-use model::{Endpoint, EndpointId, FindingCode, Network};
-use policy::{Compiled, Direction, Identity};
+use model::{Endpoint, EndpointId, FindingCode, Labels, Network};
+use policy::{Compiled, Direction, Identity, Policy};
 use std::collections::BTreeSet;
 
 impl PolicyManager {
-    /// Updates the cached views of the local endpoints among `changed`, or of all of them.
+    /// Updates the cached views and the DNS restrictions of the local endpoints among `changed`, or of all of them.
     pub(super) fn refresh_views(&self, cx: &Context, compiled: &Compiled, changed: Option<&BTreeSet<EndpointId>>) {
         let identities: Vec<(EndpointId, Identity)> = {
             let registry = cx.registry.lock();
@@ -21,6 +22,7 @@ impl PolicyManager {
             let identify = |it: &Endpoint| Some((it.id.clone(), identity(registry.networks.get(&it.network)?, it)));
             endpoints.into_iter().filter_map(identify).collect()
         };
+        identities.iter().for_each(|(id, it)| self.dns.restrict(cx, id, compiled.dns_servers(it)));
         let new: Vec<_> = identities.into_iter().filter_map(|(id, it)| Some((id, describe(compiled, &it)?))).collect();
         let mut views = self.views.lock();
         match changed {
@@ -39,15 +41,66 @@ impl PolicyManager {
         is_in_doubt.then(|| Finding::new(FindingCode::PolicyIdentityUnknown, "network", &network.name, problem))
     }
 
-    /// Reports the endpoints that policies cannot select or admit, because their names and labels are unknown.
+    /// Reports the endpoints that are isolated because it is unknown whether a policy selects them.
     pub(super) fn check_identities(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Vec<Finding> {
-        if !self.source.compiled(cx).needs_identity(network.name.as_str()) {
-            return Vec::new();
+        let compiled = self.source.compiled(cx);
+        let needs_identity = compiled.needs_identity(network.name.as_str());
+        let check = |endpoint: &Endpoint| {
+            let identity = identity(network, endpoint);
+            let is_in_doubt = |policy: &Policy| policy.may_select(&identity) && !policy.selects(&identity);
+            (identity.container.is_none() || compiled.policies().iter().any(is_in_doubt)).then(|| {
+                let problem = format!("network policies deny its traffic, because {}", doubt(endpoint));
+                endpoint_finding(FindingCode::PolicyIdentityUnknown, endpoint, problem)
+            })
+        };
+        endpoints.iter().filter(|_| needs_identity).filter_map(check).collect()
+    }
+
+    /// Reports the selectors that match nothing on any host, and the local containers that a peer only might match.
+    pub(crate) fn warnings(&self, cx: &Context) -> Vec<Finding> {
+        let (compiled, mut found) = (self.source.compiled(cx), Vec::new());
+        if compiled.is_empty() || cx.records.outage().is_some() {
+            return found;
         }
-        let problem = "the container's name and labels are unknown, so network policies deny its traffic; hint: check \
-                       that the daemon can reach Docker's API, and that the container has at most 8 KiB of labels";
-        let unknown = endpoints.iter().filter(|endpoint| identity(network, endpoint).container.is_none());
-        unknown.map(|it| endpoint_finding(FindingCode::PolicyIdentityUnknown, it, problem)).collect()
+        let members = known_members(cx);
+        for policy in compiled.policies() {
+            let covered = || members.iter().filter(|member| policy.covers(&member.identity.network));
+            let peers = policy.peer_selectors();
+            for selector in peers.iter().copied().chain([&policy.selector]).collect::<BTreeSet<_>>() {
+                if !selector.is_empty() && !covered().any(|member| selector.matches(&member.identity)) {
+                    let hint = "see the names and labels that count with `trunkline endpoint ls --format json`";
+                    let problem = format!("the selector {selector} matches no running container; hint: {hint}");
+                    found.push(Finding::new(FindingCode::PolicySelectorUnmatched, "policy", &policy.name, problem));
+                }
+            }
+            for Member { id, identity, .. } in covered().filter(|member| member.identity.container.is_some()) {
+                let Some(peer) = peers.iter().find(|it| it.may_match(identity) && !it.matches(identity)) else {
+                    continue;
+                };
+                found.extend(cx.registry.lock().endpoints.get(id).map(|endpoint| {
+                    let problem =
+                        format!("policy {} does not count it as {peer}, because {}", policy.name, doubt(endpoint));
+                    endpoint_finding(FindingCode::PolicyPeerUnverified, endpoint, problem)
+                }));
+            }
+        }
+        found
+    }
+}
+
+/// Explains why a selector cannot decide about an endpoint.
+fn doubt(endpoint: &Endpoint) -> &'static str {
+    match (endpoint.options.labels.contains_key(Labels::UNKNOWN), &endpoint.container.namespace) {
+        (is_unknown, _) if !endpoint.is_identified() || is_unknown && endpoint.is_docker() => {
+            "its name and labels are unknown; hint: check that the daemon can reach Docker's API, and that the \
+             container has at most 8 KiB of labels"
+        }
+        (true, None) => "its labels are unknown; hint: run `systemctl enable --now podman.socket`",
+        (true, Some(_)) => "its labels are unknown; hint: declare them in the pod's network annotation, under cni-args",
+        (false, _) => {
+            "its image has the same label; hint: remove the label from the image, or set it with the network \
+             option label.KEY=VALUE"
+        }
     }
 }
 

@@ -39,8 +39,9 @@ pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, E
 }
 
 /// Reports risks that do not affect traffic yet. Their codes are [warnings](FindingCode::is_warning).
-pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
-    ready_networks(cx).iter().flat_map(|network| network_warnings(cx, network)).chain(check_swaps(cx)).collect()
+pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
+    let others = check_swaps(cx).into_iter().chain(managers.policy.warnings(cx)).chain(managers.dns.warnings(cx));
+    ready_networks(cx).iter().flat_map(|network| network_warnings(cx, network)).chain(others).collect()
 }
 
 fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {

@@ -81,6 +81,10 @@ pub struct Flags {
     /// [env: TRUNKLINE_DOCKER_SOCKET] [default: /run/docker.sock]
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,
+    /// Path to the Podman API socket, or `none` to disable it. The daemon reads container labels from it, for network
+    /// policies [env: TRUNKLINE_PODMAN_SOCKET] [default: /run/podman/podman.sock]
+    #[arg(long, value_name = "PATH")]
+    pub podman_socket: Option<PathBuf>,
     /// Directory for persistent state [env: TRUNKLINE_STATE_DIR] [default: /var/lib/trunkline]
     #[arg(long, value_name = "DIR")]
     pub state_dir: Option<PathBuf>,
@@ -184,6 +188,7 @@ pub(super) struct Layer {
     pub(super) dns_listen: Option<Vec<String>>,
     pub(super) docker_plugins: Option<PathBuf>,
     pub(super) docker_socket: Option<PathBuf>,
+    pub(super) podman_socket: Option<PathBuf>,
     pub(super) state_dir: Option<PathBuf>,
     pub(super) run_dir: Option<PathBuf>,
     pub(super) socket: Option<PathBuf>,
@@ -243,6 +248,7 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
         dns_listen: flags.dns_listen.clone(),
         docker_plugins: flags.docker_plugins.clone(),
         docker_socket: flags.docker_socket.clone(),
+        podman_socket: flags.podman_socket.clone(),
         state_dir: flags.state_dir.clone(),
         run_dir: flags.run_dir.clone(),
         socket: socket.map(Path::to_path_buf),

@@ -1,8 +1,9 @@
 //! A read-only client for the parts of the Docker Engine API that reveal names, labels and health.
 
-use crate::docker::objects::{ContainerDetails, ContainerSummary, Event, Info, NetworkDetails};
+use crate::docker::objects::{ContainerDetails, ContainerSummary, Event, ImageDetails, Info, NetworkDetails};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -96,6 +97,23 @@ impl Client {
     /// Inspects a container. Docker does not respond while it is starting or connecting the container.
     pub(super) fn container(&self, id: &str) -> io::Result<ContainerDetails> {
         self.get(&format!("/containers/{id}/json"))
+    }
+
+    /// Returns a container's `labels`, and marks those that it may have inherited from the `image` with this ID.
+    pub(super) fn own_labels(
+        &self,
+        image: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> io::Result<BTreeMap<String, String>> {
+        // Podman can run a directory instead of an image.
+        if labels.is_empty() || image.trim_start_matches("sha256:").is_empty() {
+            return Ok(labels.clone());
+        }
+        let inherited = match self.get::<ImageDetails>(&format!("/images/{image}/json")) {
+            Err(error) if error.kind() == ErrorKind::NotFound && self.socket.exists() => None,
+            found => Some(found?.config.labels),
+        };
+        Ok(model::Labels::mark_inherited(labels, inherited.as_ref()))
     }
 
     /// Sends the request of [`Self::container`] without waiting for the response.

@@ -86,6 +86,7 @@ impl DockerNames {
             Some(error) => self.failed_starts.insert(&container, error),
             None => self.failed_starts.remove(id),
         }
+        let labels = self.client.own_labels(&found.image, &found.config.labels)?;
         for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
             // Health comes first, so that a starting replica never has its service's name without it.
             match found.is_healthy().map(|ready| self.engine.set_ready(Caller::ROOT, &settings.endpoint, ready)) {
@@ -95,8 +96,9 @@ impl DockerNames {
             }
             let aliases: Vec<String> =
                 settings.aliases.iter().filter(|alias| !found.is_short_id(alias)).cloned().collect();
-            let labels = Some(&found.config.labels);
-            self.engine.name_endpoint(&settings.endpoint, &container, &aliases, labels).map_err(io::Error::other)?;
+            self.engine
+                .name_endpoint(&settings.endpoint, &container, &aliases, Some(&labels))
+                .map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -124,7 +126,8 @@ impl DockerNames {
         let found = containers.iter().find(|container| container.name() == Some(listed.name.as_str()));
         let id = found.and_then(|found| Container::field(&found.id));
         let container = Container { id, name: Container::field(&listed.name), ..Container::default() };
-        self.engine.name_endpoint(endpoint, &container, &[], found.map(|found| &found.labels)).map_err(io::Error::other)
+        let labels = found.map(|found| self.client.own_labels(&found.image, &found.labels)).transpose()?;
+        self.engine.name_endpoint(endpoint, &container, &[], labels.as_ref()).map_err(io::Error::other)
     }
 
     /// Runs `lookup` for a plugin request, unless Docker is booting or has stopped responding.

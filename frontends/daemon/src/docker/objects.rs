@@ -17,6 +17,8 @@ pub(super) struct ContainerSummary {
     #[serde(deserialize_with = "or_empty")]
     names: Vec<String>,
     pub(super) state: String,
+    #[serde(rename = "ImageID")]
+    pub(super) image: String,
     #[serde(deserialize_with = "or_empty")]
     pub(super) labels: BTreeMap<String, String>,
     #[serde(deserialize_with = "or_empty")]
@@ -37,6 +39,8 @@ pub(super) struct ContainerDetails {
     #[serde(alias = "ID")]
     pub(super) id: String,
     pub(super) name: String,
+    /// The image's ID.
+    pub(super) image: String,
     #[serde(deserialize_with = "or_empty")]
     pub(super) config: ContainerConfig,
     #[serde(deserialize_with = "or_empty")]
@@ -124,6 +128,13 @@ pub(super) struct ContainerConfig {
     pub(super) hostname: String,
     #[serde(deserialize_with = "or_empty")]
     pub(super) labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ImageDetails {
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) config: ContainerConfig,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -1,6 +1,6 @@
 //! Tests policies while connections, containers, policies and daemons come and go.
 
-use super::lab::{Connection, Inbox, Lab, PORT, at, has_received, named, send};
+use super::lab::{Connection, Inbox, Lab, PORT, at, has_received, ip, named, send};
 use std::io::Write;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -160,7 +160,19 @@ fn removed_rules_are_reported_and_restored() {
         std::fs::write(&saved, host.run("nft", "list table inet trunkline-policy".split(' ')).unwrap().stdout).unwrap();
         Host::new("elsewhere").unwrap().run("nft", ["-f", saved.path().to_str().unwrap()]).unwrap();
 
-        let tables = lab.policy_tables(0);
+        let refused = db.output("dig", ["+tries=1", "@10.9.0.1", "example.com"]).unwrap().stdout;
+        assert!(refused.contains("REFUSED"), "{refused}");
+
+        let (tables, on_host) = (lab.policy_tables(0), Inbox::new(host));
+        let gateway = at(ip(&db, "-4 route show default").split_whitespace().nth(2).unwrap());
+        lab.daemons[0].kill9().unwrap();
+        host.run("nft", ["flush ruleset"]).unwrap();
+        send(&db, gateway, b"db");
+        send(host, at("10.9.0.10"), b"host");
+        lab.daemons[0].launch().unwrap();
+        until!(lab.policy_tables(0) == tables && lab.cli(0, "check").success());
+        assert_eq!(on_host.expect(host, "127.0.0.1"), Vec::<String>::new());
+
         host.run("nft", ["flush ruleset"]).unwrap();
         until!(lab.policy_tables(0) == tables && lab.cli(0, "check").success());
         send(host, at("10.9.0.10"), b"host");

@@ -4,7 +4,7 @@ use super::{
     ALLOWED, DENIED, LAN, OVERLAY, POLICY, apply, count_leaks, create_network, findings, is_answered, leaks, reaches,
     run_in,
 };
-use crate::fixtures::testbed::{Container, HOST_ADDRESS, INTERNET, Runtime, Testbed};
+use crate::fixtures::testbed::{Container, EXTERNAL_NAME, HOST_ADDRESS, INTERNET, Runtime, Testbed};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use testkit::until;
@@ -60,6 +60,25 @@ fn docker_egress_interface_is_covered_from_outside() {
         assert_isolated(bed, &db);
         bed.trunkline("check").unwrap();
 
+        // Only containers' names resolve. The mark gets a query past the redirect, as if the DNS server were down.
+        until!(!db.resolve("other").is_empty() && !other.resolve(EXTERNAL_NAME).is_empty());
+        assert!(db.resolve(EXTERNAL_NAME).is_empty());
+        run_in(&db, "nft 'table ip t { chain c { type filter hook output priority -400; meta mark set 53; }; }'");
+        let dig = format!("for t in notcp tcp; do dig +$t +tries=1 @127.0.0.11 {EXTERNAL_NAME} || :; done");
+        assert!(!run_in(&db, &dig).contains(INTERNET[0]));
+        run_in(&db, "nft delete table ip t");
+
+        // A firewall reload closes the bridge until the daemon restores its tables.
+        let signal = |name| bed.host.run("kill", [name, bed.daemon.pid().unwrap().to_string().as_str()]).unwrap();
+        signal("-STOP");
+        let tables = ["bridge trunkline-docker-ports", "inet trunkline-docker-ports", "inet trunkline-policy-docker"];
+        bed.host.run("nft", [tables.map(|table| format!("delete table {table};")).concat()]).unwrap();
+        let open = Vec::from_iter(paths.iter().filter(|(_, is_open)| is_open()).map(|(name, _)| name));
+        let leaked = reaches(&db, INTERNET[0], DENIED);
+        signal("-CONT");
+        assert!(open.is_empty() && !leaked, "{open:?}");
+        assert_isolated(bed, &db);
+
         // The container cannot divert its neighbor's traffic with a forged ARP request or source MAC address.
         until!(reaches(&other, INTERNET[0], ALLOWED));
         let mac = |container: &Container| {
@@ -112,14 +131,13 @@ fn docker_egress_interface_is_covered_from_outside() {
         bed.trunkline("check").unwrap();
 
         // Administrators save the ruleset, and load it when the interfaces no longer exist.
-        let tables = ["bridge trunkline-docker-ports", "inet trunkline-docker-ports", "inet trunkline-policy-docker"];
         let saved = tables.map(|table| bed.host.run("nft", [format!("list table {table}")]).unwrap().stdout);
         testkit::Host::new("rebooted").unwrap().run("nft", [saved.concat()]).unwrap();
 
         bed.host.run("nft", ["delete table bridge trunkline-docker-ports"]).unwrap();
         until!(bed.host.run("nft", ["list ruleset"]).unwrap().stdout.contains("bridge trunkline-docker-ports"));
         bed.trunkline("policy rm db").unwrap();
-        until!(reaches(&db, INTERNET[0], DENIED));
+        until!(reaches(&db, INTERNET[0], DENIED) && !db.resolve(EXTERNAL_NAME).is_empty());
         assert!(!bed.host.run("nft", ["list tables"]).unwrap().stdout.contains("-docker"));
     });
 }

@@ -75,7 +75,10 @@ fn check(kind: Runtime) {
                 bed.runtime.remove(name).unwrap();
             }
         }
-        bed.runtime.start_client("unselected", "lan", &[], server(DENIED)).unwrap();
+        // Podman's containers count as selected until their labels are known.
+        let other = labeled(kind, "lan").replace("db", "web");
+        let settings = Vec::from_iter((kind == Runtime::Podman).then_some(other));
+        bed.runtime.start_client("unselected", "lan", &settings, server(DENIED)).unwrap();
         until!(leaks(bed) > 0);
         assert!(!bed.host.run("nft", ["list tables"]).unwrap().stdout.contains("trunkline-docker"));
     });

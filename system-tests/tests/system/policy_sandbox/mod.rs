@@ -4,6 +4,7 @@
 mod bypass;
 mod docker;
 mod first_packet;
+mod labels;
 
 use crate::fixtures::testbed::{Container, Driver, Testbed};
 use std::net::{IpAddr, SocketAddr, TcpStream};

@@ -1,0 +1,48 @@
+//! Reads the labels of Podman's containers from its Docker-compatible API, because Podman passes none to plugins.
+//!
+//! Podman locks a container while it attaches it, so the labels arrive just after the container has started.
+
+use crate::docker::client::Client;
+use engine::{Engine, RecvResult};
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Starts a thread that looks up labels through `socket` after every event, until the engine stops.
+pub(crate) fn start(engine: Arc<Engine>, socket: PathBuf) -> io::Result<JoinHandle<()>> {
+    let (client, (_, mut events)) = (Client::new(socket), engine.subscribe_events(None));
+    // Connecting starts Podman's service, so each endpoint gets only one response.
+    let mut answered = BTreeSet::new();
+    thread::Builder::new().name("podman-labels".into()).spawn(move || {
+        loop {
+            let mut pending = if client.socket.exists() { engine.unlabeled_containers() } else { Default::default() };
+            answered.retain(|endpoint| pending.remove(endpoint).is_some());
+            for (endpoint, container) in &pending {
+                let labels =
+                    client.container(container.as_str()).and_then(|it| client.own_labels(&it.image, &it.config.labels));
+                match labels.and_then(|labels| engine.label_endpoint(endpoint, &labels).map_err(io::Error::other)) {
+                    Err(error) if error.kind() != ErrorKind::NotFound => {
+                        tracing::debug!(%container, %error, "failed to get labels from Podman; will retry");
+                        // Without a response, the other containers would only delay a shutdown.
+                        if error.kind() == ErrorKind::WouldBlock {
+                            break;
+                        }
+                    }
+                    _ => _ = answered.insert(endpoint.clone()),
+                }
+            }
+            let is_idle = client.socket.exists() && pending.keys().all(|endpoint| answered.contains(endpoint));
+            match events.next(if is_idle { IDLE_INTERVAL } else { RETRY_INTERVAL }) {
+                RecvResult::Closed => return,
+                // The next round covers the events that have piled up.
+                _ => events = engine.subscribe_events(None).1,
+            }
+        }
+    })
+}

@@ -1,0 +1,46 @@
+//! Labels that are unknown, or that come from an image, isolate a container but grant it nothing.
+
+use super::{ALLOWED, DENIED, OVERLAY, POLICY, apply, create_network, findings, reaches};
+use crate::fixtures::testbed::{Container, INTERNET, Runtime, Testbed};
+use testkit::until;
+
+fn start(bed: &Testbed<'_>, name: &str, flags: &str) -> Container {
+    bed.runtime.start(name, "app", &[flags.to_owned()]).unwrap();
+    bed.runtime.container(name)
+}
+
+fn check(kind: Runtime) {
+    Testbed::run(kind, |bed| {
+        create_network(bed, "app", "overlay", OVERLAY);
+        apply(bed, POLICY);
+        assert!(bed.trunkline("check").unwrap().contains("policy_selector_unmatched"));
+        let (db, web) = (start(bed, "db", "--label=app=db"), start(bed, "web", "--label=app=web"));
+        if kind == Runtime::Podman {
+            assert!(!reaches(&db, INTERNET[0], ALLOWED) && !reaches(&web, INTERNET[0], ALLOWED));
+            assert!(findings(bed).contains("podman.socket") && bed.trunkline("check").is_err());
+        }
+        let _api = bed.runtime.start_api();
+        until!(reaches(&db, INTERNET[0], ALLOWED) && reaches(&web, INTERNET[0], DENIED));
+        assert!(!reaches(&db, INTERNET[0], DENIED));
+        until!(bed.trunkline("check").is_ok_and(|report| !report.contains("policy_")));
+
+        bed.runtime.label_image("app=db");
+        let impostor = start(bed, "impostor", "");
+        until!(findings(bed).contains("its image has the same label"));
+        assert!(!reaches(&impostor, INTERNET[0], ALLOWED));
+        bed.runtime.remove("impostor").unwrap();
+        let option = if kind == Runtime::Podman { "app:" } else { "name=app,driver-opt=" };
+        let confirmed = start(bed, "confirmed", &format!("--network={option}label.app=db"));
+        until!(reaches(&confirmed, INTERNET[0], ALLOWED) && bed.trunkline("check").is_ok());
+    });
+}
+
+#[test]
+fn docker_image_labels_grant_nothing() {
+    check(Runtime::Docker);
+}
+
+#[test]
+fn podman_labels_count_once_they_are_known() {
+    check(Runtime::Podman);
+}
