@@ -19,7 +19,7 @@ use store::Txn;
 /// Time limit for each step that waits for etcd.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time for the current coordinator to remove a member, after which this host takes over.
-const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(20);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time for the engine to reconnect to the store after the members have restarted.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time for a connected daemon to notice that it is no longer registered.
@@ -96,7 +96,7 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
         state.removals += 1;
     })?;
     let warnings = disconnect(node, &revocation);
-    let released = release(node, &host.id, &host.name).and_then(|()| retry(RELEASE_TIMEOUT, || clear_locks(node)));
+    let released = release(node, &host.id, &host.name).and_then(|()| retry(RELEASE_TIMEOUT, || clear_departures(node)));
     // After a failure, the agent releases the host as soon as the store works again.
     let _ = node.update(|state| {
         state.removals = state.removals.saturating_sub(1);
@@ -126,11 +126,10 @@ fn depart(node: &Node, host: &Enrollment) -> Result<()> {
     departure.inspect_err(|_| drop(node.store.revoke(lease)))
 }
 
-/// Deletes the unsigned keys with which a removed host could still block or misdirect the coordinator.
-fn clear_locks(node: &Node) -> Result<()> {
+/// Deletes the departure markers, with which a removed host could keep other hosts from being members.
+fn clear_departures(node: &Node) -> Result<()> {
     let (markers, _) = node.store.list(records::DEPARTING)?;
-    let mut keys = markers.into_iter().map(|marker| marker.key).chain([records::COORDINATOR.into()]);
-    keys.try_for_each(|key| Ok(node.store.commit(Txn::new().delete(key)).map(drop)?))
+    markers.into_iter().try_for_each(|marker| Ok(node.store.commit(Txn::new().delete(marker.key)).map(drop)?))
 }
 
 /// Fails if `host` is a voter whose vote the store needs, because another voter is down.

@@ -84,18 +84,21 @@ struct Coordinator<'s> {
 impl Coordinator<'_> {
     /// Acquires or renews the lock, and returns whether this host holds it.
     fn lead(&mut self) -> Result<bool> {
-        let (store, own) = (&self.shared.node.store, self.shared.node.state().host.serial.to_string());
+        let (store, state) = (&self.shared.node.store, self.shared.node.state());
+        let own = state.host.serial.to_string();
+        let is_member =
+            |holder: &[u8]| state.directory.members.iter().any(|m| m.serial.to_string().as_bytes() == holder);
         let txn = match (self.shared.view.get(records::COORDINATOR), self.lease) {
-            (Some(lock), _) if lock.value != own.as_bytes() => {
+            (Some(lock), _) if lock.value != own.as_bytes() && is_member(&lock.value) => {
                 self.resign();
                 return Ok(false);
             }
-            (Some(_), Some(lease)) => {
+            (Some(lock), Some(lease)) if lock.value == own.as_bytes() => {
                 store.keep_alive(lease).inspect_err(|_| self.lease = None)?;
                 return Ok(true);
             }
-            // This host's previous daemon held the lock.
-            (Some(lock), None) => Txn::new().unchanged(lock.key, lock.revision),
+            // This host's previous daemon held the lock, or it belongs to no member.
+            (Some(lock), _) => Txn::new().unchanged(lock.key, lock.revision),
             (None, _) => Txn::new().absent(records::COORDINATOR),
         };
         let lease = store.grant(LEASE_TTL)?;
