@@ -144,12 +144,12 @@ fn client_changes_only_its_own_networks_and_containers() {
     cluster.ok(1, "network rm own");
 
     // The store works without the member's daemon, but the client can then use only the addresses that it holds.
-    let run = "run -d --net net --ip 10.9.0.50 sleep 3600";
-    cluster.ok(1, &format!("stop {}", cluster.ok(1, run)));
+    cluster.ok(1, "run -d --net net --ip 10.9.0.50 --name c1 sleep 3600");
+    cluster.ok(1, "stop c1");
     cluster.daemons[0].kill9().unwrap();
     cluster.daemons[1].kill9().unwrap();
     cluster.daemons[1].launch().unwrap();
-    cluster.ok(1, run);
+    cluster.ok(1, "run -d --net net --ip 10.9.0.50 --name c2 sleep 3600");
     assert!(cluster.cli(1, "check").stdout.contains("no voter or learner accepts"));
     cluster.daemons[0].launch().unwrap();
     until!(cluster.cli(1, "run --rm --net net --ip 10.9.0.51 true").success());
