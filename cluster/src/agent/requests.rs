@@ -72,10 +72,6 @@ impl Handler for Requests {
         tls::server(&self.node.state().ca, &self.node.server_identity())
     }
 
-    fn is_member(&self, address: IpAddr) -> bool {
-        self.node.state().directory.members.iter().any(|member| member.address == address)
-    }
-
     fn queries(&self) -> Option<&Queries> {
         Some(&self.queries)
     }

@@ -8,9 +8,11 @@ use crate::error::{Error, Result};
 use crate::trust::Serial;
 use crate::trust::authority::Details;
 use model::ErrorCode;
+use parking_lot::Mutex;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -21,16 +23,15 @@ const MAX_HOST_REQUEST_BYTES: u32 = 5 * store::MAX_BYTES as u32;
 /// Time for the TLS handshake and the request together.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-const MAX_CONNECTIONS: usize = 128;
-const MAX_CONNECTIONS_PER_ADDRESS: usize = 8;
+/// The number of connections that can be in their handshake or sending their request.
+const MAX_PENDING: usize = 128;
+/// The number of requests in progress for each certificate, and for all clients without one.
+const MAX_REQUESTS: usize = 128;
 
 /// Responds to requests.
 pub(crate) trait Handler: Send + Sync + 'static {
     /// Returns the TLS configuration for a new connection.
     fn tls(&self) -> Result<ServerConfig>;
-
-    /// Returns whether `address` is that of a member, which unauthenticated clients must not be able to crowd out.
-    fn is_member(&self, address: IpAddr) -> bool;
 
     /// Returns the server for clients that negotiate the query protocol.
     fn queries(&self) -> Option<&Queries> {
@@ -77,36 +78,54 @@ pub(crate) fn listen(address: IpAddr, port: u16) -> Result<TcpListener> {
     })
 }
 
-/// One of the limited number of connections, with its client's address. It is released when dropped.
-type Permit = Arc<IpAddr>;
-
-/// The permits that have been issued.
+/// The clients that are being served. Each entry expires when its thread drops the value.
 #[derive(Default)]
-struct Clients(Vec<Weak<IpAddr>>);
+struct Clients {
+    /// The pending connections and their addresses, oldest first.
+    pending: Vec<(IpAddr, Weak<TcpStream>)>,
+    /// The certificate of each request in progress.
+    callers: Vec<Weak<Option<Serial>>>,
+}
 
 impl Clients {
-    fn admit(&mut self, client: IpAddr, is_member: bool) -> Option<Permit> {
+    /// Adds a pending connection. If there is no room, closes the oldest one of the address that has the most.
+    ///
+    /// Refusing the new one would let any user of a host lock out its daemon, because they share an address.
+    fn add_pending(&mut self, client: IpAddr, socket: TcpStream) -> Arc<TcpStream> {
+        self.pending.retain(|(_, socket)| socket.strong_count() > 0);
+        if self.pending.len() >= MAX_PENDING {
+            let mut counts = BTreeMap::<IpAddr, usize>::new();
+            self.pending.iter().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
+            let oldest = (0..self.pending.len()).rev().max_by_key(|at| counts.get(&self.pending[*at].0));
+            let socket = oldest.and_then(|at| self.pending.remove(at).1.upgrade());
+            let _ = socket.map(|socket| socket.shutdown(Shutdown::Both));
+        }
         // Any local user can choose among all loopback addresses.
         let client = if client.is_loopback() { Ipv4Addr::LOCALHOST.into() } else { client };
-        self.0.retain(|permit| permit.strong_count() > 0);
-        let from_client = self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == client).count();
-        let has_room = (is_member || self.0.len() < MAX_CONNECTIONS) && from_client < MAX_CONNECTIONS_PER_ADDRESS;
-        has_room.then(|| Arc::new(client)).inspect(|permit| self.0.push(Arc::downgrade(permit)))
+        let socket = Arc::new(socket);
+        self.pending.push((client, Arc::downgrade(&socket)));
+        socket
+    }
+
+    /// Adds a request, or returns `None` if `caller` has too many.
+    fn add_request(&mut self, caller: Option<Serial>) -> Option<Arc<Option<Serial>>> {
+        self.callers.retain(|caller| caller.strong_count() > 0);
+        let count = self.callers.iter().filter_map(Weak::upgrade).filter(|other| **other == caller).count();
+        (count < MAX_REQUESTS).then(|| Arc::new(caller)).inspect(|added| self.callers.push(Arc::downgrade(added)))
     }
 }
 
 fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
-    let mut clients = Clients::default();
+    let clients = Arc::new(Mutex::new(Clients::default()));
     loop {
         match listener.accept() {
             Ok((socket, client)) => {
-                let Some(permit) = clients.admit(client.ip(), handler.is_member(client.ip())) else {
-                    continue;
-                };
-                let handler = Arc::clone(handler);
+                let Ok(copy) = socket.try_clone() else { continue };
+                let pending = clients.lock().add_pending(client.ip(), copy);
+                let (handler, clients) = (Arc::clone(handler), Arc::clone(&clients));
                 // If the thread cannot start, the connection is closed.
                 let _ = thread::Builder::new().name("cluster-request".into()).spawn(move || {
-                    if let Err(error) = serve(socket, &*handler, permit) {
+                    if let Err(error) = serve(socket, &*handler, &clients, pending) {
                         tracing::debug!(%client, %error, "request on the cluster port failed");
                     }
                 });
@@ -118,7 +137,12 @@ fn accept(listener: &TcpListener, handler: &Arc<dyn Handler>) {
     }
 }
 
-fn serve(socket: TcpStream, handler: &dyn Handler, permit: Permit) -> io::Result<()> {
+fn serve(
+    socket: TcpStream,
+    handler: &dyn Handler,
+    clients: &Mutex<Clients>,
+    pending: Arc<TcpStream>,
+) -> io::Result<()> {
     let mut config = handler.tls().map_err(io::Error::other)?;
     config.alpn_protocols.extend(handler.queries().map(|_| query::PROTOCOL.to_vec()));
     let connection = ServerConnection::new(config.into()).map_err(io::Error::other)?;
@@ -128,11 +152,13 @@ fn serve(socket: TcpStream, handler: &dyn Handler, permit: Permit) -> io::Result
     }
     if let Some(queries) = handler.queries().filter(|_| stream.conn.alpn_protocol().is_some()) {
         // Queries have their own limits, so that they cannot crowd out renewals and removals.
-        return queries.serve(stream, permit);
+        return queries.serve(stream, pending);
     }
     let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
     let caller = certificate.and_then(|certificate| Details::from_der(certificate).ok()?.serial);
     let request = receive(&mut stream, if caller.is_some() { MAX_HOST_REQUEST_BYTES } else { MAX_REQUEST_BYTES })?;
+    let _request = clients.lock().add_request(caller).ok_or_else(|| io::Error::other("too many requests"))?;
+    drop(pending);
     let response =
         serde_json::from_slice(&request).map_err(Error::from).and_then(|request| handler.handle(caller, request));
     stream.sock.reset(RESPONSE_TIMEOUT);
@@ -144,15 +170,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_hosts_cannot_take_a_members_connection() {
-        let mut clients = Clients::default();
-        let take = |clients: &mut Clients, network: u8| -> Vec<Permit> {
-            (0..=255).filter_map(|host| clients.admit([network, 0, 0, host].into(), false)).collect()
+    fn idle_connections_displace_only_older_ones_of_their_own_address() {
+        let (mut clients, listener) = (Clients::default(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let mut connect = |address: [u8; 4]| {
+            let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            (clients.add_pending(address.into(), listener.accept().unwrap().0), client)
         };
-        let (local, remote) = (take(&mut clients, 127), take(&mut clients, 10));
-        assert_eq!((local.len(), local.len() + remote.len()), (MAX_CONNECTIONS_PER_ADDRESS, MAX_CONNECTIONS));
-        assert!(clients.admit([192, 0, 2, 1].into(), true).is_some());
-        drop(remote);
-        assert!(!take(&mut clients, 10).is_empty());
+        let other = connect([192, 0, 2, 1]);
+        let local = Vec::from_iter((0..=MAX_PENDING).map(|n| connect([127, 0, 0, n as u8])));
+        let is_open = |(socket, _): &(Arc<TcpStream>, _)| io::Write::write(&mut &**socket, b"x").is_ok();
+        assert!(is_open(&other));
+        assert_eq!(local.iter().position(is_open), Some(2));
+        assert!(local[2..].iter().all(is_open));
+    }
+
+    #[test]
+    fn anonymous_requests_cannot_crowd_out_a_host() {
+        let mut clients = Clients::default();
+        let anonymous = Vec::from_iter((0..2 * MAX_REQUESTS).filter_map(|_| clients.add_request(None)));
+        assert_eq!(anonymous.len(), MAX_REQUESTS);
+        assert!(clients.add_request(Some(Serial::from_secret(&[1]))).is_some());
+        drop(anonymous);
+        assert!(clients.add_request(None).is_some());
     }
 }

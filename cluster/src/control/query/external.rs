@@ -36,10 +36,6 @@ impl Handler for Requests {
         self.identity.server_config()
     }
 
-    fn is_member(&self, address: IpAddr) -> bool {
-        (self.queries.find_host)(&|host| host.vtep == address).is_some()
-    }
-
     fn queries(&self) -> Option<&Queries> {
         Some(&self.queries)
     }

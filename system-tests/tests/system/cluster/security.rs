@@ -164,8 +164,8 @@ fn unknown_hosts_and_unprivileged_users_get_nothing() {
     for body in [r#""locate""#, r#""leave""#, r#"{"renew": ""}"#] {
         assert!(request(&cluster, None, body).contains("permission_denied"), "{body}");
     }
-    // One address that holds connections open, or sends garbage, does not keep out the others.
-    let connect = || underlay.store.enter(|| TcpStream::connect("192.168.56.11:7947").unwrap()).unwrap();
+    // A user who holds connections open, or sends garbage, does not keep out even the daemon of the same host.
+    let connect = || underlay.hosts[1].enter(|| TcpStream::connect("192.168.56.11:7947").unwrap()).unwrap();
     let mut idle: Vec<TcpStream> = (0..200).map(|_| connect()).collect();
     let _ = idle[0].write_all(&[0xff; 100_000]);
     cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
