@@ -97,7 +97,8 @@ impl Queries {
             frame::write(stream, Kind::Chunk, chunk)
                 .inspect_err(|_| drop(stream.sock.socket().shutdown(Shutdown::Both)))
         };
-        let response = self.service.handle(&caller.name, name, body.as_bytes(), &mut sink)?;
+        // A host chooses the name in its own record.
+        let response = self.service.handle(caller.id.as_str(), name, body.as_bytes(), &mut sink)?;
         if response.len() > MAX_RESPONSE_BYTES as usize {
             let message = format!("response exceeds the limit of {MAX_RESPONSE_BYTES} bytes");
             return Err(Error::new(ErrorCode::LimitExceeded, message));

@@ -93,7 +93,7 @@ fn connection_is_reused_and_survives_a_restart() {
     assert_eq!(a.call(&b, "thread").unwrap(), a.call(&b, "thread").unwrap());
     b.stop();
     let (_queries, _port) = TestHost::listen(&b.identity, &b.records, b.record.vtep);
-    assert_eq!(a.call(&b, "caller").unwrap(), b"a");
+    assert_eq!(a.call(&b, "caller").unwrap(), a.record.id.as_str().as_bytes());
 }
 
 #[test]

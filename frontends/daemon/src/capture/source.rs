@@ -54,7 +54,7 @@ impl Selection {
     }
 }
 
-/// Adds this host's packets to `queue` until the capture ends. `caller` is the name of the host that requested it.
+/// Adds this host's packets to `queue` until the capture ends. `caller` is the ID of the host that requested it.
 pub(super) fn run(
     app: &App,
     query: &CaptureQuery,

@@ -35,7 +35,7 @@ pub(crate) struct Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    /// Returns the name of the authenticated host that sent the query, or `None` if it is this host.
+    /// Returns the ID of the authenticated host that sent the query, or `None` if it is this host.
     pub(crate) fn host(&self) -> Option<&str> {
         self.host
     }

@@ -99,6 +99,9 @@ fn managed_cluster_revokes_access_on_members_and_clients() {
     }
     managed::add_net(&cluster);
     assert_captures(&cluster, 1);
+    // The log identifies the caller by its certificate, because a host can give itself any name.
+    let caller = format!("from={}", cluster.json(0, "cluster status")["hosts"][0]["id"]);
+    assert!(cluster.daemons[1].log().lines().any(|line| line.contains("capture started") && line.contains(&caller)));
     let stolen = tempfile::NamedTempFile::new().unwrap();
     std::fs::copy(cluster.daemons[2].state_dir().join("cluster/host.pem"), &stolen).unwrap();
     assert!(query(&underlay, 1, Some(stolen.path())).contains("unsupported"));
