@@ -43,6 +43,8 @@ mod tokens;
 mod trust;
 
 pub use commands::{Advertised, Cluster, ManagedStore, Settings};
+#[cfg(feature = "fuzzing")]
+pub use control::fuzzing;
 pub use control::query::{Queries, Service, Sink};
 pub use error::Error;
 pub use state::is_configured;

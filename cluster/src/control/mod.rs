@@ -5,6 +5,8 @@
 //! A client that negotiates the [`query`] protocol uses that instead.
 
 pub(crate) mod client;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub(crate) mod query;
 pub(crate) mod server;
 mod stream;

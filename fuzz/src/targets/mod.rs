@@ -1,6 +1,7 @@
 //! The list of fuzz targets and their shared helpers.
 
 mod authorization;
+mod cluster;
 mod cni;
 mod daemon;
 mod dhcp;
@@ -57,6 +58,7 @@ pub const ALL: &[Target] = &[
     target("model-views", records::views, dictionary::RECORDS),
     target("packet-frame", packet::frame, dictionary::FRAMES),
     target("packet-announcement", packet::announcement, dictionary::FRAMES),
+    target("packet-membership", packet::membership, dictionary::FRAMES),
     target("dhcp-reply", dhcp::reply, dictionary::DHCP),
     target("dhcp-reply6", dhcp::reply6, dictionary::DHCP6),
     target("names-question", dns::query, dictionary::DNS),
@@ -80,6 +82,9 @@ pub const ALL: &[Target] = &[
     target("store-consul", store::consul, dictionary::CONSUL),
     target("store-journal", store::journal, dictionary::JOURNAL),
     target("store-import", store::import, dictionary::IMPORT),
+    target("cluster-request", cluster::request, cluster::DICTIONARY),
+    target("cluster-query", cluster::query, cluster::DICTIONARY),
+    target("cluster-certificate", cluster::certificate, &[]),
     target("daemon-config", daemon::config, dictionary::CONFIG),
     target("daemon-address", daemon::address, dictionary::ADDRESSES),
     target("daemon-body", daemon::body, dictionary::REQUESTS),

@@ -1,5 +1,6 @@
 //! Fuzzes Ethernet frame parsing and encoding.
 
+use ::packet::membership::Message;
 use ::packet::{Frame, FrameTag, Payload, Transport, ethertype, icmpv6_checksum, internet_checksum};
 use model::MacAddr;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -39,6 +40,20 @@ fn payload(frame: &Frame, body: &[u8]) {
             assert_eq!(datagram.source.is_ipv4(), datagram.destination.is_ipv4());
             assert_eq!(datagram.source.is_ipv4(), frame.ethertype == ethertype::IPV4);
             assert!(body.len() >= if datagram.source.is_ipv4() { 20 } else { 40 });
+        }
+    }
+}
+
+/// Checks that an IGMP or MLD report names only its sender, and no more groups than fit in the frame.
+pub(super) fn membership(input: &[u8]) {
+    match Message::parse(input) {
+        None => {}
+        Some(Message::Query) => assert_eq!(input[0] & 1, 1, "a query must be sent to a group"),
+        Some(Message::Report { station, groups }) => {
+            assert_eq!(input[6..12], station.0);
+            assert!(groups.len() <= input.len() / 8);
+            let is_ipv4 = input[12..14] == ethertype::IPV4.to_be_bytes();
+            assert!(groups.iter().all(|(group, _)| group.is_multicast() && group.is_ipv4() == is_ipv4));
         }
     }
 }

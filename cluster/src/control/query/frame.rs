@@ -13,7 +13,7 @@ const MAX_ERROR_CHARS: usize = 1000;
 
 /// The type of a message, which is its last byte so that removing it copies nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// The query's name, a newline and a JSON value.
     Request = 1,
     /// Arbitrary bytes.
@@ -29,7 +29,7 @@ pub(super) fn write(stream: &mut impl Write, kind: Kind, payload: &[u8]) -> io::
 }
 
 /// Reads a message whose payload has at most `limit` bytes.
-pub(super) fn read(stream: &mut impl Read, limit: u32) -> io::Result<(Kind, Vec<u8>)> {
+pub(crate) fn read(stream: &mut impl Read, limit: u32) -> io::Result<(Kind, Vec<u8>)> {
     let mut payload = receive(stream, limit + 1)?;
     let tag = payload.pop();
     let kinds = [Kind::Request, Kind::Chunk, Kind::Done, Kind::Failed];
@@ -45,7 +45,7 @@ pub(super) fn unexpected() -> io::Error {
 }
 
 /// Parses the payload of a `Failed` message into an error with one line of bounded length.
-pub(super) fn parse_error(payload: &[u8]) -> io::Result<Error> {
+pub(crate) fn parse_error(payload: &[u8]) -> io::Result<Error> {
     let Error { code, message } = serde_json::from_slice(payload).map_err(|_| unexpected())?;
     Ok(Error::new(code, message.replace('\n', " ").chars().take(MAX_ERROR_CHARS).collect::<String>()))
 }

@@ -9,7 +9,7 @@
 
 mod client;
 pub(crate) mod external;
-mod frame;
+pub(super) mod frame;
 mod pool;
 mod server;
 #[cfg(test)]
@@ -33,7 +33,7 @@ pub type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
 /// Handles the queries of other hosts.
 pub trait Service: Send + Sync + 'static {
-    /// Handles the query `name` from the authenticated host `caller`. `body` and the result are JSON.
+    /// Handles the query `name` from the host with the ID `caller`. `body` and the result are JSON.
     fn handle(&self, caller: &str, name: &str, body: &[u8], sink: Sink<'_>) -> Result<Vec<u8>>;
 }
 
