@@ -79,6 +79,8 @@ fn hosts_with_and_without_containers_reach_every_container() {
             }
         };
         assert_connected();
+        // The rules that keep users from sending VXLAN packets must let their encapsulated traffic pass.
+        sh(&underlay.hosts[1], "timeout 20 setpriv --reuid 65534 --clear-groups bash -c ': </dev/tcp/10.9.0.200/80'");
         cluster.converge("net", 2);
 
         assert!(!cluster.ok(1, "parent ls").contains("tl-"));

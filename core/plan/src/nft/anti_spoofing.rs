@@ -23,6 +23,8 @@ pub fn table(settings: &Settings, neighbors: impl Iterator<Item = Neighbor>) -> 
     let rules = Text::new(include_str!("anti_spoofing.nft"))
         .with("floating", has_proxy.then(|| Text::new(include_str!("floating.nft"))))
         .with("vxlan", crate::overlay::VXLAN)
+        .with("host_port", crate::overlay_access::PORT)
+        .with("host_priority", super::vxlan::HOST_PRIORITY)
         .with("tunneled_arp", TUNNELED_ARP)
         .with("raw_floating4", raw(&floating4))
         .with("raw_floating6", raw(&floating6))

@@ -6,7 +6,10 @@ use model::{FindingCode, Vni};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The rules for the VXLAN packets of this host's overlays. Packets with other VNIs are left alone.
+/// The priority that tags the frames from a host's interface on an overlay. Setting it on a socket takes privileges.
+pub(super) const HOST_PRIORITY: u32 = 0x7472_0000;
+
+/// The rules for the VXLAN packets of this host's overlays.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VxlanPolicy {
     /// The UDP ports that containers behind other software's NAT must not send from or to.
@@ -17,6 +20,9 @@ pub struct VxlanPolicy {
     pub members: BTreeSet<IpAddr>,
     /// The ports whose packets are not exempt from connection tracking, because the host's firewall may need it.
     pub tracked: BTreeSet<u16>,
+    /// The VXLAN ports that no other software uses. Users and bridges are kept from them whatever the VNI, because the
+    /// rules see only the first datagram of a `UDP_SEGMENT` batch.
+    pub exclusive: BTreeSet<u16>,
 }
 
 /// The source addresses from which an overlay accepts VXLAN packets.
@@ -51,6 +57,10 @@ impl VxlanPolicy {
         Text::new(include_str!("vxlan.nft"))
             .with("peers", Text::from_iter(overlays().filter_map(peer)))
             .with("port", port)
+            .with("host_priority", HOST_PRIORITY)
+            .with("vnis", Vec::from_iter(overlays().map(|(vni, _)| vni)))
+            .when("if_exclusive", self.exclusive.contains(&port))
+            .when("if_closed", !restricted.is_empty() && restricted.len() == overlays().count())
             .when("if_restricted", !restricted.is_empty())
             .with("restricted", restricted)
             .with("untracked", untracked)

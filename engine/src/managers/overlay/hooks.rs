@@ -57,6 +57,10 @@ impl Manager for OverlayManager {
         }
     }
 
+    fn after_sync(&self, cx: &Context) {
+        self.follow_networks(cx);
+    }
+
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         match event {
             KernelEvent::PeerEntryGone { namespace, key } => {

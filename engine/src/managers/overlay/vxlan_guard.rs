@@ -9,6 +9,7 @@ use crate::registry::Registry;
 use crate::registry::change::Change;
 use kernel::{Netns, flows};
 use model::{Driver, Network, Resolution};
+use plan::ObservedKind;
 use plan::nft::vxlan::{VxlanPolicy, VxlanSenders};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -21,8 +22,17 @@ impl OverlayManager {
 
     /// Updates the rules after the host's firewall may have changed, unless the host has no overlays.
     pub(super) fn refresh_vxlan_guard(&self, cx: &Context) {
-        if !self.namespaces.lock().is_empty() {
+        let is_trusted = !trusted_ports(&cx.registry.lock()).is_empty();
+        if is_trusted || !self.namespaces.lock().is_empty() {
             self.update_vxlan_guard(cx, true);
+        }
+    }
+
+    /// Updates the rules if the cluster has got its first or lost its last unencrypted overlay on a port.
+    pub(super) fn follow_networks(&self, cx: &Context) {
+        let ports = trusted_ports(&cx.registry.lock());
+        if self.vxlan_guard.lock().trusted_ports != ports {
+            self.update_vxlan_guard(cx, false);
         }
     }
 
@@ -35,7 +45,7 @@ impl OverlayManager {
                 Change::RemoteEndpoint { revision: 0, .. } => guard.has_unregistered_members,
                 _ => false,
             };
-            !guard.policy.overlays.is_empty() && changes.iter().any(matters)
+            !(guard.policy.overlays.is_empty() && guard.trusted_ports.is_empty()) && changes.iter().any(matters)
         };
         if is_affected {
             self.update_vxlan_guard(cx, false);
@@ -52,6 +62,8 @@ impl OverlayManager {
                 // The ports of overlays whose records were lost are unknown, so keep their rules.
                 return;
             }
+            guard.trusted_ports = trusted_ports(&registry);
+            policy.ports.extend(&guard.trusted_ports);
             policy.members = registered_members(&registry);
             let registered = policy.members.len();
             // A store that loses a host's record must not interrupt its traffic, so keep the hosts of all known
@@ -66,6 +78,10 @@ impl OverlayManager {
         policy.tracked = match verify || vxlan_ports(&policy) != vxlan_ports(&guard.policy) {
             true => tracked_ports(cx, &vxlan_ports(&policy), &guard.policy.tracked),
             false => guard.policy.tracked.clone(),
+        };
+        policy.exclusive = match verify || policy.ports != guard.policy.ports {
+            true => exclusive_ports(cx, &vxlan_ports(&policy) | &guard.trusted_ports),
+            false => guard.policy.exclusive.clone(),
         };
         match cx.nftables.set(&Owner::Host, &Netns::Host, policy.table()) {
             // A container may have taken a port before the rules existed.
@@ -103,6 +119,27 @@ impl OverlayManager {
         }
         policy
     }
+}
+
+/// Returns the ports on which other hosts accept VXLAN packets from this host, even if it is on none of the overlays.
+fn trusted_ports(registry: &Registry) -> BTreeSet<u16> {
+    let port = |network: &Network| match network.settings.driver {
+        Driver::Overlay { port, resolution: Resolution::Store, .. } if !network.settings.encrypted => Some(port),
+        _ => None,
+    };
+    let is_shared =
+        |network: &&Network| registry.hosts.len() > 1 && !registry.networks.is_leaving(network.name.as_str());
+    registry.networks.values().filter(is_shared).filter_map(port).collect()
+}
+
+/// Returns the `ports` that no VXLAN interface in the host's namespace uses. Those of overlays are elsewhere.
+fn exclusive_ports(cx: &Context, mut ports: BTreeSet<u16>) -> BTreeSet<u16> {
+    for link in (!ports.is_empty()).then(|| cx.kernel.host_links().ok()).flatten().unwrap_or_default() {
+        if let ObservedKind::Vxlan(vxlan) = link.kind {
+            ports.remove(&vxlan.port);
+        }
+    }
+    ports
 }
 
 /// Returns the underlay addresses of the cluster's hosts. Failed hosts count, because their containers may be running.

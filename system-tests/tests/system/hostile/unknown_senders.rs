@@ -25,14 +25,19 @@ impl Victim {
         Self { socket, address, headers: [&vxlan[..], &container.mac("eth0").0, &[2, 0, 0, 0, 0, 9, 8, 0]].concat() }
     }
 
+    /// Sends the container one byte from the underlay address `from` on `host`.
+    fn inject(&self, host: &Host, from: &str, vtep: &str, byte: u8) {
+        let source = SocketAddrV4::new(Ipv4Addr::from(self.address.ip().to_bits() | 0xf0), 5555);
+        let packet = [self.headers.clone(), udp(source, self.address, &[byte])].concat();
+        host.enter(|| UdpSocket::bind((from, 0)).unwrap().send_to(&packet, (vtep, 4789)).unwrap()).unwrap();
+    }
+
     /// Injects a packet from each sender in turn, and returns the positions of those that arrive. The last one must.
     fn accepted(&self, vtep: &str, senders: &[(&Host, &str)]) -> Vec<usize> {
-        let source = SocketAddrV4::new(Ipv4Addr::from(self.address.ip().to_bits() | 0xf0), 5555);
         for (position, (host, from)) in senders.iter().enumerate() {
-            let packet = [self.headers.clone(), udp(source, self.address, &[position as u8])].concat();
             // Resolve the neighbor first, so that the packets stay in order.
             host.run("ping", ["-c", "1", "-W", "20", "-I", from, vtep]).unwrap();
-            host.enter(|| UdpSocket::bind((*from, 0)).unwrap().send_to(&packet, (vtep, 4789)).unwrap()).unwrap();
+            self.inject(host, from, vtep, position as u8);
         }
         let mut arrived = Vec::new();
         while arrived.last() != Some(&(senders.len() - 1)) {
@@ -101,4 +106,54 @@ fn unknown_senders_are_dropped_on_ipv6_underlay() {
         underlay.store.add_address("eth0", &format!("fd56::{last}/64")).unwrap();
     }
     unknown_senders_are_dropped(&underlay, "fd56::");
+}
+
+#[test]
+fn users_and_bridge_containers_cannot_send_as_a_host() {
+    let underlay = Underlay::new(3);
+    let (etcd, [h0, h1, idle]) = (underlay.etcd(1), &underlay.hosts[..]) else { unreachable!() };
+    let cluster = Cluster::start(&underlay, &etcd);
+    cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
+    let container = Container::run(&cluster, 0, "net", "c0");
+    let victim = Victim::new(&cluster, &container, "net");
+    let (vtep, member) = ("192.168.56.11", "192.168.56.12");
+    let sh = |host: &Host, script: &str| host.output("bash", ["-ec", script]).unwrap();
+
+    // The other hosts trust the address of a host that is not on the overlay, too.
+    let as_user = |target: &str| format!("setpriv --reuid 65534 --clear-groups bash -c 'echo x >/dev/udp/{target}'");
+    for host in [h0, idle] {
+        until!(!sh(host, &as_user("192.168.56.11/4789")).success());
+        assert!(sh(host, &as_user("192.168.56.11/4790")).success());
+    }
+
+    // A container on the receiving host or on another one takes a member's address.
+    let containers = [h0, idle].map(|host| {
+        let container = Host::new("c").unwrap();
+        host.forward().unwrap();
+        let bridge = format!(
+            "ip link add br-app up type bridge; ip address add 172.20.0.1/16 dev br-app
+             ip link add veth0 up master br-app type veth peer name eth0 netns {}
+             sysctl -w net.ipv4.conf.all.rp_filter=2",
+            container.path().display()
+        );
+        assert!(sh(host, &bridge).success());
+        let setup = format!(
+            "ip link set eth0 up; ip address add 172.20.0.2/16 dev eth0; ip address add {member}/32 dev eth0
+             ip route add default via 172.20.0.1; ping -c 1 -W 20 172.20.0.1"
+        );
+        assert!(sh(&container, &setup).success());
+        container
+    });
+    for container in &containers {
+        victim.inject(container, member, vtep, 9);
+    }
+    assert_eq!(victim.accepted(vtep, &[(h1, member)]), [0]);
+
+    // Routing can still be asymmetric.
+    let other_way =
+        format!("ip link add out up type veth peer name end; ip link set end up; ip route add {member} dev out");
+    assert!(sh(h0, &other_way).success());
+    victim.inject(h1, member, vtep, 7);
+    let mut received = [0];
+    assert_eq!((victim.socket.recv(&mut received).unwrap(), received), (1, [7]));
 }
