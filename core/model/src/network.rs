@@ -93,6 +93,32 @@ pub struct Settings {
     pub encrypted: bool,
 }
 
+/// Precedes the last digit of a network ID that promises protections.
+const PROMISE_MARKER: u32 = 0x5ea1_ed00;
+
+impl Settings {
+    /// Returns a bit for each protection that can never be turned off.
+    fn protections(&self) -> u32 {
+        u32::from(self.encrypted && self.driver.has_stored_peers()) | u32::from(self.internal) << 1
+    }
+
+    /// Creates the ID of a network with these settings. It ends in a promise of their protections, if they have any.
+    ///
+    /// A host that has never seen the network can thus tell that its record was weakened, without trusting the store.
+    pub fn network_id(&self, mut entropy: [u8; 32]) -> NetworkId {
+        if self.protections() != 0 {
+            entropy[28..].copy_from_slice(&(PROMISE_MARKER | self.protections()).to_be_bytes());
+        }
+        NetworkId::from_entropy(entropy)
+    }
+
+    /// Returns whether these settings have all protections that `id` promises.
+    pub fn keep_promises_of(&self, id: &NetworkId) -> bool {
+        let end = u32::from_str_radix(&id.as_str()[56..], 16).unwrap_or_default();
+        end & !3 != PROMISE_MARKER || end & 3 & !self.protections() == 0
+    }
+}
+
 fn default_true() -> bool {
     true
 }

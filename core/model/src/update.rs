@@ -182,7 +182,7 @@ fn changed_options(old: &Network, new: &Network) -> impl Iterator<Item = &'stati
 pub fn fixed_difference(old: &Network, new: &Network) -> Option<String> {
     let fixed = |network: &Network| {
         let Settings { driver, dhcp, internal, default_parent, encrypted, .. } = network.settings;
-        (driver, dhcp, internal, default_parent, encrypted)
+        (driver, dhcp, internal, default_parent, encrypted, network.settings.via.clone())
     };
     let option = changed_options(old, new).find(|option| option.update == Update::Fixed);
     option

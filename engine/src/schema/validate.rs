@@ -26,13 +26,14 @@ pub(crate) fn is_host_address(address: IpAddr) -> bool {
     !(address.is_unspecified() || address.is_loopback() || address.is_multicast() || broadcast)
 }
 
-/// Parses a network record and checks its key, announcement count and MTU.
+/// Parses a network record and checks its key, protections, announcement count and MTU.
 pub(crate) fn network(key: &str, value: &[u8]) -> Result<Network, Error> {
     let network: Network = read(key, value)?;
     // In a cluster, each host has a separate host-access record. A network imported from a standalone host may still
     // list addresses here. They stay claimed, but no host uses them.
     let network = Network { host_access_addresses: Vec::new(), ..network };
     check(key, key == network_key(&network.id), "the network ID does not match the key")?;
+    check(key, network.settings.keep_promises_of(&network.id), "the network is no longer encrypted or internal")?;
     check(key, network.settings.advertise.count <= MAX_ANNOUNCEMENTS, "the announcement count exceeds the limit")?;
     check(key, network.settings.mtu.is_none_or(|mtu| MTU_RANGE.contains(&mtu)), "the MTU is out of range")?;
     Ok(network)

@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::ops::integrity::validate::validate_record;
 use crate::registry::quarantine::reason;
 use crate::schema::SNAPSHOT;
+use crate::schema::keys::network_id;
 use crate::this_host::ID;
 use crate::{Error, schema};
 use model::view::Finding;
@@ -50,9 +51,22 @@ pub(super) fn scan_embedded(cx: &Context) -> Result<Vec<InvalidRecord>, Error> {
 pub(super) fn scan_all(cx: &Context) -> Result<Vec<InvalidRecord>, Error> {
     let mut found = scan_embedded(cx)?;
 
-    let invalid = |entry| Some(InvalidRecord { reason: problem(&entry)?, entry, shared: true });
+    let invalid = |entry| {
+        let reason = problem(&entry).or_else(|| ignored_change(cx, &entry))?;
+        Some(InvalidRecord { reason, entry, shared: true })
+    };
     found.extend(cx.records.untrusted_entries()?.into_iter().filter_map(invalid));
     Ok(found)
+}
+
+/// Describes a network record whose settings this host has read and not adopted. A host that joins later would.
+fn ignored_change(cx: &Context, entry: &Entry) -> Option<String> {
+    let id = network_id(&entry.key)?;
+    let stored = schema::validate::network(&entry.key, &entry.value).ok()?;
+    let registry = cx.registry.lock();
+    let is_read = registry.networks.revision(&id) == Some(entry.revision) && registry.updates.get(&id).is_none();
+    let known = registry.networks.get(&id).filter(|known| is_read && known.settings != stored.settings)?;
+    Some(format!("the settings of network {} were changed without a valid update", known.name))
 }
 
 /// Logs and quarantines the invalid records in the embedded store. Must run before anything is loaded.

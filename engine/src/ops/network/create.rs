@@ -85,7 +85,7 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
     let spec = &spec;
     cx.records.require_store(&spec.name)?;
     let discovered = if resolved.learns_ipv4() { discover(cx, &mut resolved)? } else { None };
-    let id = NetworkId::from_entropy(entropy()?);
+    let id = resolved.settings.network_id(entropy()?);
     let _guard = cx.locks.take(parent_locks(cx, &resolved.parent).into_iter().chain([Lock::Network(id.clone())]));
     let mut draft = draft_network(cx, id, spec, resolved)?;
     if let Err(error) = apply_draft(cx, managers, &mut draft) {
