@@ -27,8 +27,8 @@ const REREGISTER_TIME: Duration = Duration::from_secs(5);
 /// Time for a restarted etcd to serve requests again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Removes the host that `reference` names, and returns warnings.
-pub(crate) fn remove(node: &Node, reference: &str, force: bool) -> Result<Vec<String>> {
+/// Removes the host that `reference` names, and returns its ID and warnings.
+pub(crate) fn remove(node: &Node, reference: &str, force: bool) -> Result<(HostId, Vec<String>)> {
     node.state().require_authority("remove")?;
     let state = node.load_roster().unwrap_or_else(|_| node.state());
     let views = node.engine()?.0.hosts();
@@ -57,7 +57,7 @@ pub(crate) fn remove(node: &Node, reference: &str, force: bool) -> Result<Vec<St
     } else if enrollments().next().is_none() {
         warnings.push(format!("host {name} was not enrolled, so it is unknown whether it has had the CA keys; {hint}"));
     }
-    Ok(warnings)
+    Ok((id.clone(), warnings))
 }
 
 type Named<'h> = (&'h HostId, &'h String);

@@ -21,6 +21,7 @@ use crate::managers::wireguard::handle::Encryption;
 use crate::ops::attach::pipeline::connect_for;
 use crate::ops::cluster::eviction::{force_remove_host, release_host, remove_host};
 use crate::ops::cluster::registration::set_address;
+use crate::ops::cluster::remains::{remaining_access, suspect_records};
 use crate::ops::docker::endpoint::{
     JoinedLink, RuntimeEndpoint, create_endpoint, delete_endpoint, join_endpoint, lease_address, leave_endpoint,
     sync_endpoint,
@@ -703,6 +704,24 @@ impl Engine {
     /// Fails if the host is registered, or if the store is unreachable.
     pub fn release_host(&self, id: &model::HostId, name: &str) -> Result<(), Error> {
         release_host(&self.cx, id, name)
+    }
+
+    /// Returns the kinds of traffic that this host still accepts from a removed host, such as `gossip`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store or the WireGuard interface cannot be read.
+    pub fn remaining_access(&self, id: &model::HostId) -> Result<Vec<&'static str>, Error> {
+        remaining_access(&self.cx, &self.managers, id)
+    }
+
+    /// Returns a warning for each record that a removed host at `address` may have left under another identity.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be read.
+    pub fn suspect_records(&self, address: Option<IpAddr>) -> Result<Vec<String>, Error> {
+        suspect_records(&self.cx, address)
     }
 
     /// Changes this host's underlay address, for example after a DHCP renewal. Publishes the address to the cluster and

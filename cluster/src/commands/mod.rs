@@ -210,9 +210,9 @@ impl Cluster {
         tokens::revoke(&*self.node()?, id)
     }
 
-    /// Revokes a host's access and releases its resources. Fails unless this host is a member.
-    pub fn remove(&self, reference: &str, force: bool) -> Result<Outcome> {
-        Ok(Outcome { warnings: removal::remove(&*self.node()?, reference, force)? })
+    /// Revokes a host's access, releases its resources, and returns its ID and warnings. Fails on a client.
+    pub fn remove(&self, reference: &str, force: bool) -> Result<(model::HostId, Vec<String>)> {
+        removal::remove(&*self.node()?, reference, force)
     }
 
     /// Returns a backup that includes the CA keys. Fails unless this host is a member and the store has a quorum.

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use crate::gossip::read_key;
 use crate::registry::apply_hosts::{host_deleted, host_put, known_host_deleted, known_host_put};
 use crate::registry::change::{Change, Listing};
 use crate::registry::hosts::Eviction;
@@ -169,6 +170,8 @@ pub(crate) fn apply(registry: &mut Registry, local_host: &HostId, events: &[Even
         registry.changes.publish(Change::Record((*event).clone()));
     }
     for (_, value) in put(schema::GOSSIP_KEY) {
+        // Each removal ends with a new key. Only a listing drops the records whose deletion this host has ignored.
+        changes.relist |= registry.sync.gossip_key() != read_key(value);
         registry.sync.put_gossip_key(value);
     }
     // Gossip needs the key, and listing the store generates a new one.

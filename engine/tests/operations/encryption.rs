@@ -7,6 +7,8 @@ use kernel::{Kernel, SandboxPath, WireguardLink};
 use model::ErrorCode;
 use plan::PeerEntry;
 use plan::wireguard::Device;
+use serde_json::{Value, json};
+use store::Txn;
 use testkit::until;
 
 const ENCRYPTED: &[(&str, &str)] = &[("encrypted", "")];
@@ -150,4 +152,82 @@ fn missing_kernel_module_is_explained_and_changes_nothing() {
     assert_eq!(host.namespaces(), 0);
     until!(cluster.hosts[0].engine().remove_network("n").is_ok());
     cluster.assert_no_leaks();
+}
+
+/// Returns the key and value of the first record under `prefix` that contains `text`.
+fn record(cluster: &Cluster, prefix: &str, text: &str) -> (String, Value) {
+    let entries = cluster.server.store().list(prefix).unwrap().0;
+    let entry = entries.into_iter().find(|entry| String::from_utf8_lossy(&entry.value).contains(text)).unwrap();
+    (entry.key, serde_json::from_slice(&entry.value).unwrap())
+}
+
+fn commit(cluster: &Cluster, txn: Txn) {
+    cluster.server.store().commit(txn).unwrap();
+    cluster.await_sync_of(&cluster.hosts[..1]);
+}
+
+#[test]
+fn removal_ends_access_whatever_the_host_wrote() {
+    for attack in ["endpoint", "network", "host access", "registration", "known host", "all host records"] {
+        let cluster = pair();
+        let [good, bad] = &cluster.hosts[..] else { panic!() };
+        let id = bad.engine().hosts().into_iter().find(|host| host.this).unwrap().id;
+        let ((endpoint, _), (network, stored)) =
+            (record(&cluster, "endpoint/", id.as_str()), record(&cluster, "network/", "10.9.0.0"));
+        let ((known, host), registration) = (record(&cluster, "known-host/", id.as_str()), format!("host/{id}/"));
+        bad.stop();
+        // Without a lease, the host stays alive.
+        commit(&cluster, Txn::new().put(&registration, host.to_string()));
+        let write = match attack {
+            "endpoint" => Txn::new().put(endpoint, "garbage"),
+            "network" => Txn::new().put(network, "garbage"),
+            "host access" => Txn::new().put(format!("host-access/{}/{id}/", stored["id"].as_str().unwrap()), "garbage"),
+            "known host" => Txn::new().delete(known),
+            "all host records" => Txn::new().delete(known).delete(&registration),
+            _ => Txn::new().put("other/", ""),
+        };
+        commit(&cluster, write);
+        if attack != "registration" {
+            commit(&cluster, Txn::new().delete(registration));
+        }
+        assert!(good.engine().remaining_access(&id).unwrap().contains(&"WireGuard"), "{attack}");
+        let is_hidden = good.engine().suspect_records(None).unwrap().concat().contains(&format!("--force {id}"));
+        assert_eq!(is_hidden, attack == "all host records");
+
+        // A third host removes it, so the first has only the store to go by.
+        let operator = TestHost::named("operator", 3, &cluster.server);
+        operator.engine().force_remove_host(id.as_str()).unwrap();
+        until(attack, || good.engine().remaining_access(&id).unwrap().is_empty());
+        assert!(peers(good).is_empty(), "{attack}");
+        good.engine().gc(false).unwrap();
+        good.restart();
+        assert!(good.engine().remaining_access(&id).unwrap().is_empty(), "{attack}");
+    }
+}
+
+#[test]
+fn weakened_network_is_reported_and_never_used() {
+    for (field, value, is_loaded) in [
+        ("encrypted", json!(false), false),
+        ("internal", json!(false), false),
+        ("routers", json!(["10.9.0.0/24"]), true),
+    ] {
+        let cluster = Cluster::new(1);
+        let host = &cluster.hosts[0];
+        let internal = model::NetworkSpec { internal: true, ..spec("overlay", "n", &["10.9.0.0/24"], ENCRYPTED) };
+        host.engine().create_network(&internal).unwrap();
+        host.attach("n", "c0").unwrap();
+        let (key, original) = record(&cluster, "network/", "10.9.0.0");
+        let mut weakened = original.clone();
+        weakened["settings"][field] = value;
+        commit(&cluster, Txn::new().put(&key, weakened.to_string()));
+
+        let late = TestHost::named("late", 2, &cluster.server);
+        assert_eq!(late.has_network("n"), is_loaded, "{field}");
+        assert!(host.findings().concat().contains(&key), "{field}");
+        assert!(host.engine().suspect_records(None).unwrap().concat().contains(&key), "{field}");
+        host.engine().gc(false).unwrap();
+        assert_eq!(record(&cluster, "network/", "10.9.0.0").1["settings"], original["settings"]);
+        until!(late.has_network("n") && !host.findings().concat().contains(&key));
+    }
 }

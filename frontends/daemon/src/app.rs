@@ -4,7 +4,7 @@ use crate::gossip::Membership;
 use crate::metrics::{Format, Latency, Metrics};
 use crate::public::{self, Redact, StatusCache};
 use crate::response::{ApiError, ApiResult, json, ndjson};
-use crate::{body, cluster, cni, events, peer_checks};
+use crate::{body, cluster, cni, events, peer_checks, removal};
 use api::{MAX_BODY, path};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, PathRejection};
@@ -15,7 +15,6 @@ use axum::routing::{MethodRouter, delete, get, patch, post};
 use axum::{Extension, Router};
 use engine::{Caller, Engine};
 use model::NetworkSpec;
-use model::cluster::Outcome;
 use model::encryption::EncryptionSettings;
 use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUpdate, ExitReport, SandboxRequest};
 use model::view::{Status, VersionView};
@@ -277,21 +276,7 @@ async fn hosts(State(app): State<App>) -> ApiResult {
 
 async fn remove_host(State(app): State<App>, caller: Extension<Caller>, path: Reference, uri: Uri) -> ApiResult {
     let (reference, force) = (reference(path)?, flag(&uri, "force")?);
-    app.call(|engine| {
-        if app.managed.as_ref().is_some_and(|managed| managed.cluster.is_managed()) {
-            return Ok(cluster::authorize(&app, caller)?.cluster.remove(&reference, force)?);
-        }
-        let removed = match force {
-            true => engine.force_remove_host(&reference)?,
-            false => engine.remove_host(&reference)?,
-        };
-        // Gossip identifies members by name, which the host's replacement may have taken.
-        let is_name_free = engine.cached_hosts().iter().all(|host| host.name != removed.name);
-        if let Some(membership) = app.membership.as_ref().filter(|_| is_name_free) {
-            membership.force_leave(&removed.name);
-        }
-        Ok(Outcome::default())
-    })
+    app.call(|_| removal::remove_host(&app, caller, &reference, force))
 }
 
 async fn encryption(State(app): State<App>) -> ApiResult {

@@ -36,6 +36,7 @@ mod peer_checks;
 mod policies;
 mod public;
 mod remote;
+mod removal;
 mod response;
 mod sandbox_logs;
 mod serve;

@@ -54,6 +54,13 @@ impl WireguardManager {
         Ok(findings)
     }
 
+    /// Returns whether the interface has a peer for `host`, whatever the records say.
+    pub(crate) fn has_configured_peer(&self, cx: &Context, host: &HostId) -> Result<bool, Error> {
+        let Some(link) = self.members.lock().link.clone() else { return Ok(false) };
+        let device = cx.kernel.wireguard(&link).map_err(Error::kernel("inspect", &link.name))?;
+        Ok(device.by_address().contains_key(&address(host).into()))
+    }
+
     /// Returns the interface if `host` is one of its peers.
     fn link_to(&self, host: &HostId) -> Option<WireguardLink> {
         let members = self.members.lock();

@@ -6,6 +6,7 @@ use crate::managers::host_access::addresses::release_host_access_for_host;
 use crate::managers::set::Managers;
 use crate::managers::wireguard;
 use crate::ops::cluster::liveness::answers_probe;
+use crate::ops::cluster::resync::POLL_INTERVAL;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::evicted::record_evicted;
 use crate::ops::view::hosts::list_hosts;
@@ -16,13 +17,17 @@ use crate::registry::hosts::Eviction;
 use crate::registry::sticky::departure;
 use crate::schema::access::{commit_to, stored_endpoints, stored_networks, unless_conflict};
 use crate::schema::retained::RetainedClaim;
-use crate::schema::{NETWORK_HOLDS, Removal, sticky};
+use crate::schema::{NETWORK_HOLDS, Removal, sticky, validate};
 use crate::system::{entropy, now};
 use crate::{Error, ObjectKind, reference, schema};
 use model::view::{HostState, HostView};
 use model::{ErrorCode, HostId};
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 use store::{Entry, Store, Txn};
+
+/// The shortest time that a connected daemon gets to register again.
+const MIN_REREGISTER_TIME: Duration = Duration::from_secs(3);
 
 /// Removes a failed host from the cluster and releases its endpoints and addresses.
 pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
@@ -39,7 +44,7 @@ pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Err
             ),
         ));
     }
-    force_remove_host(cx, reference)
+    remove_unless_alive(cx, view)
 }
 
 fn find_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
@@ -73,7 +78,44 @@ fn find_predecessor(namesakes: &[&HostView]) -> Result<HostView, Error> {
 
 /// Removes a host whose daemon is down, even if its containers may still be running.
 pub(crate) fn force_remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
-    let view = find_host(cx, reference)?;
+    let mut view = find_host(cx, reference).or_else(|error| find_owner(cx, reference)?.ok_or(error))?;
+    if view.status == HostState::Alive && !view.this && is_registration_abandoned(cx, &view.id)? {
+        view.status = HostState::Unknown;
+    }
+    remove_unless_alive(cx, view)
+}
+
+/// Finds a host that has records but no host record, by its ID.
+fn find_owner(cx: &Context, reference: &str) -> Result<Option<HostView>, Error> {
+    let view = |id: HostId| HostView {
+        name: id.short().into(),
+        this: id == cx.this_host.id,
+        id,
+        status: HostState::Unknown,
+        vtep: None,
+        gossip: None,
+        underlay_mtu: None,
+        endpoints: 0,
+        version: String::new(),
+    };
+    Ok(record_owners(&*cx.store)?.into_iter().find(|id| id.as_str() == reference).map(view))
+}
+
+/// Deletes a host's registration, which a hostile host can write without a lease, and returns whether it stays away
+/// for as long as a lease would have lasted.
+fn is_registration_abandoned(cx: &Context, id: &HostId) -> Result<bool, Error> {
+    unregister_host(&*cx.store, id)?;
+    let (key, deadline) = (schema::host_key(id), Instant::now() + cx.config.lease_ttl.max(MIN_REREGISTER_TIME));
+    while cx.store.get(&key).map_err(Error::store("read", &key))?.is_none() {
+        if Instant::now() >= deadline {
+            return Ok(true);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(false)
+}
+
+fn remove_unless_alive(cx: &Context, view: HostView) -> Result<HostView, Error> {
     if view.this {
         return Err(Error::Conflict(
             ErrorCode::HostActive,
@@ -154,12 +196,10 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
             commit_release(cx, id, name, txn)?;
         }
     }
-    release_host_access_for_host(cx, id, &networks)?;
-    for hold in cx.store.list(NETWORK_HOLDS).map_err(Error::store("list", NETWORK_HOLDS))?.0 {
-        if hold.key.ends_with(&format!("/{id}/")) {
-            commit_release(cx, id, name, Txn::new().delete(hold.key))?;
-        }
+    if let Err(error) = release_host_access_for_host(cx, id, &networks) {
+        tracing::warn!(host = name, %error, "failed to release a host's own addresses; leaving them to the next audit");
     }
+    delete_leftovers(cx, id, name)?;
     let txn = Txn::new().absent(schema::host_key(id)).delete(schema::known_key(id));
     let txn = txn.delete(schema::epoch::host_key(id));
     let txn = txn.delete(wireguard::record::host_key(id));
@@ -172,7 +212,28 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
     Ok(())
 }
 
+/// Deletes the host's remaining records, and the invalid endpoint records.
+///
+/// Hosts keep using the last valid version of such a record, and its owner is unknown. Any other owner writes it again.
+fn delete_leftovers(cx: &Context, id: &HostId, name: &str) -> Result<(), Error> {
+    let is_leftover = |Entry { key, value, .. }: &Entry| match key.starts_with(schema::ENDPOINTS) {
+        true => validate::endpoint(key, value).ok().is_none_or(|endpoint| endpoint.host == *id),
+        false => key.ends_with(&format!("/{id}/")),
+    };
+    for prefix in [schema::ENDPOINTS, schema::HOST_ACCESS, NETWORK_HOLDS] {
+        for entry in cx.store.list(prefix).map_err(Error::store("list", prefix))?.0.into_iter().filter(is_leftover) {
+            let txn = Txn::new().absent(schema::host_key(id)).unchanged(&entry.key, entry.revision);
+            commit_release(cx, id, name, txn.delete(entry.key))?;
+        }
+    }
+    Ok(())
+}
+
 fn commit_release(cx: &Context, id: &HostId, name: &str, txn: Txn) -> Result<(), Error> {
+    // A malformed key or an oversized record must not stop the removal.
+    if txn.validate().is_err() {
+        return Ok(());
+    }
     let host_key = schema::host_key(id);
     match cx.store.commit(txn).map_err(Error::store("remove host", name)) {
         Err(error) if error.conflicting_key() == Some(host_key.as_str()) => Err(Error::Conflict(

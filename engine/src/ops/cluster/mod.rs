@@ -8,6 +8,7 @@ pub(crate) mod maintenance;
 pub(crate) mod migration;
 mod recovery;
 pub(crate) mod registration;
+pub(crate) mod remains;
 mod resync;
 pub(crate) mod sync;
 pub mod transfer;

@@ -14,6 +14,7 @@ const HANDLERS: &[Handler] = &[
     Handler::of::<explain::query::Query>(),
     Handler::of::<crate::capture::CaptureQuery>(),
     Handler::of::<crate::policies::EnforceQuery>(),
+    Handler::of::<crate::removal::AccessQuery>(),
     Handler::of::<crate::stats::StatsQuery>(),
 ];
 

@@ -94,6 +94,7 @@ fn member_that_missed_a_removal_replaces_the_gossip_key_again() {
     // The voter's etcd keeps running, and sends the new key to the removed host.
     let removal = cluster.cli(1, "cluster remove h2");
     assert!(removal.stderr.contains("can still use the etcd on h0"), "{removal}");
+    assert!(removal.stderr.contains("host h0 may still accept h2"), "{removal}");
     let leaked = gossip_key(&cluster);
     until!(has_seen(&leaked));
     cluster.daemons[0].launch().unwrap();

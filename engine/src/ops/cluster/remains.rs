@@ -1,0 +1,43 @@
+//! Verifies the removal of a host.
+
+use crate::context::Context;
+use crate::gossip::read_key;
+use crate::managers::set::Managers;
+use crate::ops::cluster::eviction::record_owners;
+use crate::ops::integrity::scan::invalid_record_findings;
+use crate::{Error, schema};
+use model::HostId;
+use std::net::IpAddr;
+
+/// Returns the kinds of traffic that this host still accepts from the removed host `id`.
+pub(crate) fn remaining_access(cx: &Context, managers: &Managers, id: &HostId) -> Result<Vec<&'static str>, Error> {
+    let key = cx.store.get(schema::GOSSIP_KEY).map_err(cx.records.failed("read", "the gossip key"))?;
+    let is_peer = managers.wireguard.has_configured_peer(cx, id)?;
+    let registry = cx.registry.lock();
+    let is_known = registry.hosts.contains_key(id);
+    let access = [
+        ("gossip", registry.sync.gossip_key() != key.and_then(|key| read_key(&key.value))),
+        ("queries", is_known),
+        ("VXLAN", is_known || registry.remote.networks_of(id).next().is_some()),
+        ("WireGuard", is_peer),
+    ];
+    Ok(access.into_iter().filter_map(|(kind, remains)| remains.then_some(kind)).collect())
+}
+
+/// Returns a warning for each record that a removed host at `address` may have left under another identity.
+pub(crate) fn suspect_records(cx: &Context, address: Option<IpAddr>) -> Result<Vec<String>, Error> {
+    let mut warnings = Vec::new();
+    for id in record_owners(&*cx.store)? {
+        let problem = match cx.registry.lock().hosts.get(&id).map(|known| &known.host) {
+            None => "an unknown host still has records".into(),
+            Some(host) if Some(host.vtep) == address && id != cx.this_host.id => {
+                format!("host {} has the removed host's address", host.name)
+            }
+            Some(_) => continue,
+        };
+        warnings.push(format!("{problem}; hint: unless you expect this, run `trunkline cluster remove --force {id}`"));
+    }
+    let invalid = invalid_record_findings(cx)?;
+    warnings.extend(invalid.iter().map(|finding| format!("{}: {}", finding.name, finding.message())));
+    Ok(warnings)
+}
