@@ -22,7 +22,7 @@ const PROGRAMS: &[(&str, &str)] = &[
 const NETWORKS: [(&str, &str); 3] = [
     ("lan", "-o parent=eth0 -o dhcp=true"),
     ("frontend", "-d overlay --subnet 10.10.0.0/24 --aux-address vip=10.10.0.250"),
-    ("backend", "-d overlay --subnet 10.20.0.0/26 --internal -o encrypted=true"),
+    ("backend", "-d overlay --subnet 10.20.0.0/26 --internal"),
 ];
 
 /// A container that serves files over HTTP, and keeps downloading some from other containers.

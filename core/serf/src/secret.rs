@@ -116,6 +116,11 @@ impl Secret {
         is_valid.then_some(text)
     }
 
+    /// Derives a key for encrypting gossip from the current key.
+    pub fn encryption_key(&self) -> [u8; 32] {
+        self.mac(Purpose::Member, &[b"encryption"]).finalize().into_bytes().into()
+    }
+
     /// Returns the public cluster ID derived from this secret.
     pub fn cluster(&self) -> String {
         self.sign(Purpose::Member, &[b"cluster"])[..16].to_owned()

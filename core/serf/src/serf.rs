@@ -233,6 +233,11 @@ impl Serf {
         self.swim.table.get(name).is_some_and(|node| node.is_host)
     }
 
+    /// Replaces all encryption keys. Members that have none of the new keys appear to have failed.
+    pub fn set_keyring(&mut self, keyring: Keyring) {
+        self.swim.envelope.keyring = Some(keyring);
+    }
+
     /// Returns the current keyring, including changes from key queries, or `None` if encryption is disabled.
     pub fn keyring(&self) -> Option<&Keyring> {
         self.swim.envelope.keyring.as_ref()

@@ -43,13 +43,16 @@ impl Managed {
     /// Runs a command that needs this host's address, and remembers the address if the command succeeds.
     fn with_address(
         &self,
+        app: &App,
         choice: Option<&str>,
         peers: &[IpAddr],
         command: impl FnOnce(Advertised) -> Result<Outcome, ::cluster::Error>,
     ) -> ApiResult {
         let address = self.choose_address(choice, peers)?;
         let Address { advertised, local, .. } = address;
+        let unsupported = app.engine.encryption().check_support().err();
         let mut outcome = command(Advertised { address: advertised, local })?;
+        outcome.warnings.extend(unsupported.map(|error| format!("a cluster encrypts by default, but {error}")));
         address.remember(&self.config);
         if address.is_translated() {
             outcome.warnings.push(format!(
@@ -135,14 +138,15 @@ async fn status(State(app): State<App>, caller: Extension<Caller>) -> ApiResult 
 
 async fn init(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let (managed, request) = (authorize(&app, caller)?, payload::<InitRequest>(body)?);
-    managed
-        .with_address(request.advertise.as_deref(), &[], |own| managed.cluster.init(own, request.cert_expiry_seconds))
+    managed.with_address(&app, request.advertise.as_deref(), &[], |own| {
+        managed.cluster.init(own, request.cert_expiry_seconds)
+    })
 }
 
 async fn join(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let (managed, request) = (authorize(&app, caller)?, payload::<JoinRequest>(body)?);
     let token: Token = request.token.parse()?;
-    managed.with_address(request.advertise.as_deref(), token.addresses(), |own| managed.cluster.join(&token, own))
+    managed.with_address(&app, request.advertise.as_deref(), token.addresses(), |own| managed.cluster.join(&token, own))
 }
 
 async fn leave(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
@@ -152,7 +156,7 @@ async fn leave(State(app): State<App>, caller: Extension<Caller>, body: Payload)
 
 async fn recover(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {
     let (managed, request) = (authorize(&app, caller)?, payload::<RecoverRequest>(body)?);
-    managed.with_address(request.advertise.as_deref(), &[], |own| managed.cluster.recover(&request, own))
+    managed.with_address(&app, request.advertise.as_deref(), &[], |own| managed.cluster.recover(&request, own))
 }
 
 async fn token(State(app): State<App>, caller: Extension<Caller>, body: Payload) -> ApiResult {

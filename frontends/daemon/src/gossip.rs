@@ -84,6 +84,7 @@ fn transport(config: &Config, own: Addresses, key: Option<GossipKey>) -> Result<
         tags: tags.map(|(key, value)| (key.to_owned(), value)).into_iter().collect(),
         secret: key.map(serf_net::Secret::new),
         keyring_file: config.keyring.clone(),
+        encrypts_with_secret: ::cluster::is_configured(&config.state_dir),
         snapshot: Some(config.state_dir.join(SNAPSHOT_FILE)),
         ..serf_net::Config::new(&config.host_name)
     };

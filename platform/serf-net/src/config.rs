@@ -21,6 +21,8 @@ pub struct Config {
     pub secret: Option<Secret>,
     /// Path of the encryption keys, in the format of `serf agent -keyring-file`. Rewritten on key rotation.
     pub keyring_file: Option<PathBuf>,
+    /// Whether to encrypt with a key derived from the secret, unless there is a `keyring_file`.
+    pub encrypts_with_secret: bool,
     /// Path of the file that preserves members and Lamport clocks across restarts.
     pub snapshot: Option<PathBuf>,
 }
@@ -36,6 +38,7 @@ impl Config {
             tags: Tags::new(),
             secret: None,
             keyring_file: None,
+            encrypts_with_secret: false,
             snapshot: None,
         }
     }

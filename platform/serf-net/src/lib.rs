@@ -43,7 +43,7 @@ pub use serf::{Change, Filter, Member, PORT, Purpose, Query, QueryOptions, Secre
 use core::Core;
 use run::Shared;
 use rustix::event::{EventfdFlags, eventfd};
-use serf::{Random, Serf};
+use serf::{Keyring, Random, Serf};
 use sockets::Sockets;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -89,6 +89,7 @@ pub struct Transport {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     advertise: SocketAddr,
+    derives_keyring: bool,
 }
 
 impl Transport {
@@ -102,7 +103,7 @@ impl Transport {
         let sockets = Sockets::open(config.bind)?;
         let advertise = sockets.advertise(&config)?;
         let snapshot = config.snapshot.as_deref().map(files::read_snapshot).transpose()?.flatten();
-        let member = serf::Config {
+        let mut member = serf::Config {
             tags: config.tags.clone(),
             secret: config.secret.clone(),
             keyring: config.keyring_file.as_deref().map(files::read_keyring).transpose()?.flatten(),
@@ -113,13 +114,19 @@ impl Transport {
             operation: "generate random numbers",
             source: std::io::Error::other(error.to_string()),
         })?;
+        let derives_keyring = config.encrypts_with_secret && member.keyring.is_none();
+        if derives_keyring {
+            // Until there is a secret, use a key that nobody has.
+            let unknown = || std::array::from_fn(|_| random.bits() as u8);
+            member.keyring = Some(Keyring::new(&member.secret.as_ref().map_or_else(unknown, Secret::encryption_key))?);
+        }
         let start = Instant::now();
         let serf = Serf::new(Duration::ZERO, member, Box::new(random), snapshot.as_ref())?;
         let (sender, events) = sync_channel(EVENT_CAPACITY);
         let flags = EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK;
         let wake = eventfd(0, flags).map_err(Error::kernel("create an eventfd"))?;
         let shared = Arc::new(Shared::new(Core::new(serf, Arc::new(sockets), sender, start), wake));
-        let mut transport = Self { shared, threads: Vec::new(), advertise };
+        let mut transport = Self { shared, threads: Vec::new(), advertise, derives_keyring };
         transport.spawn(config)?;
         Ok((transport, events))
     }
@@ -228,10 +235,17 @@ impl Transport {
 
     /// Replaces the cluster secret. See [`Serf::set_secret`].
     ///
+    /// A derived encryption key is replaced at once, so that a removed host can neither send nor listen.
+    ///
     /// # Errors
     /// Fails if the signed tags are too large, or this member has stopped.
     pub fn set_secret(&self, secret: Secret) -> Result<(), Error> {
-        self.shared.with(|core, now| core.serf.set_secret(now, Some(secret)))
+        self.shared.with(|core, now| {
+            if self.derives_keyring {
+                core.serf.set_keyring(Keyring::new(&secret.encryption_key())?);
+            }
+            core.serf.set_secret(now, Some(secret))
+        })
     }
 
     /// Returns whether the named member is authenticated by the cluster secret.
@@ -289,6 +303,18 @@ mod tests {
             assert_eq!(resolve(text).unwrap().to_string(), address);
         }
         assert!(matches!(resolve("no such host"), Err(Error::Resolve { .. })));
+    }
+
+    #[test]
+    fn derived_encryption_key_follows_the_secret() {
+        let config = Config { bind: "127.0.0.1:0".parse().unwrap(), encrypts_with_secret: true, ..Config::new("a") };
+        let (transport, _events) = Transport::start(config).unwrap();
+        let keys = || Vec::from_iter(transport.shared.lock().serf.keyring().unwrap().keys().map(<[u8]>::to_vec));
+        assert_eq!(keys().len(), 1, "a member without a secret must not send cleartext");
+        for secret in [1, 2].map(|byte| Secret::new([byte; 32])) {
+            transport.set_secret(secret.clone()).unwrap();
+            assert_eq!(keys(), [secret.encryption_key()]);
+        }
     }
 
     #[test]

@@ -29,9 +29,14 @@ impl WireguardManager {
         if resolved.settings.encrypted { needs_userspace(cx).map(drop) } else { Ok(()) }
     }
 
+    /// Returns the default as this host last saw it. Without a record, only a managed cluster encrypts.
+    pub(super) fn cached_default(&self, cx: &Context) -> bool {
+        self.default.lock().encrypted.unwrap_or(cx.config.signer.is_some())
+    }
+
     /// Reads the default from the store, because the watch may not have delivered a recent change yet.
     pub(super) fn read_default(&self, cx: &Context) -> Result<bool, Error> {
-        let cached = self.default.lock().encrypted;
+        let cached = self.cached_default(cx);
         if cx.records.outage().is_some() {
             return Ok(cached);
         }
@@ -42,7 +47,7 @@ impl WireguardManager {
     pub(super) fn set_default(&self, cx: &Context, encrypted: bool) -> Result<(), Error> {
         let committed = cx.store.commit(Txn::new().put(DEFAULT, schema::json(&DefaultRecord { encrypted })));
         committed.map_err(cx.records.failed("change", SUBJECT))?;
-        *self.default.lock() = CachedDefault { encrypted, is_lost: false };
+        *self.default.lock() = CachedDefault { encrypted: Some(encrypted), is_lost: false };
         Ok(())
     }
 
@@ -52,7 +57,7 @@ impl WireguardManager {
             Change::Record(event) if event.key == DEFAULT => match &event.kind {
                 EventKind::Put(value) => match schema::read(DEFAULT, value) {
                     Ok(DefaultRecord { encrypted }) => {
-                        *self.default.lock() = CachedDefault { encrypted, is_lost: false }
+                        *self.default.lock() = CachedDefault { encrypted: Some(encrypted), is_lost: false }
                     }
                     Err(error) => log_invalid_record(&error),
                 },
@@ -63,11 +68,10 @@ impl WireguardManager {
         }
     }
 
-    /// Writes the default again if the store has lost it, so that new overlays do not silently become unencrypted.
+    /// Writes the default again if the store has lost it, so that it does not change silently.
     pub(super) fn restore_default(&self, cx: &Context) {
-        let CachedDefault { encrypted: true, is_lost: true } = *self.default.lock() else { return };
-        match cx.store.commit(Txn::new().absent(DEFAULT).put(DEFAULT, schema::json(&DefaultRecord { encrypted: true })))
-        {
+        let CachedDefault { encrypted: Some(encrypted), is_lost: true } = *self.default.lock() else { return };
+        match cx.store.commit(Txn::new().absent(DEFAULT).put(DEFAULT, schema::json(&DefaultRecord { encrypted }))) {
             Err(error) if !error.is_conflict() => tracing::warn!(%error, "failed to restore {SUBJECT}; will retry"),
             _ => self.default.lock().is_lost = false,
         }

@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::managers::wireguard::WireguardManager;
 use crate::managers::wireguard::publish::advertised_endpoint;
 use crate::managers::wireguard::record::encode_key;
+use crate::managers::wireguard::tunnel::needs_userspace;
 use model::encryption::{EncryptionView, TunnelView};
 use model::{HostId, Problem};
 use std::time::Duration;
@@ -23,7 +24,7 @@ impl<'a> Encryption<'a> {
     /// Returns the cluster's default and this host's tunnel.
     pub fn view(&self) -> EncryptionView {
         let public_key = self.manager.tunnel.lock().key.as_ref().map(|key| encode_key(key.public.0));
-        let default = self.manager.default.lock().encrypted;
+        let default = self.manager.cached_default(self.cx);
         let members = self.manager.members.lock();
         let tunnel = members.link.as_ref().zip(public_key).map(|(link, public_key)| TunnelView {
             interface: link.name.to_string(),
@@ -35,6 +36,15 @@ impl<'a> Encryption<'a> {
             peers: members.peers().len(),
         });
         EncryptionView { default, tunnel }
+    }
+
+    /// Checks that this host can use encrypted overlays.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel lacks WireGuard and wireguard-go is not enabled.
+    pub fn check_support(&self) -> Result<(), Error> {
+        needs_userspace(self.cx).map(drop)
     }
 
     /// Sets whether overlays are encrypted if they are created without the `encrypted` option, on any host.

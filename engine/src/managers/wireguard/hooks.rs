@@ -22,7 +22,7 @@ impl Manager for WireguardManager {
     fn load(&self, cx: &Context) -> Result<(), Error> {
         // In a cluster, the watch delivers the default. An invalid record fails the creation of overlays instead.
         if cx.records.origin().is_none() {
-            let encrypted = self.read_default(cx).unwrap_or_default();
+            let encrypted = self.read_default(cx).ok();
             self.default.lock().encrypted = encrypted;
         }
         Ok(())

@@ -44,7 +44,8 @@ struct TunnelState {
 /// The cluster's default as this host last saw it.
 #[derive(Default, Clone, Copy)]
 struct CachedDefault {
-    encrypted: bool,
+    /// `None` until this host has seen the record.
+    encrypted: Option<bool>,
     /// Whether the record has disappeared from the store, which no command does.
     is_lost: bool,
 }

@@ -80,9 +80,9 @@ pub(crate) struct InitArgs {
     /// Lifetime of host certificates, which are renewed when half of it has passed [default: 365d]
     #[arg(long, value_name = "DURATION", value_parser = clock::seconds)]
     cert_expiry: Option<u64>,
-    /// Encrypt new overlays unless they are created with `-o encrypted=false`
-    #[arg(long)]
-    encrypted: bool,
+    /// Encrypt new overlays unless they are created with `-o encrypted=false` [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    encrypted: Option<bool>,
     #[command(flatten)]
     output: TokenOutput,
 }
@@ -135,8 +135,10 @@ pub(crate) fn dispatch(command: &Command, session: &Session) -> Result<u8, Error
 fn init(args: &InitArgs, session: &Session) -> Result<(), Error> {
     let request = InitRequest { advertise: args.address.advertise.clone(), cert_expiry_seconds: args.cert_expiry };
     let view = switch(session, "Starting the store", &call::init_cluster(&request))?;
-    if args.encrypted {
-        session.daemon()?.send(&call::set_encryption_default(true))?;
+    let encryption = args.encrypted.map_or_else(call::encryption, call::set_encryption_default);
+    if !session.daemon()?.send(&encryption)?.default && args.encrypted.is_none() {
+        let hint = "run `trunkline cluster update --encrypted`";
+        output::warn(&format!("new overlays are not encrypted, because this host had that turned off; hint: {hint}"));
     }
     let token = session.daemon()?.send(&call::create_token(&TokenRequest::default()))?;
     let address = view.hosts.iter().find_map(|host| host.address).map(|address| address.to_string());

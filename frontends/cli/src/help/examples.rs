@@ -74,8 +74,8 @@ trunkline cluster init
 # Use a specific interface for traffic between hosts
 trunkline cluster init --advertise eth1
 
-# Encrypt overlays by default
-trunkline cluster init --encrypted",
+# Use plain VXLAN for new overlays
+trunkline cluster init --encrypted=false",
     ),
     (
         "cluster join",
