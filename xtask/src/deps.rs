@@ -79,7 +79,7 @@ impl Layer {
             // Every dependency adds to the startup time of each plugin call.
             Plugin => &[Core, Api],
             Binary => &[Core, Platform, Engine, Api, Frontend],
-            Bench => &[Core, Platform, Engine, Api, Frontend, Plugin, Protocol, Shim, Testkit],
+            Bench => &[Core, Platform, Engine, Cluster, Api, Frontend, Plugin, Protocol, Shim, Testkit],
             Shim | Xtask => &[],
         };
         allowed.contains(&other)

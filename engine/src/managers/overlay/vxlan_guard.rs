@@ -127,9 +127,9 @@ fn trusted_ports(registry: &Registry) -> BTreeSet<u16> {
         Driver::Overlay { port, resolution: Resolution::Store, .. } if !network.settings.encrypted => Some(port),
         _ => None,
     };
-    let is_shared =
+    let has_peers =
         |network: &&Network| registry.hosts.len() > 1 && !registry.networks.is_leaving(network.name.as_str());
-    registry.networks.values().filter(is_shared).filter_map(port).collect()
+    registry.networks.values().filter(has_peers).filter_map(port).collect()
 }
 
 /// Returns the `ports` that no VXLAN interface in the host's namespace uses. Those of overlays are elsewhere.

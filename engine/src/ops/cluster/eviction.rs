@@ -6,7 +6,6 @@ use crate::managers::host_access::addresses::release_host_access_for_host;
 use crate::managers::set::Managers;
 use crate::managers::wireguard;
 use crate::ops::cluster::liveness::answers_probe;
-use crate::ops::cluster::resync::POLL_INTERVAL;
 use crate::ops::endpoint::detach::detach;
 use crate::ops::endpoint::evicted::record_evicted;
 use crate::ops::view::hosts::list_hosts;
@@ -28,6 +27,7 @@ use store::{Entry, Store, Txn};
 
 /// The shortest time that a connected daemon gets to register again.
 const MIN_REREGISTER_TIME: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Removes a failed host from the cluster and releases its endpoints and addresses.
 pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
