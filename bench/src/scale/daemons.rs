@@ -51,7 +51,7 @@ impl Cluster<'_> {
             let daemon = TestDaemon::start_program_with(host, program, &arguments)?;
             match self.daemons.first() {
                 _ if store.is_some() => {}
-                None => drop(daemon.ok(["cluster", "init"])?),
+                None => drop(daemon.ok(["cluster", "init", "--encrypted=false"])?),
                 Some(voter) => {
                     drop(daemon.ok(["cluster", "join", &voter.ok(["cluster", "token", "-q", "--client-only"])?])?)
                 }

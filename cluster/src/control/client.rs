@@ -154,10 +154,6 @@ mod tests {
             tls::server(&self.0.cluster.certificate, &self.1)
         }
 
-        fn is_member(&self, _: IpAddr) -> bool {
-            false
-        }
-
         fn handle(&self, _: Option<Serial>, _: Request) -> Result<serde_json::Value> {
             Ok(self.2.fetch_add(1, SeqCst).into())
         }
