@@ -290,8 +290,8 @@ fn in_use_error(network: &Network, lan: &LanListener, address: IpAddr, mac: MacA
     Error::Conflict(
         ErrorCode::AddressInUse,
         format!(
-            "network {name}: address {address} is already in use: {owner}; hint: if this is a false positive, create \
-             the network with -o probe=false to disable conflict detection"
+            "network {name}: address {address} is already in use: {owner}; hint: choose another address, or create the \
+             network with -o probe=false if the reply is forged"
         ),
     )
 }

@@ -134,7 +134,10 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network, is_used: bool) -> O
     let parent = interface.parent;
     let (known, hint) = match (network.subnet_of(own.addr()), router) {
         (None, _) if is_used && router.is_some() || docker_pools.iter().any(|pool| pool.has_block(&subnet.prefix)) => {
-            let hint = format!("recreate the network with --ipam-driver trunkline --subnet {own}");
+            let hint = format!(
+                "recreate the network with --ipam-driver trunkline --subnet {own}, and with any gateway and IP range \
+                 inside that subnet"
+            );
             (format!("this host's subnet is {own}"), hint)
         }
         (Some(_), Some(router)) if router != gateway => {

@@ -37,7 +37,11 @@ fn pinning_line(network: &Network, docker: &BoundNetwork, endpoint: &Endpoint, i
     let line = |key: &str, value: String, flag: &str| {
         format!("add `{key}: {value}` to its network entry in Compose, or {flag}")
     };
-    let by_address = line("ipv4_address", address.addr().to_string(), "use --ip");
+    let mut by_address = line("ipv4_address", address.addr().to_string(), "use --ip");
+    if let Some(mac) = endpoint.ep_iface.mac.filter(|_| network.settings.dhcp) {
+        // The default MAC address follows the requested address, so it would change.
+        by_address += &format!(" (with `mac_address: \"{mac}\"` if the router has a reservation for it)");
+    }
     let subnet = address.trunc().into();
     match (network.settings.dhcp, docker.dhcp_pool, endpoint.ep_iface.mac) {
         (false, ..) => (is_from_ipam && !endpoint.fixed).then_some(by_address),

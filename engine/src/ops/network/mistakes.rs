@@ -109,7 +109,8 @@ pub(super) fn range_on_lan(
         };
         let message = format!(
             "{cause} may also lease container addresses to other devices; hint: choose a range outside the DHCP pool \
-             with `trunkline network update --ip-range RANGE {name}`, or recreate the network with -o dhcp=true"
+             with `trunkline network update --ip-range RANGE {name}` (`ip_range` in Compose), or recreate the network \
+             with -o dhcp=true"
         );
         Some(Problem::new(FindingCode::RangeOverlapsLan, message))
     };
