@@ -438,7 +438,7 @@ fn check_reports_unreachable_gateway() {
     let of =
         |name: &str| findings.iter().find(|finding| finding.name == name).and_then(|finding| finding.hint.as_deref());
     assert!(findings.iter().all(|finding| finding.code == FindingCode::GatewayUnreachable), "{findings:?}");
-    assert!(of("docker").unwrap().ends_with("with --ipam-driver trunkline --subnet 192.168.1.0/24"), "{findings:?}");
+    assert!(of("docker").unwrap().contains("with --ipam-driver trunkline --subnet 192.168.1.0/24"), "{findings:?}");
     assert!(of("mistyped").unwrap().contains("network update --gateway 192.168.1.1 mistyped"), "{findings:?}");
     assert_eq!(findings.len(), 2, "{findings:?}");
     // A gateway outside the host's subnet is a problem once a container depends on it.

@@ -162,9 +162,11 @@ impl Lab<'_> {
 
     /// Describes what Trunkline has set up in the containers and overlays, one fact per line.
     pub(super) fn managed_state(&self) -> Vec<String> {
-        // A floating IP is the application's own.
-        let of_container = "ip -br link; ip route; ip -o address show scope global | awk '$4 !~ /\\/32/ { print $4 }'";
-        let of_overlay = "ip -br link; bridge link | sed 's/mtu [0-9]*//'";
+        // The kernel updates an interface's operational state lazily. A floating IP is the application's own.
+        let links = "ip -br link | awk '{ $2 = \"\"; print }'";
+        let addresses = "ip -o address show scope global | awk '$4 !~ /\\/32/ { print $4 }'";
+        let of_container = &*format!("{links}; ip route; {addresses}");
+        let of_overlay = &*format!("{links}; bridge link | sed 's/mtu [0-9]*//'");
         let mut places = Vec::new();
         for name in self.containers.keys() {
             let (network, host) = name.split_at(name.len() - 1);

@@ -97,7 +97,7 @@ impl Diagnosis {
         ensure(verdicts.iter().any(|verdict| report["verdict"] == *verdict), verdicts[0])?;
         let is_marked = |step: &&Value| statuses.iter().any(|status| step["status"] == *status);
         let step = steps(report).filter(is_marked).find(|step| step["cause"] == self.cause);
-        let step = step.ok_or_else(|| format!("expected a step with the cause {}", self.cause))?;
+        let step = step.ok_or_else(|| format!("expected the cause {}: {}", self.cause, report["summary"]))?;
         ensure(self.effect != Effect::Broken || report["cause"] == self.cause, "the step's cause in the report")?;
         ensure(step["kind"] == self.kind, &format!("a {} step", self.kind))?;
         let place = step["container"].as_str().or(step["host"].as_str());
