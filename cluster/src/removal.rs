@@ -96,7 +96,11 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
         state.removals += 1;
     })?;
     let warnings = disconnect(node, &revocation);
-    let released = release(node, &host.id, &host.name).and_then(|()| retry(RELEASE_TIMEOUT, || clear_departures(node)));
+    // This fails the host's transactions that a member is still reviewing.
+    let record = Txn::new().put(records::key(records::HOSTS, host.serial), revocation.to_bytes());
+    let released = retry(RELEASE_TIMEOUT, || Ok(node.store.commit(record.clone()).map(drop)?))
+        .and_then(|()| release(node, &host.id, &host.name))
+        .and_then(|()| retry(RELEASE_TIMEOUT, || clear_departures(node)));
     // After a failure, the agent releases the host as soon as the store works again.
     let _ = node.update(|state| {
         state.removals = state.removals.saturating_sub(1);

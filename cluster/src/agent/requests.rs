@@ -10,7 +10,7 @@ use crate::control::{ClusterUpdate, Request};
 use crate::error::{Error, Result};
 use crate::etcd::Version;
 use crate::node::{Node, Restart};
-use crate::records::{Directory, Enrollment};
+use crate::records::{self, Directory, Enrollment};
 use crate::relay::Response;
 use crate::trust::authority::Authority;
 use crate::trust::signed::{Signed, Unverified};
@@ -106,7 +106,7 @@ impl Handler for Requests {
             }
             (Request::Leave, Some(serial), _) => to_value(removal::remove_enrolled(node, &self.enrollment(serial)?.0)?),
             (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),
-            (Request::Commit(txn), Some(serial), _) => to_value(self.commit(serial, &txn)?),
+            (Request::Commit(txn), Some(serial), _) => to_value(self.commit(serial, txn)?),
             (Request::Diagnose, ..) => to_value(health::diagnose(node)),
             (Request::AddMember { directory, authority }, ..) => to_value(self.add_member(directory, authority)?),
         }?)
@@ -122,12 +122,21 @@ impl Requests {
         host.zip(state.authority.clone()).ok_or_else(|| Error::new(ErrorCode::ClusterUnreachable, message()))
     }
 
-    fn commit(&self, caller: Serial, txn: &store::Txn) -> Result<Response> {
-        let (host, _) = self.enrollment(caller)?;
+    fn commit(&self, caller: Serial, mut txn: store::Txn) -> Result<Response> {
         if !self.node.store.health().reachable {
             return Err(Error::new(ErrorCode::ClusterUnreachable, "the member cannot reach the store"));
         }
-        Ok(Response::of(engine::commit_for(&*self.node.store, &host.id, txn)))
+        // A review can outlast the caller's removal, which rewrites this record before it releases anything.
+        let key = records::key(records::HOSTS, caller);
+        let entry = self.node.store.get(&key)?;
+        self.node.merge_entries(&entry)?;
+        let (host, _) = self.enrollment(caller)?;
+        let is_enrolled = match entry {
+            Some(entry) => store::Condition::Revision(key, entry.revision),
+            None => store::Condition::Absent(key),
+        };
+        txn.conditions.insert(0, is_enrolled);
+        Ok(Response::of(engine::commit_for(&*self.node.store, &host.id, &txn)))
     }
 
     /// Checks that this host can run etcd and reach the members.

@@ -24,7 +24,7 @@ pub(crate) fn prefix(network: &NetworkId) -> String {
 
 /// Parses the network and host IDs from a host-access key.
 pub(crate) fn parse_key(key: &str) -> Option<(NetworkId, HostId)> {
-    let (network, host) = key.strip_prefix(schema::HOST_ACCESS)?.trim_end_matches('/').split_once('/')?;
+    let (network, host) = key.strip_prefix(schema::HOST_ACCESS)?.strip_suffix('/')?.split_once('/')?;
     Some((network.parse().ok()?, host.parse().ok()?))
 }
 

@@ -118,8 +118,12 @@ pub enum Change {
 pub fn peer_changes(desired: &BTreeMap<IpAddr, Option<PeerConfig>>, device: &Device, now: Timestamp) -> Vec<Change> {
     let mut wanted: BTreeMap<PublicKey, (IpAddr, &PeerConfig)> = BTreeMap::new();
     for (address, config) in desired.iter().filter_map(|(address, config)| Some((*address, config.as_ref()?))) {
-        // A device holds each key once, so two hosts that claim the same key must not take turns.
-        wanted.entry(config.key).or_insert((address, config));
+        // A device holds each key once, so two hosts that claim the same key must not take turns. The
+        // current holder keeps it, so that a host cannot cut another one off by publishing its key.
+        let is_holder = device.peers.get(&config.key).is_some_and(|peer| peer.allowed_ips == [IpNet::from(address)]);
+        if is_holder || !wanted.contains_key(&config.key) {
+            wanted.insert(config.key, (address, config));
+        }
     }
     let by_address = device.by_address();
     let put = |(key, (address, config)): (&PublicKey, &(IpAddr, &PeerConfig))| {
@@ -171,6 +175,8 @@ mod tests {
         ] {
             assert_eq!(peer_changes(&[(ADDRESS, desired)].into(), &device, now), expected, "{case}");
         }
+        let impostor = (IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 1)), config(OLD, false));
+        assert_eq!(peer_changes(&[impostor, (ADDRESS, config(OLD, false))].into(), &device, handshake), []);
         assert_eq!(peer_changes(&BTreeMap::new(), &device, handshake), [Change::RemovePeer(OLD)]);
     }
 }

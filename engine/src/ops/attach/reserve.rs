@@ -186,6 +186,9 @@ fn allocate_for_handoff<'a>(
                     |old: &PreviousAssignment| old.addresses.first().copied() == addresses.first().map(IpNet::addr);
                 previous_mac(registry, network, docker_assignment(registry, network, &request.candidates, 0, is_same)?)
             };
+            // An earlier network of the same name may have had another `mac` option.
+            let is_random = |mac: &MacAddr| assigned.addr.is_none_or(|a| *mac != MacAddr::from_ipv4(a.addr()));
+            let previous = || previous().filter(is_random);
             let mac = request.mac.or(derived).or_else(previous).unwrap_or_else(|| MacAddr::from_entropy(random));
             EndpointInterface { mac: network.settings.driver.traits().has_own_mac.then_some(mac), ..assigned.clone() }
         }

@@ -21,12 +21,14 @@ const ECHO_ATTEMPTS: usize = 6;
 const MAX_PORTS: usize = 4;
 
 /// The largest packet that the shared overlays send in one way.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Demand {
     /// The size on the underlay, in bytes.
     size: u32,
     /// The number of those bytes that encapsulation adds.
     overhead: u32,
+    /// The name of the overlay that sends it.
+    network: String,
 }
 
 /// The ways in which this host exchanges overlay traffic with another host.
@@ -43,9 +45,9 @@ pub(super) fn check_tunnel(cx: &Context, managers: &Managers, query: &PeerQuery,
     let tunnels = tunnels_to(cx, &subject.parse().ok()?)?;
     let is_alive = is_alive_in_gossip(cx, &tunnels.remote.name);
     let ports = tunnels.vxlan.iter().filter(|_| is_alive).take(MAX_PORTS);
-    let mut results: Vec<_> = ports.map(|(port, demand)| check_vxlan(cx, &tunnels, query, *port, *demand)).collect();
+    let mut results: Vec<_> = ports.map(|(port, demand)| check_vxlan(cx, &tunnels, query, *port, demand)).collect();
     // Gossip does not reach a host behind NAT, so only the store shows that such a host is running.
-    let encrypted = tunnels.wireguard.filter(|_| is_alive || cx.records.outage().is_none());
+    let encrypted = tunnels.wireguard.as_ref().filter(|_| is_alive || cx.records.outage().is_none());
     results.extend(encrypted.map(|demand| check_wireguard(cx, managers, &tunnels, demand)));
     match results.iter().flatten().find_map(|result| result.clone().err()) {
         Some(problem) => Some(Verdict::Failed(problem.into_finding("host", &tunnels.remote.name))),
@@ -74,12 +76,13 @@ fn tunnels_to(cx: &Context, id: &HostId) -> Option<Tunnels> {
         let overhead = plan::overlay::network_overhead(network, local.vtep.is_ipv6());
         // A link MTU that is too small on either host is reported as `mtu_mismatch`.
         let limit = local.underlay_mtu.min(remote.underlay_mtu);
-        let demand = Demand { size: network.settings.mtu.map_or(limit, |mtu| limit.min(mtu + overhead)), overhead };
+        let size = network.settings.mtu.map_or(limit, |mtu| limit.min(mtu + overhead));
+        let demand = Demand { size, overhead, network: network.name.to_string() };
         if network.settings.encrypted {
             wireguard = wireguard.max(Some(demand));
         } else {
             let largest = vxlan.entry(port).or_default();
-            *largest = demand.max(*largest);
+            *largest = demand.max(std::mem::take(largest));
         }
     }
     Some(Tunnels { local, remote, vxlan, wireguard })
@@ -91,7 +94,7 @@ fn check_vxlan(
     Tunnels { local, remote, .. }: &Tunnels,
     query: &PeerQuery,
     port: u16,
-    demand: Demand,
+    demand: &Demand,
 ) -> Option<Result<(), Problem>> {
     let peer = Peer { vtep: remote.vtep, gossip: remote.gossip?, mtu: demand.size, port };
     let query = |request: &[u8]| if cx.threads.is_stopping() { None } else { query(&remote.name, request) };
@@ -118,7 +121,7 @@ fn check_wireguard(
     cx: &Context,
     managers: &Managers,
     Tunnels { local, remote, .. }: &Tunnels,
-    demand: Demand,
+    demand: &Demand,
 ) -> Option<Result<(), Problem>> {
     let echo = |size: u32| {
         let inner = size.saturating_sub(plan::wireguard::overhead(local.vtep.is_ipv6()));
@@ -138,14 +141,15 @@ fn check_wireguard(
     Some(if size == demand.size { Ok(()) } else { Err(small_mtu(remote, demand, size)) })
 }
 
-fn small_mtu(remote: &Host, demand: Demand, path_mtu: u32) -> Problem {
+fn small_mtu(remote: &Host, demand: &Demand, path_mtu: u32) -> Problem {
     let problem = format!(
         "{}-byte packets do not reach {} ({}), but {path_mtu}-byte packets do; hint: raise the MTU between the hosts, \
-         or run `trunkline network update -o mtu={} NETWORK` for each overlay",
+         or run `trunkline network update -o mtu={} {}`",
         demand.size,
         remote.name,
         remote.vtep,
-        path_mtu.saturating_sub(demand.overhead)
+        path_mtu.saturating_sub(demand.overhead),
+        demand.network
     );
     Problem::new(FindingCode::PathMtuTooSmall, problem)
 }

@@ -7,6 +7,7 @@ use crate::schema::host_addresses::{self, HostAccessRecord};
 use crate::schema::retained::RetainedClaim;
 use crate::schema::{self, keys, validate};
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use store::{Change, Entry, Error};
 
@@ -37,12 +38,16 @@ impl Review<'_> {
     /// Makes the transaction claim every address that it adds to a record, so that the rules for claims decide who may
     /// use it. A host that restores its records sometimes writes the claims separately.
     pub(super) fn add_claims(&mut self) -> Result<(), Error> {
+        let mut added = BTreeMap::new();
         for change in self.txn.changes.clone() {
             let Change::Put { key, value, .. } = change else { continue };
             let Some(mut new) = Holder::read(&key, &value) else { continue };
             let old = self.before(&key)?.and_then(|old| Holder::read(&key, &old.value));
             new.addresses.retain(|address| old.as_ref().is_none_or(|old| !old.addresses.contains(address)));
             for claim in self.claims(&new)? {
+                if added.insert(claim.clone(), key.clone()).is_some_and(|other| other != key) {
+                    return Err(Error::Denied(format!("two records need {claim}")));
+                }
                 self.txn.changes.retain(|change| change.key() != claim);
                 self.txn.changes.push(Change::Put { key: claim, value: new.owner.clone().into(), lease: None });
             }

@@ -5,12 +5,17 @@ use crate::registry::address_space::DOCKER_HOST_LABEL;
 use crate::registry::runtime_networks::{AUTO_REMOVE_LABEL, is_docker_label};
 use crate::schema::{self, keys, validate};
 use model::update::fixed_difference;
-use model::{Network, NetworkId, Subnet};
+use model::{Driver, Network, NetworkId, Subnet};
 use store::{Entry, Error};
 
 impl Review<'_> {
     pub(super) fn allows_network(&mut self, key: &str, new: Option<&[u8]>) -> Verdict {
         let new = new.and_then(|new| validate::network(key, new).ok());
+        if let Some(port) = new.as_ref().and_then(custom_port)
+            && self.record_before::<Network>(key)?.as_ref().and_then(custom_port) != Some(port)
+        {
+            return Ok(false);
+        }
         let Some(stored) = self.before(key)? else { return new.map_or(Ok(true), |new| self.fits(&new, &[])) };
         let Ok(old) = validate::network(key, &stored.value) else { return Ok(false) };
         let Some(new) = new else { return self.may_remove(&old) };
@@ -78,7 +83,13 @@ impl Review<'_> {
 
     /// Returns whether the two versions differ only in learned subnets, of which `new` drops none that has a claim.
     fn changes_only_learned_subnets(&self, old: &Network, new: &Network) -> Verdict {
-        let mut is_allowed = new.subnets.iter().all(|subnet| subnet.learned || old.subnets.contains(subnet));
+        // These are the limits for a DHCP server. The last subnet is the original one, and names the network's creator.
+        let may_learn = old.subnets.iter().any(|subnet| subnet.learned) || old.subnets.iter().all(Subnet::is_ipv6);
+        let shortest = if old.ipv4() { 16 } else { 8 };
+        let is_learned = |it: &Subnet| may_learn && it.learned && !it.is_ipv6() && it.prefix.prefix_len() >= shortest;
+        let mut is_allowed = new.subnets.iter().all(|subnet| is_learned(subnet) || old.subnets.contains(subnet))
+            && new.subnets.iter().filter(|subnet| subnet.learned).count() <= 8
+            && old.subnets.last().is_none_or(|original| new.subnets.last() == Some(original));
         for dropped in old.subnets.iter().filter(|subnet| !new.subnets.contains(subnet)) {
             let is_inside =
                 |claim: &Entry| schema::parse_claim(&claim.key).is_some_and(|a| dropped.prefix.contains(&a));
@@ -111,6 +122,14 @@ impl Review<'_> {
     fn has_other_holds(&self, network: &NetworkId) -> Verdict {
         let (holds, _) = self.store.list(&format!("{}{network}/", schema::NETWORK_HOLDS))?;
         Ok(!holds.iter().all(|entry| entry.key.ends_with(&format!("/{}/", self.host))))
+    }
+}
+
+/// Returns an unencrypted overlay's UDP port unless it is VXLAN's. Every host closes it to its users and containers.
+fn custom_port(network: &Network) -> Option<u16> {
+    match network.settings.driver {
+        Driver::Overlay { port, .. } if port != 4789 && !network.settings.encrypted => Some(port),
+        _ => None,
     }
 }
 

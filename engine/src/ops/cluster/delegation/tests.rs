@@ -133,3 +133,19 @@ fn client_controls_its_network_only_until_another_host_uses_it() {
     cluster.store.commit(replace(first, released)).unwrap();
     assert!(cluster.allows(&schema::delete_network(first)));
 }
+
+#[test]
+fn client_gives_an_address_to_only_one_record() {
+    let cluster = Cluster::new(&[]);
+    let first = cluster.endpoint(&cluster.network, 2, 20);
+    let twin = Endpoint { ep_iface: first.ep_iface.clone(), ..cluster.endpoint(&cluster.network, 2, 21) };
+    let put = |txn: Txn, endpoint: &Endpoint| txn.put(schema::endpoint_key(endpoint), schema::json(endpoint));
+    assert!(!cluster.allows(&put(put(Txn::new(), &first), &twin)));
+    assert!(cluster.allows(&put(Txn::new(), &first)));
+}
+
+#[test]
+fn client_cannot_close_a_port_on_other_hosts() {
+    let cluster = Cluster::new(&[("vxlan_port", "53")]);
+    assert!(!cluster.allows(&schema::put_network(&cluster.second_network(), None)));
+}
