@@ -47,9 +47,11 @@ impl Response {
 #[derive(Clone)]
 pub(crate) struct Relay {
     state: Arc<Mutex<Arc<State>>>,
-    /// The member that responded last, or since when and why none has.
-    contact: Arc<Mutex<Option<std::result::Result<IpAddr, (Instant, String)>>>>,
+    contact: Arc<Mutex<Option<Contact>>>,
 }
+
+/// The member that responded last, or since when and why none has.
+type Contact = std::result::Result<IpAddr, (Instant, String)>;
 
 impl Relay {
     pub(crate) fn new(state: Arc<Mutex<Arc<State>>>) -> Self {

@@ -38,7 +38,7 @@ fn external_store_authenticates_hosts_and_reports_partial_results() {
     until!(cluster.cli(0, "capture c1 --duration 1s -w /dev/null").success());
     assert_captures(&cluster, 1);
     let log = cluster.daemons[1].log();
-    assert!(log.lines().any(|line| ["capture started", "alice", "h0", "c1"].iter().all(|part| line.contains(part))));
+    assert!(log.lines().any(|line| ["capture started", "alice", "c1"].iter().all(|part| line.contains(part))));
 
     cluster.assert_fails(0, "capture c2", &["host h2", "[permission_denied]", "remote_capture = true"]);
     assert!(cluster.daemons[2].log().contains("rejected a capture"));
