@@ -70,7 +70,7 @@ fn unresponsive_server_causes_error_without_leaks() {
     let (fixture, server) = with_dhcp_server();
     server.lock().unwrap().silent = true;
     let warnings = fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
-    assert!(warnings.concat().contains("no DHCP server"), "{warnings:?}");
+    assert!(warnings.concat().contains("no DHCP offer"), "{warnings:?}");
     let keys = fixture.keys();
     let error = join(&fixture, "web").unwrap_err();
     assert_eq!(error.kind(), Kind::Unavailable);
