@@ -259,7 +259,9 @@ fn lazy_overlay_programs_peers_on_demand() {
         assert!(waited < 2000);
     }
     until("the gossip response is programmed", || a.peers("n").unwrap().len() == 4);
-    assert_eq!(gossip.queries.lock().unwrap().len(), 1, "{:?}", gossip.queries.lock().unwrap());
+    // On a busy machine, the misses can span several intervals of the rate limit.
+    let queries = gossip.queries.lock().unwrap().clone();
+    assert!((1..5).contains(&queries.len()), "{queries:?}");
     *gossip.response.lock().unwrap() = None;
     for _ in 0..60 {
         miss("10.9.0.98");

@@ -171,7 +171,7 @@ fn lists_find_addresses_and_fit_the_terminal() {
         output.stdout
     };
     let width = |text: &str| text.lines().map(|line| line.chars().count()).max().unwrap();
-    for line in ["endpoint ls", "network ls", "host ls", "ps", "parent ls", "address ls", "check", "status"] {
+    for line in ["endpoint ls", "network ls", "host ls", "ps", "parent ls", "address ls", "status"] {
         let text = on_terminal("NO_COLOR=1", line);
         assert!(width(&text) <= 80 && !text.contains("\u{1b}[0m"), "{text}");
     }

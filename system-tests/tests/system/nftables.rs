@@ -97,7 +97,7 @@ fn every_damage_to_every_table_is_reported_and_repaired() {
         let places: [Nft<'_>; 3] = [&|it| nft_in(host, it), &|it| nft_in_overlay(lab, it), &|it| nft_in(sandbox, it)];
         let all = places.into_iter().flat_map(|nft| tables(nft).into_iter().map(move |table| (nft, table)));
         let all = Vec::from_iter(all.map(|(nft, table)| (nft, contents(nft, &table), table)));
-        assert_eq!(all.len(), 10, "{:?}", places.map(tables));
+        assert_eq!(all.len(), 11, "{:?}", places.map(tables));
         for (title, damage) in DAMAGES {
             for (nft, intact, table) in &all {
                 let commands = damage(table, &nft(&format!("-a list table {table}")));
