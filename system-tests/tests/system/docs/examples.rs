@@ -69,7 +69,7 @@ fn quadlet_example_is_reachable_with_a_custom_plugin_path() {
     // The router is unreachable at first, as it is after a power outage.
     lan.router.run("ip", ["link", "set", "eth0", "down"]).unwrap();
     host.ok("systemctl daemon-reload && systemctl start --no-block web");
-    testkit::until!(host.ok("systemctl show lan-network -P NRestarts") != "0");
+    testkit::until!(host.ok("systemctl show lan-network -P ActiveState") == "active");
     lan.router.run("ip", ["link", "set", "eth0", "up"]).unwrap();
     testkit::until!(host.ok("systemctl show web -P ActiveState") == "active");
     assert_serves_page(&lan.laptop, &host.ok("podman exec web hostname -i"));
