@@ -75,16 +75,15 @@ impl<'a> Scope<'a> {
     /// able to pose as a peer that has egress, or as an unknown client.
     pub(crate) fn forwarding(&self) -> Forwarding {
         let is_verified = |sender: &&DnsEndpoint| sender.local.as_ref().is_some_and(|local| local.verified);
-        let is_confined = |e: &&DnsEndpoint| e.internal || e.upstreams().is_some_and(<[_]>::is_empty);
+        let is_denied = |e: &&DnsEndpoint| e.upstreams().is_some_and(<[_]>::is_empty);
+        let is_confined = |e: &&DnsEndpoint| e.internal || is_denied(e);
         match self.client {
             // An open resolver could be abused to attack third parties.
             Client::External => Forwarding::Denied,
             Client::Endpoint { network, .. } if self.own.is_empty() && self.table.has_restricted(network) => {
                 Forwarding::Denied
             }
-            Client::Endpoint { internal: false, .. } if !self.own.first().is_some_and(is_confined) => {
-                Forwarding::Allowed
-            }
+            Client::Endpoint { internal: false, .. } if !self.own.first().is_some_and(is_denied) => Forwarding::Allowed,
             _ if self.own.iter().all(is_confined) => Forwarding::Denied,
             _ if self.own.first().is_some_and(is_verified) => Forwarding::Allowed,
             _ => Forwarding::OverTcp,
