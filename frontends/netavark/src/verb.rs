@@ -178,8 +178,9 @@ fn resolved_document(mut document: Map<String, Value>, network: &NetworkView) ->
     let ipam = document.entry("ipam_options").or_insert_with(|| json!({}));
     if let Some(ipam) = ipam.as_object_mut() {
         let driver = match network.subnets.is_empty() {
+            // A DHCP network has no subnet until its server has responded.
+            _ if network.settings.dhcp => DHCP,
             true => NO_IPAM,
-            false if network.settings.dhcp => DHCP,
             false => IPAM_DRIVER,
         };
         ipam.insert("driver".into(), driver.into());
