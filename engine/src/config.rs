@@ -25,6 +25,8 @@ pub struct EngineConfig {
     pub closed_host_ports: Vec<u16>,
     /// The pool from which the egress bridge's subnet is allocated. If `None`, the default pools are used.
     pub egress_pool: Option<IpNet>,
+    /// The ID of the routing table for the routes of networks with `export_routes`.
+    pub route_table: u32,
     /// Subnets in which networks created by other hosts may enable `host_access`, even though this host has no address
     /// in them.
     pub host_access: Vec<IpNet>,
@@ -72,6 +74,9 @@ pub struct EngineConfig {
 }
 
 impl EngineConfig {
+    /// The default of [`Self::route_table`].
+    pub const DEFAULT_ROUTE_TABLE: u32 = 242;
+
     /// Creates a standalone configuration with default settings and the given runtime directory.
     pub fn new(run_dir: impl Into<PathBuf>) -> Self {
         let run_dir = run_dir.into();
@@ -83,6 +88,7 @@ impl EngineConfig {
             closed_ports: Vec::new(),
             closed_host_ports: Vec::new(),
             egress_pool: None,
+            route_table: Self::DEFAULT_ROUTE_TABLE,
             host_access: Vec::new(),
             auto_host_access: true,
             shared: None,

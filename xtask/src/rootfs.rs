@@ -64,6 +64,15 @@ const BOOTABLE: Rootfs = Rootfs {
     extra: ("trixie", &["dbus", "docker.io", "docker-cli", "etcd-server"]),
 };
 
+/// FRR and BIRD. Debian 12's FRR cannot announce the IPv6 routes of another table. The test locates it by name.
+const BGP: Rootfs =
+    Rootfs { name: "bgp-trixie", suite: "trixie", packages: "procps", extra: ("trixie", &["frr", "bird3"]) };
+
+/// Creates the root file system with the routing daemons unless it is cached.
+pub(crate) fn install_bgp() -> Result<(), Error> {
+    BGP.install().map(drop)
+}
+
 /// Creates the bootable root file system unless it is cached.
 pub(crate) fn install_bootable() -> Result<(), Error> {
     BOOTABLE.install().map(drop)

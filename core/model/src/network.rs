@@ -91,6 +91,9 @@ pub struct Settings {
     /// Whether overlay traffic between hosts is encrypted with WireGuard. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
+    /// Whether each host keeps routes to its ready endpoints in a table, for a routing daemon. False if omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub export_routes: bool,
 }
 
 /// Precedes the last digit of a network ID that promises protections.

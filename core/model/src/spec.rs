@@ -90,6 +90,7 @@ impl NetworkSpec {
         reject_loopback(kind, &parent)?;
         let mut settings = self.settings(kind, given, &parent)?;
         via::check(&settings)?;
+        check_export_routes(&settings, &parent)?;
         floating::check(&settings, given.get(option::MULTICAST))?;
         if settings.default_parent {
             check_default_parent(&settings, &parent)?;
@@ -222,6 +223,7 @@ impl NetworkSpec {
             broadcast_queue: broadcast_queue(given)?,
             bandwidth: bandwidth(driver, given)?,
             encrypted: given.flag(option::ENCRYPTED)?,
+            export_routes: given.flag(option::EXPORT_ROUTES)?,
         })
     }
 }
@@ -276,6 +278,22 @@ fn check_dhcp(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Resul
         }
         () => return Ok(()),
     }))
+}
+
+/// Rejects the `export_routes` option unless other machines reach the endpoints through their host's address.
+fn check_export_routes(settings: &Settings, parent: &Parent) -> Result<(), Error> {
+    let needed = match () {
+        () if !settings.export_routes => return Ok(()),
+        () if !settings.driver.is_routed() => {
+            "ipvlan_mode=l3 or l3s because containers in l2 mode are on the LAN itself"
+        }
+        () if *parent == Parent::None && !settings.default_parent => {
+            "a parent interface; hint: add -o parent=INTERFACE"
+        }
+        () if settings.internal => "a default route for the containers' replies; hint: remove --internal",
+        () => return Ok(()),
+    };
+    Err(Error::Options(format!("option export_routes requires {needed}")))
 }
 
 /// Rejects the `dns` option if endpoints cannot reach the DNS server or their addresses would be unknown.

@@ -15,6 +15,7 @@ pub(crate) mod overlay;
 pub(crate) mod overlay_access;
 pub(crate) mod policy;
 pub(crate) mod probe;
+pub(crate) mod route_export;
 pub(crate) mod routes;
 pub(crate) mod set;
 pub(crate) mod stats;

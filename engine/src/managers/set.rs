@@ -18,6 +18,7 @@ use crate::managers::overlay_access::OverlayAccessManager;
 use crate::managers::policy::PolicyManager;
 use crate::managers::policy::record::validate_policy_record;
 use crate::managers::probe::ProbeManager;
+use crate::managers::route_export::RouteExportManager;
 use crate::managers::routes::RouteManager;
 use crate::managers::stats::StatsManager;
 use crate::managers::wireguard::WireguardManager;
@@ -75,6 +76,7 @@ impl Managers {
         ordered.push(floating.clone());
         let bandwidth = Arc::new(BandwidthManager::new(Arc::clone(&overlay)));
         ordered.push(bandwidth.clone());
+        ordered.push(Arc::new(RouteExportManager::default()));
         let stats = Arc::new(StatsManager::new(Arc::clone(&overlay)));
         ordered.extend::<[Arc<dyn Manager>; 2]>([stats.clone(), alarms.clone()]);
         ordered.extend(extra);

@@ -13,12 +13,13 @@ use trunkline_engine::{RuntimeEndpoint, RuntimeNetwork};
 
 type Options = &'static [(&'static str, &'static str)];
 
-const NETWORKS: [(&str, Options); 5] = [
+const NETWORKS: [(&str, Options); 6] = [
     ("overlay", &[]),
     ("overlay", &[("dns", "true")]),
     ("macvlan", &[("parent", "eth0")]),
     ("macvlan", &[("parent", "eth0"), ("dns", "true")]),
     ("macvlan", &[("parent", "eth0.7"), ("host_access", "true")]),
+    ("ipvlan", &[("parent", "eth0"), ("ipvlan_mode", "l3"), ("export_routes", "true")]),
 ];
 
 const FEW: usize = 10;

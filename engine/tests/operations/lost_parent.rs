@@ -28,7 +28,13 @@ fn interfaces(fixture: &TestEngine, sandbox: &SandboxPath) -> Vec<String> {
 
 /// Connects `sandbox` to `network` as Docker does, which moves, names and configures the interface itself. Returns the
 /// interface as it was on the host.
-fn connect_docker(fixture: &TestEngine, network: &str, sandbox: &SandboxPath, name: &str, has_gateway: bool) -> Link {
+pub(crate) fn connect_docker(
+    fixture: &TestEngine,
+    network: &str,
+    sandbox: &SandboxPath,
+    name: &str,
+    has_gateway: bool,
+) -> Link {
     let (id, driver) = (network.repeat(64), fixture.engine.network(network).unwrap().driver.to_string());
     let docker = RuntimeNetwork { id: id.clone(), existing: Some(network.into()), spec: spec(&driver, "", &[], &[]) };
     fixture.engine.bind_network(&docker).unwrap();

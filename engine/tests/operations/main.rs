@@ -44,6 +44,7 @@ mod networks;
 mod ordering;
 mod policy_records;
 mod probes;
+mod route_export;
 mod runtime_plugins;
 mod several_addresses;
 mod sticky_addresses;

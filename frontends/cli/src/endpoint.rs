@@ -21,7 +21,8 @@ pub(crate) enum Command {
     /// Mark a container on this host as ready or not ready
     ///
     /// When several containers share a name, DNS returns only those that are ready, unless none is. Containers are
-    /// ready when they start. Docker's health checks set this automatically.
+    /// ready when they start. Docker's health checks set this automatically. With `-o export_routes`, only ready
+    /// containers have routes.
     Update(UpdateArgs),
 }
 

@@ -67,6 +67,8 @@ pub struct Config {
     pub remote_capture: bool,
     /// Address pool for the overlay egress bridge.
     pub egress_pool: Option<IpNet>,
+    /// ID of the routing table for exported routes.
+    pub route_table: u32,
     /// TCP listen address for metrics.
     pub metrics: Option<Setting<SocketAddr>>,
     /// Maximum number of endpoints that get their own series in the metrics.
@@ -172,6 +174,7 @@ impl Config {
         let host_access = layers.get(|l| &l.host_access).map(parse_host_access).transpose()?;
         let auto_host_access = layers.get(|l| &l.auto_host_access).map(|s| s.parse("auto_host_access", boolean));
         let pool = layers.get(|l| &l.egress_pool).map(|s| s.parse("egress_pool", egress_pool)).transpose()?;
+        let table = layers.get(|l| &l.route_table).map(|s| s.parse("route_table", route_table)).transpose()?;
         let metrics = layers.get(|l| &l.metrics).map(|s| s.parse("metrics", address::listener)).transpose()?;
         let metrics_endpoints = layers.get(|l| &l.metrics_endpoints).map(|s| s.parse("metrics_endpoints", count));
         let dns_listen = layers.get(|l| &l.dns_listen).map(parse_dns_listen).transpose()?;
@@ -212,6 +215,7 @@ impl Config {
             wireguard,
             remote_capture: remote_capture.is_some_and(|s| s.value),
             egress_pool: pool.map(|s| s.value),
+            route_table: table.map_or(engine::EngineConfig::DEFAULT_ROUTE_TABLE, |s| s.value),
             metrics,
             metrics_endpoints: metrics_endpoints.transpose()?.map_or(0, |s| s.value),
             dns_listen: dns_listen.unwrap_or_default(),
@@ -252,6 +256,13 @@ fn egress_pool(text: &str) -> Result<IpNet, String> {
     let invalid = || format!("{text:?} is not an IPv4 subnet of size /28 or larger, such as 100.64.0.0/16");
     let pool: IpNet = text.parse().map_err(|_| invalid())?;
     if pool.addr().is_ipv4() && pool.prefix_len() <= 28 { Ok(pool.trunc()) } else { Err(invalid()) }
+}
+
+/// Parses the ID of a routing table. Rejects the tables `default`, `main` and `local`, which the host itself uses.
+fn route_table(text: &str) -> Result<u32, String> {
+    let table = text.parse().ok().filter(|id| !matches!(id, 0 | 253..=255));
+    table
+        .ok_or_else(|| format!("{text:?} is not a spare routing table; hint: use a number from 1 to 252, or above 255"))
 }
 
 fn boolean(text: &str) -> Result<bool, String> {

@@ -194,6 +194,7 @@ fn serve(
     settings.auto_host_access = config.auto_host_access;
     settings.closed_host_ports = closed_host_ports(config);
     settings.egress_pool = config.egress_pool;
+    settings.route_table = config.route_table;
     settings.wireguard.clone_from(&config.wireguard);
     settings.signer.clone_from(&resources.signer);
     settings.store_servers = vtep::resolve_servers(&config.store.servers()).collect();

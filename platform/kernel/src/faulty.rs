@@ -5,8 +5,9 @@
 //! a crash, earlier changes persist and further calls fail until [`FaultyKernel::revive`].
 
 use crate::{
-    Announcement, Error, Events, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe, flows::Flow,
+    Announcement, Error, Events, ExportedRoute, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink, describe,
+    flows::Flow,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol, dns::DnsListener};
@@ -201,6 +202,15 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
         self.alive()?;
         self.inner.host_routes(link)
+    }
+
+    fn exported_routes(&self) -> Result<BTreeSet<ExportedRoute>, Error> {
+        self.alive()?;
+        self.inner.exported_routes()
+    }
+
+    fn set_exported(&self, route: ExportedRoute, is_exported: bool) -> Result<bool, Error> {
+        self.step("export a route", || self.inner.set_exported(route, is_exported))
     }
 
     fn hardware(&self, name: &LinkName) -> Hardware {

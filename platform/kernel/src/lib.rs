@@ -40,8 +40,8 @@ pub use rtnl::Rtnl;
 pub use rtnl::fuzzing;
 pub use stream::{CloseGuard, Events};
 pub use traits::{
-    AddressOwner, Announcement, CountedLink, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel,
-    LanInterface, LanProber, LanSocket, LinkRef, RouteTo, WireguardLink,
+    AddressOwner, Announcement, CountedLink, ExportedRoute, ForwardingStatus, HostAddress, HostRoute, HostSettings,
+    Kernel, LanInterface, LanProber, LanSocket, LinkRef, RouteTo, WireguardLink,
 };
 
 /// Low-level rtnetlink access, for test networks, baseline benchmarks and `trunkline explain`.

@@ -26,6 +26,17 @@ pub struct HostRoute {
     pub link: u32,
 }
 
+/// A route to one endpoint, in a table that only a routing daemon reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ExportedRoute {
+    /// The endpoint's address.
+    pub address: IpAddr,
+    /// The index of the endpoint's parent link.
+    pub link: u32,
+    /// The ID of the routing table.
+    pub table: u32,
+}
+
 /// An address of one of the host's links.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostAddress {
@@ -227,6 +238,13 @@ pub trait Kernel: Send + Sync {
 
     /// Lists the IPv4 and IPv6 routes in the host's main table, optionally only those through `link`.
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error>;
+
+    /// Lists the routes that [`Kernel::set_exported`] has added to any of the host's tables, also in earlier processes.
+    fn exported_routes(&self) -> Result<BTreeSet<ExportedRoute>, Error>;
+
+    /// Adds or removes an exported route, and returns whether that was a change. Other software's routes to the same
+    /// address stay. The kernel itself removes the route when its link goes down.
+    fn set_exported(&self, route: ExportedRoute, is_exported: bool) -> Result<bool, Error>;
 
     /// Reads a host link's hardware details from sysfs.
     fn hardware(&self, name: &LinkName) -> Hardware;

@@ -16,6 +16,28 @@ fn parent(name: &str) {
 }
 
 #[test]
+fn exported_routes_leave_other_routes_alone() {
+    with_host(|kernel| {
+        parent("eth9");
+        let link = kernel.host_link(&"eth9".parse().unwrap()).unwrap().unwrap().index;
+        for (family, address, table) in [("-4", "10.30.0.1", 242), ("-6", "fd00:30::1", 70_000)] {
+            let route = kernel::ExportedRoute { address: address.parse().unwrap(), link, table };
+            assert!(!kernel.set_exported(route, false).unwrap());
+            for other in ["dev eth9", "dev eth9 proto 242 metric 5", "dev eth9p proto static metric 4242"] {
+                ip(&format!("route add {address} {other} table {table}"));
+            }
+            let show = || ip(&format!("{family} route show table {table}")).replace(" linkdown", "");
+            let others = show();
+            for is_exported in [true, false] {
+                assert_eq!([(); 2].map(|()| kernel.set_exported(route, is_exported).unwrap()), [true, false]);
+                assert_eq!(kernel.exported_routes().unwrap(), is_exported.then_some(route).into_iter().collect());
+            }
+            assert_eq!(show(), others);
+        }
+    });
+}
+
+#[test]
 fn link_is_created_and_configured_in_sandbox() {
     with_host(|kernel| {
         parent("eth9");

@@ -22,6 +22,8 @@ pub(crate) enum Need {
     Browser,
     /// Kea, ISC dhcpd and radvd.
     Router,
+    /// FRR and BIRD.
+    Bgp,
     Iperf,
     Keepalived,
     Mdns,
@@ -65,6 +67,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::WebPage, &["demo::web_", "web::"]),
     (Need::Browser, &["web::page::"]),
     (Need::Router, &["dhcp::", "matrix::"]),
+    (Need::Bgp, &["vm::route_export::"]),
     (Need::Iperf, &["bandwidth::", "matrix::", "vm::ipvlan::bandwidth_"]),
     (Need::Keepalived, &["floating::"]),
     (Need::Mdns, &["enforcement::multicast::", "multicast::"]),
@@ -110,6 +113,7 @@ impl Need {
             Self::Package | Self::WebPage => packages::install(&[packages::WEB]),
             Self::Browser => packages::install(&[&[("chromium", "chromium")]]),
             Self::Router => services::unpack(&[services::ROUTER]),
+            Self::Bgp => rootfs::install_bgp(),
             Self::Iperf => services::unpack(&[services::IPERF]),
             Self::Keepalived => services::unpack(&[services::KEEPALIVED]),
             Self::Mdns => packages::install(&[&[("/usr/lib/python3/dist-packages/zeroconf", "python3-zeroconf")]]),

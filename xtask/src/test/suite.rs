@@ -23,7 +23,7 @@ const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/)
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
 /// Tests that take minutes each under emulation. Similar tests run on the host with other drivers.
-const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::|examples::)/) \
+const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::|examples::|route_export::)/) \
     | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_)|ipvlan::(bandwidth_|names_))/)";
 
 /// How a suite is executed.

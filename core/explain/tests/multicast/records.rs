@@ -78,6 +78,7 @@ pub(crate) fn network(multicast: bool) -> NetworkView {
         multicast_route: true,
         via: Vec::new(),
         default_parent: false,
+        export_routes: false,
         broadcast_queue: None,
         bandwidth: Default::default(),
         encrypted: false,

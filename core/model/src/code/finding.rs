@@ -30,6 +30,12 @@ codes! {
             "A container on a network with `via` has another way out, so its traffic or DNS queries can avoid the \
              gateway.",
             "Disconnect the container from the other network, or make that network internal.";
+        ExportedRouteMissing = "exported_route_missing",
+            "A ready container on a network with `export_routes` has no route, so the host does not announce it.",
+            "Wait a minute for the daemon to restore it. If it does not, check the daemon's log.";
+        ExportedRouteStale = "exported_route_stale",
+            "The host still exports a route to a container that has stopped or is not ready.",
+            "Wait a minute for the daemon to remove it. If it does not, check the daemon's log.";
         UpdateIncomplete = "update_incomplete",
             "The network was updated, but this host has not been able to apply the change yet.",
             "Correct the cause that the message describes. The daemon keeps retrying.";
@@ -300,6 +306,10 @@ codes! {
         OptionIgnored = "option_ignored",
             "Warning: one of the network's options has no effect.",
             "Remove the option from the network's definition.";
+        ExportedRouteWithdrawn = "exported_route_withdrawn",
+            "Warning: a container on a network with `export_routes` is not ready, so other machines cannot reach it \
+             or reply to it.",
+            "Make sure that the container can become healthy without contacting other machines.";
 
         // Failed maintenance
         InspectionFailed = "inspection_failed",

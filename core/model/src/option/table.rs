@@ -67,6 +67,10 @@ options! {
     /// through the external switch (`vepa`)
     IPVLAN_FLAG = option("ipvlan_flag", IPVLAN, Choice(IpvlanFlag::NAMES), Offline);
 
+    /// Keep a route to each ready container in the host's `route_table`, for a routing daemon such as FRR or BIRD to
+    /// announce. Requires a parent and `ipvlan_mode=l3` or `l3s`
+    EXPORT_ROUTES = option("export_routes", IPVLAN, Boolean, Live);
+
     /// MTU of container interfaces, in bytes. IPv6 requires at least 1280. `0` selects the default
     MTU = option("mtu", ALL, Number(68, 65_535), Live)
         .alias("com.docker.network.driver.mtu")

@@ -45,6 +45,22 @@ fn ipvlan_mode_and_flag_are_parsed_and_validated() {
 }
 
 #[test]
+fn export_routes_requires_a_routed_network_that_other_machines_can_reach() {
+    let (export, parent, l3) = (("export_routes", ""), ("parent", "eth0"), ("ipvlan_mode", "l3"));
+    assert!(spec("ipvlan", &[export, parent, l3]).resolve().unwrap().settings.export_routes);
+    NetworkSpec { default_parent: true, ..spec("ipvlan", &[export, l3]) }.resolve().unwrap();
+    for (rejected, reason) in [
+        (spec("macvlan", &[export, parent]), "ipvlan"),
+        (spec("ipvlan", &[export, parent]), "ipvlan_mode=l3"),
+        (spec("ipvlan", &[export, l3]), "-o parent"),
+        (NetworkSpec { internal: true, ..spec("ipvlan", &[export, parent, l3]) }, "--internal"),
+    ] {
+        let error = rejected.resolve().unwrap_err().to_string();
+        assert!(error.contains("export_routes") && error.contains(reason), "{error}");
+    }
+}
+
+#[test]
 fn loopback_parent_is_rejected() {
     for options in [&[("parent", "lo")][..], &[("parent", "lo.10")], &[("parent", "lo"), ("vlan", "10")]] {
         let error = spec("macvlan", options).resolve().unwrap_err();

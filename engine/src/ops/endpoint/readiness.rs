@@ -1,4 +1,5 @@
-//! Records whether a container can serve clients, which decides whether DNS prefers other replicas.
+//! Records whether a container can serve clients, which decides whether DNS prefers other replicas and
+//! whether its routes are exported.
 
 use crate::caller::Caller;
 use crate::context::Context;

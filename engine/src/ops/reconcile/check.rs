@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::failed_starts::FailedStarts;
 use crate::findings::{container_drift_problem, endpoint_finding, host_drift_problem, with_gc_hint};
 use crate::host::drift::host_drift;
+use crate::managers::route_export::check_withdrawn;
 use crate::managers::set::Managers;
 use crate::nftables::Owner;
 use crate::ops::docker::binding::check_plugin;
@@ -41,7 +42,9 @@ pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, E
 /// Reports risks that do not affect traffic yet. Their codes are [warnings](FindingCode::is_warning).
 pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
     let others = check_swaps(cx).into_iter().chain(managers.policy.warnings(cx)).chain(managers.dns.warnings(cx));
-    ready_networks(cx).iter().flat_map(|network| network_warnings(cx, network)).chain(others).collect()
+    let of_network =
+        |network: &model::Network| network_warnings(cx, network).into_iter().chain(check_withdrawn(cx, network));
+    ready_networks(cx).iter().flat_map(of_network).chain(others).collect()
 }
 
 fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {

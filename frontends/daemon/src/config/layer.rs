@@ -61,6 +61,10 @@ pub struct Flags {
     /// last free subnet in Docker's default address pools]
     #[arg(long, value_name = "CIDR")]
     pub egress_pool: Option<String>,
+    /// Kernel routing table for the routes of networks with `-o export_routes`. No policy rule should refer to it [env:
+    /// TRUNKLINE_ROUTE_TABLE] [default: 242]
+    #[arg(long, value_name = "NUMBER")]
+    pub route_table: Option<String>,
     /// TCP listen address for Prometheus metrics. Metrics are always available on the API socket [env:
     /// TRUNKLINE_METRICS]
     #[arg(long, value_name = "IP:PORT")]
@@ -181,6 +185,8 @@ pub(super) struct Layer {
     #[serde(deserialize_with = "scalar")]
     pub(super) remote_capture: Option<String>,
     pub(super) egress_pool: Option<String>,
+    #[serde(deserialize_with = "scalar")]
+    pub(super) route_table: Option<String>,
     pub(super) metrics: Option<String>,
     #[serde(deserialize_with = "scalar")]
     pub(super) metrics_endpoints: Option<String>,
@@ -243,6 +249,7 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
         wireguard_go: flags.wireguard_go.clone(),
         remote_capture: flags.remote_capture.clone(),
         egress_pool: flags.egress_pool.clone(),
+        route_table: flags.route_table.clone(),
         metrics: flags.metrics.clone(),
         metrics_endpoints: flags.metrics_endpoints.clone(),
         dns_listen: flags.dns_listen.clone(),

@@ -133,6 +133,7 @@ fn invalid_setting_error_names_source_and_hides_secrets() {
         (&[("HOST_NAME", "a b")], "setting host_name in the environment: \"a b\""),
         (&[("METRICS", "9100")], "setting metrics in the environment: \"9100\""),
         (&[("METRICS_ENDPOINTS", "all")], "setting metrics_endpoints in the environment: \"all\""),
+        (&[("ROUTE_TABLE", "254")], "setting route_table in the environment: \"254\""),
         (&[("LOG_FORMAT", "xml")], "setting log_format in the environment: \"xml\""),
     ];
     for (variables, expected) in cases {

@@ -38,6 +38,7 @@ impl FakeKernel {
         let link = state.networks.get_mut(&HOST).and_then(|host| host.named_mut(name));
         let changed = link.map(|link| {
             change(&mut link.info);
+            link.exported.retain(|_| link.info.up);
             link.info.clone()
         });
         changed.into_iter().for_each(|info| state.publish(&KernelEvent::LinkChanged(info)));
@@ -70,6 +71,7 @@ impl FakeKernel {
         if let Some(link) = state.networks.get_mut(&HOST).and_then(|host| host.named_mut(name)) {
             link.addresses.clear();
             link.routes.clear();
+            link.exported.retain(|route| route.address.is_ipv6());
         }
         state.publish(&KernelEvent::AddressesChanged);
     }

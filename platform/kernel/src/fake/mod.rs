@@ -14,9 +14,9 @@ mod tests;
 mod wireguard;
 
 use crate::{
-    Announcement, Error, Events, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel, KernelEvent,
-    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink,
-    flows::Flow, stream::Publisher,
+    Announcement, Error, Events, ExportedRoute, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel,
+    KernelEvent, LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath,
+    WireguardLink, flows::Flow, stream::Publisher,
 };
 use ipnet::IpNet;
 use model::{LinkName, MacAddr, NamespaceId, PortProtocol, dns::DnsListener};
@@ -82,6 +82,8 @@ pub struct Counts {
     pub namespaces_added: u64,
     /// The number of neighbor and FDB operations.
     pub peer_ops: u64,
+    /// The number of routes that `set_exported` added or removed.
+    pub export_changes: u64,
     /// The number of queries, such as `observe` and `host_links`.
     pub reads: u64,
     /// The number of links, routes, table entries and rule elements that a real kernel would have listed or rewritten.
@@ -153,7 +155,7 @@ impl State {
 
     /// Counts a query that lists the contents of a namespace.
     fn count_listing(&mut self, key: u64) {
-        let size = |link: &FakeLink| 1 + link.routes.len() + link.neighbors.len();
+        let size = |link: &FakeLink| 1 + link.routes.len() + link.exported.len() + link.neighbors.len();
         let objects = self.networks.get(&key).map_or(0, |n| n.links.values().map(size).sum::<usize>() + n.peers.len());
         self.counts.reads += 1;
         self.counts.objects += objects as u64;
@@ -282,6 +284,24 @@ impl Kernel for FakeKernel {
             .filter(desired)
             .flat_map(|there| there.all_routes().map(move |observed| route(there, observed)))
             .collect())
+    }
+
+    fn exported_routes(&self) -> Result<BTreeSet<ExportedRoute>, Error> {
+        let mut state = self.state();
+        state.count_listing(HOST);
+        Ok(state.host().flat_map(|link| &link.exported).copied().collect())
+    }
+
+    fn set_exported(&self, route: ExportedRoute, is_exported: bool) -> Result<bool, Error> {
+        let mut state = self.state();
+        let has_changed = match state.networks.get_mut(&HOST).and_then(|host| host.links.get_mut(&route.link)) {
+            link if !is_exported => link.is_some_and(|link| link.exported.remove(&route)),
+            Some(link) if link.info.up => link.exported.insert(route),
+            _ => return Err(Error::refused("export a route", libc::ENETDOWN)),
+        };
+        state.counts.ops += 1;
+        state.counts.export_changes += u64::from(has_changed);
+        Ok(has_changed)
     }
 
     fn hardware(&self, name: &LinkName) -> Hardware {

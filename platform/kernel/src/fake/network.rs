@@ -6,7 +6,7 @@ use plan::{
     Advertised, LinkInfo, Neighbor, ObservedKind, ObservedLink, ObservedPort, PeerEntry, PeerKey, Route, Sysctl,
     SysctlFamily,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A link with its addresses, routes and settings.
 #[derive(Debug, Clone)]
@@ -22,6 +22,7 @@ pub(super) struct FakeLink {
     pub(super) fixed_mtu: bool,
     pub(super) addresses: Vec<IpNet>,
     pub(super) routes: Vec<Route>,
+    pub(super) exported: BTreeSet<crate::ExportedRoute>,
     pub(super) sysctls: BTreeMap<String, String>,
     /// The port settings, if the link is a bridge port.
     pub(super) port: Option<ObservedPort>,
@@ -43,6 +44,7 @@ impl FakeLink {
             fixed_mtu: false,
             addresses: Vec::new(),
             routes: Vec::new(),
+            exported: BTreeSet::new(),
             sysctls: BTreeMap::new(),
             port: None,
             neighbors: Vec::new(),

@@ -13,6 +13,7 @@ mod counters;
 mod delete;
 mod dns_sockets;
 mod editor;
+mod exported;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gate;
@@ -50,8 +51,8 @@ mod wireguard;
 mod wireguard_go;
 
 use crate::{
-    Announcement, Error, Events, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel, LanInterface,
-    LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink,
+    Announcement, Error, Events, ExportedRoute, ForwardingStatus, HostAddress, HostRoute, HostSettings, Kernel,
+    LanInterface, LanProber, LanSocket, LinkRef, Netns, PortReservation, RouteTo, SandboxPath, WireguardLink,
     flows::Flow,
     forwarding, hardware,
     namespace::{self, Namespace},
@@ -274,6 +275,14 @@ impl Kernel for Rtnl {
 
     fn host_routes(&self, link: Option<u32>) -> Result<Vec<HostRoute>, Error> {
         self.context.sockets.with(|socket| observe::routes(socket, link))
+    }
+
+    fn exported_routes(&self) -> Result<BTreeSet<ExportedRoute>, Error> {
+        self.context.sockets.with(exported::list)
+    }
+
+    fn set_exported(&self, route: ExportedRoute, is_exported: bool) -> Result<bool, Error> {
+        self.context.sockets.with(|socket| exported::set(socket, route, is_exported))
     }
 
     fn hardware(&self, name: &LinkName) -> Hardware {

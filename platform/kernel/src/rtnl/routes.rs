@@ -83,7 +83,7 @@ pub(crate) fn read_is_local(kind: u16, payload: &[u8]) -> Option<bool> {
     Some(message.header.kind == RouteType::Local)
 }
 
-fn message(index: u32, route: &Route) -> RouteMessage {
+pub(super) fn message(index: u32, route: &Route) -> RouteMessage {
     let mut message = RouteMessage::default();
     let header = &mut message.header;
     header.address_family = if route.destination.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
@@ -228,7 +228,7 @@ fn gateway(attributes: &[RouteAttribute]) -> Option<IpAddr> {
     })
 }
 
-fn ip(address: &RouteAddress) -> Option<IpAddr> {
+pub(super) fn ip(address: &RouteAddress) -> Option<IpAddr> {
     match address {
         RouteAddress::Inet(ip) => Some((*ip).into()),
         RouteAddress::Inet6(ip) => Some((*ip).into()),

@@ -21,7 +21,7 @@ fn repository() -> &'static Path {
 }
 
 /// Reads a file, given its path in the repository.
-fn read(path: &str) -> String {
+pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap_or_else(|error| panic!("failed to read {path}: {error}"))
 }
 
@@ -87,6 +87,7 @@ fn every_page_and_example_has_a_test() {
     let modules = [
         ["docs/mod.rs", "docs/examples.rs", "docs/cni.rs", "docs/policy.rs", "docs/recipes.rs", "vm/examples.rs"]
             .as_slice(),
+        &["vm/route_export.rs"],
         &platforms,
     ]
     .concat();

@@ -6,9 +6,9 @@ use crate::fixtures::testbed::{INTERNET, Runtime};
 use model::option::{RUNTIME_OPTIONS, TABLE};
 use testkit::until;
 
-/// Options that need kernel modules, so their effect is tested in `vm::trunk` and `vm::ipvlan`. The daemon applies
-/// them before it hands an interface to a runtime, and [`rejects_bad_options`] shows that they reach the daemon.
-const TESTED_IN_VM: &[&str] = &["vlan", "vlan_protocol", "link", "ipvlan_mode", "ipvlan_flag"];
+/// Options that need kernel modules, so their effect is tested under `vm::`. The daemon applies them without the
+/// runtime's help, and [`rejects_bad_options`] shows that they reach the daemon.
+const TESTED_IN_VM: &[&str] = &["vlan", "vlan_protocol", "link", "ipvlan_mode", "ipvlan_flag", "export_routes"];
 
 /// Options that are one runtime's syntax for a common setting. The testbed's translation uses `name`, `network` and
 /// `gateway`, and the differential tests use `mode`.

@@ -13,4 +13,5 @@ mod macvlan;
 mod multicast;
 mod policy;
 mod policy_ipvlan;
+mod route_export;
 mod trunk;

@@ -1,0 +1,97 @@
+//! Implements [`Manager`] for route export.
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::{AUTO_REPAIR_HINT, endpoint_finding};
+use crate::managers::route_export::{RouteExportManager, exported_endpoints, exporting_networks, missing_routes};
+use crate::managers::{Manager, Repair};
+use crate::registry::change::Change;
+use kernel::{ExportedRoute, KernelEvent};
+use model::view::Finding;
+use model::{Endpoint, FindingCode, Network};
+
+impl Manager for RouteExportManager {
+    fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        self.try_update(cx, network, endpoint);
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.try_update(cx, network, endpoint);
+        Ok(())
+    }
+
+    fn update_network(&self, cx: &Context, previous: &Network, network: &Network) -> Result<(), Error> {
+        if previous.settings.export_routes {
+            self.remove_stale(cx, false)?;
+        }
+        self.reconcile_network(cx, network, true)
+    }
+
+    /// Follows the readiness of endpoints.
+    fn on_changes(&self, cx: &Context, changes: &[Change]) {
+        for change in changes {
+            let Change::LocalEndpoint(id) = change else { continue };
+            let registry = cx.registry.lock();
+            let network = registry.endpoints.get(id).and_then(|endpoint| registry.networks.get(&endpoint.network));
+            let found = network.filter(|it| it.settings.export_routes).and_then(|_| registry.endpoint_with_network(id));
+            drop(registry);
+            if let Some((network, endpoint)) = found {
+                self.try_update(cx, &network, &endpoint);
+            }
+        }
+    }
+
+    /// Restores the routes that the kernel deletes when a parent goes down or loses its last IPv4 address.
+    ///
+    /// A brief flap is reported only as a change of a link that is up, and so is an attach. The kernel deletes all
+    /// routes at once, so testing those of the oldest endpoint tells the two apart without listing the table.
+    fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        let changed = match event {
+            KernelEvent::LinkChanged(link) => Some(link.name.as_str()),
+            KernelEvent::AddressesChanged => None,
+            _ => return Vec::new(),
+        };
+        let is_affected = |it: &Network| changed.is_none() || it.parent.as_ref().map(|name| name.as_str()) == changed;
+        let has_lost_routes = |network: &Network| {
+            let oldest = exported_endpoints(&cx.registry.lock(), network).min_by_key(|it| it.created).cloned();
+            oldest.is_some_and(|endpoint| self.try_update(cx, network, &endpoint))
+        };
+        let networks = exporting_networks(cx).into_iter().filter(is_affected);
+        networks.filter(has_lost_routes).map(|network| Repair::Network(network.id)).collect()
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        if let Err(error) = self.remove_stale(cx, false) {
+            tracing::warn!(%error, "failed to remove stale exported routes; will retry");
+        }
+    }
+
+    fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
+        let missing = missing_routes(cx, network)?;
+        let results = Vec::from_iter(missing.iter().map(|(endpoint, _)| self.update(cx, network, endpoint).map(drop)));
+        results.into_iter().collect()
+    }
+
+    /// Adds the routes of an interface that has just been found, after a restart or because Docker has moved it.
+    fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.update(cx, network, endpoint).map(drop)
+    }
+
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        let finding = |ExportedRoute { address, table, .. }| {
+            let problem = format!("table {table} has a stale route to {address}; hint: {AUTO_REPAIR_HINT}");
+            Finding::new(FindingCode::ExportedRouteStale, "host", &cx.this_host.name, problem)
+        };
+        Ok(self.remove_stale(cx, true)?.into_iter().map(finding).collect())
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        let finding = |(endpoint, ExportedRoute { address, table, .. })| {
+            let problem = format!("table {table} has no route to {address}; hint: {AUTO_REPAIR_HINT}");
+            endpoint_finding(FindingCode::ExportedRouteMissing, &endpoint, problem)
+        };
+        // An endpoint that attached during this check may be newer than the listing.
+        let missing = missing_routes(cx, network)?.into_iter().filter(|(endpoint, _)| endpoints.contains(endpoint));
+        Ok(missing.map(finding).collect())
+    }
+}

@@ -1,0 +1,143 @@
+//! Keeps a route to each ready endpoint of the networks with `export_routes`, for a routing daemon to announce.
+//!
+//! The routes are in a table that the host does not consult, and outlive the daemon. A route is added only once the
+//! endpoint's interface has been seen in its sandbox, so a reboot announces no former container. It is removed only
+//! when no endpoint can need it, so a restart withdraws nothing.
+
+mod hooks;
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::endpoint_finding;
+use crate::registry::Registry;
+use crate::registry::index::Key;
+use kernel::ExportedRoute;
+use model::view::Finding;
+use model::{Endpoint, FindingCode, Network};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+#[derive(Default)]
+pub(crate) struct RouteExportManager {
+    /// Whether the host is known to have no exported routes, which spares the hosts that do not use them all I/O.
+    ///
+    /// Held from each decision until the kernel has applied it, and therefore taken before the registry.
+    is_empty: Mutex<bool>,
+}
+
+impl RouteExportManager {
+    /// Adds or removes the routes to the addresses of `endpoint`, and returns whether any changed.
+    ///
+    /// The registry decides, because a removed endpoint's address may already belong to a new one.
+    fn update(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<bool, Error> {
+        let Some(link) = parent_index(cx, network)? else { return Ok(false) };
+        let mut is_empty = self.is_empty.lock();
+        *is_empty = false;
+        let mut result = Ok(false);
+        for route in routes(cx, link, endpoint) {
+            let is_exported = {
+                let registry = cx.registry.lock();
+                match holders(&registry, route.address).find(|holder| holder.network == network.id) {
+                    Some(holder) if !is_reachable(&registry, holder) => continue,
+                    holder => holder.is_some(),
+                }
+            };
+            // A failure in one address family must not affect the other.
+            let changed = cx.kernel.set_exported(route, is_exported);
+            result = result.and_then(|any| Ok(changed? || any));
+        }
+        result.map_err(Error::kernel("update the exported routes of container", endpoint.display_name()))
+    }
+
+    /// Like [`Self::update`], for callers that leave a failure to the next audit.
+    fn try_update(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> bool {
+        let changed = self.update(cx, network, endpoint);
+        changed.inspect_err(|error| tracing::warn!(%error, "failed to export routes; will retry")).unwrap_or(false)
+    }
+
+    /// Returns the routes that no endpoint needs, and removes them unless `dry_run` is set.
+    fn remove_stale(&self, cx: &Context, dry_run: bool) -> Result<Vec<ExportedRoute>, Error> {
+        let mut is_empty = self.is_empty.lock();
+        if *is_empty {
+            return Ok(Vec::new());
+        }
+        let observed = cx.kernel.exported_routes().map_err(Error::kernel("list", "exported routes"))?;
+        *is_empty = observed.is_empty();
+        let mut parents = BTreeMap::new();
+        for network in exporting_networks(cx) {
+            parents.extend(parent_index(cx, &network)?.map(|link| (network.id, link)));
+        }
+        let registry = cx.registry.lock();
+        let is_needed = |route: &ExportedRoute| {
+            let is_behind = |holder: &Endpoint| parents.get(&holder.network) == Some(&route.link);
+            // A container whose record was lost keeps its routes for as long as it runs.
+            registry.orphans.use_address(route.address)
+                || route.table == cx.config.route_table && holders(&registry, route.address).any(is_behind)
+        };
+        let stale = Vec::from_iter(observed.into_iter().filter(|route| !is_needed(route)));
+        drop(registry);
+        for route in stale.iter().filter(|_| !dry_run) {
+            cx.kernel.set_exported(*route, false).map_err(Error::kernel("withdraw the route to", route.address))?;
+        }
+        Ok(stale)
+    }
+}
+
+/// Returns the routes that the endpoints of `network` should have but lack.
+fn missing_routes(cx: &Context, network: &Network) -> Result<Vec<(Endpoint, ExportedRoute)>, Error> {
+    let Some(link) = parent_index(cx, network)? else { return Ok(Vec::new()) };
+    let observed = cx.kernel.exported_routes().map_err(Error::kernel("list", "exported routes"))?;
+    let registry = cx.registry.lock();
+    let desired =
+        exported_endpoints(&registry, network).flat_map(|it| routes(cx, link, it).map(move |route| (it, route)));
+    Ok(desired.filter(|(_, route)| !observed.contains(route)).map(|(it, route)| (it.clone(), route)).collect())
+}
+
+/// Warns about the endpoints of `network` that are cut off because they are not ready.
+pub(crate) fn check_withdrawn(cx: &Context, network: &Network) -> Vec<Finding> {
+    if !network.settings.export_routes {
+        return Vec::new();
+    }
+    let problem = "the container is not ready, so other machines can neither reach it nor reply to it; hint: make sure \
+                   that it can become healthy without them";
+    let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+    let withdrawn = endpoints.iter().filter(|endpoint| endpoint.not_ready);
+    withdrawn.map(|endpoint| endpoint_finding(FindingCode::ExportedRouteWithdrawn, endpoint, problem)).collect()
+}
+
+/// Returns the index of the parent through which `network` exports routes. Returns `None` if it exports none, or if
+/// the parent is down or missing and therefore has no routes.
+fn parent_index(cx: &Context, network: &Network) -> Result<Option<u32>, Error> {
+    let Some(parent) = network.parent.as_ref().filter(|_| network.settings.export_routes) else { return Ok(None) };
+    let link = cx.kernel.host_link(parent).map_err(Error::kernel("inspect parent interface", parent))?;
+    Ok(link.filter(|link| link.up).map(|link| link.index))
+}
+
+fn routes(cx: &Context, link: u32, endpoint: &Endpoint) -> impl Iterator<Item = ExportedRoute> {
+    let table = cx.config.route_table;
+    endpoint.ep_iface.addresses().map(move |address| ExportedRoute { address: address.addr(), link, table })
+}
+
+fn exporting_networks(cx: &Context) -> Vec<Network> {
+    cx.registry.lock().networks.values().filter(|network| network.settings.export_routes).cloned().collect()
+}
+
+/// Returns the endpoints of `network` that must have routes.
+fn exported_endpoints<'r>(registry: &'r Registry, network: &Network) -> impl Iterator<Item = &'r Endpoint> {
+    registry.endpoints.on(&network.id).into_iter().filter(|it| may_export(registry, it) && is_reachable(registry, it))
+}
+
+/// Returns the endpoints that have `address` and may have a route to it.
+fn holders(registry: &Registry, address: IpAddr) -> impl Iterator<Item = &Endpoint> {
+    registry.endpoints.with(Key::Address(address)).filter(|endpoint| may_export(registry, endpoint))
+}
+
+fn may_export(registry: &Registry, endpoint: &Endpoint) -> bool {
+    !endpoint.not_ready && registry.networks.get(&endpoint.network).is_some_and(|it| it.settings.export_routes)
+}
+
+/// Returns whether the endpoint is attached, and this process has seen its interface in the sandbox.
+fn is_reachable(registry: &Registry, endpoint: &Endpoint) -> bool {
+    !registry.endpoints.is_changing(&endpoint.id) && registry.endpoints.link(&endpoint.id).is_some()
+}
