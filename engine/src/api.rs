@@ -48,6 +48,7 @@ use crate::ops::reconcile::audit::gc;
 use crate::ops::reconcile::check::check;
 use crate::ops::reconcile::check_network::{check_network, collect_endpoints};
 use crate::ops::reconcile::repair::reconcile_network;
+use crate::ops::rootless::Rootless;
 use crate::ops::runtime_names::{BoundContainer, BoundNetwork, bound_containers, bound_networks, name_endpoint};
 use crate::ops::sandbox::{create_sandbox, remove_sandbox, sandbox_exited};
 use crate::ops::status::status;
@@ -181,6 +182,11 @@ impl Engine {
     /// Returns the runtime directory, under which `trunkline run` stores the output of detached commands.
     pub fn run_dir(&self) -> &std::path::Path {
         self.cx.intents.path()
+    }
+
+    /// Returns the path of the namespace that guards a local endpoint, if it has a guard.
+    pub fn guard_path(&self, endpoint: &model::EndpointId) -> std::path::PathBuf {
+        crate::host::guard::guard_path(&self.cx, endpoint)
     }
 
     /// Returns whether `address` is valid for a remote host. Local addresses are not, because traffic for that host
@@ -757,6 +763,11 @@ impl Engine {
     /// Returns a handle to the encryption settings and this host's WireGuard key.
     pub fn encryption(&self) -> Encryption<'_> {
         Encryption::new(&self.managers.wireguard, &self.cx)
+    }
+
+    /// Returns the operations that `account` may request without privileges.
+    pub fn rootless<'a>(&'a self, account: &'a model::rootless::Account) -> Rootless<'a> {
+        Rootless::new(&self.cx, &self.managers, account)
     }
 
     /// Returns a handle to the network policies.

@@ -50,6 +50,8 @@ pub struct EngineConfig {
     pub wireguard: WireguardConfig,
     /// Addresses and descriptions of services that this host depends on. They are excluded from dynamic allocation.
     pub services: Vec<(IpAddr, String)>,
+    /// The networks that users without privileges may use on this host.
+    pub rootless: Vec<model::rootless::Grant>,
     /// Whether the daemon serves the Docker plugin API.
     pub serves_docker: bool,
     /// Time after which this host's registration in the shared store expires unless it is renewed.
@@ -99,6 +101,7 @@ impl EngineConfig {
             store_monitor: None,
             credential: None,
             services: Vec::new(),
+            rootless: Vec::new(),
             serves_docker: true,
             lease_ttl: Duration::from_secs(15),
             peer_idle_timeout: Duration::from_secs(300),

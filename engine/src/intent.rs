@@ -193,7 +193,7 @@ mod tests {
             name: model::Name::new(model::NameKind::Sandbox, "web").unwrap(),
             uid: 0,
             process: SandboxProcess { pid: 1, started: 2 },
-            namespace: NamespaceId { device: 3, inode: 4, boot: "b".into() },
+            namespace: NamespaceId { device: 3, inode: 4, boot: "b".into(), user: None },
             command: vec![command.into()],
             log: None,
             remove: false,

@@ -19,6 +19,8 @@ pub(crate) enum Lock {
     DockerNetwork(String),
     /// Serializes a container runtime's requests for one endpoint.
     Owner(Owner),
+    /// Serializes the attaches of a user without privileges to a network, which count against a quota.
+    Quota(NetworkId, u32),
     /// Serializes the creation of the named network from a definition in an attach request.
     Definition(String),
     /// A sandbox started by `trunkline run`.
@@ -49,7 +51,7 @@ impl Lock {
     fn rank(&self) -> u8 {
         match self {
             Self::DockerNetwork(..) => 0,
-            Self::Owner(_) => 1,
+            Self::Owner(_) | Self::Quota(..) => 1,
             Self::Definition(_) => 2,
             Self::Sandbox(_) => 3,
             Self::Identity(..) => 4,

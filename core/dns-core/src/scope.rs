@@ -153,7 +153,8 @@ impl<'a> Scope<'a> {
             };
             self.table.with_name(name).filter(matches).collect()
         };
-        let all = called(name);
+        let mut all = called(name);
+        all.retain(|endpoint| !endpoint.rootless || self.shares_namespace(endpoint));
         let in_own_namespace = collect_addresses(all.iter().copied().filter(|e| self.shares_namespace(e)));
         let in_named_namespace = || {
             let (name, namespace) = name.rsplit_once('.').filter(|_| fully_qualified)?;

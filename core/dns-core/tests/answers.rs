@@ -18,7 +18,7 @@ fn endpoint(number: u8, name: &str, network: &str, addresses: &[&str]) -> DnsEnd
 
 /// Builds a table with networks `lan` and `back.end`. Each has its own `web` container, and `db` is on both.
 fn table() -> Table {
-    let sandbox = Some(NamespaceId { device: 4, inode: 7, boot: "b".into() });
+    let sandbox = Some(NamespaceId { device: 4, inode: 7, boot: "b".into(), user: None });
     let mut table = Table::default();
     table.put(endpoint(1, "web", "lan", &["10.0.0.2", "fd00::2"]));
     table.put(DnsEndpoint { sandbox: sandbox.clone(), ..endpoint(2, "db", "lan", &["10.0.0.3"]) });
@@ -171,6 +171,10 @@ fn short_names_stay_within_a_namespace() {
         let id = endpoint(number, &format!("id{number}"), "lan", &[&format!("10.0.0.{number}")]);
         table.put(DnsEndpoint { aliases: vec![name.into()], namespace: Some(namespace.into()), ..id });
     }
+    for (number, name) in [(17, "wiki"), (18, "www.example.com"), (19, "mail")] {
+        let id = endpoint(number, &format!("id{number}"), "lan", &[&format!("10.0.0.{number}")]);
+        table.put(DnsEndpoint { aliases: vec![name.into()], namespace: Some("alice".into()), rootless: true, ..id });
+    }
     let (default, dev, prod) = (on_lan(10), on_lan(11), on_lan(12));
     let resolve =
         |client, name, kind| describe(reply(&table, &Domain::default(), &question(name, kind, None), client, false));
@@ -192,6 +196,11 @@ fn short_names_stay_within_a_namespace() {
         (WEB, "mail", "10.0.0.13"),
         (WEB, "cache", "Forward"),
         (Client::External, "cache.dev.lan.internal", "10.0.0.14"),
+        // Only their own user gets the names of rootless containers without asking for that user's.
+        (on_lan(18), "wiki", "10.0.0.17"),
+        (WEB, "wiki.alice.lan.internal", "10.0.0.17"),
+        (WEB, "wiki", "Forward"),
+        (WEB, "www.example.com", "Forward"),
     ] {
         assert_eq!(resolve(client, name, RecordType::A), expected, "{name} for {client:?}");
     }
@@ -256,7 +265,7 @@ fn external_names_are_forwarded_only_for_endpoints() {
 #[test]
 fn queries_from_internal_network_are_not_forwarded() {
     let mut table = Table::default();
-    let sandbox = |inode| Some(NamespaceId { device: 4, inode, boot: "b".into() });
+    let sandbox = |inode| Some(NamespaceId { device: 4, inode, boot: "b".into(), user: None });
     let inside = |number: u8, name| DnsEndpoint {
         internal: true,
         sandbox: sandbox(number.into()),

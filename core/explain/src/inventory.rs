@@ -193,6 +193,9 @@ impl Inventory {
             spaces.extend((network.driver == DriverKind::Overlay).then(|| Space::Overlay(network.id.clone())));
             spaces.extend(network.settings.encrypted.then_some(Space::Transit));
         }
+        let is_guarded =
+            |e: &&&EndpointView| self.network(&e.network_id).is_some_and(|n| n.settings.guards(&e.container));
+        spaces.extend(side.endpoints.iter().filter(is_guarded).map(|endpoint| Space::Guard(endpoint.id.clone())));
         spaces.into_iter().map(|space| Site { host: site.host.clone(), space }).collect()
     }
 
@@ -201,7 +204,7 @@ impl Inventory {
         let mut place =
             Place { host: Some(self.host_name(&site.host)), host_id: Some(site.host.clone()), ..Place::default() };
         match &site.space {
-            Space::Container(id) => {
+            Space::Container(id) | Space::Guard(id) => {
                 let all = self.endpoints().find(|e| e.id == *id).map(|e| self.container(e, false).endpoints);
                 let all = all.unwrap_or_default();
                 if let Some(endpoint) = all.iter().find(|endpoint| prefer(endpoint)).or(all.first()) {
@@ -224,6 +227,7 @@ impl Inventory {
         match site.space {
             Space::Host => host,
             Space::Container(_) => place.container.unwrap_or(host),
+            Space::Guard(_) => format!("the guard of {}", place.container.unwrap_or(host)),
             Space::Overlay(_) => format!("overlay {} on {host}", place.network.unwrap_or_default()),
             Space::Transit => format!("the WireGuard namespace on {host}"),
         }

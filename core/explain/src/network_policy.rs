@@ -169,8 +169,9 @@ fn unsent_source(leg: &Leg<'_>) -> Option<IpAddr> {
 
 fn identity(endpoint: &EndpointView) -> Identity {
     let container = &endpoint.container;
+    let own_name = container.name.as_ref().filter(|_| !container.rootless);
     let workload = || Workload {
-        name: endpoint.owner.as_ref().and(container.name.as_ref()).map_or(&*endpoint.name, Name::as_str).to_owned(),
+        name: endpoint.owner.as_ref().and(own_name).map_or(&*endpoint.name, Name::as_str).to_owned(),
         namespace: container.namespace.as_ref().map_or(Workload::DEFAULT_NAMESPACE, Name::as_str).to_owned(),
         labels: (*endpoint.labels).clone(),
     };

@@ -18,6 +18,8 @@ pub enum Space {
     Container(EndpointId),
     /// The namespace with this overlay's bridge and VXLAN device.
     Overlay(NetworkId),
+    /// The namespace that keeps this endpoint's macvlan interface outside its container.
+    Guard(EndpointId),
     /// The namespace with the WireGuard interface.
     Transit,
 }

@@ -2,7 +2,7 @@
 
 use crate::case::Case;
 use crate::inventory::Site;
-use crate::observation::{Class, Flow, Link, Sighting, State, Traced};
+use crate::observation::{Class, Flow, Link, Sighting, Space, State, Traced};
 use crate::query::{Answer, Query};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -98,6 +98,13 @@ impl Round {
         self.interface(&Site { host: at.site.host.clone(), space }, index)
     }
 
+    /// Returns the macvlan interface of a guard, if `at` is either end of the veth pair that leads to it.
+    pub(crate) fn guard_uplink(&self, at: Interface<'_>) -> Option<Interface<'_>> {
+        let mut sites = [at.site].into_iter().chain(self.lower(at).map(|peer| peer.site));
+        let guard = sites.find(|site| at.link.kind == "veth" && matches!(site.space, Space::Guard(_)))?;
+        self.interfaces_in(guard).find(|other| other.shares_parent())
+    }
+
     /// Returns whether what the interface sends leaves the watched namespaces of its host.
     pub(crate) fn is_uplink(&self, at: Interface<'_>) -> bool {
         !matches!(at.link.kind.as_str(), "bridge" | "bond" | "vxlan" | "loopback") && self.lower(at).is_none()
@@ -150,6 +157,6 @@ impl Interface<'_> {
 
     /// Returns whether this is a WireGuard interface. wireguard-go uses a TUN device.
     pub(crate) fn encrypts(self) -> bool {
-        self.site.space == crate::observation::Space::Transit && self.link.kind != "loopback"
+        self.site.space == Space::Transit && self.link.kind != "loopback"
     }
 }

@@ -16,7 +16,7 @@ pub struct Container {
     /// The name by which the user knows the container or pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Name>,
-    /// The scope in which `name` is unique, such as a Kubernetes namespace.
+    /// The scope in which `name` is unique, such as a Kubernetes namespace or a rootless container's user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<Name>,
     /// The Nomad task group, if `name` is a job. The replicas of a group have the same names.
@@ -25,6 +25,9 @@ pub struct Container {
     /// The container's hostname.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<Name>,
+    /// Whether a user without privileges controls the container, and chose all fields except `namespace`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rootless: bool,
 }
 
 impl Container {

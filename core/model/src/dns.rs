@@ -58,6 +58,9 @@ pub struct DnsEndpoint {
     /// The Kubernetes or Nomad namespace. Clients in other namespaces must add it to the name or alias.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
+    /// Whether `namespace` is a user without privileges, whose names other clients never get without asking for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rootless: bool,
     /// Network name.
     pub network: String,
     /// IP addresses.
@@ -90,6 +93,7 @@ impl DnsEndpoint {
             name,
             aliases: Vec::new(),
             namespace: None,
+            rootless: false,
             network,
             addresses,
             availability: Availability::Ready,

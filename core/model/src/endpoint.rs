@@ -145,7 +145,7 @@ pub struct Attachment {
 impl Attachment {
     /// Returns an empty placeholder for an endpoint on another host, whose namespace is not known locally.
     pub fn remote() -> Self {
-        let namespace = NamespaceId { device: 0, inode: 0, boot: String::new() };
+        let namespace = NamespaceId::default();
         Self { path: PathBuf::new(), namespace, process: None, sandbox: None }
     }
 }

@@ -36,6 +36,7 @@ mod problem;
 mod range;
 pub mod request;
 mod resolver;
+pub mod rootless;
 mod sandbox;
 mod spec;
 mod subnet;

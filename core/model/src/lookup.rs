@@ -76,7 +76,9 @@ impl<'a> Lookup<'a> {
     pub fn all<'e>(&self, endpoints: impl IntoIterator<Item = &'e EndpointView>) -> Vec<&'e EndpointView> {
         let rank = |endpoint: &'e EndpointView| {
             let (kind, is_remote) = (self.compare(endpoint)?, self.local != Some(&endpoint.host));
-            Some(((kind >= Match::ContainerId, is_remote, kind), endpoint))
+            // Any user can give a rootless container a name or an ID that resembles another container's.
+            let is_exact = matches!(kind, Match::Address | Match::Name(NameMatch::Own) | Match::EndpointId);
+            Some(((endpoint.container.rootless && !is_exact, kind >= Match::ContainerId, is_remote, kind), endpoint))
         };
         let ranked: Vec<_> = endpoints.into_iter().filter_map(rank).collect();
         let best = ranked.iter().map(|(rank, _)| *rank).min();

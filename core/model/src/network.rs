@@ -94,12 +94,26 @@ pub struct Settings {
     /// Whether each host keeps routes to its ready endpoints in a table, for a routing daemon. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub export_routes: bool,
+    /// Whether all endpoints of a macvlan network have a guard. False if omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub guard: bool,
 }
 
 /// Precedes the last digit of a network ID that promises protections.
 const PROMISE_MARKER: u32 = 0x5ea1_ed00;
 
 impl Settings {
+    /// Returns whether `container` gets a veth, while its macvlan interface stays in a namespace of the daemon.
+    pub fn guards(&self, container: &crate::Container) -> bool {
+        matches!(self.driver, Driver::Macvlan { .. }) && (self.guard || container.rootless)
+    }
+
+    /// Returns whether the network's interfaces work with a guard, which needs to know their MAC addresses.
+    pub fn supports_guard(&self) -> bool {
+        use crate::MacvlanMode::{Bridge, Private, Vepa};
+        matches!(self.driver, Driver::Macvlan { mode: Bridge | Private | Vepa })
+    }
+
     /// Returns a bit for each protection that can never be turned off.
     fn protections(&self) -> u32 {
         u32::from(self.encrypted && self.driver.has_stored_peers()) | u32::from(self.internal) << 1

@@ -6,7 +6,7 @@ use std::{fmt, path::PathBuf};
 
 /// The identity of a network namespace. The kernel reuses inode numbers after a reboot and after a namespace is
 /// deleted.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NamespaceId {
     /// `st_dev` of the namespace file.
@@ -15,6 +15,9 @@ pub struct NamespaceId {
     pub inode: u64,
     /// Boot ID, from `/proc/sys/kernel/random/boot_id`.
     pub boot: String,
+    /// ID of the user who controls the namespace through a user namespace. Omitted for root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<u32>,
 }
 
 impl fmt::Display for NamespaceId {

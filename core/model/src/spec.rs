@@ -91,6 +91,11 @@ impl NetworkSpec {
         let mut settings = self.settings(kind, given, &parent)?;
         via::check(&settings)?;
         check_export_routes(&settings, &parent)?;
+        if settings.guard && (self.no_subnet || !settings.supports_guard()) {
+            return Err(Error::Options(
+                "option guard requires a subnet, and macvlan_mode=bridge, private or vepa".into(),
+            ));
+        }
         floating::check(&settings, given.get(option::MULTICAST))?;
         if settings.default_parent {
             check_default_parent(&settings, &parent)?;
@@ -224,6 +229,7 @@ impl NetworkSpec {
             bandwidth: bandwidth(driver, given)?,
             encrypted: given.flag(option::ENCRYPTED)?,
             export_routes: given.flag(option::EXPORT_ROUTES)?,
+            guard: given.flag(option::GUARD)?,
         })
     }
 }

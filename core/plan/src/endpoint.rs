@@ -15,6 +15,8 @@ pub const ADVERTISED_PREFIX_LEN: u8 = 64;
 pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     let settings = &network.settings;
     let kind = match settings.driver {
+        // `guard::endpoint` fills in the veth peer.
+        _ if settings.guards(&endpoint.container) => LinkKind::Veth(None),
         Driver::Macvlan { mode } => LinkKind::Macvlan(mode),
         Driver::Ipvlan { mode, flag } => LinkKind::Ipvlan(mode, flag),
         // `overlay::endpoint` fills in the veth peer.
@@ -23,8 +25,8 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint) -> LinkPlan {
     let title = endpoint.ifname.clone().map_or_else(|| LinkNameSpec::Numbered("eth".into()), LinkNameSpec::Exact);
     let link = Link {
         title,
+        lower: network.parent.clone().filter(|_| kind != LinkKind::Veth(None)),
         kind,
-        lower: network.parent.clone().filter(|_| !settings.driver.is_overlay()),
         mac: endpoint.ep_iface.mac,
         mtu: settings.mtu.or(endpoint.mtu),
         broadcast_queue: settings.broadcast_queue,

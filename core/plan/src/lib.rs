@@ -11,6 +11,7 @@ pub mod egress;
 mod endpoint;
 mod error;
 pub mod floating;
+pub mod guard;
 mod host;
 pub mod multicast;
 pub mod nft;

@@ -47,7 +47,7 @@ fn network(
 }
 
 fn endpoint(network: &Network, v4: Option<&str>, v6: Option<&str>) -> Endpoint {
-    let namespace = NamespaceId { device: 4, inode: 5, boot: "b".into() };
+    let namespace = NamespaceId { device: 4, inode: 5, boot: "b".into(), user: None };
     Endpoint {
         schema: 1,
         id: model::EndpointId::from_entropy([9; 32]),

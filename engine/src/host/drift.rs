@@ -11,6 +11,12 @@ pub(crate) struct Drift {
     pub(crate) ops: Vec<plan::Op>,
 }
 
+impl Drift {
+    pub(crate) fn creates_link(&self) -> bool {
+        self.ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)))
+    }
+}
+
 /// Returns a [`Drift`] for each plan that does not match the observed interfaces.
 pub(crate) fn drifts(plans: Vec<LinkPlan>, observed: &[ObservedLink]) -> Vec<Drift> {
     let drift = |plan: LinkPlan| {

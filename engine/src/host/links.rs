@@ -151,6 +151,8 @@ pub(crate) fn announce(cx: &Context, network: &Network, endpoint: &Endpoint, lin
         let is_crowded = cx.registry.lock().endpoints.len() > CROWDED_HOST;
         let is_bridged = network.settings.driver == model::Driver::Macvlan { mode: model::MacvlanMode::Bridge };
         let parent = network.parent.as_ref().filter(|_| is_crowded && is_bridged);
+        // Frames from the parent would bypass a guard, although the container can choose their MAC address.
+        let parent = parent.filter(|_| !network.settings.guards(&endpoint.container));
         cx.kernel.announce(Announcement {
             sandbox,
             link: link.name.clone(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod drift;
+pub(crate) mod guard;
 pub(crate) mod lan;
 pub(crate) mod links;
 pub(crate) mod mac_filter;

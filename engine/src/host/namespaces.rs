@@ -1,9 +1,10 @@
-//! The network namespaces that the daemon creates for overlays and DNS servers.
+//! The network namespaces that the daemon creates for overlays, guards and DNS servers.
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::guard::guard_path;
 use kernel::{Netns, SandboxPath};
-use model::Network;
+use model::{Endpoint, Network};
 use plan::ObservedLink;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -46,8 +47,11 @@ pub(crate) fn unrecorded_namespaces(cx: &Context) -> Result<Vec<PathBuf>, Error>
             return Ok(Vec::new());
         }
         let used = registry.networks.values().filter(|n| registry.is_on(&n.id));
+        let is_guarded =
+            |e: &&Endpoint| registry.networks.get(&e.network).is_none_or(|n| n.settings.guards(&e.container));
+        let guards = registry.endpoints.values().filter(is_guarded).map(|e| guard_path(cx, &e.id));
         // The transit namespace belongs to no network, and its manager removes it.
-        used.map(|n| namespace_path(cx, n)).chain([transit_path(cx)]).collect()
+        used.map(|n| namespace_path(cx, n)).chain(guards).chain([transit_path(cx)]).collect()
     };
     Ok(found.into_iter().filter(|path| !needed.contains(path)).collect())
 }

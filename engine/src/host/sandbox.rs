@@ -53,10 +53,12 @@ fn observe_links(cx: &Context, endpoint: &Endpoint, netns: Netns) -> Result<Opti
     let mut all = cx.kernel.observe(&netns, None)?;
     all.retain(|link| link.info.kind != ObservedKind::Loopback);
     let Some(link) = take_tagged(&mut all, LinkTag::of(endpoint.id.as_str())) else { return Ok(None) };
+    let is_overlay =
+        || cx.registry.lock().networks.get(&endpoint.network).is_some_and(|n| n.settings.driver.is_overlay());
     let egress = if !endpoint.egress.is_empty() {
         let inner = take_tagged(&mut all, plan::overlay::egress_tag(endpoint));
         inner.map(|inner| egress_link(cx, &inner, false)).transpose()?.flatten()
-    } else if link.info.kind == ObservedKind::Veth {
+    } else if link.info.kind == ObservedKind::Veth && !endpoint.container.rootless && is_overlay() {
         // Docker renames and addresses its interface before it brings it up.
         find_docker_egress(cx, &all)?.filter(|egress| egress.inner.up)
     } else {

@@ -11,6 +11,7 @@ use crate::managers::dns::DnsManager;
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::subnets::validate_prefixes;
 use crate::managers::floating::FloatingManager;
+use crate::managers::guard::GuardManager;
 use crate::managers::host_access::{AddressLayout, HostAccessManager};
 use crate::managers::multicast::MulticastManager;
 use crate::managers::overlay::OverlayManager;
@@ -37,6 +38,7 @@ pub(crate) struct Managers {
     pub(crate) probe: Arc<ProbeManager>,
     pub(crate) dns: Arc<DnsManager>,
     pub(crate) floating: Arc<FloatingManager>,
+    pub(crate) guard: Arc<GuardManager>,
     pub(crate) host_access: Arc<HostAccessManager>,
     pub(crate) egress: Arc<EgressManager>,
     pub(crate) wireguard: Arc<WireguardManager>,
@@ -58,6 +60,7 @@ impl Managers {
         let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&alarms)));
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
         let floating = Arc::new(FloatingManager::default());
+        let guard = Arc::new(GuardManager::new(dhcp.clone()));
         let host_access = Arc::new(HostAccessManager::new(layout, Arc::clone(&probe)));
         let egress = Arc::new(EgressManager::default());
         let wireguard = Arc::new(WireguardManager::default());
@@ -65,6 +68,8 @@ impl Managers {
         let policy = Arc::new(PolicyManager::new(Arc::clone(&overlay), Arc::clone(&dns)));
         // Teardown runs in reverse, so a DHCP lease is released only after everything else has stopped using it.
         let mut ordered: Vec<Arc<dyn Manager>> = vec![dhcp.clone(), probe.clone(), dns.clone(), host_access.clone()];
+        // The policies of a guarded endpoint are in its guard.
+        ordered.push(guard.clone());
         // An encrypted overlay needs the tunnel's namespace, and policies must be in force before a path is restored.
         ordered.extend::<[Arc<dyn Manager>; 2]>([wireguard.clone(), policy.clone()]);
         ordered.extend::<[Arc<dyn Manager>; 3]>([egress.clone(), overlay.clone(), Arc::new(RouteManager)]);
@@ -87,6 +92,7 @@ impl Managers {
             probe,
             dns,
             floating,
+            guard,
             host_access,
             egress,
             wireguard,

@@ -55,6 +55,10 @@ fn unknown_links_in_sandboxes(cx: &Context) -> Result<Vec<OrphanedLink>, Error> 
     let known = known_tags(cx);
     let mut found = Vec::new();
     for sandbox in cx.kernel.sandboxes().map_err(Error::kernel("list", "orphaned interfaces"))? {
+        if sandbox.id.user.is_some() && !cx.config.rootless.is_empty() {
+            // A user could forge interfaces there, and so keep any address from being allocated.
+            continue;
+        }
         // The namespace may have been deleted since it was listed.
         let observed = cx.kernel.observe(&Netns::Sandbox(sandbox.clone()), None).unwrap_or_default();
         let unknown = observed.into_iter().filter(|link| !known.contains(&link.info.group));

@@ -20,6 +20,8 @@ pub(crate) enum Key {
     /// The container ID of the endpoint's owner.
     Owner(String),
     Sandbox(SandboxId),
+    /// The ID of the user who owns a rootless container.
+    User(u32),
     /// The tag of one of the endpoint's interfaces.
     Tag(LinkTag),
     /// The endpoint uses the egress bridge.
@@ -41,6 +43,7 @@ pub(super) fn local_keys(endpoint: &Endpoint) -> Vec<Key> {
     keys.extend(Holder::of(endpoint).container.name.map(Key::Identity));
     keys.extend(endpoint.owner.as_ref().map(|owner| Key::Owner(owner.container.clone())));
     keys.extend(endpoint.attachment.sandbox.clone().map(Key::Sandbox));
+    keys.extend(endpoint.attachment.namespace.user.filter(|_| endpoint.container.rootless).map(Key::User));
     keys.push(Key::Tag(LinkTag::of(endpoint.id.as_str())));
     if !endpoint.egress.is_empty() {
         keys.extend([Key::Egress, Key::Tag(plan::overlay::egress_tag(endpoint))]);

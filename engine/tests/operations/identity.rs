@@ -23,7 +23,7 @@ type Identity = (Runtime, &'static str);
 fn endpoint((runtime, path): Identity, id: &str) -> EndpointSpec {
     let mut parts = path.split('/').map(Container::field);
     let [namespace, name, group] = [(); 3].map(|()| parts.next().flatten());
-    let container = Container { id: Container::field(id), name, namespace, group, hostname: None };
+    let container = Container { id: Container::field(id), name, namespace, group, ..Container::default() };
     let owner = Owner { runtime, container: id.into(), ifname: "eth0".into() };
     EndpointSpec { owner: Some(owner), container, ..EndpointSpec::default() }
 }

@@ -34,6 +34,9 @@ pub const DEFAULT_SOCKET: &str = "/run/trunkline/trunkline.sock";
 /// File name of the read-only socket that all users can open. By default, it is in the run directory.
 pub const PUBLIC_SOCKET: &str = "public.sock";
 
+/// File name of the socket in the run directory for rootless Podman. It exists only if the host has grants.
+pub const ROOTLESS_SOCKET: &str = "rootless.sock";
+
 /// File name of the socket in the run directory on which the daemon sends updates to the DNS server.
 pub const RECORDS_SOCKET: &str = "dns-records.sock";
 

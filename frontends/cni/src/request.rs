@@ -78,7 +78,7 @@ fn container(id: &str, arguments: &Arguments) -> Container {
         Some(pod) => (Container::field(pod), None),
         None => (field(&arguments.job), field(&arguments.job_group)),
     };
-    Container { id: Container::field(id), name, namespace, group, hostname: None }
+    Container { id: Container::field(id), name, namespace, group, ..Container::default() }
 }
 
 /// Podman has no namespaces, and passes the container's name in place of one.

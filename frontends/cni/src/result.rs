@@ -262,7 +262,7 @@ pub(crate) mod tests {
             host_name: None,
             locator: None,
             path: "/n".into(),
-            namespace: NamespaceId { device: 4, inode: 5, boot: "b".into() },
+            namespace: NamespaceId { device: 4, inode: 5, boot: "b".into(), user: None },
             sandbox: None,
             owner: Some(crate::request::owner("c1", "eth0")),
             gateways: vec!["10.0.0.1".parse().unwrap()],

@@ -81,6 +81,8 @@ pub struct Config {
     pub docker_socket: Option<PathBuf>,
     /// Podman's API socket, from which labels are read.
     pub podman_socket: Option<PathBuf>,
+    /// The networks that users may use with rootless Podman.
+    pub rootless: Vec<model::rootless::Grant>,
 }
 
 /// A configuration value and its source, which error messages refer to.
@@ -222,6 +224,7 @@ impl Config {
             docker_plugins: layers.value(|l| &l.docker_plugins),
             docker_socket: Some(docker_socket).filter(|path| path != Path::new("none")),
             podman_socket: Some(podman_socket).filter(|path| path != Path::new("none")),
+            rootless: layers.value(|l| &l.rootless).unwrap_or_default(),
         })
     }
 

@@ -2,13 +2,14 @@
 
 use crate::app::App;
 use crate::response::ApiError;
-use crate::{app, body, public};
+use crate::{app, body, public, rootless};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use engine::{Caller, Engine};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use model::rootless::Account;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::sync::Arc;
@@ -50,6 +51,7 @@ pub struct UnprivilegedClient {
     runtime: Runtime,
     api: TowerToHyperService<Router>,
     public: TowerToHyperService<Router>,
+    rootless: TowerToHyperService<Router>,
     /// Keeps event streams open until the client is dropped.
     _stop: watch::Sender<bool>,
 }
@@ -65,6 +67,9 @@ impl UnprivilegedClient {
         Ok(Self {
             runtime: Builder::new_current_thread().enable_all().build()?,
             api: TowerToHyperService::new(app::routes(app.clone())),
+            rootless: TowerToHyperService::new(rootless::routes(app.clone(), |uid| {
+                Ok(Account { uid, ..Account::default() })
+            })),
             public: TowerToHyperService::new(public::routes(app)),
             _stop: stop,
         })
@@ -73,9 +78,25 @@ impl UnprivilegedClient {
     /// Sends a request to the API socket's router as the user ID `member`, or to the public router if `member` is
     /// `None`. Returns the response's status and body, or `None` if the method or path is malformed.
     pub fn request(&self, member: Option<u32>, method: &str, path: &str, body: &[u8]) -> Option<(u16, Vec<u8>)> {
-        let caller = Caller { uid: member.unwrap_or(u32::MAX) };
-        let request = Request::builder().method(method).uri(path).extension(caller).body(Body::from(body.to_vec()));
         let service = if member.is_some() { &self.api } else { &self.public };
+        self.send(service, member.unwrap_or(u32::MAX), method, path, body)
+    }
+
+    /// Works like [`Self::request`], for the router of rootless Podman and a user who has neither a name nor groups.
+    pub fn request_rootless(&self, uid: u32, method: &str, path: &str, body: &[u8]) -> Option<(u16, Vec<u8>)> {
+        self.send(&self.rootless, uid, method, path, body)
+    }
+
+    fn send(
+        &self,
+        service: &TowerToHyperService<Router>,
+        uid: u32,
+        method: &str,
+        path: &str,
+        body: &[u8],
+    ) -> Option<(u16, Vec<u8>)> {
+        let request =
+            Request::builder().method(method).uri(path).extension(Caller { uid }).body(Body::from(body.to_vec()));
         self.runtime.block_on(async {
             let response = service.call(request.ok()?).await.ok()?;
             let status = response.status().as_u16();

@@ -4,7 +4,7 @@
 //! - `serve` accepts connections and enforces their limits.
 //! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
 //! - `topology` builds the map of the cluster, and `viewer` serves it to the holders of the viewer token.
-//! - `docker` and `cni` handle requests from container runtimes.
+//! - `docker`, `cni` and `rootless` handle requests from container runtimes.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
 //! - `remote` sends typed queries to other hosts, and dispatches theirs. `capture` streams packets through it.
 //! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
@@ -38,6 +38,7 @@ mod public;
 mod remote;
 mod removal;
 mod response;
+mod rootless;
 mod sandbox_logs;
 mod serve;
 mod service;

@@ -179,7 +179,7 @@ impl Redact for EndpointView {
             host_name: self.host_name,
             locator: None,
             path: PathBuf::new(),
-            namespace: NamespaceId { device: 0, inode: 0, boot: String::new() },
+            namespace: NamespaceId::default(),
             sandbox: self.sandbox,
             owner: None,
             gateways: self.gateways,

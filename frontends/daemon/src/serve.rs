@@ -51,6 +51,7 @@ const WORKER_THREADS: usize = 2;
 const MAX_BLOCKING_THREADS: usize = Limits::API.max_connections
     + Limits::DOCKER.max_connections * docker::Plugin::ALL.len()
     + Limits::PUBLIC.max_connections
+    + Limits::ROOTLESS.max_connections
     + Limits::METRICS.max_connections;
 
 /// An unprivileged caller whose user ID is unknown.

@@ -8,7 +8,7 @@ use crate::listen::{self, Socket, SocketFile};
 use crate::metrics::{InstrumentedStore, Metrics};
 use crate::serve::{Limits, Server};
 use crate::vtep::{self, Address};
-use crate::{Error, dns_feed, docker, logs, peer_checks, public, remote, sandbox_logs};
+use crate::{Error, dns_feed, docker, logs, peer_checks, public, remote, rootless, sandbox_logs};
 use engine::{Engine, EngineConfig, HostConfig};
 use kernel::Rtnl;
 use model::ResolvConf;
@@ -61,8 +61,9 @@ pub fn run(config: &Config) -> Result<(), Error> {
         None => (inherited.docker, Vec::new()),
     };
     let (public, file) = public.map(|Socket { listener, file }| (listener, file)).unzip();
-    let files = api.file.into_iter().chain(file.flatten()).chain(dns_feed.file).chain(plugins);
-    let listeners = Listeners { api: api.listener, public, docker, metrics };
+    let (rootless, granted) = rootless::bind(config)?.map(|Socket { listener, file }| (listener, file)).unzip();
+    let files = [api.file, file.flatten(), granted.flatten(), dns_feed.file].into_iter().flatten().chain(plugins);
+    let listeners = Listeners { api: api.listener, public, rootless, docker, metrics };
     let (kernel, local) = (Arc::new(kernel), Arc::new(local));
     let resources = Resources { kernel, local, shared, signer: None, address, gossip: None };
     let outcome = serve_all_modes(config, resources, &listeners, &dns_feed.listener);
@@ -211,6 +212,7 @@ fn serve(
     settings.store_monitor = managed.cluster.monitor();
     settings.credential = managed.cluster.credential()?;
     settings.services = host_dns_servers();
+    settings.rootless.clone_from(&config.rootless);
     settings.serves_docker = !listeners.docker.is_empty();
     let metrics = Arc::new(Metrics { max_endpoints: config.metrics_endpoints, ..Metrics::default() });
     let instrument =
@@ -270,6 +272,7 @@ fn serve(
 struct Listeners {
     api: UnixListener,
     public: Option<UnixListener>,
+    rootless: Option<UnixListener>,
     docker: docker::Sockets,
     metrics: Option<TcpListener>,
 }
@@ -280,6 +283,7 @@ impl Listeners {
         Ok(Self {
             api: self.api.try_clone()?,
             public: self.public.as_ref().map(UnixListener::try_clone).transpose()?,
+            rootless: self.rootless.as_ref().map(UnixListener::try_clone).transpose()?,
             docker: docker.collect::<std::io::Result<_>>()?,
             metrics: self.metrics.as_ref().map(TcpListener::try_clone).transpose()?,
         })
@@ -313,8 +317,9 @@ async fn serve_until(
     let router = |plugin| docker::router(app.clone(), Arc::clone(&session), docker_names.clone(), plugin);
     let plugins = listeners.docker.into_iter().map(|(plugin, listener)| (listener, router(plugin), Limits::DOCKER));
     let public = listeners.public.map(|listener| (listener, public::routes(app.clone()), Limits::PUBLIC));
+    let granted = |listener| (listener, rootless::routes(app.clone(), rootless::system_account), Limits::ROOTLESS);
     let api = (listeners.api, app::routes(app.clone()), Limits::API);
-    let all = std::iter::once(api).chain(public).chain(plugins).collect();
+    let all = std::iter::once(api).chain(public).chain(listeners.rootless.map(granted)).chain(plugins).collect();
     let mut connections = Server::start(all, app.stopping.clone()).map_err(server("start the API server"))?;
     if let Some(listener) = listeners.metrics {
         let router = public::metrics_routes(app.clone());

@@ -52,7 +52,7 @@ fn parse_name(name: &str) -> Option<DnsListener> {
         [""] => None,
         [device, inode, boot] => {
             let (device, inode) = (device.parse().ok()?, inode.parse().ok()?);
-            Some(NamespaceId { device, inode, boot: (*boot).to_owned() })
+            Some(NamespaceId { device, inode, boot: (*boot).to_owned(), user: None })
         }
         _ => return None,
     };
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn descriptor_name_is_valid_and_round_trips() {
         let boot = "0a1b2c3d-0000-4000-8000-0123456789ab".to_owned();
-        let namespace = Some(NamespaceId { device: 4, inode: 4_026_532_999, boot });
+        let namespace = Some(NamespaceId { device: 4, inode: 4_026_532_999, boot, user: None });
         let network = Some("n".repeat(128));
         let address = "[fd00:1111:2222:3333:4444:5555:6666:7777]:53".parse().unwrap();
         for listener in [

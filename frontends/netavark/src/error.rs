@@ -48,6 +48,12 @@ pub enum Error {
         /// A description of the problem, with an optional hint.
         reason: String,
     },
+    /// The daemon does not serve rootless Podman.
+    #[error(
+        "permission denied: no network is granted to rootless Podman; hint: ask an administrator to add the rootless \
+         setting to trunkline.toml"
+    )]
+    NoGrants,
     /// The daemon rejected the request or is unreachable.
     #[error(transparent)]
     Daemon(#[from] api::ClientError),
@@ -69,6 +75,7 @@ impl Error {
             Self::Verb { .. } | Self::Input { .. } => ErrorCode::InvalidRequest,
             Self::Driver { .. } => ErrorCode::NetworkMismatch,
             Self::Unsupported { .. } => ErrorCode::Unsupported,
+            Self::NoGrants => ErrorCode::PermissionDenied,
             Self::Daemon(error) => error.code(),
             Self::Process { .. } => ErrorCode::IoError,
         }

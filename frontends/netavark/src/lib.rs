@@ -12,6 +12,7 @@
 
 pub mod document;
 mod error;
+pub mod rootless;
 mod routes;
 pub mod spec;
 pub mod verb;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use trunkline_netavark::{Error, spec, verb};
+use trunkline_netavark::{Error, rootless::Pause, spec, verb};
 
 /// Environment variable that overrides the path of the daemon's socket.
 const SOCKET_ENV: &str = "TRUNKLINE_SOCKET";
@@ -39,7 +39,11 @@ fn run(arguments: &[OsString]) -> Result<String, Error> {
     let plugin = || {
         let program = PathBuf::from(arguments.first().cloned().unwrap_or_default());
         let driver = program.file_name().and_then(|name| spec::driver(name.to_str()?));
-        driver.map(|driver| verb::Plugin { driver, socket: &socket }).ok_or(Error::Program { program })
+        Ok::<_, Error>(verb::Plugin {
+            driver: driver.ok_or(Error::Program { program })?,
+            socket: &socket,
+            rootless: Pause::find()?,
+        })
     };
     match (args.as_slice(), arguments.get(2)) {
         ([] | ["info"], _) => verb::write(&verb::info()),

@@ -242,9 +242,8 @@ pub fn endpoint(attachment: &Attachment) -> Result<EndpointSpec, Error> {
         container: Container {
             id: Container::field(&attachment.container_id),
             name: Container::field(&attachment.container_name),
-            namespace: None,
-            group: None,
             hostname: attachment.container_hostname.as_deref().and_then(Container::field),
+            ..Container::default()
         },
         options: parsed.map_err(|error| unsupported(error.to_string()))?,
         mac_address: options.static_mac.clone().filter(|mac| !mac.is_empty()),

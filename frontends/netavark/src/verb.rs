@@ -1,6 +1,7 @@
 //! The netavark plugin commands. Each is idempotent, because it may be repeated after a crash.
 
 use crate::document::{Attachment, Network, Status};
+use crate::rootless::Pause;
 use crate::spec::{self, DHCP, GATEWAY, IPAM_DRIVER, NO_IPAM, NetworkTarget};
 use crate::{API_VERSION, Error};
 use api::{Client, ClientError, call};
@@ -22,6 +23,8 @@ pub struct Plugin<'a> {
     pub driver: DriverKind,
     /// The daemon's socket.
     pub socket: &'a Path,
+    /// Podman's pause process, if it runs without root.
+    pub rootless: Option<Pause>,
 }
 
 /// Returns the `info` response, which contains the plugin and API versions.
@@ -45,8 +48,8 @@ impl Plugin<'_> {
     pub fn create(&self, input: &[u8]) -> Result<Value, Error> {
         let document: Map<String, Value> = read("create", input)?;
         let network: Network = read("create", input)?;
-        let target = spec::network(self.driver, &network)?;
-        let mut daemon = Client::connect(self.socket)?;
+        let target = self.target(&network)?;
+        let mut daemon = self.connect()?;
         let found = match &target {
             NetworkTarget::Defined(definition) => define_network(&mut daemon, definition)?,
             NetworkTarget::Bound { name, internal } => {
@@ -59,6 +62,19 @@ impl Plugin<'_> {
             }
         };
         Ok(resolved_document(document, &found))
+    }
+
+    fn connect(&self) -> Result<Client, Error> {
+        self.rootless.map_or_else(|| Ok(Client::connect(self.socket)?), |pause| pause.connect(self.socket))
+    }
+
+    fn target(&self, network: &Network) -> Result<NetworkTarget, Error> {
+        let target = spec::network(self.driver, network)?;
+        if self.rootless.is_some() && target.definition().is_some() {
+            let reason = "rootless Podman cannot define networks; hint: join a granted one with only -o network=NAME";
+            return Err(Error::Unsupported { name: network.name.clone(), reason: reason.into() });
+        }
+        Ok(target)
     }
 
     /// Compares Podman's settings with an existing network and returns a hint for fixing the first mismatch.
@@ -79,14 +95,16 @@ impl Plugin<'_> {
     /// # Errors
     /// Fails if the input is invalid or the request to the daemon fails.
     pub fn setup(&self, path: &Path, input: &[u8]) -> Result<Status, Error> {
-        let attachment: Attachment = read("setup", input)?;
-        let target = spec::network(self.driver, &attachment.network)?;
+        let mut attachment: Attachment = read("setup", input)?;
+        // Rootless Podman publishes ports itself, with the user's privileges.
+        attachment.port_mappings.take_if(|_| self.rootless.is_some());
+        let target = self.target(&attachment.network)?;
         let request = ConnectRequest {
-            target: Target::Path(path.to_owned()),
+            target: Target::Path(self.rootless.map_or_else(|| path.to_owned(), |pause| pause.path(path))),
             endpoint: spec::endpoint(&attachment)?,
             define: target.definition().cloned(),
         };
-        let endpoint = attach(&mut Client::connect(self.socket)?, target.name(), request)?;
+        let endpoint = attach(&mut self.connect()?, target.name(), request)?;
         if attachment.port_mappings.iter().flatten().next().is_some() && !spec::publishes(&attachment.network) {
             let why = match self.driver {
                 DriverKind::Overlay => "the network is internal",
@@ -104,8 +122,8 @@ impl Plugin<'_> {
     /// detects that its namespace was deleted.
     pub fn teardown(&self, input: &[u8]) -> Result<(), Error> {
         let attachment: Attachment = read("teardown", input)?;
-        let target = spec::network(self.driver, &attachment.network)?;
-        Ok(detach(&mut Client::connect(self.socket)?, target.name(), spec::owner(&attachment))?)
+        let target = self.target(&attachment.network)?;
+        Ok(detach(&mut self.connect()?, target.name(), spec::owner(&attachment))?)
     }
 }
 

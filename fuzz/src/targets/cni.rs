@@ -80,7 +80,7 @@ fn endpoint() -> EndpointView {
         host_name: None,
         locator: None,
         path: "/n".into(),
-        namespace: NamespaceId { device: 4, inode: 5, boot: "b".into() },
+        namespace: NamespaceId { device: 4, inode: 5, boot: "b".into(), user: None },
         sandbox: None,
         owner: None,
         gateways: Vec::new(),

@@ -25,6 +25,7 @@ mod stream;
 pub mod sys;
 mod sysctl;
 mod traits;
+mod user_namespace;
 mod workers;
 
 pub use error::Error;

@@ -1,7 +1,7 @@
 //! Identifies, opens and enters network namespaces.
 
-use crate::{Error, SandboxPath};
-use model::NamespaceId;
+use crate::{Error, SandboxPath, user_namespace};
+use model::{NamespaceId, rootless::split_user_path};
 use rustix::{
     fs::{self, Mode, OFlags},
     io::Errno,
@@ -47,12 +47,28 @@ fn open_error(path: impl Into<PathBuf>, errno: Errno) -> Error {
 fn open(path: &Path) -> Result<Option<Namespace>, Errno> {
     // Check the file type through O_PATH first, because opening a device or FIFO can have side effects. Reopen through
     // the descriptor, because the path could be replaced in between.
-    let held = fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let held = match split_user_path(path) {
+        Some((root, inner)) => user_namespace::locate(root, inner)?,
+        None => fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?,
+    };
     if fs::fstatfs(&held)?.f_type as u64 != NSFS_MAGIC {
         return Ok(None);
     }
     let file = fs::open(format!("/proc/self/fd/{}", held.as_raw_fd()), FLAGS, Mode::empty())?;
     Ok(Some(Namespace { file, path: Some(path.to_owned()) }))
+}
+
+/// Opens the namespace with `inode` at `path`. Returns `None` if the path refers to anything else.
+///
+/// A user's path ends with Podman's pause process. The namespace is then found through the container's processes.
+fn reopen(path: &Path, inode: u64) -> Result<Option<Namespace>, Errno> {
+    let open_expected = |path: &Path| Ok(open(path)?.filter(|found| found.inode() == inode));
+    match open_expected(path) {
+        Ok(None) | Err(_) if split_user_path(path).is_some() => {
+            user_namespace::find_by_process(inode)?.map_or(Ok(None), |path| open_expected(&path))
+        }
+        result => result,
+    }
 }
 
 /// Returns the ID of the network namespace at `path`.
@@ -120,7 +136,7 @@ impl Namespace {
     /// # Errors
     /// Fails with `NotFound` if the file is not a namespace, or if the path was reused and `inode` differs.
     pub fn open(path: &Path, inode: Option<u64>) -> io::Result<Self> {
-        let found = open(path)?.filter(|found| inode.is_none_or(|inode| inode == found.inode()));
+        let found = inode.map_or_else(|| open(path), |inode| reopen(path, inode))?;
         found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the network namespace no longer exists"))
     }
 
@@ -131,9 +147,9 @@ impl Namespace {
             Ok(stat) => stat.f_type as u64 == NSFS_MAGIC,
             Err(errno) => !matches!(errno, Errno::NOENT | Errno::SRCH | Errno::NOTDIR),
         };
-        match open(path) {
-            Ok(Some(namespace)) if namespace.identity(boot).as_ref() == Ok(id) => Ok(namespace),
-            Err(errno) if may_exist() => Err(open_error(path, errno)),
+        match reopen(path, id.inode) {
+            Ok(Some(namespace)) if namespace.identity(boot)? == *id => Ok(namespace),
+            Err(errno) if split_user_path(path).is_some() || may_exist() => Err(open_error(path, errno)),
             _ => Err(Error::NamespaceGone { path: path.clone(), id: id.clone() }),
         }
     }
@@ -150,8 +166,10 @@ impl Namespace {
     }
 
     pub(crate) fn identity(&self, boot: &str) -> Result<NamespaceId, Error> {
-        let stat = fs::fstat(&self.file).map_err(|errno| Error::io("identify network namespace", &errno.into()))?;
-        Ok(NamespaceId { device: stat.st_dev, inode: stat.st_ino, boot: boot.to_owned() })
+        let failed = |error: io::Error| Error::io("identify network namespace", &error);
+        let stat = fs::fstat(&self.file).map_err(|errno| failed(errno.into()))?;
+        let user = user_namespace::owner(self.as_fd()).map_err(failed)?;
+        Ok(NamespaceId { device: stat.st_dev, inode: stat.st_ino, boot: boot.to_owned(), user })
     }
 
     /// Moves the calling thread into a new, empty namespace until the guard is dropped.

@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     fn namespace(inode: u64) -> NamespaceId {
-        NamespaceId { device: 4, inode, boot: "boot".into() }
+        NamespaceId { device: 4, inode, boot: "boot".into(), user: None }
     }
 
     fn miss(last: u8) -> KernelEvent {

@@ -42,7 +42,7 @@ fn read_in(root: &str, path: &Path) -> Option<String> {
     let root = fs::open(root, flags, Mode::empty()).ok()?;
     let held =
         match fs::openat2(&root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS) {
-            // Old kernels lack the call, and systemd's `RestrictSUIDSGID` blocks it. Follow no links then.
+            // Old kernels lack the call, and a seccomp filter can block it. Follow no links then.
             Err(rustix::io::Errno::NOSYS) => path.iter().skip(1).try_fold(root, |directory, name| {
                 fs::openat(&directory, name, flags | OFlags::NOFOLLOW, Mode::empty())
             }),

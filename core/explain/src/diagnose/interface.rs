@@ -95,7 +95,8 @@ pub(super) fn chain(leg: &Leg<'_>, top: Interface<'_>) -> Option<Step> {
     let mut stack = vec![top];
     while let Some(&last) = stack.last().filter(|_| stack.len() < MAX_DEPTH) {
         let is_new = |next: &Interface<'_>| stack.iter().all(|known| !known.is(*next));
-        let Some(next) = leg.round.lower(last).filter(is_new).or(last.master().filter(is_new)) else { break };
+        let mut below = [leg.round.lower(last), leg.round.guard_uplink(last), last.master()].into_iter().flatten();
+        let Some(next) = below.find(is_new) else { break };
         stack.push(next);
     }
     let case = leg.case;

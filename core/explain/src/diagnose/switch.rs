@@ -24,12 +24,17 @@ pub(super) fn cross(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         .or_else(|| address::duplicate(leg.case, leg.round, leg.from))
 }
 
-/// Returns the macvlan or ipvlan interface of a side's endpoint, and its parent.
+/// Returns the interface of a side's macvlan or ipvlan endpoint, and its parent.
 fn attachment<'a>(leg: &Leg<'a>, side: &Side<'_>) -> Option<(Interface<'a>, Interface<'a>)> {
     let (site, endpoint) = (side.site.as_ref()?, side.endpoint()?);
-    let is_own = |at: &Interface<'_>| at.shares_parent() && endpoint.addresses.iter().any(|own| at.has(own.addr()));
-    let at = leg.round.interfaces_in(site).find(is_own)?;
-    Some((at, leg.round.lower(at)?))
+    let is_own = |at: &Interface<'_>| endpoint.addresses.iter().any(|own| at.has(own.addr()));
+    let at = leg.round.interfaces_in(site).filter(is_own).find(|at| on_lan(leg, *at).shares_parent())?;
+    Some((at, leg.round.lower(on_lan(leg, at))?))
+}
+
+/// Returns the interface that represents `at` on the LAN, which is another one if it has a guard.
+fn on_lan<'a>(leg: &Leg<'a>, at: Interface<'a>) -> Interface<'a> {
+    leg.round.guard_uplink(at).unwrap_or(at)
 }
 
 /// Returns addresses that probably answer on a link: `first`, the gateways, and the other side's host.
@@ -99,7 +104,8 @@ pub(super) fn blocks_vlan(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> 
 pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     let (next_hop, host) = (handoff.next_hop(), &handoff.at.site.host);
     let target = leg.round.interfaces().find(|at| at.site.host == *host && at.has(next_hop))?;
-    let (child, parent) = if handoff.at.shares_parent() { (handoff.at, target) } else { (target, handoff.at) };
+    let [sender, target] = [handoff.at, target].map(|at| leg.round.guard_uplink(at).unwrap_or(at));
+    let (child, parent) = if sender.shares_parent() { (sender, target) } else { (target, sender) };
     let place = leg.case.place_of(child);
     let network = place.network.clone()?;
     let (name, parent_name) = (leg.case.name(child.site), leg.case.name_of(parent));
@@ -120,7 +126,8 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
 /// Reports two containers on one parent whose mode keeps them apart.
 pub(super) fn isolated_siblings(leg: &Leg<'_>) -> Option<Step> {
     let ((a, parent), (b, other)) = (attachment(leg, leg.from)?, attachment(leg, leg.to)?);
-    let (at, mode) = [a, b].into_iter().find_map(|at| Some((at, at.link.isolation.as_ref()?)))?;
+    let (at, mode) =
+        [a, b].map(|at| on_lan(leg, at)).into_iter().find_map(|at| Some((at, at.link.isolation.as_ref()?)))?;
     let is_on_link = a.link.addresses.iter().any(|own| own.contains(&leg.flow.destination.ip()));
     (parent.is(other) && is_on_link).then(|| {
         let summary = format!("The {} mode {mode} isolates {} from {}", at.link.kind, leg.from.name, leg.to.name);

@@ -35,7 +35,7 @@ fn endpoint(n: u8) -> EndpointView {
         host_name: None,
         locator: Some(vtep(n)),
         path: Default::default(),
-        namespace: NamespaceId { device: 0, inode: 0, boot: String::new() },
+        namespace: NamespaceId::default(),
         sandbox: None,
         owner: None,
         gateways: Vec::new(),
@@ -82,6 +82,7 @@ pub(crate) fn network(multicast: bool) -> NetworkView {
         broadcast_queue: None,
         bandwidth: Default::default(),
         encrypted: false,
+        guard: false,
     };
     NetworkView {
         id: endpoint(0).network_id,

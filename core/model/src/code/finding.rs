@@ -118,6 +118,9 @@ codes! {
         BandwidthLimitDrift = "bandwidth_limit_drift",
             "A qdisc, filter or ifb interface that enforces a bandwidth limit is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+        GuardDrift = "guard_drift",
+            "The interfaces or nftables rules that guard a container are missing or were modified.",
+            "Wait a minute for the daemon to repair them. If the problem persists, restart the container.";
         HostInterfaceDrift = "host_interface_drift",
             "A host interface that Trunkline manages is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";

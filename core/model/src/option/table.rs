@@ -56,6 +56,10 @@ options! {
     /// Method for generating MAC addresses. `ipv4` uses `02:42` followed by the container's IPv4 address
     MAC = option("mac", MACVLAN, Choice(MacPolicy::NAMES), Live);
 
+    /// Keep each macvlan interface outside its container, which gets a veth that can use only its own addresses.
+    /// Policies and bandwidth limits then hold against `CAP_NET_RAW`, and `CAP_NET_ADMIN` in a user namespace
+    GUARD = option("guard", MACVLAN, Boolean, Offline);
+
     /// Allow traffic between hosts and containers. Each host takes an IP address from the network or, with `dhcp`,
     /// uses the IPv4 address of its parent interface. On macvlan, it requires a parent and `macvlan_mode=bridge`
     HOST_ACCESS = option("host_access", &["macvlan", "overlay"], Boolean, Live);

@@ -7,6 +7,7 @@ pub mod anti_spoofing;
 pub mod docker_dns;
 pub mod egress;
 mod element;
+pub mod guard;
 pub mod host_access;
 pub mod multicast;
 pub mod policy;

@@ -158,6 +158,7 @@ literals! {
     u16: |number| number.to_string();
     u32: |number| number.to_string();
     IpAddr: |address| address.to_string();
+    model::MacAddr: |mac| mac.to_string();
     IpNet: |prefix| prefix.trunc().to_string();
     PortProtocol: |protocol| protocol.to_string();
     SocketAddr: |at| format!("{} . {}", at.ip(), at.port());

@@ -18,7 +18,14 @@ pub(super) fn read_name<'a>(node: &'a Node, field: &str) -> Result<&'a str, Pars
 
 /// Reads a list of names, or returns `None` if the field is absent. An empty list could mean all or none.
 pub(super) fn read_names(fields: &Fields<'_>, field: &str) -> Result<Option<BTreeSet<String>>, ParseError> {
-    let names = fields.list(field)?.iter().map(|node| read_name(node, field).map(str::to_owned));
+    // A rootless container is called `USER/NAME`.
+    let is_rootless = |text: &&str| {
+        field == "matchNames" && text.splitn(2, '/').all(|part| Name::new(NameKind::Endpoint, part).is_ok())
+    };
+    let read = |node: &Node| {
+        node.text(field).ok().filter(is_rootless).map_or_else(|| read_name(node, field), Ok).map(str::to_owned)
+    };
+    let names = fields.list(field)?.iter().map(read);
     let names = names.collect::<Result<BTreeSet<_>, _>>()?;
     match fields.entry(field) {
         Some((key, _)) if names.is_empty() => Err(key.error(format!("{field} is empty; hint: omit it to match all"))),

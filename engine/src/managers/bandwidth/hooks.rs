@@ -107,7 +107,7 @@ impl BandwidthManager {
         };
         let describe = |netns: &Netns| match netns {
             Netns::Sandbox(_) => "in the container",
-            Netns::Overlay(_) => "at the overlay's bridge port",
+            Netns::Overlay(_) => "at the container's bridge port",
             Netns::Host => "at the egress bridge port",
         };
         let locations = namespaces.iter().map(describe).collect::<Vec<_>>().join(" and ");

@@ -6,6 +6,7 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::guard::{guard_links, guard_netns};
 use crate::host::sandbox::SandboxLinks;
 use crate::managers::bandwidth::{BandwidthManager, limits};
 use crate::netns::netns_of;
@@ -29,6 +30,17 @@ impl BandwidthManager {
         let limits = limits(network, endpoint);
         let [ingress, egress] = [limits.ingress, limits.egress].map(|limit| Some(TokenBucket::new(limit?, mtu)));
         let is_overlay = network.settings.driver.is_overlay();
+        let outside = |port: Option<u32>| Shaper {
+            links: port.into_iter().collect(),
+            receive: egress,
+            transmit: ingress,
+            ..unlimited(endpoint)
+        };
+        if let Some([.., port]) = guard_links(cx, network, endpoint) {
+            let guard = guard_netns(cx, &endpoint.id)?;
+            let shaper = outside(find_port(cx, &guard, Some(port))?);
+            return Ok(vec![(guard, shaper)]);
+        }
         // The bridge port alone is enough for an overlay endpoint with one link.
         let is_inside = !is_overlay || inner.len() > 1;
         let sandbox = Shaper {
@@ -40,13 +52,6 @@ impl BandwidthManager {
         };
         let mut shapers = vec![(links.netns.clone(), sandbox)];
         let Some(segment) = self.overlay.segment_of(network) else { return Ok(shapers) };
-
-        let outside = |port: Option<u32>| Shaper {
-            links: port.into_iter().collect(),
-            receive: egress,
-            transmit: ingress,
-            ..unlimited(endpoint)
-        };
         let port = find_port(cx, &segment.netns(), plan::overlay::port(network, endpoint, segment.mtu))?;
         shapers.push((segment.netns(), outside(port)));
         let host = match &links.egress {

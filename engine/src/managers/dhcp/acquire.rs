@@ -113,7 +113,7 @@ impl DhcpManager {
             .or(request.client_id)
             .unwrap_or_else(|| dhcp::stable_mac(&cx.this_host.id, &network.name, &identity));
         let mac = mac_on_lan(network.name.as_str(), network.settings.driver, client_id, &parent)?;
-        let hostname = hostname_of(&request.container).or(named.then(|| name.as_str())).map(str::to_owned);
+        let hostname = hostname_of(&request.container).or_else(|| named.then(|| name.to_string()));
         let client =
             LeaseClient { mac, id: client_id, hostname, vendor_class: vendor_class(&network, &request.options) };
         request.ip.map_or(Ok(()), |address| self.release_obstacles(cx, &network, client_id, address))?;

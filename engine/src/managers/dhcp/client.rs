@@ -19,11 +19,15 @@ pub(super) const DISCOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const SHORT_ID_LEN: usize = 12;
 
 /// Returns the name to register with the DHCP server: the container's hostname if the user chose one, else its name.
-pub(super) fn hostname_of(container: &Container) -> Option<&str> {
+///
+/// A rootless container's name starts with its user's, so that it cannot take another in the server's DNS zone.
+pub(super) fn hostname_of(container: &Container) -> Option<String> {
     let is_generated = |name: &&str| name.len() == SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     // The server appends its own domain.
     let hostname = container.hostname.as_ref().and_then(|hostname| hostname.as_str().split('.').next());
-    hostname.filter(|name| !is_generated(name)).or_else(|| Some(container.name.as_ref()?.as_str()))
+    let name = hostname.filter(|name| !is_generated(name)).or_else(|| Some(container.name.as_ref()?.as_str()))?;
+    let user = container.namespace.as_ref().filter(|_| container.rootless);
+    Some(user.map_or_else(|| name.to_owned(), |user| format!("{user}-{name}")))
 }
 
 /// Returns the vendor class of an endpoint that has `options`.
@@ -152,7 +156,7 @@ mod tests {
         ] {
             let container =
                 Container { hostname: Container::field(hostname), name: Container::field(name), ..Default::default() };
-            assert_eq!(hostname_of(&container), expected);
+            assert_eq!(hostname_of(&container).as_deref(), expected);
         }
     }
 }

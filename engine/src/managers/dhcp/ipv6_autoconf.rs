@@ -4,6 +4,7 @@
 //! and saves the lease in the local store (`lease6/<nid>/<eid>/`). An attach does not wait for either kind of address.
 
 use crate::context::Context;
+use crate::host::guard::follow_leased_address;
 use crate::host::lan::lan_interface;
 use crate::host::sandbox::observe_endpoint;
 use crate::managers::dhcp::DhcpManager;
@@ -162,7 +163,8 @@ impl DhcpManager {
     /// Returns the endpoint's DHCPv6 client identity, reusing that of its IPv4 lease if it has one.
     fn client6(&self, endpoint: &Endpoint, link: &ObservedLink) -> Option<LeaseClient> {
         let known = self.lease(&endpoint.id).map(|held| held.lease.client);
-        let mac = link.info.mac?;
+        // The daemon sends from this address, so a container must not get to choose it.
+        let mac = endpoint.ep_iface.mac.or(link.info.mac)?;
         Some(known.map_or(LeaseClient::new(mac, mac), |client| LeaseClient { mac, ..client }))
     }
 
@@ -218,6 +220,7 @@ fn assign_address6(
     before: Option<Ipv6Addr>,
     lease: &Lease6,
 ) -> Result<(), Error> {
+    follow_leased_address(cx, endpoint, before.map(Into::into), Some(lease.address.into()))?;
     let single = |address| IpNet::V6(Ipv6Net::from(address));
     let (address, mut ops) = (single(lease.address), Vec::new());
     if !link.addresses.contains(&address) {

@@ -4,6 +4,7 @@
 //! a machine that is switched off do (RFC 2131 section 3.2). They are released only when:
 //!
 //! - the user removes the container or its network,
+//! - the container is rootless, because its user could otherwise drain the server's pool,
 //! - nothing could identify the container again, or its first attach failed,
 //! - they keep a container from getting the address that it requests, or
 //! - a new client takes the place of one that has probably been removed (see [`DhcpManager::make_room`]).
@@ -69,7 +70,7 @@ impl DhcpManager {
         let (address, client) = (lease.address, lease.client.id);
         // Concurrent attaches with the same name share a lease. Leave it alone if the other attach succeeded.
         if !self.client_ids().contains(&client) {
-            match last_lease(cx, &network.id, client)?.filter(|_| endpoint.is_none_or(can_return)) {
+            match last_lease(cx, &network.id, client)?.filter(|_| endpoint.is_none_or(keeps_lease)) {
                 Some(previous) => {
                     let container = endpoint.and_then(container_of).or(previous.container);
                     let last = LastLease { lease, lease6: lease6.or(previous.lease6), container, is_released: false };
@@ -178,9 +179,10 @@ impl DhcpManager {
     }
 }
 
-/// Returns whether a later endpoint can have the same DHCP identity.
-fn can_return(endpoint: &Endpoint) -> bool {
-    endpoint.owner.is_some() || endpoint.static_mac || Holder::of(endpoint).container.name.is_some()
+/// Returns whether to keep the lease for a later endpoint with the same DHCP identity.
+fn keeps_lease(endpoint: &Endpoint) -> bool {
+    let can_return = endpoint.owner.is_some() || endpoint.static_mac || Holder::of(endpoint).container.name.is_some();
+    can_return && !endpoint.container.rootless
 }
 
 /// Returns the ID by which the removal of the endpoint's container is reported.

@@ -92,8 +92,8 @@ impl DhcpManager {
         let registry = cx.registry.lock();
         for (id, held) in self.endpoints.lock().iter_mut().filter_map(|(id, all)| Some((id, all.lease.as_mut()?))) {
             let name = registry.endpoints.get(id).and_then(|endpoint| hostname_of(&endpoint.container));
-            if let Some(name) = name.filter(|name| held.hostname.as_deref() != Some(name)) {
-                (held.hostname, held.next) = (Some(name.into()), Some(now()));
+            if let Some(name) = name.filter(|name| held.hostname.as_ref() != Some(name)) {
+                (held.hostname, held.next) = (Some(name), Some(now()));
             }
         }
     }

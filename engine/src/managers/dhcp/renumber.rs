@@ -5,6 +5,7 @@
 
 use crate::context::Context;
 use crate::events::EventKind;
+use crate::host::guard::follow_leased_address;
 use crate::host::lan::lan_interface;
 use crate::host::links::{apply_skipping_existing_routes, watch_and_announce};
 use crate::managers::dhcp::DhcpManager;
@@ -182,6 +183,8 @@ fn record_change(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result
 /// Applies the new address and routes to the endpoint's interface. A missing interface is left to reconciliation.
 fn change_link(cx: &Context, network: &Network, from: &Endpoint, to: &Endpoint, resumed: bool) -> Result<(), Error> {
     let failed = || Error::kernel("change the address of container", &to.name);
+    let [old, new] = [from, to].map(|endpoint| endpoint.ep_iface.addr.map(|address| address.addr().into()));
+    follow_leased_address(cx, to, old, new)?;
     let (netns, plan) = (netns_of(&to.attachment), plan::endpoint(network, to));
     let tag = plan.link.tag;
     let observed = match cx.kernel.observe(&netns, Some(&[tag])) {

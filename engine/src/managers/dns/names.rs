@@ -17,9 +17,11 @@ pub(crate) fn list_names(cx: &Context) -> Vec<NameView> {
     let unwatched = cx.records.unwatched_endpoints();
     let registry = cx.registry.lock();
     let name = |endpoint: &Endpoint| {
+        let user = endpoint.container.namespace.as_ref().filter(|_| endpoint.container.rootless);
+        let qualify = |alias: &model::Name| user.map_or_else(|| alias.to_string(), |user| format!("{alias}.{user}"));
         Some(NameView {
             name: endpoint.name.to_string(),
-            aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
+            aliases: endpoint.aliases.iter().map(qualify).collect(),
             network: registry.networks.get(&endpoint.network)?.name.to_string(),
             host: host_name(&registry, &endpoint.host),
             addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),

@@ -24,9 +24,15 @@ impl DnsManager {
         &self,
         registry: &Registry,
         endpoint: &Endpoint,
-        observed: ObservedAddresses,
+        mut observed: ObservedAddresses,
     ) -> Option<DnsEndpoint> {
         let network = registry.networks.get(&endpoint.network)?;
+        if network.settings.guards(&endpoint.container) {
+            // The container could otherwise pose as another client, or publish another container's address.
+            for addresses in [&mut observed.autoconfigured, &mut observed.others] {
+                addresses.retain(|address| plan::guard::is_autoconfigured(endpoint, *address));
+            }
+        }
         let is_local = registry.endpoints.contains_key(&endpoint.id);
         let is_in_sandbox = is_local && netns_of(&endpoint.attachment) != Netns::Host;
         let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
@@ -49,6 +55,7 @@ impl DnsManager {
             name: endpoint.name.to_string(),
             aliases: aliases(endpoint),
             namespace: endpoint.container.namespace.as_ref().map(Name::to_string),
+            rootless: endpoint.container.rootless,
             network: network.name.to_string(),
             addresses: assigned.chain(leased).chain(observed.autoconfigured).collect(),
             availability,

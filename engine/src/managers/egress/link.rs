@@ -33,7 +33,13 @@ impl EgressManager {
         if observed.is_none() {
             plan.link.mtu = default_route_mtu(cx).filter(|mtu| *mtu >= MIN_MTU);
         }
-        let link = repair(&netns, &plan, observed.as_ref(), &plan::restore(&plan, observed.as_ref()))?;
+        let ops = plan::restore(&plan, observed.as_ref());
+        let is_replacement = || !cx.registry.lock().endpoints.is_changing(&endpoint.id);
+        if endpoint.container.rootless && ops.iter().any(|op| matches!(op, Op::AddLink(_))) && is_replacement() {
+            // The user may only have hidden or moved the previous interface.
+            cx.kernel.apply(&Netns::Host, port.link.tag, &[Op::DelLink]).map_err(failed())?;
+        }
+        let link = repair(&netns, &plan, observed.as_ref(), &ops)?;
         self.links.lock().extend(link.map(|link| (endpoint.id.clone(), link)));
         // If the veth pair was just created, its bridge port has no configuration to read.
         let observed_port =

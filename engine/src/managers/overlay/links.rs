@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::guard::guarded_plan;
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::netns::netns_of;
 use kernel::{LinkRef, Netns};
@@ -47,7 +48,7 @@ impl OverlayManager {
         let mut commands =
             vec!["# when the first container is attached on a host:".to_owned(), format!("ip netns add {overlay}")];
         commands.extend(self.segment_plans(cx, network, mtu)?.iter().flat_map(|plan| show(plan, &overlay)));
-        let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
+        let namespace = model::NamespaceId::default();
         let overlay_ns = (PathBuf::from(&overlay), namespace);
         if let Some([link, port]) =
             plan::overlay_access::links(network, &network.host_access_addresses, overlay_ns.clone(), mtu)
@@ -75,7 +76,7 @@ impl OverlayManager {
     ) -> Result<Option<LinkRef>, Error> {
         let failed = || Error::kernel("attach to network", &network.name);
         let overlay_ns = self.ensure_namespace(cx, network)?;
-        let plan = endpoint_plan(network, endpoint, Some(&overlay_ns));
+        let plan = endpoint_plan(cx, network, endpoint, Some(&overlay_ns));
         let ops = plan::delta(&plan, None);
         let bare = ops.iter().take_while(|op| !matches!(op, Op::AddAddress { .. } | Op::SetUp { .. })).count();
         let (bare, rest) = ops.split_at(bare);
@@ -109,12 +110,18 @@ impl OverlayManager {
 }
 
 /// Returns the desired state of an endpoint's interface. `segment` is `None` unless the network is an overlay.
-pub(crate) fn endpoint_plan(network: &Network, endpoint: &Endpoint, segment: Option<&OverlayNamespace>) -> LinkPlan {
+pub(crate) fn endpoint_plan(
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    segment: Option<&OverlayNamespace>,
+) -> LinkPlan {
     match segment {
         Some(overlay_ns) => {
             let at = (overlay_ns.namespace.path.clone(), overlay_ns.namespace.id.clone());
             plan::overlay::endpoint(network, endpoint, Some(&at), overlay_ns.mtu)
         }
+        None if network.settings.guards(&endpoint.container) => guarded_plan(cx, network, endpoint),
         None => plan::endpoint(network, endpoint),
     }
 }

@@ -7,7 +7,11 @@ use policy::{Compiled, Direction, Identity, Workload};
 pub(crate) fn identity(network: &Network, endpoint: &Endpoint) -> Identity {
     let container = &endpoint.container;
     let workload = || Workload {
-        name: endpoint.owner.as_ref().and(container.name.as_ref()).unwrap_or(&endpoint.name).to_string(),
+        name: match container.rootless {
+            // Any user can choose any name, so it counts only as `USER/NAME`.
+            true => endpoint.display_name(),
+            false => endpoint.owner.as_ref().and(container.name.as_ref()).unwrap_or(&endpoint.name).to_string(),
+        },
         namespace: container.namespace.as_ref().map_or(Workload::DEFAULT_NAMESPACE, Name::as_str).to_owned(),
         labels: (*endpoint.options.labels).clone(),
     };

@@ -24,6 +24,7 @@ impl PolicyManager {
         match compiled.covers(network.name.as_str()) && is_isolated(&compiled, &identity(network, endpoint)) {
             false => SandboxNeed::None,
             true if network.settings.driver.is_overlay() => SandboxNeed::Configure,
+            true if network.settings.guards(&endpoint.container) => SandboxNeed::Configure,
             true => SandboxNeed::Hold,
         }
     }
@@ -43,6 +44,10 @@ impl PolicyManager {
     /// Rejects a new endpoint whose policies could not be enforced. Docker's containers are identified only at `Join`.
     pub(super) fn admit(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         let is_selected = || endpoint.is_identified() && self.need(cx, network, endpoint) != SandboxNeed::None;
+        if network.settings.guards(&endpoint.container) && self.need(cx, network, endpoint) != SandboxNeed::None {
+            // A rootless container's user can bring the interface up as soon as it exists.
+            return self.enforce_sandbox(cx, network, endpoint, false);
+        }
         check_driver(network).or_else(|error| if is_selected() { Err(error) } else { Ok(()) })
     }
 
@@ -71,6 +76,8 @@ impl PolicyManager {
         let firewalls = &mut state.firewalls;
         let compiled = Arc::clone(firewalls.compiled());
         if !network.settings.driver.is_overlay() {
+            // A guard's rules do not depend on the container's interface, and must stay in force.
+            let is_new = is_new && !network.settings.guards(&endpoint.container);
             return firewalls.sandboxes.enforce(cx, &compiled, &endpoint.id, is_new);
         }
         // The feed does not report the stages of a handoff.

@@ -1,7 +1,8 @@
-//! The firewalls of macvlan and ipvlan endpoints, each of which is in its own sandbox.
+//! The firewalls of macvlan and ipvlan endpoints, each of which is in its own sandbox or guard.
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::guard::guard_netns;
 use crate::host::links::staged_link_name;
 use crate::host::sandbox::{candidate_sandboxes, observe_sandbox};
 use crate::managers::policy::identity::{identity, is_isolated};
@@ -48,6 +49,11 @@ fn lan_of<'a>(registry: &'a Registry, endpoint: &Endpoint) -> Option<&'a Network
 /// Returns the firewall of an endpoint's sandbox, as far as that is needed to remove it.
 pub(super) fn unsealed_firewall(endpoint: &Endpoint) -> Option<Firewall> {
     Some(netns_of(&endpoint.attachment)).filter(|netns| *netns != Netns::Host).map(|it| firewall(endpoint, it, None))
+}
+
+/// Returns the firewall in an endpoint's guard, if that exists. Its port is filtered like that of an overlay.
+fn guard_firewall(cx: &Context, id: &EndpointId) -> Option<Firewall> {
+    Some(Firewall { owner: Owner::Endpoint(id.clone()), netns: guard_netns(cx, id).ok()?, site: Site::Overlay })
 }
 
 fn firewall(endpoint: &Endpoint, netns: Netns, seal: Option<Seal>) -> Firewall {
@@ -141,7 +147,9 @@ impl SandboxFirewalls {
         let registry = cx.registry.lock();
         let is_open = |it: &&Endpoint| !self.guarded.contains_key(&it.id) && !self.stale.contains(&it.id);
         let open = registry.endpoints.values().filter(is_open).filter(|it| lan_of(&registry, it).is_some());
-        open.filter_map(unsealed_firewall).collect()
+        let open: Vec<Endpoint> = open.cloned().collect();
+        drop(registry);
+        open.iter().filter_map(|it| guard_firewall(cx, &it.id).or_else(|| unsealed_firewall(it))).collect()
     }
 
     /// Computes an endpoint's ruleset, or removes its firewall if it needs none.
@@ -183,6 +191,9 @@ impl SandboxFirewalls {
         network: &Network,
         endpoint: &Endpoint,
     ) -> Result<Option<Firewall>, Error> {
+        if network.settings.guards(&endpoint.container) {
+            return Ok(guard_firewall(cx, &endpoint.id));
+        }
         let Some(links) = observe_sandbox(cx, endpoint)? else {
             // The rules match the tag, so they can precede an interface that cannot be handed over blocked.
             let is_held = matches!(network.settings.driver, Driver::Macvlan { mode } if mode != MacvlanMode::Passthru);

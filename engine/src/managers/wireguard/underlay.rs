@@ -5,7 +5,7 @@ use crate::host::addresses::underlay_mtu;
 use crate::host::namespaces::transit_path;
 use crate::managers::overlay::underlay::{PlainUnderlay, Underlay};
 use crate::managers::wireguard::publish::advertised_endpoint;
-use model::{HostId, NamespaceId, Network};
+use model::{HostId, Network};
 use plan::overlay::NetnsRef;
 use plan::wireguard::address;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ impl Underlay for WireguardUnderlay {
     fn origin(&self, cx: &Context, network: &Network) -> Option<NetnsRef> {
         let path = network.settings.encrypted.then(|| transit_path(cx))?;
         // If the namespace is missing, refer to it with an ID that matches nothing, so that no device can be created.
-        let id = cx.kernel.namespace(&path).unwrap_or(NamespaceId { device: 0, inode: 0, boot: String::new() });
+        let id = cx.kernel.namespace(&path).unwrap_or_default();
         Some((path, id))
     }
 

@@ -43,7 +43,7 @@ pub(super) fn stage_link(
     let name = match staged_link(cx, &endpoint.id).map_err(failed())? {
         Some(link) => link.name,
         None => {
-            let mut plan = endpoint_plan(network, endpoint, segment.as_ref());
+            let mut plan = endpoint_plan(cx, network, endpoint, segment.as_ref());
             plan.link.title = LinkNameSpec::Exact(staged_link_name(&endpoint.id).parse()?);
             // Leave the link down and unconfigured, because it must not send traffic from the host's namespace. The
             // alias identifies the link even if its records are lost.
@@ -61,7 +61,7 @@ pub(super) fn stage_link(
     {
         converge_port(cx, &overlay_ns.netns(), &port).map_err(failed())?;
     }
-    Ok(name)
+    managers.guard.converge(cx, network, endpoint).map(|()| name)
 }
 
 /// Returns the routes of an endpoint that other endpoints in its sandbox may also have: those to the DNS server and for

@@ -7,6 +7,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::drift::Drift;
 use crate::host::links::{staged_link, staged_link_name};
+use crate::managers::overlay::links::endpoint_plan;
 use crate::netns::netns_of;
 use crate::ops::docker::accept_ra::decides_accept_ra;
 use crate::persist::{find_handoff, set_handoff};
@@ -61,7 +62,7 @@ pub(crate) fn lost_interface(cx: &Context, id: &EndpointId) -> Result<Option<(En
     if network.settings.driver.is_overlay() || staged_link(cx, id).map_err(failed())?.is_some() {
         return Ok(None);
     }
-    let mut plan = plan::endpoint(&network, &endpoint);
+    let mut plan = endpoint_plan(cx, &network, &endpoint, None);
     let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), None).map_err(failed())?;
     let (own, others): (Vec<_>, Vec<_>) = observed.into_iter().partition(|link| link.info.has_tag(plan.link.tag));
     // Docker's routes have no metric, so only one interface can have each destination.

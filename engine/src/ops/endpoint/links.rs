@@ -2,14 +2,16 @@
 
 use crate::Error;
 use crate::context::Context;
+use crate::host::guard::guard_path;
 use crate::host::links::{ADDRESS_IN_USE, staged_link, staged_link_name};
+use crate::host::namespaces::namespace_path;
 use crate::host::sandbox::{candidate_sandboxes, observe_endpoint};
-use crate::managers::overlay::links::remove_overlay_links;
+use crate::managers::overlay::links::{endpoint_plan, remove_overlay_links};
 use crate::managers::set::Managers;
 use crate::netns::netns_of;
 use crate::ops::endpoint::sandbox::{configure_sandbox, ops_before_configuration};
 use crate::persist::find_handoff;
-use kernel::{LinkRef, Netns};
+use kernel::{LinkRef, Netns, SandboxPath};
 use model::{Endpoint, Handoff, Network};
 use plan::{LinkNameSpec, LinkTag, Op};
 use std::time::Duration;
@@ -63,10 +65,15 @@ fn create_link(
     endpoint: &Endpoint,
     max_attempts: u32,
 ) -> Result<Option<LinkRef>, Error> {
-    let plan = plan::endpoint(network, endpoint);
+    let plan = endpoint_plan(cx, network, endpoint, None);
     let (netns, tag) = (netns_of(&endpoint.attachment), plan.link.tag);
-    let ops = plan::delta(&plan, None);
+    let mut ops = plan::delta(&plan, None);
     let failed = |error| Error::kernel("attach to network", &network.name)(error);
+    if network.settings.guards(&endpoint.container) && !ops.is_empty() {
+        // The veth pair has no carrier until its peer is up.
+        cx.kernel.apply(&netns, tag, &[ops.remove(0)]).map_err(failed)?;
+        managers.guard.converge(cx, network, endpoint)?;
+    }
     let pause = ops_before_configuration(cx, managers, network, endpoint, &ops);
     let (first, rest) = ops.split_at(pause.unwrap_or(ops.len()));
     for attempt in 1.. {
@@ -117,6 +124,13 @@ pub(crate) fn remove_endpoint_links(
     managers.stats.record_departure(cx, network, endpoint);
     managers.egress.release_ports(&endpoint.id);
     let failed = Error::kernel("detach container", endpoint.display_name());
+    if network.settings.guards(&endpoint.container) {
+        // This also deletes the other end of the veth pair, wherever it is.
+        return cx.kernel.remove_namespace(&guard_path(cx, &endpoint.id)).map_err(failed);
+    }
+    if endpoint.container.rootless {
+        return remove_ports(cx, network, endpoint).map_err(failed);
+    }
     if let Some((_, endpoint, handoff)) = find_handoff(cx, &endpoint.id) {
         return remove_handoff_links(cx, managers, network, &endpoint, &handoff).map_err(failed);
     }
@@ -125,6 +139,21 @@ pub(crate) fn remove_endpoint_links(
     }
     let tag = LinkTag::of(endpoint.id.as_str());
     cx.kernel.apply(&netns_of(&endpoint.attachment), tag, &[Op::DelLink]).map(drop).map_err(failed)
+}
+
+/// Deletes an overlay endpoint's veth pairs at their bridge ports, because its user can hide or move the other ends.
+fn remove_ports(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), kernel::Error> {
+    if !endpoint.egress.is_empty() {
+        cx.kernel.apply(&Netns::Host, plan::overlay::egress_tag(endpoint), &[Op::DelLink])?;
+    }
+    let path = namespace_path(cx, network);
+    let id = match cx.kernel.namespace(&path) {
+        Err(_) if !path.exists() => return Ok(()),
+        id => id?,
+    };
+    cx.kernel
+        .apply(&Netns::Overlay(SandboxPath { path, id }), LinkTag::of(endpoint.id.as_str()), &[Op::DelLink])
+        .map(drop)
 }
 
 /// Returns whether the endpoint's namespace exists and contains its link. Also returns `true` during an attach or

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::events::EventKind;
+use crate::host::guard::guard_links;
 use crate::host::lan::lan_interface;
 use crate::intent::{Intent, Subject};
 use crate::locks::Lock;
@@ -197,13 +198,18 @@ fn sample_endpoint(
 ) -> Result<Vec<String>, Error> {
     const SANDBOX: &str = "SANDBOX";
     let ep_iface = claim(scratch, network, &EndpointRequest { ip, ..EndpointRequest::default() }, entropy()?)?;
-    let namespace = model::NamespaceId { device: 0, inode: 0, boot: String::new() };
+    let namespace = model::NamespaceId::default();
     let attachment = model::Attachment { path: SANDBOX.into(), namespace, process: None, sandbox: None };
     let (id, name) = (EndpointId::from_entropy(entropy()?), network.name.clone());
     let endpoint = EndpointRequest::default().into_endpoint(id, name, network, &cx.this_host, ep_iface, attachment);
     let mut commands = vec![format!("# for each container (the first one is shown, in namespace {SANDBOX}):")];
     if network.settings.driver.is_overlay() {
         commands = managers.overlay.dry_run_commands(cx, network, &endpoint, SANDBOX)?;
+    } else if let Some(links) = guard_links(cx, network, &endpoint) {
+        let show = |plan: &plan::LinkPlan, netns| plan::commands(&plan::delta(plan, None), &plan.link, Some(netns));
+        let [bridge, uplink, port] = links.each_ref().map(|plan| show(plan, "GUARD"));
+        let own = plan::guard::endpoint(network, &endpoint, ("GUARD".into(), Default::default()), links[1].link.mtu);
+        commands.extend([vec!["ip netns add GUARD".to_owned()], bridge, uplink, show(&own, SANDBOX), port].concat());
     } else {
         let plan = plan::endpoint(network, &endpoint);
         commands.extend(plan::commands(&plan::delta(&plan, None), &plan.link, Some(SANDBOX)));

@@ -168,7 +168,7 @@ fn update_endpoint(
             result => result.map_err(Error::kernel("update the interface of container", endpoint.display_name()))?,
         }
     }
-    if network.settings.driver.is_overlay() {
+    if network.settings.driver.is_overlay() || network.settings.guards(&endpoint.container) {
         managers.run_all(|manager| manager.reconcile_endpoint(cx, network, &endpoint))?;
     }
     configure_sandbox(cx, managers, network, &endpoint).map(|()| is_final)
@@ -184,7 +184,7 @@ fn update_link(
     is_retry: bool,
 ) -> Result<(), kernel::Error> {
     let (netns, segment) = (netns_of(&endpoint.attachment), managers.overlay.segment_of(network));
-    let [from, to] = [previous, network].map(|network| endpoint_plan(network, endpoint, segment.as_ref()));
+    let [from, to] = [previous, network].map(|network| endpoint_plan(cx, network, endpoint, segment.as_ref()));
     let changes_mtu = previous.settings.mtu != network.settings.mtu;
     if from.routes == to.routes && !changes_mtu {
         return Ok(());

@@ -122,7 +122,7 @@ fn check_endpoint(
     endpoint: &Endpoint,
 ) -> Result<Vec<Finding>, Error> {
     let finding = |code, problem: String| endpoint_finding(code, endpoint, problem);
-    let plan = endpoint_plan(network, endpoint, managers.overlay.segment_of(network).as_ref());
+    let plan = endpoint_plan(cx, network, endpoint, managers.overlay.segment_of(network).as_ref());
     let netns = netns::netns_of(&endpoint.attachment);
     let observed = match cx.kernel.observe(&netns, Some(&[plan.link.tag])) {
         Ok(observed) => observed,

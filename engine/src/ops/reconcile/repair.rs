@@ -142,7 +142,7 @@ pub(super) fn endpoint_drift(
     endpoint: &Endpoint,
     diff: impl FnOnce(&LinkPlan, Option<&ObservedLink>) -> Vec<plan::Op>,
 ) -> Result<Option<Drift>, kernel::Error> {
-    let plan = endpoint_plan(network, endpoint, managers.overlay.segment_of(network).as_ref());
+    let plan = endpoint_plan(cx, network, endpoint, managers.overlay.segment_of(network).as_ref());
     let observed = cx.kernel.observe(&netns_of(&endpoint.attachment), Some(&[plan.link.tag]))?;
     if let Some(link) = observed.first() {
         cx.registry.lock().endpoints.set_link(&endpoint.id, (&link.info).into());
@@ -170,18 +170,18 @@ pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Ne
         }
         return;
     }
+    let release = || {
+        if let Err(error) = detach(cx, managers, &endpoint.id) {
+            let endpoint = endpoint.display_name();
+            tracing::error!(%endpoint, %error, "failed to release orphaned endpoint; will retry");
+        }
+    };
     let reason = match endpoint_drift(cx, managers, network, endpoint, plan::restore) {
         Ok(None) => None,
+        // A user who has moved the interface elsewhere must not get a second one.
+        Ok(Some(drift)) if endpoint.container.rootless && drift.creates_link() => return release(),
         Ok(Some(drift)) => repair_endpoint(cx, managers, network, endpoint, drift),
-        Err(error) if error.is_namespace_gone() => {
-            if let Err(error) = detach(cx, managers, &endpoint.id) {
-                tracing::error!(
-                    endpoint = %endpoint.display_name(), %error,
-                    "failed to release orphaned endpoint; will retry"
-                );
-            }
-            return;
-        }
+        Err(error) if error.is_namespace_gone() => return release(),
         Err(error) => Some(Problem::new(FindingCode::InspectionFailed, error)),
     };
     let reason = reason.or_else(|| {
@@ -227,7 +227,7 @@ fn repair_endpoint(
     mut drift: Drift,
 ) -> Option<Problem> {
     restore_link_name(cx, network, endpoint, &mut drift.ops);
-    let recreated = drift.ops.iter().any(|op| matches!(op, plan::Op::AddLink(_)));
+    let recreated = drift.creates_link();
     let apply = |ops: &[plan::Op]| {
         cx.kernel.apply(&netns_of(&endpoint.attachment), drift.plan.link.tag, ops).map_err(repair_failed)
     };

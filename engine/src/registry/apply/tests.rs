@@ -38,7 +38,7 @@ fn endpoint(id: u8, host: HostId, last: u8) -> Endpoint {
         egress: Vec::new(),
         attachment: Attachment {
             path: "/run/netns/x".into(),
-            namespace: model::NamespaceId { device: 4, inode: id.into(), boot: String::new() },
+            namespace: model::NamespaceId { device: 4, inode: id.into(), boot: String::new(), user: None },
             process: None,
             sandbox: None,
         },

@@ -51,6 +51,11 @@ pub(super) fn daemon_settings() -> [(&'static str, Vec<Entry>); 3] {
             .detail("Environment", Some(literal("TRUNKLINE_SOCKET")))
             .detail("Flag", Some(literal("--socket"))),
     );
+    general.push(Entry::new(
+        "rootless = [{ network = \"NAME\", users = [\"USER\", \"@GROUP\"], max_endpoints = COUNT }, ...]",
+        "Networks that users may use with rootless Podman on this host. `max_endpoints` limits the containers of each \
+         user, and defaults to 8",
+    ));
     let mut store = group(Some("Store options"));
     store.extend([secret("store_password", "Password for etcd"), secret("store_token", "Consul ACL token")]);
     [("General settings", general), ("Store settings", store), ("Cluster settings", group(Some("Cluster options")))]

@@ -200,6 +200,7 @@ pub(super) struct Layer {
     pub(super) socket: Option<PathBuf>,
     pub(super) public_socket: Option<PathBuf>,
     pub(super) log_format: Option<String>,
+    pub(super) rootless: Option<Vec<model::rootless::Grant>>,
 }
 
 /// Deserializes an array of strings, or a single string of items separated by commas or spaces.
@@ -261,6 +262,7 @@ pub(super) fn from_flags(flags: &Flags, socket: Option<&Path>) -> Layer {
         socket: socket.map(Path::to_path_buf),
         public_socket: flags.public_socket.clone(),
         log_format: flags.log_format.clone(),
+        rootless: None,
     }
 }
 

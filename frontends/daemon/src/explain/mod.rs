@@ -43,7 +43,7 @@ pub(crate) async fn handle(State(app): State<App>, payload: Payload) -> Result<R
         networks: app.engine.networks(),
         policies: app.engine.policies().compiled(),
     };
-    namespaces::remember(&inventory.networks, Some(&inventory.this));
+    namespaces::remember(&app.engine, &inventory.networks, Some(&inventory.this));
     let cluster = Cluster { app: &app, hosts, deadline: Instant::now() + TIME_LIMIT };
     match explain::explain(&request, &inventory, &cluster) {
         Ok(report) => Ok(json(StatusCode::OK, &report)),

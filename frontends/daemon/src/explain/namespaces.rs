@@ -28,7 +28,7 @@ struct File {
 }
 
 /// Saves the namespaces of `networks` for the queries that follow.
-pub(super) fn remember(networks: &[NetworkView], this: Option<&HostId>) -> Arc<Namespaces> {
+pub(super) fn remember(engine: &Engine, networks: &[NetworkView], this: Option<&HostId>) -> Arc<Namespaces> {
     let mut files = BTreeMap::new();
     for network in networks {
         if let Some(path) = &network.netns {
@@ -43,6 +43,10 @@ pub(super) fn remember(networks: &[NetworkView], this: Option<&HostId>) -> Arc<N
                 lease: endpoint.lease.clone(),
             };
             files.insert(Space::Container(endpoint.id.clone()), file);
+            if network.settings.guards(&endpoint.container) {
+                let file = File { path: engine.guard_path(&endpoint.id), inode: None, lease: None };
+                files.insert(Space::Guard(endpoint.id.clone()), file);
+            }
         }
     }
     let namespaces = Arc::new(Namespaces(files));
@@ -57,7 +61,7 @@ impl Namespaces {
             |known: &Self| wanted.iter().all(|space| *space == Space::Host || known.0.contains_key(space));
         let latest = LATEST.lock().clone().filter(|(at, known)| at.elapsed() < MAX_AGE && is_complete(known));
         let this = || engine.cached_hosts().into_iter().find(|host| host.this).map(|host| host.id);
-        latest.map_or_else(|| remember(&engine.networks(), this().as_ref()), |(_, known)| known)
+        latest.map_or_else(|| remember(engine, &engine.networks(), this().as_ref()), |(_, known)| known)
     }
 
     /// Returns the latest listing, however old it is.

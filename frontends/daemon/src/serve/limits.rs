@@ -41,6 +41,9 @@ impl Limits {
         ..Self::API
     };
 
+    /// Limits for the socket of rootless Podman, which any local user can open. An attach may wait for a DHCP server.
+    pub const ROOTLESS: Self = Self { connection_timeout: Some(Duration::from_secs(600)), ..Self::PUBLIC };
+
     /// Limits for the unauthenticated TCP metrics listener, which must not use up the daemon's file descriptors.
     pub const METRICS: Self =
         Self { max_connections: 64, connection_timeout: Some(Duration::from_secs(20)), ..Self::API };

@@ -86,8 +86,13 @@ impl FakeKernel {
 
     /// Creates a namespace at `path`, replacing the path's previous target.
     pub fn add_namespace(&self, path: &Path) -> SandboxPath {
+        self.add_user_namespace(path, 0)
+    }
+
+    /// Works like [`Self::add_namespace`], for a namespace that the user `uid` owns.
+    pub fn add_user_namespace(&self, path: &Path, uid: u32) -> SandboxPath {
         let mut state = self.state();
-        let inode = state.next_namespace;
+        let inode = state.next_namespace | u64::from(uid) << USER_SHIFT;
         state.next_namespace += 1;
         state.networks.insert(inode, Network::fresh());
         state.paths.insert(path.to_owned(), inode);

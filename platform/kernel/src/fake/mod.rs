@@ -114,8 +114,12 @@ impl FakeKernel {
     }
 }
 
+/// The position of the owner's user ID in the inode numbers of fake namespaces.
+const USER_SHIFT: u32 = 40;
+
 fn namespace_id(inode: u64) -> NamespaceId {
-    NamespaceId { device: 4, inode, boot: BOOT.to_owned() }
+    let user = u32::try_from(inode >> USER_SHIFT).ok().filter(|uid| *uid != 0);
+    NamespaceId { device: 4, inode, boot: BOOT.to_owned(), user }
 }
 
 impl State {

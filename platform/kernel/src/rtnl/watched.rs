@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     fn namespace(inode: u64) -> NamespaceId {
-        NamespaceId { device: 4, inode, boot: "b".into() }
+        NamespaceId { device: 4, inode, boot: "b".into(), user: None }
     }
 
     #[test]

@@ -150,7 +150,7 @@ fn guide_lists_exactly_the_deliberate_differences() {
         Docker => "Docker",
         Podman => "Podman",
         Cni => "CNI",
-        Runtime::Run => panic!("`trunkline run` has no reference driver"),
+        Runtime::Run | Runtime::Rootless => panic!("this runtime has no reference driver"),
     };
     let row = |difference: &Deliberate| {
         vec![difference.name.to_owned(), difference.runtimes.iter().map(runtime_name).collect::<Vec<_>>().join(", ")]

@@ -1,7 +1,7 @@
 //! Tests the enforcement of network policies on overlays and their egress, with real packets.
 
 mod bypasses;
-mod frames;
+pub(crate) mod frames;
 pub(crate) mod lab;
 pub(crate) mod lifecycle;
 mod multicast;

@@ -11,7 +11,7 @@ use testkit::{Sandbox, until};
 fn labeled(kind: Runtime, network: &str) -> String {
     match kind {
         Runtime::Docker | Runtime::Run => "--label=app=db".into(),
-        Runtime::Podman => format!("--network={network}:label.app=db"),
+        Runtime::Podman | Runtime::Rootless => format!("--network={network}:label.app=db"),
         Runtime::Cni => r#"{"args": {"cni": {"labels": [{"key": "app", "value": "db"}]}}}"#.into(),
     }
 }

@@ -68,6 +68,9 @@ pub(super) fn stranded(cx: &Context, old: &Network, new: &Network, endpoints: &[
     if let Some(names) = find(&|e| exceeds_underlay(cx, old, new, e)) {
         return Some(format!("the new MTU is too large for the underlay of {names}; hint: raise the hosts' MTU first"));
     }
+    if let Some(names) = find(&|e| e.container.rootless && !new.settings.floating_ips.is_empty()) {
+        return Some(format!("rootless {names} could claim the floating IPs; hint: stop these containers first"));
+    }
     let changes_egress = plan::overlay::has_egress(old) != plan::overlay::has_egress(new);
     let setting = offline_option(old, new).or(changes_egress.then_some("gateway"))?;
     let names = find(&|_| true)?;

@@ -1,0 +1,103 @@
+//! Maintains the [guards](plan::guard) of rootless containers on macvlan, and of networks with the `guard` option.
+//!
+//! A guard has its rules before it has any interface. It is removed with the endpoint's other links.
+
+use crate::Error;
+use crate::context::Context;
+use crate::findings::{AUTO_REPAIR_HINT, changes, endpoint_finding};
+use crate::host::guard::{guard_links, guard_netns, guard_path};
+use crate::host::links::{ADDRESS_IN_USE, converge_link, converge_port};
+use crate::managers::Manager;
+use crate::managers::dns::Leases;
+use crate::nftables::Owner;
+use model::view::Finding;
+use model::{Endpoint, FindingCode, Network};
+use plan::LinkPlan;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often to try while the endpoint's MAC address is in use, as it is by the DHCP client's departing interface.
+const UPLINK_ATTEMPTS: u32 = 100;
+const RETRY_DELAY: Duration = Duration::from_millis(10);
+
+pub(crate) struct GuardManager {
+    leases: Arc<dyn Leases>,
+}
+
+impl GuardManager {
+    pub(crate) fn new(leases: Arc<dyn Leases>) -> Self {
+        Self { leases }
+    }
+
+    /// Creates or repairs the contents of an endpoint's guard, and connects the container once its veth pair exists.
+    /// Does nothing if the endpoint needs no guard.
+    pub(crate) fn converge(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.try_converge(cx, network, endpoint).map_err(failed(endpoint))
+    }
+
+    fn try_converge(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), kernel::Error> {
+        // The caller's copy may predate a change of the leased address.
+        let current = || cx.registry.lock().endpoints.get(&endpoint.id).unwrap_or(endpoint).clone();
+        let Some([bridge, uplink, port]) = guard_links(cx, network, endpoint) else { return Ok(()) };
+        let netns = guard_netns(cx, &endpoint.id)?;
+        let leased = self.leases.address6_of(&endpoint.id).map(Into::into);
+        let table = plan::nft::guard::table(&network.settings, &current(), leased);
+        cx.nftables.set(&Owner::Endpoint(endpoint.id.clone()), &netns, table)?;
+        converge_link(cx, &netns, &bridge)?;
+        converge_link(cx, &netns, &uplink)?;
+        cx.kernel.observe_port(&netns, &port)?.map_or(Ok(()), |_| converge_port(cx, &netns, &port))
+    }
+}
+
+fn failed(endpoint: &Endpoint) -> impl FnOnce(kernel::Error) -> Error {
+    Error::kernel("set up the guard of container", endpoint.display_name())
+}
+
+/// Returns the operations that would repair a guard's `links`. The endpoint's own check reports a missing port.
+fn drift(cx: &Context, endpoint: &Endpoint, links: &[LinkPlan]) -> Result<Vec<plan::Op>, kernel::Error> {
+    let observed = cx.kernel.observe(&guard_netns(cx, &endpoint.id)?, None)?;
+    let delta = |plan: &LinkPlan| match observed.iter().find(|link| link.info.has_tag(plan.link.tag)) {
+        None if plan.link.kind == plan::LinkKind::Veth(None) => Vec::new(),
+        found => plan::delta(plan, found),
+    };
+    Ok(links.iter().flat_map(delta).collect())
+}
+
+impl Manager for GuardManager {
+    fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if !network.settings.guards(&endpoint.container) {
+            return Ok(());
+        }
+        cx.kernel.create_namespace(&guard_path(cx, &endpoint.id), false).map_err(failed(endpoint))?;
+        for _ in 1..UPLINK_ATTEMPTS {
+            match self.try_converge(cx, network, endpoint) {
+                Err(error) if error.errno() == Some(ADDRESS_IN_USE) => std::thread::sleep(RETRY_DELAY),
+                result => return result.map_err(failed(endpoint)),
+            }
+        }
+        self.converge(cx, network, endpoint)
+    }
+
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        if network.settings.guards(&endpoint.container) {
+            cx.nftables.forget(&Owner::Endpoint(endpoint.id.clone()));
+        }
+        Ok(())
+    }
+
+    fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.converge(cx, network, endpoint)
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        let check = |endpoint: &Endpoint| {
+            let problem = match drift(cx, endpoint, &guard_links(cx, network, endpoint)?) {
+                Ok(ops) if ops.is_empty() => return None,
+                Ok(ops) => format!("the container's guard has changed: {}; hint: {AUTO_REPAIR_HINT}", changes(&ops)),
+                Err(error) => format!("failed to inspect the container's guard: {error}; hint: restart the container"),
+            };
+            Some(endpoint_finding(FindingCode::GuardDrift, endpoint, problem))
+        };
+        Ok(endpoints.iter().filter_map(check).collect())
+    }
+}

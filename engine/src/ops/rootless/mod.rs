@@ -1,0 +1,120 @@
+//! Attaches and detaches the containers of rootless Podman, whose requests can come from any local user.
+//!
+//! This module only authorizes a request and rewrites it. The ordinary pipeline does the rest.
+
+mod restrict;
+
+use crate::context::Context;
+use crate::locks::Lock;
+use crate::managers::set::Managers;
+use crate::ops::attach::Workload;
+use crate::ops::attach::pipeline::attach;
+use crate::ops::endpoint::detach::{detach_stale, lock_and_detach};
+use crate::ops::view::objects::{endpoint_view, get_network};
+use crate::registry::index::Key;
+use crate::{Error, ObjectKind};
+use model::request::{ConnectRequest, Target};
+use model::rootless::{Account, split_user_path};
+use model::view::{EndpointView, NetworkView};
+use model::{Attachment, Endpoint, ErrorCode, Network};
+use restrict::{NOT_PODMAN, check_addresses, check_network, owner_for, restricted_spec};
+
+/// The maximum length of a namespace's path, in bytes.
+const MAX_PATH_BYTES: usize = 256;
+
+/// The operations of one user without privileges.
+pub struct Rootless<'a> {
+    cx: &'a Context,
+    managers: &'a Managers,
+    account: &'a Account,
+}
+
+impl<'a> Rootless<'a> {
+    pub(crate) fn new(cx: &'a Context, managers: &'a Managers, account: &'a Account) -> Self {
+        Self { cx, managers, account }
+    }
+
+    /// Returns a network without its endpoints.
+    ///
+    /// # Errors
+    /// Fails if the user has no grant for the network, or if it is missing or unsafe for rootless containers.
+    pub fn network(&self, name: &str) -> Result<NetworkView, Error> {
+        let (network, _) = self.authorize(name)?;
+        Ok(NetworkView { endpoints: Vec::new(), ..get_network(self.cx, self.managers, network.id.as_str())? })
+    }
+
+    /// Attaches one of the user's namespaces, and replaces an endpoint that an interrupted request left behind.
+    ///
+    /// # Errors
+    /// Fails like [`Self::network`] and [`Engine::connect`](crate::Engine::connect), if the user's quota is used up, or
+    /// if the request has a setting that only root may choose.
+    pub fn connect(&self, name: &str, request: &ConnectRequest) -> Result<EndpointView, Error> {
+        let Self { cx, managers, account } = *self;
+        let (network, quota) = self.authorize(name)?;
+        let spec = restricted_spec(account, &network, request)?;
+        let workload = Workload::direct(cx, &spec, self.locate(&request.target)?)?;
+        check_addresses(&cx.registry.lock(), &network, &workload.request)?;
+        let _guard = cx.locks.take([Lock::Quota(network.id.clone(), account.uid)]);
+        for previous in self.endpoints(&network).iter().filter(|endpoint| endpoint.owner == spec.owner) {
+            lock_and_detach(cx, managers, &previous.id)?;
+        }
+        if self.endpoints(&network).len() >= quota {
+            detach_stale(cx, managers, self.endpoints(&network))?;
+        }
+        if self.endpoints(&network).len() >= quota {
+            let message = format!(
+                "user {} has reached the limit of {quota} containers on network {name}; hint: stop one, or ask an \
+                 administrator to raise max_endpoints",
+                account.namespace()
+            );
+            return Err(Error::Invalid(ErrorCode::LimitExceeded, message));
+        }
+        attach(cx, managers, network.id.as_str(), &workload)
+    }
+
+    /// Detaches one of the user's containers, even if the grant has ended.
+    ///
+    /// # Errors
+    /// Fails if the user has no such endpoint, or if it cannot be removed.
+    pub fn disconnect(&self, name: &str, target: &Target) -> Result<EndpointView, Error> {
+        let network = self.cx.registry.lock().network(name)?.clone();
+        let Target::Owner(owner) = target else { return Err(Error::Forbidden(NOT_PODMAN.into())) };
+        let owner = Some(owner_for(self.account, owner)?);
+        let Some(endpoint) = self.endpoints(&network).into_iter().find(|endpoint| endpoint.owner == owner) else {
+            return Err(Error::NotFound { object: ObjectKind::Endpoint, name: format!("on network {name}"), hint: "" });
+        };
+        let view = endpoint_view(self.cx, self.managers, &endpoint.id)?;
+        lock_and_detach(self.cx, self.managers, &endpoint.id).map(|()| view)
+    }
+
+    /// Returns the network and the user's quota on it.
+    fn authorize(&self, name: &str) -> Result<(Network, usize), Error> {
+        let quota = self.account.quota(&self.cx.config.rootless, name).ok_or_else(|| {
+            Error::Forbidden(format!(
+                "permission denied: network {name:?} is not granted to user {}; hint: ask an administrator to add \
+                 it to the rootless setting in trunkline.toml",
+                self.account.namespace()
+            ))
+        })?;
+        let network = self.cx.registry.lock().network(name)?.clone();
+        check_network(&network).map(|()| (network, quota))
+    }
+
+    /// Identifies the namespace at a user's path. All failures look alike, so that they reveal nothing about files.
+    fn locate(&self, target: &Target) -> Result<Attachment, Error> {
+        let denied = || Error::Forbidden("permission denied: the network namespace is missing or is not yours".into());
+        let Target::Path(path) = target else { return Err(denied()) };
+        // Root gets to see the path in suggested shell commands.
+        let bytes = path.as_os_str().as_encoded_bytes();
+        let is_plain = bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"/_.-".contains(byte));
+        let is_valid = is_plain && bytes.len() <= MAX_PATH_BYTES && split_user_path(path).is_some();
+        let namespace = is_valid.then(|| self.cx.kernel.namespace(path).ok()).flatten();
+        let namespace = namespace.filter(|namespace| namespace.user == Some(self.account.uid)).ok_or_else(denied)?;
+        Ok(Attachment { path: path.clone(), namespace, process: None, sandbox: None })
+    }
+
+    fn endpoints(&self, network: &Network) -> Vec<Endpoint> {
+        let registry = self.cx.registry.lock();
+        registry.endpoints.with(Key::User(self.account.uid)).filter(|it| it.network == network.id).cloned().collect()
+    }
+}

@@ -1,0 +1,87 @@
+//! The socket for rootless Podman, which every local user can open. It has three of the API's routes.
+
+use crate::app::{App, Payload, Reference, payload, reference};
+use crate::listen::{self, Socket};
+use crate::public::Redact;
+use crate::response::{ApiError, ApiResult};
+use crate::{Config, Error};
+use api::path;
+use axum::extract::{DefaultBodyLimit, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use engine::Caller;
+use model::request::{ConnectRequest, DisconnectRequest};
+use model::rootless::Account;
+use serde::de::DeserializeOwned;
+use std::process::Command;
+
+/// The maximum size of a request's body, in bytes. Podman's have about 600.
+const MAX_BODY: usize = 16 << 10;
+
+/// Looks up a user by ID.
+pub(crate) type Accounts = fn(u32) -> Result<Account, ApiError>;
+
+/// Creates the socket if the host has grants, or else removes one that an earlier daemon left.
+pub(crate) fn bind(config: &Config) -> Result<Option<Socket>, Error> {
+    let path = config.run_dir.join(api::ROOTLESS_SOCKET);
+    match config.rootless.is_empty() {
+        true => listen::remove_stale(&path, listen::ensure_not_in_use).map(|()| None),
+        false => listen::bind(&path, listen::WORLD_MODE).map(Some),
+    }
+}
+
+pub(crate) fn routes(app: App, accounts: Accounts) -> Router {
+    let denied =
+        async || ApiError::new(StatusCode::FORBIDDEN, "permission denied: this socket serves only rootless Podman");
+    Router::new()
+        .route(path::NETWORK, get(network))
+        .route(path::CONNECT, post(connect))
+        .route(path::DISCONNECT, post(disconnect))
+        .fallback(denied)
+        .method_not_allowed_fallback(denied)
+        .layer(DefaultBodyLimit::max(MAX_BODY))
+        .with_state((app, accounts))
+}
+
+/// Asks id(1), because a static binary cannot load the NSS modules that serve LDAP and other directories.
+pub(crate) fn system_account(uid: u32) -> Result<Account, ApiError> {
+    let names = |flags: &str| {
+        let output = Command::new("id").args([flags, &uid.to_string()]).output();
+        let output = output.map_err(|error| ApiError::internal(format!("failed to run id: {error}")))?;
+        // An unknown user has no output.
+        let text = String::from_utf8_lossy(&output.stdout);
+        Ok::<_, ApiError>(Vec::from_iter(text.split_terminator('\0').map(str::to_owned)))
+    };
+    Ok(Account { uid, name: names("-unz")?.pop(), groups: names("-Gnz")? })
+}
+
+type Served = State<(App, Accounts)>;
+
+fn small_payload<T: DeserializeOwned>(body: Payload) -> Result<T, ApiError> {
+    payload(body).map_err(|error| match error.status {
+        StatusCode::PAYLOAD_TOO_LARGE => ApiError::new(error.status, format!("request body exceeds {MAX_BODY} bytes")),
+        _ => error,
+    })
+}
+
+async fn network(State((app, accounts)): Served, caller: Extension<Caller>, path: Reference) -> ApiResult {
+    let (name, account) = (reference(path)?, accounts(caller.uid)?);
+    app.call(|engine| Ok(engine.rootless(&account).network(&name)?.redact()))
+}
+
+async fn connect(
+    State((app, accounts)): Served,
+    caller: Extension<Caller>,
+    path: Reference,
+    body: Payload,
+) -> ApiResult {
+    let (name, request, account) = (reference(path)?, small_payload::<ConnectRequest>(body)?, accounts(caller.uid)?);
+    app.call(|engine| Ok(engine.rootless(&account).connect(&name, &request)?))
+}
+
+async fn disconnect(State((app, _)): Served, caller: Extension<Caller>, path: Reference, body: Payload) -> ApiResult {
+    let (name, request) = (reference(path)?, small_payload::<DisconnectRequest>(body)?);
+    let account = Account { uid: caller.uid, ..Account::default() };
+    app.call(|engine| Ok(engine.rootless(&account).disconnect(&name, &request.target)?))
+}
