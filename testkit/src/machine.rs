@@ -76,10 +76,11 @@ sh -c '
         mount -t tmpfs tmpfs dev
         mkdir dev/shm dev/pts dev/net
         ln -s pts/ptmx dev/ptmx
-        for device in null zero full random urandom tty net/tun; do
+        for device in null zero full random urandom tty; do
             touch "dev/$device"
             mount --bind "/dev/$device" "dev/$device"
         done
+        mknod -m 666 dev/net/tun c 10 200
         cat /proc/sys/kernel/random/uuid > run/boot_id
         mount --bind run/boot_id proc/sys/kernel/random/boot_id
         # Container runtimes and sandboxed units do not work in a chroot.

@@ -53,6 +53,15 @@ impl Sandbox {
         }
     }
 
+    /// Captures the frames that a link sends and receives from now on.
+    pub fn capture(&self, link: &str) -> Result<crate::Capture, Error> {
+        let index = self.enter(|| {
+            rustix::net::netdevice::name_to_index(std::os::unix::net::UnixDatagram::unbound()?, link)
+                .map_err(std::io::Error::from)
+        })?;
+        crate::Capture::start("a sandbox", self, link, index.map_err(Error::io(format!("find {link}")))?)
+    }
+
     /// Returns a path to the namespace. Any process of the same user can open it until this value is dropped.
     pub fn path(&self) -> PathBuf {
         format!("/proc/{}/fd/{}", getpid(), self.file.as_raw_fd()).into()

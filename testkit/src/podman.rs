@@ -66,11 +66,37 @@ for tool in cat ip ping sh sleep wget; do ln -s busybox "$root/image/bin/$tool";
 tar -C "$root/image" -c . | chroot "$root" podman import --quiet - busybox
 "#;
 
+/// A script that adds the user alice to a prepared root file system and to the test host, and prints the ID of a
+/// process whose root it is. A user namespace cannot be created in a chroot.
+const PREPARE_ROOTLESS: &str = r#"
+set -e
+root=$1
+chroot "$root" useradd --uid 4242 --create-home alice
+for file in passwd group; do grep ^alice: "$root/etc/$file" >> "/etc/$file"; done
+mknod -m 666 "$root/../tun" c 10 200
+rm "$root/etc/containers/storage.conf"
+unshare --mount --propagation private sh -ec '
+    cd "$0"
+    mount --rbind . .
+    cd "$0"
+    mount --bind ../tun dev/net/tun
+    for directory in home/alice run/user/4242; do
+        mount -t tmpfs -o uid=4242,gid=4242,mode=700,X-mount.mkdir tmpfs "$directory"
+    done
+    pivot_root . .
+    umount --lazy --no-canonicalize .
+    mount --make-rshared /
+    echo $$
+    exec sleep infinity > /dev/null 2>&1' "$root" &
+"#;
+
 /// A Podman installation with the `busybox` image and the Trunkline plugin. Dropping the daemon kills its containers.
 pub struct Podman<'h> {
     host: &'h Host,
     root: PathBuf,
     socket: PathBuf,
+    /// The process in whose mount namespace alice runs Podman, or `None` if root does.
+    rootless: Option<String>,
     /// The directory in which the chroot is mounted on the test host.
     _directory: TempDir,
 }
@@ -89,8 +115,19 @@ impl<'h> Podman<'h> {
         command.env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
         let mut output = command::run(host.name(), command)?;
         output.command = "Podman setup".into();
-        let podman = Self { host, root: directory.path().join("root"), socket, _directory: directory };
+        let podman = Self { host, root: directory.path().join("root"), socket, rootless: None, _directory: directory };
         podman.succeeded(output).map(|_| podman)
+    }
+
+    /// Works like [`Self::start`], but all commands run as the user alice.
+    pub fn start_rootless(daemon: &TestDaemon<'h>, plugin: &Path, resolv_conf: &Path) -> Result<Self, Error> {
+        let mut podman = Self::start(daemon, plugin)?;
+        podman.host.run("cp", [resolv_conf, &podman.root.join("etc/resolv.conf")])?;
+        let mut command = podman.host.command("sh", ["-c", PREPARE_ROOTLESS, "sh"]);
+        command.arg(&podman.root).env("TRUNKLINE_SOCKET", &podman.socket);
+        podman.rootless = Some(podman.succeeded(command::run(podman.host.name(), command)?)?.stdout.trim().to_owned());
+        let import = podman.command("sh", ["-c", "tar -C /image -c . | podman import --quiet - busybox"]);
+        podman.succeeded(command::run(podman.host.name(), import)?).map(|_| podman)
     }
 
     /// Runs `podman ARGUMENTS` and captures its output. A nonzero exit code is not an error.
@@ -100,7 +137,17 @@ impl<'h> Podman<'h> {
 
     /// Builds a command that runs `program` from Podman's root file system.
     pub fn command<S: AsRef<str>>(&self, program: &str, arguments: impl IntoIterator<Item = S>) -> Command {
-        let mut command = self.host.command("chroot", [&self.root]);
+        let mut command = match &self.rootless {
+            None => self.host.command("chroot", [&self.root]),
+            Some(pid) => {
+                let user =
+                    "setpriv --reuid=alice --regid=alice --init-groups --reset-env env XDG_RUNTIME_DIR=/run/user/4242";
+                let mut command = self.host.command("nsenter", ["--mount", "--target", pid]);
+                command.args(user.split(' ')).arg(format!("TRUNKLINE_SOCKET={}", self.socket.display()));
+                command.arg("PODMAN_IGNORE_CGROUPSV1_WARNING=1");
+                command
+            }
+        };
         command.arg(program).args(arguments.into_iter().map(|word| word.as_ref().to_owned()));
         command.env("TRUNKLINE_SOCKET", &self.socket).env("PODMAN_IGNORE_CGROUPSV1_WARNING", "1");
         command

@@ -24,7 +24,8 @@ const STABLE: Rootfs = Rootfs {
     name: "podman-trixie",
     suite: "trixie",
     packages: "podman,netavark,crun,busybox-static,systemd,nftables,iproute2,iputils-ping",
-    // debootstrap cannot configure systemd-resolved. The other packages are for the documentation tests.
+    // debootstrap cannot configure systemd-resolved. The other packages are for the documentation tests and for
+    // rootless Podman.
     extra: (
         "trixie",
         &[
@@ -36,6 +37,9 @@ const STABLE: Rootfs = Rootfs {
             "dnsmasq-base",
             "curl",
             "wireguard-go",
+            "passt",
+            "uidmap",
+            "dbus-user-session",
         ],
     ),
 };
@@ -48,7 +52,7 @@ const NEWEST: Rootfs = Rootfs {
     name: "runtimes-sid",
     suite: "sid",
     packages: "docker.io,docker-cli,crun,busybox-static,nftables,iptables,iproute2,iputils-ping,tcpdump,curl,procps,\
-               wireguard-go",
+               wireguard-go,passt,uidmap",
     extra: ("experimental", &["podman", "netavark", "containernetworking-plugins"]),
 };
 

@@ -17,6 +17,7 @@ mod network;
 mod packet;
 mod policy;
 mod records;
+mod rootless;
 mod serf;
 mod store;
 mod underlay;
@@ -89,6 +90,7 @@ pub const ALL: &[Target] = &[
     target("daemon-address", daemon::address, dictionary::ADDRESSES),
     target("daemon-body", daemon::body, dictionary::REQUESTS),
     target("daemon-callers", authorization::request, dictionary::CALLERS),
+    target("daemon-rootless", rootless::request, rootless::DICTIONARY),
     target("daemon-query", daemon::query, dictionary::QUERY),
     target("docker-question", docker::request, dictionary::DOCKER),
     target("cni-config", cni::config, dictionary::CNI),

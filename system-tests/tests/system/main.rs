@@ -55,6 +55,7 @@ mod policy_random;
 mod policy_sandbox;
 mod power_loss;
 mod probes;
+mod rootless;
 mod run;
 mod runtimes;
 mod runtimes_crash;

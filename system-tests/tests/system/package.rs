@@ -355,3 +355,40 @@ fn service_unit_restricts_privileges() {
     let exposure = fixture.ok("systemd-analyze security --no-pager trunkline.service | tail -n 1");
     assert!(exposure.contains("MEDIUM") || exposure.contains("OK"), "{exposure}");
 }
+
+/// Starts a container from the user's Quadlet files.
+const ROOTLESS_QUADLET: &str = r#"
+export XDG_RUNTIME_DIR=/run/user/4242
+mkdir -p ~/.config/containers/systemd && cd ~/.config/containers
+printf '[storage]\ndriver = "vfs"\n' > storage.conf
+printf '[Network]\nNetworkName=lan\nDriver=trunkline-macvlan\nOptions=network=lan\n' > systemd/lan.network
+printf '[Container]\nImage=localhost/busybox\nExec=/busybox sleep 100000\nStopTimeout=0\n' > systemd/web.container
+printf 'Network=lan.network\n[Install]\nWantedBy=default.target\n' >> systemd/web.container
+tar -C /bin -c busybox | podman import - localhost/busybox
+systemctl --user daemon-reload
+systemctl --user start web
+"#;
+
+#[test]
+fn rootless_quadlet_returns_after_a_reboot() {
+    let (_switch, host, router) = lan();
+    host.add_address("eth0", "192.168.1.250/24").unwrap();
+    host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
+    let mut fixture = PackageFixture::installed(&host, &router);
+    fixture.ok("test ! -e /run/trunkline/rootless.sock && groupadd media && useradd -m -u 4242 -G media alice");
+    fixture.ok(r#"echo 'rootless = [{ network = "lan", users = ["@media"] }]' >> /etc/trunkline/trunkline.toml"#);
+    fixture.ok("systemctl restart trunkline && loginctl enable-linger alice && systemctl start user@4242");
+    fixture.ok("trunkline network create --subnet 192.168.1.0/24 --ip-range 192.168.1.20/32 -o parent=eth0 lan");
+    let as_alice = "setpriv --reuid=alice --regid=alice --init-groups --reset-env sh -ec".split(' ');
+    let started = fixture.machine.output(as_alice.chain([ROOTLESS_QUADLET])).unwrap();
+    assert!(started.success(), "{started}\n{}", fixture.ok("journalctl --no-pager -n 40"));
+    fixture.ping();
+    // Let the user's services start before the daemon, so that they must wait for it.
+    let drop_in = "/etc/systemd/system/trunkline.service.d";
+    fixture.ok(&format!(r"mkdir {drop_in} && printf '[Service]\nExecStartPre=sleep 5\n' > {drop_in}/slow.conf"));
+    fixture.machine.shut_down().unwrap();
+    fixture.machine.power_on().unwrap();
+    until!(router.output("ping", ["-c", "1", "-W", "1", "192.168.1.20"]).unwrap().success());
+    assert!(fixture.ok("trunkline endpoint ls").contains("alice/systemd-web"));
+    fixture.ok("trunkline check");
+}

@@ -15,7 +15,7 @@ const RUNTIMES: &str =
     "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::|^policy_sandbox::.*::docker_/))";
 const PLATFORMS: &str = "(package(trunkline-system-tests) & test(/^platforms::/))";
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
-const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman)_/))";
+const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman|rootless)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
 const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^multicast::slow_/))";

@@ -49,7 +49,7 @@ pub(super) fn several_ranges(scene: &Scene<'_>) -> Outcome {
 
 pub(super) fn several_addresses(scene: &Scene<'_>) -> Outcome {
     let flags = match scene.kind {
-        Runtime::Podman => "--network=lan:ip=192.168.1.77,ip=192.168.1.78",
+        Runtime::Podman | Runtime::Rootless => "--network=lan:ip=192.168.1.77,ip=192.168.1.78",
         _ => "--ip=192.168.1.77 --ip=192.168.1.78",
     };
     let web = scene.start_on_lan(LAN, flags)?;
@@ -140,7 +140,7 @@ pub(super) fn dhcp_request(scene: &Scene<'_>) -> Outcome {
     )?;
     let flags = |ip: &str| match scene.kind {
         Runtime::Docker => format!("--network=name=lan,ip={ip},driver-opt=vendor_class=camera"),
-        Runtime::Podman => format!("--network=lan:ip={ip},vendor_class=camera"),
+        Runtime::Podman | Runtime::Rootless => format!("--network=lan:ip={ip},vendor_class=camera"),
         Runtime::Cni | Runtime::Run => format!("--ip={ip} --vendor-class=camera"),
     };
     let (web, db) = (scene.start("web", "lan", &flags("192.168.5.150"))?, scene.start("db", "lan", "")?);

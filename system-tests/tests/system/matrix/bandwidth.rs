@@ -10,7 +10,7 @@ use testkit::until;
 pub(super) fn limits(scene: &Scene<'_>) -> Outcome {
     let own = match scene.kind {
         Runtime::Docker => "--network=name=app,driver-opt=egress_rate=20mbit",
-        Runtime::Podman => "--network=app:egress_rate=20mbit",
+        Runtime::Podman | Runtime::Rootless => "--network=app:egress_rate=20mbit",
         Runtime::Cni | Runtime::Run => "--egress-rate=20000000",
     };
     for (driver, flags) in [("macvlan", LAN), ("overlay", "--subnet=10.9.0.0/24")] {

@@ -1,7 +1,7 @@
 //! Scenarios for the settings of a container's interface.
 
 use super::scene::{IPV6, LAN, Outcome, Scene, ensure};
-use crate::fixtures::testbed::{INTERNET, Runtime};
+use crate::fixtures::testbed::{Container, INTERNET, Runtime};
 use packet::{Frame, Payload};
 use std::net::Ipv4Addr;
 use testkit::{DhcpServer, until};
@@ -12,9 +12,16 @@ pub(super) fn mtu(scene: &Scene<'_>) -> Outcome {
     Ok(())
 }
 
+/// Returns the settings of a container's macvlan interface, which is in its guard if it is rootless.
+fn macvlan_settings(scene: &Scene<'_>, container: &Container) -> serde_json::Value {
+    let links = |at: &Container| at.ip("-details link show type macvlan");
+    let links = if scene.kind == Runtime::Rootless { links(&scene.guard()) } else { links(container) };
+    links.iter().find_map(|link| link.get("linkinfo")).unwrap()["info_data"].clone()
+}
+
 pub(super) fn macvlan_mode(scene: &Scene<'_>) -> Outcome {
     let web = scene.start_on_lan(&format!("{LAN} --opt=macvlan_mode=private"), "")?;
-    let mode = &web.interface().details["linkinfo"]["info_data"]["mode"];
+    let mode = &macvlan_settings(scene, &web)["mode"];
     ensure!(mode == "private", "mode is {mode}");
     web.assert_reaches(INTERNET[0]);
     Ok(())
@@ -22,7 +29,7 @@ pub(super) fn macvlan_mode(scene: &Scene<'_>) -> Outcome {
 
 pub(super) fn broadcast_queue(scene: &Scene<'_>) -> Outcome {
     let web = scene.start_on_lan(&format!("{LAN} --opt=bcqueuelen=2000 --opt=bclim=-1"), "")?;
-    let settings = &web.interface().details["linkinfo"]["info_data"];
+    let settings = &macvlan_settings(scene, &web);
     // Linux has `bclim` since version 6.4.
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let has_bclim = release.split('.').take(2).map(|number| number.parse::<u32>().unwrap()).ge([6, 4]);

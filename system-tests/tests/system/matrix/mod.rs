@@ -1,4 +1,5 @@
-//! The feature matrix: each feature is one scenario, which runs under Docker, Podman, CNI and `trunkline run`.
+//! The feature matrix: each feature is one scenario, which runs under Docker, Podman, CNI, `trunkline run` and
+//! rootless Podman.
 //!
 //! No cell is skipped. Where a runtime lacks a feature, the scenario must fail in the way that [`FEATURES`] states. The
 //! guide's support table is checked against the same list. Set `TRUNKLINE_FEATURE` to part of a feature's name to run
@@ -18,8 +19,7 @@ mod scene;
 mod traffic;
 
 use crate::fixtures::guide;
-use crate::fixtures::runtimes::RUNTIMES;
-use crate::fixtures::testbed::Runtime::{self, Cni, Docker, Podman, Run};
+use crate::fixtures::testbed::Runtime::{self, Cni, Docker, Podman, Rootless, Run};
 use crate::fixtures::testbed::Testbed;
 use Support::{Impossible, Rejected, Yes};
 use scene::{Failure, Outcome, Scene};
@@ -48,24 +48,30 @@ const fn feature(name: &'static str, scenario: fn(&Scene<'_>) -> Outcome) -> Fea
     Feature { name, scenario, options: &[], exceptions: &[] }
 }
 
+const RUNTIMES: [Runtime; 5] = [Docker, Podman, Cni, Run, Rootless];
+
 const PODMAN_ONLY: Support = Rejected("applies only to");
 
 const FEATURES: &[Feature] = &[
     feature("Static IP address", addresses::static_ip).options(&["parent"]),
-    feature("Static MAC address", addresses::static_mac),
+    feature("Static MAC address", addresses::static_mac).except(&[(Rootless, Rejected("cannot choose a MAC address"))]),
     feature("Derived or random MAC address", addresses::generated_mac).options(&["mac"]),
     feature("IP range", addresses::range),
     feature("Several ranges in a subnet", addresses::several_ranges)
         .except(&[(Docker, Rejected("corresponding subnet")), (Podman, Rejected("more ranges than subnets"))]),
     feature("Several addresses on an interface", addresses::several_addresses)
-        .except(&[(Docker, Impossible("addresses are"))]),
+        .except(&[(Docker, Impossible("addresses are")), (Rootless, Rejected("several addresses"))]),
     feature("Reserved addresses", addresses::reserved).except(&[(Podman, Rejected("--aux-address"))]),
     feature("Address conflict detection", addresses::conflict_detection).options(&["probe"]),
-    feature("Floating IPs", addresses::floating).options(&["floating_ips"]),
+    feature("Floating IPs", addresses::floating)
+        .options(&["floating_ips"])
+        .except(&[(Rootless, Rejected("floating IPs"))]),
     feature("Same addresses after a restart", addresses::survive_restart),
     feature("Same addresses after recreation", addresses::survive_recreation),
     feature("DHCP", addresses::dhcp).options(&["dhcp"]),
-    feature("Requested DHCP address and vendor class", addresses::dhcp_request).options(&["vendor_class"]),
+    feature("Requested DHCP address and vendor class", addresses::dhcp_request)
+        .options(&["vendor_class"])
+        .except(&[(Rootless, Rejected("cannot request an address"))]),
     feature("Trusted DHCP servers and timeout", addresses::dhcp_servers).options(&["dhcp_servers", "dhcp_timeout"]),
     feature("Routes from the DHCP lease", routing::lease_routes).options(&["dhcp_routes"]),
     feature("Hostname in the DHCP lease", names::dhcp_hostname),
@@ -91,7 +97,9 @@ const FEATURES: &[Feature] = &[
         .options(&["no_default_route"])
         .except(&[(Docker, PODMAN_ONLY), (Run, PODMAN_ONLY)]),
     feature("Internal network", routing::internal),
-    feature("Container as the gateway", gateway::via).options(&["via"]),
+    feature("Container as the gateway", gateway::via)
+        .options(&["via"])
+        .except(&[(Rootless, Rejected("it is a gateway"))]),
     feature("mDNS and SSDP with several networks", routing::discovery),
     feature("Connect and disconnect while running", routing::second_network),
     feature("Interfaces return with a recreated parent", parent::recreated),
@@ -108,8 +116,11 @@ const FEATURES: &[Feature] = &[
     feature("Encrypted overlay", overlay::encrypted).options(&["encrypted"]),
     feature("Network policy on an overlay", overlay_policy::on_overlay),
     feature("Network policy on macvlan", overlay_policy::on_macvlan),
+    feature("Guard on macvlan", overlay_policy::guarded).options(&["guard"]),
     feature("Multicast on an overlay", overlay::multicast).options(&["multicast", "multicast_route"]),
-    feature("Routers on an overlay", overlay::routers).options(&["routers"]),
+    feature("Routers on an overlay", overlay::routers)
+        .options(&["routers"])
+        .except(&[(Rootless, Rejected("router addresses"))]),
     feature("Published ports on an overlay", overlay::published_ports),
     feature("Traffic statistics", traffic::statistics),
     feature("Join an existing network", options::existing_network),
@@ -182,11 +193,16 @@ fn run_supports_documented_features() {
     run(Run);
 }
 
+#[test]
+fn rootless_supports_documented_features() {
+    run(Rootless);
+}
+
 /// A cell starts with `Yes`, `Rejected` or `No`, and can continue with a remark after a comma.
 #[test]
 fn guide_table_matches_matrix() {
     let table = guide::table("Feature");
-    assert_eq!(table[0], ["Feature", "Docker", "Podman", "CNI", "trunkline run"]);
+    assert_eq!(table[0], ["Feature", "Docker", "Podman", "CNI", "trunkline run", "Rootless Podman"]);
     let verdict = |support| match support {
         Yes => "Yes",
         Rejected(_) => "Rejected",

@@ -1,12 +1,13 @@
 //! Scenarios for hostnames and DNS.
 
 use super::scene::{DHCP, LAN, Outcome, Scene};
-use crate::fixtures::testbed::EXTERNAL_NAME;
+use crate::fixtures::testbed::{EXTERNAL_NAME, Runtime};
 use testkit::until;
 
 pub(super) fn dhcp_hostname(scene: &Scene<'_>) -> Outcome {
     let address = scene.start_on_lan(DHCP, "")?.address();
-    until!(scene.dhcp.leases().contains(&format!(" {address} web ")));
+    let name = if scene.kind == Runtime::Rootless { "alice-web" } else { "web" };
+    until!(scene.dhcp.leases().contains(&format!(" {address} {name} ")));
     Ok(())
 }
 

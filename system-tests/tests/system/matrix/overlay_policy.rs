@@ -1,16 +1,18 @@
 //! The scenarios for network policies.
 
 use super::scene::{ATTEMPT, LAN, Outcome, Scene, ensure};
-use crate::fixtures::testbed::INTERNET;
+use crate::fixtures::testbed::{INTERNET, connects};
+use std::process::Command;
+use testkit::until;
 
 const POLICY: &str = "
 apiVersion: trunkline/v1
 kind: NetworkPolicy
 metadata: {name: db}
 spec:
-  containerSelector: {matchNames: [db]}
-  ingress: [{from: [{containerSelector: {matchNames: [web]}}], ports: [{port: 9}]}]
-  egress: [{to: [{containerSelector: {matchNames: [other]}}]}]
+  containerSelector: {matchNames: [db, alice/db]}
+  ingress: [{from: [{containerSelector: {matchNames: [web, alice/web]}}], ports: [{port: 9}]}]
+  egress: [{to: [{containerSelector: {matchNames: [other, alice/other]}}]}]
 ";
 
 pub(super) fn on_overlay(scene: &Scene<'_>) -> Outcome {
@@ -19,6 +21,18 @@ pub(super) fn on_overlay(scene: &Scene<'_>) -> Outcome {
 
 pub(super) fn on_macvlan(scene: &Scene<'_>) -> Outcome {
     with_policy(scene, "macvlan", LAN)
+}
+
+/// The rules hold although the container flushes its own ruleset, and a container cannot take another address.
+pub(super) fn guarded(scene: &Scene<'_>) -> Outcome {
+    with_policy(scene, "macvlan", &format!("{LAN} --opt=guard=true"))?;
+    let web = scene.runtime.container("web");
+    ensure!(web.interface().details["linkinfo"]["info_kind"] == "veth", "the interface is {:?}", web.interface());
+    web.ip("address add 192.168.1.99/24 dev eth0");
+    let answers = |address| scene.router.enter(|| connects(address, ATTEMPT / 4)).unwrap();
+    until!(answers(web.address()));
+    ensure!(!answers([192, 168, 1, 99].into()), "the container uses another address");
+    Ok(())
 }
 
 fn with_policy(scene: &Scene<'_>, driver: &'static str, flags: &str) -> Outcome {
@@ -37,6 +51,9 @@ fn isolates_db(scene: &Scene<'_>) -> Outcome {
     web.assert_reaches(db.address());
     db.assert_reaches(other.address());
     other.assert_reaches(INTERNET[0]);
+    if scene.has_used_option("guard") {
+        assert!(db.netns.enter(|| Command::new("nft").arg("flush ruleset").status()).unwrap().unwrap().success());
+    }
     let denied = [(&other, db.address()), (&db, web.address()), (&db, INTERNET[0].parse().unwrap())];
     for (from, to) in denied {
         ensure!(!from.reaches(to, ATTEMPT / 4), "{} reaches {to}", from.address());

@@ -1,7 +1,7 @@
 //! The scenario for a parent interface that is deleted and created again.
 
 use super::scene::{ATTEMPT, IPV6, Outcome, Scene, ensure};
-use crate::fixtures::testbed::{Container, connects};
+use crate::fixtures::testbed::{Container, Runtime, connects};
 use std::collections::BTreeSet;
 use testkit::{Host, until};
 
@@ -10,7 +10,7 @@ apiVersion: trunkline/v1
 kind: NetworkPolicy
 metadata: {name: web}
 spec:
-  containerSelector: {matchNames: [web]}
+  containerSelector: {matchNames: [web, alice/web]}
   policyTypes: [Egress]
   egress: [{to: [{ipBlock: {cidr: 10.7.0.1/32}}]}]
 ";
@@ -40,7 +40,9 @@ fn restores_interfaces(scene: &Scene<'_>, plug: &dyn Fn()) -> Outcome {
     until!(scene.check().is_ok());
     let before = describe(&web);
     scene.host.delete("eth4").unwrap();
-    ensure!(web.interfaces().is_empty() && scene.check().is_err(), "the interfaces outlived their parent");
+    // A rootless container keeps its veth pairs.
+    let is_gone = web.interfaces().is_empty() || scene.kind == Runtime::Rootless;
+    ensure!(is_gone && scene.check().is_err(), "the interfaces outlived their parent");
     plug();
     // The check covers the policy, the bandwidth limit and the interfaces for DNS and host access.
     until!(scene.check().is_ok());

@@ -55,7 +55,8 @@ pub(super) fn second_network(scene: &Scene<'_>) -> Outcome {
     scene.network("other", "macvlan", "--opt=parent=eth2 --subnet=192.168.2.0/24 --gateway=192.168.2.1")?;
     scene.runtime.connect("web", "other")?;
     // Podman's own drivers prefer the network that was connected last.
-    let preferred = if scene.kind == Runtime::Podman { "192.168.2.1" } else { "192.168.1.1" };
+    let preferred =
+        if matches!(scene.kind, Runtime::Podman | Runtime::Rootless) { "192.168.2.1" } else { "192.168.1.1" };
     ensure!(web.route(DEFAULT)["gateway"] == preferred, "routes after connecting are {:?}", web.routes());
     scene.runtime.disconnect("web", "lan")?;
     ensure!(web.route(DEFAULT)["gateway"] == "192.168.2.1", "routes after disconnecting are {:?}", web.routes());

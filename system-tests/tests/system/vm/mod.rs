@@ -13,5 +13,6 @@ mod macvlan;
 mod multicast;
 mod policy;
 mod policy_ipvlan;
+mod rootless;
 mod route_export;
 mod trunk;

@@ -1,0 +1,5 @@
+//! Attacks by local users on the guard and on the socket for rootless Podman. `matrix::` runs Podman itself.
+
+pub(crate) mod attacks;
+pub(crate) mod lab;
+mod socket;
