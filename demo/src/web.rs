@@ -49,6 +49,18 @@ const CONTAINERS: [Container; 11] = [
     Container { name: "grafana", host: 2, networks: &["lan"], port: 3000, uses: "prometheus:9090" },
 ];
 
+/// Lets only the applications connect to the database.
+const POLICY: &str = "\
+apiVersion: trunkline/v1
+kind: NetworkPolicy
+metadata: {name: database}
+spec:
+  containerSelector: {matchNames: [postgres]}
+  ingress:
+    - from: [{containerSelector: {matchNames: [api-1, api-2, worker]}}]
+      ports: [{port: 5432}]
+";
+
 /// Creates files of eight sizes, so that the traffic varies. Each test host has a private /run.
 const CREATE_FILES: &str = "mkdir /run/www && for n in 0 1 2 3 4 5 6 7; do \
                             head -c $((40000 + n * 25000)) /dev/zero > /run/www/$n; done";
@@ -71,6 +83,9 @@ pub(super) fn run(listen: &str) -> Result<u8, Box<dyn std::error::Error>> {
     let _dns = daemons.iter().map(|daemon| DnsServer::start(daemon, &[])).collect::<Result<Vec<_>, _>>()?;
     print_line("Starting the containers");
     CONTAINERS.iter().try_for_each(|container| container.start(&daemons[container.host]))?;
+    let policy = daemons[0].state_dir().with_file_name("policy.yaml");
+    std::fs::write(&policy, POLICY)?;
+    daemons[0].ok(["policy", "apply", "-f", &policy.to_string_lossy()])?;
     block_worker(&daemons)?;
 
     let stop = Arc::new(AtomicBool::new(false));
