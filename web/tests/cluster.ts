@@ -32,7 +32,7 @@ await step(session, "without a token, the view is limited", async () => {
 });
 
 await step(session, "the map shows hosts, NICs, networks and containers", async () => {
-  for (const label of ["Host h0, Healthy", "Host h1, Healthy", "Network net", "Container c1 on net, Healthy"]) {
+  for (const label of ["Host h0, OK", "Host h1, OK", "Network net", "Container c1 on net, OK"]) {
     await shown(stop(label));
   }
   await shown(page.locator("[data-host=h1]").getByText("eth0"));
@@ -71,7 +71,7 @@ await step(session, "the keyboard selects a container, whose traffic is charted"
   await shown(
     section("Traffic")
       .locator(".received")
-      .getByText(/^[1-9].*b\/s$/),
+      .getByText(/^[1-9].*bit\/s$/),
   );
   await shown(section("Traffic").locator("canvas"));
 });
@@ -106,7 +106,7 @@ await step(session, "a lost host is marked, and keeps its containers", async () 
   await shown(section("Problems").getByRole("link", { name: "h1" }));
   await request("reconnect the host");
   await gone(notices.getByText("h1 is not responding"));
-  await shown(stop("Container c1 on net, Healthy"));
+  await shown(stop("Container c1 on net, OK"));
 });
 
 await step(session, "a store outage is reported, and the map stays", async () => {

@@ -68,6 +68,7 @@ async function largeCluster() {
 
   await step(session, "the address map zooms in on a /16 and on an IPv6 subnet", async () => {
     await page.getByRole("link", { name: "Addresses" }).click();
+    await page.getByRole("navigation", { name: "Subnets" }).getByText("10.10.0.0/16").click();
     await page.getByLabel("10.10.1.0/24: 256 containers").click();
     await page.getByLabel("10.10.1.0: ").focus();
     for (const key of ["ArrowDown", "ArrowRight", "Enter"]) await page.keyboard.press(key);
@@ -122,8 +123,8 @@ async function features() {
 
   await step(session, "a network shows host access, multicast, floating IPs and its default limit", async () => {
     await stop("Network app").click();
-    await shown(section("Details").getByText("100 Mb/s in", { exact: true }));
-    await shown(section("Hosts").getByText("10.10.0.50 · 1 endpoint"));
+    await shown(section("Details").getByText("100 Mbit/s in", { exact: true }));
+    await shown(section("Hosts").getByText("10.10.0.50 · 1 container"));
     await shown(section("Floating IPs").getByText("No known holder"));
     await shown(section("Details").getByText("To hosts with members"));
     app.hosts[1]!.multicast = "flood";
@@ -133,7 +134,8 @@ async function features() {
   await step(session, "the holder of a floating IP shows its limits, policies and unprotected interfaces", async () => {
     await section("Floating IPs").getByRole("link", { name: "proxy-1" }).click();
     await shown(title("proxy-1"));
-    for (const text of ["10.10.0.100", "100 Mb/s in · 2.5 Mb/s out"]) await shown(section("Details").getByText(text));
+    for (const text of ["10.10.0.100", "100 Mbit/s in · 2.5 Mbit/s out"])
+      await shown(section("Details").getByText(text));
     for (const text of ["default-deny, web", "Ingress", "eth2"]) {
       await shown(section("Network policy").getByText(text, { exact: true }));
     }
@@ -141,6 +143,52 @@ async function features() {
     await gone(section("Network policy"));
   });
   await session.page.close();
+  server.close();
+}
+
+async function lan() {
+  const server = new GeneratedServer(generateTopology(2, 0));
+  const { topology } = server;
+  const [app, lan] = [topology.networks[0]!, topology.networks[1]!];
+  const fixed = { ...structuredClone(lan), id: "fixed", name: "fixed", dhcp: false };
+  topology.networks.push(fixed);
+  topology.hosts[1]!.address = "192.168.0.12";
+  attach(topology, "pihole", topology.hosts[0]!, fixed);
+  for (const host of topology.hosts) attach(topology, `api on ${host.name}`, host, app).name = "api";
+  const db = attach(topology, "db", topology.hosts[1]!, app);
+  db.policy = { policies: ["database"], ingress: true, egress: false };
+  server.idle.add(db.id);
+  topology.events.push({ ...topology.events[0]!, object: "policy", action: "apply", id: "", name: "database" });
+  const session = await open(browser, `${await server.listen()}#token=${TOKEN}`);
+  const { page } = session;
+  const { map, section, stop } = partsOf(page);
+
+  await step(session, "the map shows a LAN with its router and networks, and the policies", async () => {
+    await shown(map.getByRole("region", { name: "Router of LAN" }).getByText("192.168.0.1"));
+    const card = map.getByRole("region", { name: "LAN", exact: true });
+    for (const text of ["fixed", "lan", "2 hosts", "1 used, 1,020 free"])
+      await shown(card.getByText(text, { exact: true }));
+    await shown(stop("Container db on app, OK, ingress policy: database").locator(".shield"));
+    await shown(page.locator("[data-host=host2]").getByText("Policy database on db"));
+    await shown(section("Events").getByText("Policy database applied"));
+  });
+
+  await step(session, "the busiest containers have a host, and are not idle", async () => {
+    for (const place of ["host1 · app", "host2 · app"]) await shown(section("Busiest containers").getByText(place));
+    assert.deepEqual((await section("Busiest containers").locator(".row-name").allTextContents()).sort(), [
+      "api",
+      "api",
+      "pihole",
+    ]);
+  });
+
+  await step(session, "the address map of a LAN shows its hosts and the containers of its other networks", async () => {
+    await page.goto(`${new URL(page.url()).origin}/#/addresses?subnet=lan/192.168.0.0/22&block=192.168.0.0/24`);
+    for (const name of ["192.168.0.12: Host host2", "192.168.0.2: pihole", "192.168.0.1: Gateway"]) {
+      await shown(page.getByRole("button", { name, exact: true }));
+    }
+  });
+  await page.close();
   server.close();
 }
 
@@ -158,7 +206,7 @@ async function phone() {
   attach(server.topology, HOSTILE, hosts[0]!, networks[0]!).findings.push(finding);
   hosts[1]!.name = networks[1]!.name = HOSTILE.repeat(4);
   server.requiresToken = true;
-  const session = await open(browser, `${await server.listen()}#/map?host=host3`, { ...PHONE, colorScheme: "dark" });
+  const session = await open(browser, `${await server.listen()}#/?host=host3`, { ...PHONE, colorScheme: "dark" });
   const { page } = session;
   const { notices, title, search } = partsOf(page);
 
@@ -171,10 +219,14 @@ async function phone() {
     await shown(title("host3"));
   });
 
+  await step(session, "a phone starts with the list, which names each container's host", async () => {
+    await shown(page.getByRole("table", { name: "Containers" }).getByText(/^host3 · /));
+  });
+
   await step(session, "every view fits a phone, and shows hostile names as text", async () => {
     await search("onerror 10.10.");
     await shown(title(HOSTILE));
-    for (const name of ["List", "Addresses", "Map"]) {
+    for (const name of ["Addresses", "List", "Map"]) {
       await page.getByRole("link", { name, exact: true }).tap();
       await shown(page.getByRole("main").getByText(HOSTILE, { exact: true }));
       assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), PHONE.viewport.width, name);
@@ -206,5 +258,6 @@ async function phone() {
 
 await largeCluster();
 await features();
+await lan();
 await phone();
 await browser.close();

@@ -1,14 +1,20 @@
 /** Tests of the modules that need no browser. */
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import type { Stats } from "../src/api/stats";
+import type { Network } from "../src/api/topology";
+import { overlap } from "../src/map/label";
 import { type Box, type Point, computeLayout, endpointY } from "../src/map/layout";
 import { traceReport } from "../src/map/trace";
 import { connect, routeWires } from "../src/map/wires";
-import { assignments, cellsOf, formatBlock, parseAddress, parseBlock, zoomToUsed } from "../src/model/addresses";
+import { assignments, cellsOf, formatBlock, parseAddress, parseBlock } from "../src/model/addresses";
+import { poolUsage, zoomToUsed } from "../src/model/addresses";
 import { type Cluster, findItem, joinTopology } from "../src/model/cluster";
+import { PHRASES } from "../src/model/events";
 import { bitRate, count } from "../src/model/format";
+import { groupNetworks, neighborsOf } from "../src/model/groups";
 import { search } from "../src/model/search";
 import { TrafficHistory } from "../src/model/traffic";
 import { attach, generateReport, generateTopology } from "./support/generator";
@@ -18,11 +24,11 @@ const layoutOf = (cluster: Cluster, minRowHeights: number[] = [], singleColumn =
 
 test("numbers use the unit that keeps them short", () => {
   assert.deepEqual([0, 124.9, 125, 124_990, 1.5e8].map(bitRate), [
-    "0 b/s",
-    "999 b/s",
-    "1.0 kb/s",
-    "1.0 Mb/s",
-    "1.2 Gb/s",
+    "0 bit/s",
+    "999 bit/s",
+    "1.0 kbit/s",
+    "1.0 Mbit/s",
+    "1.2 Gbit/s",
   ]);
   assert.deepEqual([65_533, 2 ** 64].map(count), ["65,533", "2⁶⁴"]);
 });
@@ -81,11 +87,60 @@ test("any subnet divides into at most 256 cells", () => {
 
 test("an IPv6 map starts where the addresses differ", () => {
   const cluster = joinTopology(generateTopology(1, 20));
-  const [network, block] = [cluster.networks[0]!, parseBlock("fd00:10::/64")!];
-  const used = assignments(cluster, network, network.data.subnets[1]!, block);
+  const [network, block] = [cluster.networks.find(({ name }) => name === "app")!, parseBlock("fd00:10::/64")!];
+  const used = assignments(neighborsOf(cluster, network), block);
   assert.equal(formatBlock(zoomToUsed(block, used)), "fd00:10::/120");
   used.push({ address: parseAddress("fd00:10::42:acff:fe11:2")!, purpose: "endpoint", label: "slaac" });
   assert.equal(formatBlock(zoomToUsed(block, used)), "fd00:10::/72");
+});
+
+test("pool usage has the figures of `trunkline status`", () => {
+  const topology = generateTopology(1, 0);
+  const iot = topology.networks[2]!;
+  const subnet = iot.subnets[0]!;
+  const usage = () => poolUsage(joinTopology(topology).networks[0]!, subnet);
+  for (const name of ["static", "pooled"]) attach(topology, name, topology.hosts[0]!, iot);
+  subnet.reserved.push({ address: "172.20.0.4", purpose: "host_access", name: null, host: null });
+  Object.assign(subnet, { ranges: [{ first: "172.20.0.3", last: "172.20.0.10" }], available: 6 });
+  assert.deepEqual(usage(), { text: "3 used, 6 free", share: 0.25 });
+  subnet.available = 2 ** 64;
+  assert.deepEqual(usage(), { text: "3 used", share: null });
+  iot.dhcp = true;
+  assert.deepEqual(usage(), { text: "2 leased", share: null });
+});
+
+test("every event of the daemon has a phrase", () => {
+  const kinds = [...readFileSync("../engine/src/events.rs", "utf8").matchAll(/Self::\w+\("(\w+)", "(\w+)"\)/g)];
+  assert(kinds.length > 0);
+  for (const [, object, action] of kinds) assert(action! in (PHRASES[object!] ?? {}), `${object} ${action}`);
+});
+
+test("networks are grouped by LAN", () => {
+  const topology = generateTopology(2, 0);
+  const [, lan, iot] = topology.networks;
+  const on = (host: number, name: string) => [{ host: topology.hosts[host]!.id, interface: name, multicast: null }];
+  const subnets = (prefix: string, gateway: string) => [{ ...lan!.subnets[0]!, prefix, gateway }];
+  const add = (name: string, settings: Partial<Network>) =>
+    topology.networks.push({ ...lan!, id: name, name, ...settings });
+  lan!.hosts = on(0, "eth0");
+  add("same-interface", { hosts: on(0, "eth0"), subnets: subnets("fd00::/64", "fd00::1") });
+  add("same-subnet", { parent: "enp1s0", hosts: on(1, "enp1s0") });
+  add("other-site", { hosts: on(1, "eth0"), subnets: subnets("10.7.0.0/24", "10.7.0.1"), internal: true });
+  add("other-vlan", { parent: "eth0.30", hosts: [] });
+  add("no-lease", { parent: iot!.parent, hosts: [], subnets: [] });
+  add("no-parent", { parent: "dm-0123456789ab", hosts: [] });
+  const groups = groupNetworks(joinTopology(topology));
+  assert.deepEqual(
+    groups.map(({ title, networks, gateways }) => `${title} [${gateways}] ${networks.map(({ name }) => name)}`),
+    [
+      "VLAN 20 [172.20.0.1] iot,no-lease",
+      "LAN [192.168.0.1,fd00::1] lan,same-interface,same-subnet",
+      "Isolated [] no-parent",
+      "LAN [] other-site",
+      "VLAN 30 [192.168.0.1] other-vlan",
+      "Overlays [] app",
+    ],
+  );
 });
 
 test("a detach moves no host", () => {
@@ -102,11 +157,11 @@ test("a new network leaves the others their positions", () => {
   topology.networks.push({ ...topology.networks[0]!, id: "new", name: "aaa" });
   assert.deepEqual(
     joinTopology(topology, before).networks.map(({ name }) => name),
-    ["app", "iot", "lan", "aaa"],
+    ["iot", "lan", "app", "aaa"],
   );
 });
 
-test("wires reach every segment, and cross no card", () => {
+test("wires reach every connected host, and cross no card", () => {
   const crosses = (a: Point, b: Point, { x, y, width, height }: Box) =>
     Math.max(a.x, b.x) > x &&
     Math.min(a.x, b.x) < x + width &&
@@ -119,10 +174,12 @@ test("wires reach every segment, and cross no card", () => {
     [20, false],
   ] as const) {
     const layout = layoutOf(joinTopology(generateTopology(hosts, hosts * 8)), [], singleColumn);
-    for (const { network, ports } of routeWires(layout)) assert.equal(ports.length, network.segments.length + 1);
-    const cards = [...layout.networks, ...layout.hosts];
+    for (const { group, ports } of routeWires(layout)) {
+      assert.equal(ports.length, 1 + group.hosts.size + (group.kind === "lan" ? 2 : 0));
+    }
+    const cards = [...layout.routers, ...layout.groups, ...layout.hosts];
     for (const [from, to] of cards.flatMap((a) => cards.map((b) => [a, b] as const))) {
-      const line = connect(layout, { card: from, y: from.y + 10 }, { card: to, y: to.y + 50 }, layout.lanes - 1);
+      const line = connect(layout, { card: from, y: from.y + 10 }, { card: to, y: to.y + 30 }, layout.lanes - 1);
       for (const [index, point] of line.slice(1).entries()) {
         assert(point.x === line[index]!.x || point.y === line[index]!.y);
         assert(!cards.some((card) => crosses(line[index]!, point, card)));
@@ -144,4 +201,24 @@ test("a path ends at the failing step", () => {
   report.steps[0] = { ...report.steps[0]!, endpoint_id: "another endpoint of a" };
   assert.equal(traceReport(layout, report).markers[0]?.x, layout.hosts[0]!.x);
   assert.equal(traceReport(layout, generateReport(topology, "a", "example.com")).outside.length, 1);
+});
+
+test("a path to the gateway ends at the router", () => {
+  const topology = generateTopology(1, 0);
+  attach(topology, "a", topology.hosts[0]!, topology.networks[1]!);
+  const [layout, report] = [layoutOf(joinTopology(topology)), generateReport(topology, "a", "router")];
+  report.destination.address = "192.168.0.1";
+  const { x, y, height } = layout.routers.find(({ group }) => group.title === "LAN")!;
+  assert.deepEqual(traceReport(layout, report).remaining.at(-1), { x, y: y + height / 2 });
+});
+
+test("the labels of a path cover no card", () => {
+  const topology = generateTopology(7, 30);
+  const layout = layoutOf(joinTopology(topology));
+  const cards = [...layout.routers, ...layout.groups, ...layout.hosts];
+  for (const { name } of topology.endpoints) {
+    const { markers } = traceReport(layout, generateReport(topology, "api-1", name));
+    assert(markers.length > 0);
+    for (const { label } of markers) assert(!cards.some((card) => overlap(card, label)), name);
+  }
 });

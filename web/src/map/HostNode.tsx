@@ -1,25 +1,34 @@
-/** A host's card: its networks, their containers, and its NICs. */
+/** A host's card: its interfaces, its networks and their containers. */
 
 import type { Node, NodeProps } from "@xyflow/react";
-import { ChevronDown, ChevronRight, EthernetPort, Lock, Server, TriangleAlert, Unplug } from "lucide-react";
-import type { Interface } from "../api/topology";
+import {
+  ChevronDown,
+  ChevronRight,
+  EthernetPort,
+  Lock,
+  Server,
+  ShieldCheck,
+  TriangleAlert,
+  Waypoints,
+} from "lucide-react";
 import { type EndpointItem, type HostItem, carrierLabel, healthLabel, isSilent } from "../model/cluster";
+import { policySummary } from "../model/features";
 import { count, plural } from "../model/format";
 import { seriesKey } from "../model/traffic";
 import { select } from "../state/route";
-import { HealthDot, linkState } from "../ui/Health";
+import { HealthDot, PolicyIcon, linkState } from "../ui/Health";
 import { Sparkline, Throughput } from "../ui/Traffic";
 import { classes, networkColor } from "../ui/classes";
 import { Stop } from "./Stop";
 import { toggleFolded } from "./folding";
-import { type HostCard, SIZE, type Section } from "./layout";
+import { type HostCard, SIZE, type Section, type Uplink } from "./layout";
 import { useIsDistant, useIsNearScreen } from "./viewport";
 
 /** `marked` has the IDs of the selected object and of the ends of the `explain` path. */
 export type Marked = (string | null | undefined)[];
 
 export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: HostCard; marked: Marked }>>) {
-  const { host, folded, sections, links } = card;
+  const { host, folded, uplinks, sections } = card;
   const isDistant = useIsDistant();
   const isDetailed = useIsNearScreen(card) && !isDistant;
   const isSelected = marked.includes(host.id);
@@ -35,7 +44,7 @@ export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: Host
           <span className="card-name">{host.name}</span>
           <span className="card-subtitle">
             <HealthDot health={host.health} />
-            {host.health === "ok" ? (host.data.address ?? "Healthy") : healthLabel(host)}
+            {(host.health === "ok" && host.data.address) || healthLabel(host)}
           </span>
         </Stop>
         {isDetailed && <Sparkline series={host.id} />}
@@ -56,11 +65,17 @@ export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: Host
       {isDistant && <EndpointGrid card={card} marked={marked} />}
       {isDetailed && (
         <>
+          {uplinks.length > 0 && (
+            <div className="uplinks">
+              {uplinks.map((uplink) => (
+                <UplinkRow key={uplink.name} host={host} uplink={uplink} />
+              ))}
+            </div>
+          )}
           {sections.map((section) => (
             <SegmentRows key={section.segment.network.id} section={section} folded={folded} marked={marked} />
           ))}
           {sections.length === 0 && <div className="segment-heading muted">No containers</div>}
-          <Links host={host} links={links} />
         </>
       )}
     </div>
@@ -68,8 +83,9 @@ export function HostNode({ data: { card, marked } }: NodeProps<Node<{ card: Host
 }
 
 function SegmentRows({ section, folded, marked }: { section: Section; folded: boolean; marked: Marked }) {
-  const { segment, shown, more } = section;
+  const { segment, shown, more, hasPolicyRow } = section;
   const { host, network, endpoints } = segment;
+  const policies = policySummary(endpoints.map(({ data }) => data));
   const hasProblem =
     network.findings.some((finding) => finding.reported_by.includes(host.id)) ||
     (folded && endpoints.some((endpoint) => endpoint.findings.length > 0));
@@ -78,6 +94,11 @@ function SegmentRows({ section, folded, marked }: { section: Section; folded: bo
       <div className="segment-heading">
         <span className="segment-name">{network.name}</span>
         {folded && <span className="segment-count">{count(endpoints.length)}</span>}
+        {folded && policies && (
+          <span className="shield" title={policies}>
+            <ShieldCheck />
+          </span>
+        )}
         {hasProblem && <TriangleAlert className="is-warning status-icon" role="img" aria-label="Has a problem" />}
         <span className="segment-carrier">
           {network.data.encrypted && <Lock />}
@@ -89,6 +110,7 @@ function SegmentRows({ section, folded, marked }: { section: Section; folded: bo
         <Stop key={endpoint.id} item={endpoint} marked={marked.includes(endpoint.id)} className="endpoint">
           <HealthDot health={endpoint.health} />
           <span className="endpoint-name">{endpoint.name}</span>
+          {endpoint.data.policy && <PolicyIcon policy={endpoint.data.policy} />}
           <span className="endpoint-address">{endpoint.addresses[0]}</span>
           <Throughput series={endpoint.id} />
         </Stop>
@@ -98,30 +120,39 @@ function SegmentRows({ section, folded, marked }: { section: Section; folded: bo
           {plural(more, "more container")}
         </button>
       )}
+      {hasPolicyRow && (
+        <div className="policy-row" title={policies}>
+          <span className="policy-chip">
+            <ShieldCheck /> <span>{policies}</span>
+          </span>
+        </div>
+      )}
     </div>
   );
 }
 
-function Links({ host, links }: { host: HostItem; links: Interface[] }) {
-  const silent = isSilent(host.data);
+function UplinkRow({ host, uplink: { name, link } }: { host: HostItem; uplink: Uplink }) {
+  if (name === null) {
+    const overlays = host.segments.filter(({ network }) => network.data.driver === "overlay");
+    const members = new Set(overlays.flatMap(({ network }) => network.segments.map((segment) => segment.host)));
+    return (
+      <div className="link-row">
+        <Waypoints />
+        <span className="link-name">Tunnels</span>
+        <span className="link-detail">{plural(members.size - 1, "peer")}</span>
+      </div>
+    );
+  }
+  const state = link && linkState(link);
+  const isFaulty = state && state.health !== "ok";
   return (
-    <div className="card-footer">
-      {links.map((link) => (
-        <div key={link.name} className="link-row">
-          <EthernetPort />
-          <span className="link-name">{link.name}</span>
-          <span className={classes("link-detail", linkState(link).health !== "ok" && "is-warning status-text")}>
-            {linkState(link).health === "ok" ? `MTU ${link.mtu}` : linkState(link).label}
-          </span>
-          <Throughput series={seriesKey.link(host.id, link.name)} />
-        </div>
-      ))}
-      {links.length === 0 && (
-        <div className="link-row">
-          {silent && <Unplug />}
-          {silent ? "Last known state" : plural(host.endpoints.length, "endpoint")}
-        </div>
-      )}
+    <div className="link-row">
+      <EthernetPort />
+      <span className="link-name">{name}</span>
+      <span className={classes("link-detail", isFaulty && "is-warning status-text")}>
+        {isFaulty ? state.label : link ? `MTU ${link.mtu}` : isSilent(host.data) && "Last known state"}
+      </span>
+      <Throughput series={seriesKey.link(host.id, name)} />
     </div>
   );
 }

@@ -4,12 +4,13 @@ import { Background, MiniMap, type Node, ReactFlow, ReactFlowProvider, useStore 
 import { type KeyboardEvent, useEffect, useMemo, useRef } from "react";
 import type { Report } from "../api/explain";
 import type { Cluster, Item } from "../model/cluster";
+import type { Group } from "../model/groups";
 import { useDisplay } from "../state/display";
 import { useCurrentExplain } from "../state/explain";
 import { navigate, useRoute } from "../state/route";
 import { classes } from "../ui/classes";
+import { GroupNode, OutsideNode, RouterNode } from "./GroupNode";
 import { HostNode } from "./HostNode";
-import { NetworkNode, OutsideNode } from "./NetworkNode";
 import { TraceLayer, WireLayer } from "./Overlays";
 import { Toolbar } from "./Toolbar";
 import { isFolded, useFolding } from "./folding";
@@ -18,7 +19,8 @@ import { type Box, type Layout, SIZE, computeLayout, endpointY } from "./layout"
 import { type Trace, traceReport } from "./trace";
 import { ZOOM, useCamera, useIsDistant } from "./viewport";
 
-const NODE_TYPES = { host: HostNode, network: NetworkNode, outside: OutsideNode };
+// React Flow styles the type `group` itself.
+const NODE_TYPES = { host: HostNode, networks: GroupNode, router: RouterNode, outside: OutsideNode };
 const MINIMAP_MIN_HOSTS = 10;
 
 interface Props {
@@ -55,10 +57,13 @@ function buildNodes(layout: Layout, selected: Item | undefined, report: Report |
   };
   const usesSelected = ({ host }: Layout["hosts"][number]) =>
     selected?.kind !== "network" || host.segments.some((segment) => segment.network === selected);
+  const isOnPath = ({ networks, gateways }: Group) =>
+    !report ||
+    networks.some(({ id }) => onPath.includes(id)) ||
+    parties.some(({ address, host_id }) => host_id === null && gateways.includes(address ?? ""));
   return [
-    ...layout.networks.map((card) =>
-      node("network", card.network.id, card, !report || onPath.includes(card.network.id)),
-    ),
+    ...layout.routers.map((card) => node("router", `router${card.group.id}`, card, isOnPath(card.group))),
+    ...layout.groups.map((card) => node("networks", card.group.id, card, isOnPath(card.group))),
     ...layout.hosts.map((card) => {
       return node("host", card.host.id, card, report ? onPath.includes(card.host.id) : usesSelected(card));
     }),
@@ -67,7 +72,7 @@ function buildNodes(layout: Layout, selected: Item | undefined, report: Report |
 }
 
 function boxOf(layout: Layout, item: Item): Box | undefined {
-  if (item.kind === "network") return layout.networks.find((card) => card.network === item);
+  if (item.kind === "network") return layout.groups.find(({ group }) => group.networks.includes(item));
   const card = layout.hosts.find(({ host }) => host === (item.kind === "host" ? item : item.host));
   const y = card && endpointY(card, item.id);
   return card && y !== undefined ? { ...card, y: y - SIZE.endpoint / 2, height: SIZE.endpoint } : card;
@@ -143,7 +148,7 @@ function Canvas(props: Props) {
           {cluster.hosts.length >= MINIMAP_MIN_HOSTS && !isPhone && <Overview />}
         </ReactFlow>
       </div>
-      <Toolbar camera={camera} onFit={() => fit()} />
+      {!isPhone && <Toolbar camera={camera} onFit={() => fit()} />}
     </div>
   );
 }

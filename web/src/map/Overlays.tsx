@@ -1,4 +1,4 @@
-/** The lines on the map: the networks' wires, and the path of an `explain` report. */
+/** The lines on the map: the wires of the LANs and the tunnels, and the path of an `explain` report. */
 
 import { ViewportPortal, useStore } from "@xyflow/react";
 import { type CSSProperties, useMemo } from "react";
@@ -7,7 +7,7 @@ import type { Item } from "../model/cluster";
 import { stepTitle } from "../model/format";
 import { traffic, useLive } from "../state/live";
 import { StepIcon } from "../ui/Health";
-import { classes, networkColor } from "../ui/classes";
+import { classes, groupColor } from "../ui/classes";
 import type { Layout, Point } from "./layout";
 import type { Marker, Trace } from "./trace";
 import { type Wire, roundedPath, routeWires } from "./wires";
@@ -22,7 +22,11 @@ export function WireLayer({ layout, selected, muted }: { layout: Layout; selecte
     <ViewportPortal>
       <svg className="lines" aria-hidden>
         {wires.map((wire) => (
-          <WireLine key={wire.network.id} wire={wire} muted={muted || (!!focus && focus !== wire.network)} />
+          <WireLine
+            key={wire.group.id}
+            wire={wire}
+            muted={muted || (!!focus && !wire.group.networks.includes(focus))}
+          />
         ))}
       </svg>
     </ViewportPortal>
@@ -34,11 +38,11 @@ const wireWidth = (bytesPerSecond: number) =>
   1.25 + 0.4 * [1e3, 1e5, 1e7].filter((threshold) => bytesPerSecond >= threshold).length;
 
 function WireLine({ wire, muted }: { wire: Wire; muted: boolean }) {
-  const { network, path, junctions, ports } = wire;
-  const width = useLive(() => wireWidth(traffic.throughput(network.id)));
+  const { group, path, junctions, ports } = wire;
+  const width = useLive(() => wireWidth(group.networks.reduce((sum, { id }) => sum + traffic.throughput(id), 0)));
   return (
-    <g className={classes("wire", networkColor(network), muted && "dimmed")}>
-      <path d={path} strokeWidth={width} className={classes(network.data.driver === "overlay" && "tunnel")} />
+    <g className={classes("wire", groupColor(group), muted && "dimmed")}>
+      <path d={path} strokeWidth={width} className={classes(group.kind === "overlays" && "tunnel")} />
       <path d={dots([...junctions, ...ports])} strokeWidth={7} />
     </g>
   );
@@ -66,15 +70,26 @@ export function TraceLayer({ trace, highlighted }: { trace: Trace; highlighted: 
 const SEVERITY = ["warning", "unknown", "ok", "not_reached"] as const;
 
 function TraceMarker({ marker, highlighted }: { marker: Marker; highlighted: Step | null }) {
-  const { x, y, steps, deciding } = marker;
+  const { x, y, steps, deciding, label } = marker;
   const worst = SEVERITY.find((status) => steps.some((step) => step.status === status)) ?? "unknown";
   const labeled = steps.find((step) => step === highlighted) ?? deciding;
   const status = labeled?.status ?? worst;
   return (
-    <div className={classes("trace-marker", `step-${status}`, labeled && "labeled")} style={{ left: x, top: y }}>
-      <StepIcon status={status} />
-      {labeled && <span className="trace-label">{markerLabel(labeled)}</span>}
-    </div>
+    <>
+      {labeled && (
+        <div className={`trace-callout step-${status}`}>
+          <svg className="lines">
+            <path d={roundedPath([marker, label.anchor])} />
+          </svg>
+          <span className={`trace-label ${label.align}`} style={{ left: label.anchor.x, top: label.anchor.y }}>
+            {markerLabel(labeled)}
+          </span>
+        </div>
+      )}
+      <div className={classes("trace-marker", `step-${status}`, labeled && "labeled")} style={{ left: x, top: y }}>
+        <StepIcon status={status} />
+      </div>
+    </>
   );
 }
 

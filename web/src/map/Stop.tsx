@@ -1,5 +1,6 @@
 import type { CSSProperties, ReactNode } from "react";
 import { type Item, healthLabel } from "../model/cluster";
+import { policyLabel } from "../model/features";
 import { select } from "../state/route";
 
 interface Props {
@@ -15,6 +16,7 @@ export function Stop({ item, marked, className, children }: Props) {
     item.kind === "endpoint"
       ? `Container ${item.name} on ${item.network.name}`
       : `${item.kind === "host" ? "Host" : "Network"} ${item.name}`;
+  const policy = item.kind === "endpoint" && item.data.policy ? `, ${policyLabel(item.data.policy)}` : "";
   return (
     <button
       className={className}
@@ -22,7 +24,7 @@ export function Stop({ item, marked, className, children }: Props) {
       data-stop
       tabIndex={-1}
       title={item.name}
-      aria-label={`${subject}, ${healthLabel(item)}`}
+      aria-label={`${subject}, ${healthLabel(item)}${policy}`}
       aria-current={marked}
       onClick={() => select(item)}
     >

@@ -1,4 +1,4 @@
-import { FoldVertical, Minus, Plus, Scan, UnfoldVertical } from "lucide-react";
+import { FoldVertical, Minus, Plus, Scan, ShieldCheck, UnfoldVertical } from "lucide-react";
 import { IconButton } from "../ui/Controls";
 import { foldAll, useFolding } from "./folding";
 import type { Camera } from "./viewport";
@@ -20,7 +20,10 @@ export function Toolbar({ camera, onFit }: { camera: Camera; onFit: () => void }
       </div>
       <div className="map-legend" aria-hidden>
         <span className="legend-line">LAN</span>
-        <span className="legend-line tunnel">Overlay tunnel</span>
+        <span className="legend-line tunnel">Overlay tunnels</span>
+        <span className="legend-icon">
+          <ShieldCheck /> Network policy
+        </span>
       </div>
     </div>
   );

@@ -1,13 +1,14 @@
 /** Projects an `explain` report onto the map. */
 
 import type { Party, Report, Step } from "../api/explain";
+import { type Label, placeLabel } from "./label";
 import { type Box, type Card, type Layout, type Point, SIZE, endpointY } from "./layout";
 import { type Port, connect, distance, toward } from "./wires";
 
 const OUTSIDE = { height: SIZE.header, spacing: SIZE.header + 20 };
 
-/** The space for the label above a marker. */
-const LABEL = { width: 200, height: 60 };
+/** The space that a marker and the line need. */
+const RADIUS = { marker: 14, line: 2 };
 
 /** The places along the line, from the source to the destination. Each step belongs to one. */
 const STOPS = ["source", "sourceHost", "between", "destinationHost", "destination"] as const;
@@ -17,6 +18,7 @@ export interface Marker extends Point {
   steps: Step[];
   /** The step that decides the verdict, if it is here. */
   deciding?: Step;
+  label: Label;
 }
 
 export interface Trace {
@@ -75,14 +77,22 @@ function boundsOf(boxes: Box[]): Box {
   return { x, y, width: right - x, height: Math.max(...boxes.map((box) => box.y + box.height)) - y };
 }
 
-/** Returns the lane of the network that carries the whole path, or else the spare lane. */
+const around = ({ x, y }: Point, radius: number): Box => ({
+  x: x - radius,
+  y: y - radius,
+  width: 2 * radius,
+  height: 2 * radius,
+});
+
+/** Returns the lane of the group that carries the whole path, or else the spare lane. */
 function laneOf(layout: Layout, { source, destination }: Report): number {
-  const networkOf = (party: Party) => layout.networks.find((card) => card.network.id === party.network_id)?.network;
-  const [from, to] = [networkOf(source), networkOf(destination)];
+  const groupOf = ({ network_id }: Party) =>
+    layout.groups.find(({ group }) => group.networks.some(({ id }) => id === network_id))?.group;
+  const [from, to] = [groupOf(source), groupOf(destination)];
   const only = from && to ? undefined : (from ?? to);
   // Traffic between an overlay and anything else goes through the host, not through the tunnel.
-  const network = from === to ? from : only?.data.driver === "overlay" ? undefined : only;
-  return network?.index ?? layout.lanes - 1;
+  const group = from === to ? from : only?.kind === "overlays" ? undefined : only;
+  return group?.index ?? layout.lanes - 1;
 }
 
 export function traceReport(layout: Layout, report: Report): Trace {
@@ -90,6 +100,8 @@ export function traceReport(layout: Layout, report: Report): Trace {
   const portOf = (party: Party): Port => {
     const host = layout.hosts.find((card) => card.host.id === party.host_id);
     if (host) return { card: host, y: endpointY(host, party.endpoint_id ?? "") ?? host.y + SIZE.header / 2 };
+    const router = layout.routers.find(({ group }) => group.gateways.includes(party.address ?? ""));
+    if (router) return { card: router, y: router.y + router.height / 2 };
     const y = -(outside.length + 1) * OUTSIDE.spacing;
     const card = { x: 0, y, width: SIZE.width, height: OUTSIDE.height, column: 0, rails: y, party };
     outside.push(card);
@@ -109,16 +121,21 @@ export function traceReport(layout: Layout, report: Report): Trace {
   };
 
   const deciding = decidingStep(report);
-  const markers = STOPS.flatMap((stop): Marker[] => {
+  const stops = STOPS.flatMap((stop) => {
     const steps = report.steps.filter((step) => stopOf(step, report) === stop);
     const point = cut(line, lengths[stop])[0].at(-1);
     return point && steps.length > 0 ? [{ ...point, steps, deciding: steps.find((step) => step === deciding) }] : [];
   });
+  const legs = line.map((point, index) =>
+    boundsOf([point, line[index - 1] ?? point].map((end) => around(end, RADIUS.line))),
+  );
+  const cards = [...layout.routers, ...layout.groups, ...layout.hosts, ...outside];
+  const obstacles = [...stops.map((stop) => around(stop, RADIUS.marker)), ...legs, ...cards];
+  const markers = stops.map((stop) => ({ ...stop, label: placeLabel(stop, obstacles) }));
   const reached = deciding?.direction === "request" ? lengths[stopOf(deciding, report)] : total;
   const [traveled, remaining] = cut(line, deciding || report.verdict === "reachable" ? reached : 0);
-  const { x, y } = traveled.at(-1) ?? from.card;
-  const end = { x: x - LABEL.width / 2, y: y - LABEL.height, width: LABEL.width, height: 1.5 * LABEL.height };
-  const corners = line.map((point) => ({ ...point, width: 0, height: 0 }));
-  const bounds = boundsOf([from.card, to.card, ...corners, ...(deciding ? [end] : [])]);
+  const end = around(traveled.at(-1) ?? from.card, RADIUS.marker);
+  const labels = markers.flatMap((marker) => (marker.deciding ? marker.label : []));
+  const bounds = boundsOf([from.card, to.card, ...legs, ...labels]);
   return { traveled, remaining, markers, outside, bounds, end };
 }

@@ -1,9 +1,11 @@
-/** Routes each network's wire along the lanes and rails of the layout. */
+/** Routes each group's wire along the lanes and rails of the layout. */
 
-import type { NetworkItem } from "../model/cluster";
-import { type Card, type Layout, type Point, SIZE, laneX, railY, sectionY } from "./layout";
+import type { Group } from "../model/groups";
+import { type Card, type Layout, type Point, SIZE, laneX, railY, uplinkY } from "./layout";
 
 const CORNER_RADIUS = 9;
+/** The distance from the left edge of a router to its cable, which is below its icon. */
+const CABLE_INSET = 21;
 
 /** A point on the left edge of a card. */
 export interface Port {
@@ -12,7 +14,7 @@ export interface Port {
 }
 
 export interface Wire {
-  network: NetworkItem;
+  group: Group;
   /** SVG path data. No part is drawn twice, so that dashes stay visible. */
   path: string;
   junctions: Point[];
@@ -76,8 +78,8 @@ export function roundedPath(points: Point[], sharp: Point[] = []): string {
   return points.map(command).join("");
 }
 
-function routeWire(layout: Layout, network: NetworkItem, ports: Port[]): Wire {
-  const lane = network.index;
+function routeWire(layout: Layout, group: Group, ports: Port[]): Wire {
+  const lane = group.index;
   // The rightmost port on each rail draws the rail, and the others only drop onto it.
   const branches = new Map<number, Port>();
   const drops: Port[] = [];
@@ -89,18 +91,23 @@ function routeWire(layout: Layout, network: NetworkItem, ports: Port[]): Wire {
   // The trunk joins the outermost branches. If there is only one rail, it ends at the leftmost drop.
   const [first, ...others] = [...branches].sort(([a], [b]) => a - b).map(([, port]) => port);
   const last = others.pop() ?? drops.pop();
-  if (!first || !last) return { network, path: "", junctions: [], ports: [] };
+  if (!first || !last) return { group, path: "", junctions: [], ports: [] };
   const twigs = [...others.map((port) => branch(layout, port, lane)), ...drops.map((port) => drop(layout, port, lane))];
   const junctions = twigs.flatMap((points) => points.slice(-1));
   const path = [connect(layout, first, last, lane), ...twigs].map((points) => roundedPath(points, junctions)).join("");
-  return { network, path, junctions, ports: ports.map(pointOf) };
+  return { group, path, junctions, ports: ports.map(pointOf) };
 }
 
+/** Connects each group to its hosts, and to its router. */
 export function routeWires(layout: Layout): Wire[] {
-  const ports = new Map<NetworkItem, Port[]>();
-  for (const card of layout.networks) ports.set(card.network, [{ card, y: card.y + SIZE.header / 2 }]);
-  for (const card of layout.hosts) {
-    for (const section of card.sections) ports.get(section.segment.network)?.push({ card, y: sectionY(card, section) });
-  }
-  return [...ports].map(([network, list]) => routeWire(layout, network, list));
+  return layout.groups.map((card) => {
+    const { group } = card;
+    const hosts = layout.hosts.filter(({ host }) => group.hosts.has(host));
+    const ports = hosts.map((host) => ({ card: host, y: uplinkY(host, group) }));
+    const wire = routeWire(layout, group, [{ card, y: card.y + SIZE.group / 2 }, ...ports]);
+    const router = layout.routers.find((candidate) => candidate.group === group);
+    if (!router) return wire;
+    const cable = [router.y + router.height, card.y].map((y) => ({ x: card.x + CABLE_INSET, y }));
+    return { ...wire, path: wire.path + roundedPath(cable), ports: [...wire.ports, ...cable] };
+  });
 }

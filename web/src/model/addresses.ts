@@ -2,7 +2,8 @@
 
 import ipaddr from "ipaddr.js";
 import type { Subnet } from "../api/topology";
-import type { Cluster, Item, NetworkItem } from "./cluster";
+import type { HostItem, Item, NetworkItem } from "./cluster";
+import { count } from "./format";
 
 export interface Address {
   bits: 32 | 128;
@@ -48,24 +49,35 @@ export const contains = (block: Block, address: Address) =>
 /** An address that something uses. */
 export interface Assignment {
   address: Address;
-  purpose: "endpoint" | "gateway" | "reserved";
+  purpose: "endpoint" | "host" | "gateway" | "reserved";
   label: string;
   item?: Item;
 }
 
-/** Lists the used addresses of a subnet in ascending order, including those of other networks that share it. */
-export function assignments(cluster: Cluster, network: NetworkItem, subnet: Subnet, block: Block): Assignment[] {
+/** The networks and hosts that share a range of addresses. */
+export interface Neighbors {
+  networks: NetworkItem[];
+  hosts: HostItem[];
+}
+
+/** Lists the addresses that `neighbors` use in `block`, in ascending order. */
+export function assignments({ networks, hosts }: Neighbors, block: Block): Assignment[] {
   const found: Assignment[] = [];
   const put = (text: string, rest: Omit<Assignment, "address">) => {
     const address = parseAddress(text);
     if (address && contains(block, address)) found.push({ address, ...rest });
   };
-  const isOnSameLan = ({ data }: NetworkItem) => data.parent !== null && data.parent === network.data.parent;
-  for (const item of cluster.endpoints) {
-    if (item.network !== network && !isOnSameLan(item.network)) continue;
+  for (const item of networks.flatMap(({ endpoints }) => endpoints)) {
     for (const text of item.addresses) put(text, { purpose: "endpoint", label: item.name, item });
   }
-  for (const { address, purpose, name, host } of subnet.reserved) {
+  for (const item of hosts) put(item.data.address ?? "", { purpose: "host", label: `Host ${item.name}`, item });
+  const reserved = networks.flatMap(({ data }) => data.subnets).flatMap((subnet) => subnet.reserved);
+  const listed = new Set<string>();
+  for (const { address, purpose, name, host } of reserved) {
+    // Each network of a LAN reserves its gateway, and may reserve a host's address.
+    const key = [address, purpose, name, host].join();
+    if (listed.has(key) || hosts.some(({ data }) => data.address === address)) continue;
+    listed.add(key);
     const labels = {
       gateway: "Gateway",
       dns: "DNS server",
@@ -74,7 +86,7 @@ export function assignments(cluster: Cluster, network: NetworkItem, subnet: Subn
       auxiliary: name ?? "Reserved",
       unknown: "Reserved",
     };
-    const item = host ? cluster.byId.get(host) : undefined;
+    const item = networks.flatMap(({ segments }) => segments).find((segment) => segment.host.id === host)?.host;
     put(address, { purpose: purpose === "gateway" ? purpose : "reserved", label: labels[purpose], item });
   }
   if (block.bits === 32 && block.length <= 30) {
@@ -93,15 +105,21 @@ export interface Cell {
   inPool: boolean;
 }
 
+/** Returns a function that tests whether any address from `low` to `high` is for dynamic allocation. */
+function poolOf(subnet: Subnet): (low: bigint, high: bigint) => boolean {
+  const bound = (text: string) => parseAddress(text)?.value ?? 0n;
+  const ranges = subnet.ranges.map(({ first, last }) => ({ first: bound(first), last: bound(last) }));
+  return (low, high) => ranges.length === 0 || ranges.some(({ first, last }) => first <= high && low <= last);
+}
+
 /** Divides `block` at its next byte boundary, which gives at most 256 cells. */
 export function cellsOf(block: Block, subnet: Subnet, used: Assignment[]): Cell[] {
   const length = Math.min(block.bits, block.length - (block.length % 8) + 8);
   const size = sizeOf({ ...block, length });
-  const bound = (text: string) => parseAddress(text)?.value ?? 0n;
-  const ranges = subnet.ranges.map(({ first, last }) => ({ first: bound(first), last: bound(last) }));
+  const isPooled = poolOf(subnet);
   const cells = Array.from({ length: 2 ** (length - block.length) }, (_, index): Cell => {
     const value = block.value + BigInt(index) * size;
-    const inPool = ranges.length === 0 || ranges.some(({ first, last }) => first < value + size && value <= last);
+    const inPool = isPooled(value, value + size - 1n);
     return { block: { bits: block.bits, value, length }, assignments: [], inPool };
   });
   for (const entry of used) {
@@ -122,13 +140,23 @@ export function zoomToUsed(block: Block, used: Assignment[]): Block {
   return block;
 }
 
-/** Returns how many of a subnet's addresses endpoints use, and how many they could use in total. */
-export function poolUsage(network: NetworkItem, subnet: Subnet): { used: number; size: number } {
+/** Above this number of free addresses, as in most IPv6 subnets, the number is not worth showing. */
+const PLENTY = 2 ** 32;
+
+/** Describes how full a subnet is, as `trunkline status` does. `share` is from 0 to 1, or null if it has no meaning. */
+export function poolUsage({ data, endpoints }: NetworkItem, subnet: Subnet): { text: string; share: number | null } {
   const block = parseBlock(subnet.prefix);
-  const isInside = (text: string) => {
-    const address = parseAddress(text);
-    return block && address && contains(block, address);
-  };
-  const used = network.endpoints.reduce((sum, endpoint) => sum + endpoint.addresses.filter(isInside).length, 0);
-  return { used, size: used + subnet.available };
+  const inside = (texts: string[]) =>
+    texts.flatMap((text) => parseAddress(text) ?? []).filter((address) => block && contains(block, address));
+  const containers = inside(endpoints.flatMap(({ addresses }) => addresses));
+  // Only the DHCP server knows the size of its pool.
+  if (data.dhcp && block?.bits === 32) return { text: `${count(containers.length)} leased`, share: null };
+  const hosts = subnet.reserved.filter(({ purpose }) => purpose === "host_access");
+  const used = [...containers, ...inside(hosts.map(({ address }) => address))];
+  const free = subnet.available;
+  if (free > PLENTY) return { text: `${count(used.length)} used`, share: null };
+  // A static address outside the ranges takes nothing from the pool.
+  const isPooled = poolOf(subnet);
+  const taken = used.filter(({ value }) => isPooled(value, value)).length;
+  return { text: `${count(used.length)} used, ${count(free)} free`, share: free === 0 ? 1 : taken / (taken + free) };
 }

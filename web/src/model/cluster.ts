@@ -25,8 +25,10 @@ export interface HostItem extends Base {
 export interface NetworkItem extends Base {
   kind: "network";
   data: Network;
-  /** Position among the networks, which selects the network's color and its lane on the map. */
+  /** Position among the networks, which selects the network's color. */
   index: number;
+  /** The VLAN ID of the parent interface. */
+  vlan: number | null;
   segments: Segment[];
   endpoints: EndpointItem[];
 }
@@ -82,7 +84,9 @@ function hostItem(data: Host): HostItem {
 function networkItem(data: Network, index: number): NetworkItem {
   const { id, name, findings } = data;
   const health = findings.length > 0 ? "warning" : "ok";
-  return { kind: "network", id, name, slug: name, health, findings, data, index, segments: [], endpoints: [] };
+  // A subinterface such as eth0.20 may not exist yet. If a host has it, `joinTopology` takes the ID from there.
+  const vlan = Number(data.parent?.match(/\.(\d+)$/)?.[1]) || null;
+  return { kind: "network", id, name, slug: name, health, findings, data, index, vlan, segments: [], endpoints: [] };
 }
 
 function endpointItem(data: Endpoint, host: HostItem, network: NetworkItem): EndpointItem {
@@ -112,22 +116,26 @@ function segmentOf(host: HostItem, network: NetworkItem): Segment {
 const byName = <T extends { name: string; id: string }>(list: T[]) =>
   [...list].sort((a, b) => compareNames(a.name, b.name) || compareNames(a.id, b.id));
 
-/** Sorts by name, except that objects that are not in `previous` come last. */
-function keepingOrder<T extends { name: string; id: string }>(list: T[], previous: Item[] = []): T[] {
+/** Restores the order of `previous`. New objects come last, in their given order. */
+function keepingOrder<T extends { id: string }>(list: T[], previous: Item[] = []): T[] {
   const positions = new Map(previous.map(({ id }, index) => [id, index]));
   const position = ({ id }: T) => positions.get(id) ?? previous.length;
-  return byName(list).sort((a, b) => position(a) - position(b));
+  return list.sort((a, b) => position(a) - position(b));
 }
 
 /** Joins a topology. New hosts and networks follow those in `previous`, which thus keep their places and colors. */
 export function joinTopology(topology: Topology, previous?: Cluster | null): Cluster {
-  const hosts = keepingOrder(topology.hosts, previous?.hosts).map(hostItem);
-  const networks = keepingOrder(topology.networks, previous?.networks).map(networkItem);
+  const hosts = keepingOrder(byName(topology.hosts), previous?.hosts).map(hostItem);
+  const lansFirst = byName(topology.networks).sort((a, b) => +(a.driver === "overlay") - +(b.driver === "overlay"));
+  const networks = keepingOrder(lansFirst, previous?.networks).map(networkItem);
   const byId = new Map<string, Item>([...hosts, ...networks].map((item) => [item.id, item]));
   for (const network of networks) {
     for (const attachment of network.data.hosts) {
       const host = byId.get(attachment.host);
-      if (host?.kind === "host") segmentOf(host, network).link = attachment.interface ?? network.data.parent;
+      if (host?.kind !== "host") continue;
+      const link = (segmentOf(host, network).link = attachment.interface ?? network.data.parent);
+      const found = host.data.interfaces.find(({ name }) => name === link);
+      if (found && network.data.driver !== "overlay") network.vlan = found.vlan;
     }
   }
   const endpoints: EndpointItem[] = [];
@@ -159,7 +167,7 @@ export function findItem(cluster: Cluster, kind: Item["kind"], slug: string): It
 /** Describes an object's health in a word or two. */
 export function healthLabel(item: Item): string {
   if (item.kind === "host" && isSilent(item.data)) return item.data.state === "failed" ? "Down" : "Not responding";
-  return { ok: "Healthy", warning: "Degraded", down: "Down", unknown: "Unknown" }[item.health];
+  return { ok: "OK", warning: "Degraded", down: "Down", unknown: "Unknown" }[item.health];
 }
 
 /** Describes how a segment leaves its host, such as `eth0 · VLAN 20` or `VXLAN 4097`. */
@@ -171,9 +179,7 @@ export function carrierLabel({ host, network, link }: Segment): string {
 }
 
 /** Lists a network's driver and notable features, such as `macvlan · VLAN 20 · DHCP`. */
-export function networkSummary({ data, segments }: NetworkItem): string {
-  const vlanOf = ({ host, link }: Segment) => host.data.interfaces.find(({ name }) => name === link)?.vlan ?? [];
-  const vlan = data.driver === "overlay" ? undefined : segments.flatMap(vlanOf)[0];
+export function networkSummary({ data, vlan }: NetworkItem): string {
   const features = [vlan && `VLAN ${vlan}`, data.dhcp && "DHCP", data.encrypted && "encrypted"];
   const access = [data.internal && "internal", data.multicast && "multicast", data.host_access && "host access"];
   return [data.driver, ...features, ...access].filter(Boolean).join(" · ");

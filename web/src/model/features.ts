@@ -1,9 +1,9 @@
 /** Describes the optional features of networks and endpoints. */
 
-import type { Bandwidth, Network, Policy, Reserved } from "../api/topology";
-import { bitRate, plural } from "./format";
+import type { Bandwidth, Endpoint, Network, Policy, Reserved } from "../api/topology";
+import { bitRate, compareNames, plural } from "./format";
 
-/** Formats limits as in `20 Mb/s in · 10 Mb/s out`, or returns an empty string if there are none. */
+/** Formats limits as in `20 Mbit/s in · 10 Mbit/s out`, or returns an empty string if there are none. */
 export function bandwidthLabel({ ingress, egress }: Bandwidth): string {
   const parts = [ingress && `${bitRate(ingress.rate / 8)} in`, egress && `${bitRate(egress.rate / 8)} out`];
   return parts.filter(Boolean).join(" · ");
@@ -25,6 +25,24 @@ export function multicastLabel({ multicast, hosts }: Network): string {
 export function isolationLabel({ ingress, egress }: Policy): string {
   if (ingress && egress) return "Ingress and egress";
   return ingress ? "Ingress" : egress ? "Egress" : "";
+}
+
+/** Summarizes the policies of some endpoints, as in `Policy db on postgres`. Empty if there are none. */
+export function policySummary(endpoints: Endpoint[]): string {
+  const selected = endpoints.filter(({ policy }) => policy);
+  const names = [...new Set(selected.flatMap(({ policy }) => policy?.policies ?? []))].sort(compareNames);
+  if (selected.length === 0) return "";
+  const target = selected.length === 1 ? selected[0]?.name : plural(selected.length, "container");
+  if (names.length === 0) return `Isolated: ${target}`;
+  return `${names.length === 1 ? "Policy" : "Policies"} ${names.join(", ")} on ${target}`;
+}
+
+/** Describes a container's policies in the words of `trunkline status`, such as `ingress policy: db`. */
+export function policyLabel(policy: Policy): string {
+  const direction = policy.ingress === policy.egress ? "" : policy.ingress ? "ingress " : "egress ";
+  const gaps = policy.unprotected?.length ? `; unprotected: ${policy.unprotected.join(", ")}` : "";
+  // A container whose identity is unknown is isolated without being selected.
+  return `${direction}policy: ${policy.policies.join(", ") || "isolated"}${gaps}`;
 }
 
 /** Lists the addresses that a network reserves for `purpose`. */

@@ -1,8 +1,8 @@
 /** Formats numbers, times and messages for display. */
 
-const RATE_UNITS = ["b/s", "kb/s", "Mb/s", "Gb/s", "Tb/s"];
+const RATE_UNITS = ["bit/s", "kbit/s", "Mbit/s", "Gbit/s", "Tbit/s"];
 
-/** Formats a rate in bytes per second as bits per second, such as `1.2 Mb/s`. */
+/** Formats a rate in bytes per second as bits per second, such as `1.2 Mbit/s`. */
 export function bitRate(bytesPerSecond: number): string {
   let value = bytesPerSecond * 8;
   let unit = 0;

@@ -104,7 +104,7 @@ function HostDetails({ host }: { host: HostItem }) {
           ))}
         </Section>
       )}
-      <EndpointList title="Containers" endpoints={host.endpoints} total={host.endpoints.length} />
+      <EndpointList title="Containers" endpoints={host.endpoints} details={["network", "address"]} counted />
     </>
   );
 }
@@ -156,7 +156,7 @@ function NetworkDetails({ network }: { network: NetworkItem }) {
               <span className="row-name">{host.name}</span>
               <span className="row-detail">
                 {(hostAddresses.find((entry) => entry.host === host.id)?.address ?? link)?.concat(" · ")}
-                {plural(endpoints.length, "endpoint")}
+                {plural(endpoints.length, "container")}
               </span>
               <Throughput series={seriesKey.segment(host.id, network.id)} />
             </ItemLink>
@@ -164,7 +164,7 @@ function NetworkDetails({ network }: { network: NetworkItem }) {
           {moreSegments}
         </Section>
       )}
-      <EndpointList title="Containers" endpoints={network.endpoints} total={network.endpoints.length} />
+      <EndpointList title="Containers" endpoints={network.endpoints} details={["host", "address"]} counted />
     </>
   );
 }
@@ -230,11 +230,11 @@ function EndpointDetails({ endpoint }: { endpoint: EndpointItem }) {
           Aliases: data.aliases.join(", "),
           Runtime: data.runtime && RUNTIMES[data.runtime],
           Attached: dateTime(data.created),
-          "Endpoint ID": <Copyable text={endpoint.id.slice(0, 12)} />,
+          ID: <Copyable text={endpoint.id.slice(0, 12)} />,
         }}
       />
       {data.policy && <PolicyDetails policy={data.policy} />}
-      <EndpointList title="On other networks" endpoints={siblings} />
+      <EndpointList title="On other networks" endpoints={siblings} details={["network", "address"]} />
     </>
   );
 }

@@ -2,7 +2,6 @@
 
 import { type Cluster, type Health, isSilent } from "../model/cluster";
 import { count, plural } from "../model/format";
-
 import { traffic, useLive } from "../state/live";
 import { HealthIcon } from "../ui/Health";
 import { EndpointList, Events, Problems } from "./Sections";
@@ -28,9 +27,10 @@ function Busiest({ cluster }: { cluster: Cluster }) {
       .points(id)
       .slice(-10)
       .reduce((sum, { rx, tx }) => sum + rx + tx, 0);
-  const active = cluster.endpoints.filter(({ id }) => traffic.rates(id));
+  const active = cluster.endpoints.filter(({ id }) => traffic.throughput(id) > 0);
   const ranked = active.map((item) => ({ item, total: recent(item.id) })).sort((a, b) => b.total - a.total);
-  return <EndpointList title="Busiest containers" endpoints={ranked.slice(0, BUSIEST_ROWS).map(({ item }) => item)} />;
+  const endpoints = ranked.slice(0, BUSIEST_ROWS).map(({ item }) => item);
+  return <EndpointList title="Busiest containers" endpoints={endpoints} details={["host", "network"]} />;
 }
 
 export function Overview({ cluster }: { cluster: Cluster }) {
@@ -40,7 +40,7 @@ export function Overview({ cluster }: { cluster: Cluster }) {
   const totals = {
     Hosts: responding === hosts.length ? count(hosts.length) : `${responding} of ${hosts.length}`,
     Networks: count(networks.length),
-    Endpoints: count(endpoints.length),
+    Containers: count(endpoints.length),
   };
   return (
     <>

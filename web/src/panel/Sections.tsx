@@ -4,6 +4,7 @@ import { X } from "lucide-react";
 import type { ReactNode } from "react";
 import type { HostEvent } from "../api/topology";
 import { type Cluster, type EndpointItem, type Problem, healthLabel } from "../model/cluster";
+import { describeEvent } from "../model/events";
 import { count, dateTime, recentTime } from "../model/format";
 import { navigate } from "../state/route";
 import { IconButton, Message, usePaged } from "../ui/Controls";
@@ -86,25 +87,29 @@ export function Problems({ problems, linked = false }: { problems: Problem[]; li
   );
 }
 
-export function EndpointList({
-  title,
-  endpoints,
-  total,
-}: {
+interface EndpointListProps {
   title: string;
   endpoints: EndpointItem[];
-  total?: number;
-}) {
+  /** What tells the containers apart, because several can have the same name. */
+  details: ("host" | "network" | "address")[];
+  counted?: boolean;
+}
+
+export function EndpointList({ title, endpoints, details, counted }: EndpointListProps) {
   const [shown, more] = usePaged(endpoints, 8);
   if (endpoints.length === 0) return null;
   return (
-    <Section title={title} total={total}>
+    <Section title={title} total={counted ? endpoints.length : undefined}>
       {shown.map((endpoint) => (
         <ItemLink key={endpoint.id} item={endpoint} className="row">
           <HealthDot health={endpoint.health} />
           <span className="row-name">{endpoint.name}</span>
           {endpoint.health !== "ok" && <span className="visually-hidden">{healthLabel(endpoint)}</span>}
-          <code className="row-detail">{endpoint.addresses[0]}</code>
+          <span className="row-detail">
+            {details
+              .flatMap((key) => (key === "address" ? endpoint.addresses.slice(0, 1) : endpoint[key].name))
+              .join(" · ")}
+          </span>
           <Throughput series={endpoint.id} />
         </ItemLink>
       ))}
@@ -113,28 +118,12 @@ export function EndpointList({
   );
 }
 
-const ACTIONS: Record<string, string> = {
-  connect: "attached",
-  disconnect: "detached",
-  create: "created",
-  remove: "removed",
-  update: "updated",
-  rename: "renamed",
-  register: "registered",
-  renumber: "changed its address",
-  conflict: "has an address conflict",
-  ready: "recovered",
-  unknown: "stopped responding",
-  reachable: "is reachable",
-  unreachable: "is unreachable",
-};
-const WARNINGS = new Set(["conflict", "degraded", "failed", "unknown", "unreachable", "full", "restored", "stale"]);
-
-/** Omits the events that only accompany an attach or a detach. */
-const isNotable = ({ object, action }: HostEvent) => object !== "sandbox" && action !== "reserve";
-
 export function Events({ cluster, filter }: { cluster: Cluster; filter?: (event: HostEvent) => boolean }) {
-  const events = cluster.topology.events.filter((event) => isNotable(event) && (filter?.(event) ?? true)).reverse();
+  const described = cluster.topology.events.flatMap((event) => {
+    const words = (filter?.(event) ?? true) && describeEvent(event);
+    return words ? { ...event, ...words } : [];
+  });
+  const events = described.reverse();
   const [shown, more] = usePaged(events, 8);
   if (cluster.topology.redacted) return null;
   return (
@@ -142,15 +131,14 @@ export function Events({ cluster, filter }: { cluster: Cluster; filter?: (event:
       {events.length === 0 && <p className="muted">No recent events.</p>}
       <ol className="events">
         {shown.map((event, index) => {
-          const { id, name, object, action, attributes, time } = event;
+          const { id, object, attributes, time, noun, subject, phrase, isWarning } = event;
           const item = cluster.byId.get(id);
-          const subject = object === "store" ? "Store" : name;
           const reporter = cluster.byId.get(event.host)?.name;
           const where = object === "host" || object === "store" ? `seen by ${reporter}` : `on ${reporter}`;
           return (
-            <li key={index} className={WARNINGS.has(action) ? "is-warning" : undefined}>
+            <li key={index} className={isWarning ? "is-warning" : undefined}>
               <span className="event-title">
-                <strong>{item ? <ItemLink item={item}>{name}</ItemLink> : subject}</strong> {ACTIONS[action] ?? action}
+                {noun} <strong>{item ? <ItemLink item={item}>{subject}</ItemLink> : subject}</strong> {phrase}
               </span>
               <time title={dateTime(time)}>{recentTime(time)}</time>
               <span className="event-detail">

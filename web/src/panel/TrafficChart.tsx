@@ -61,7 +61,7 @@ function chartOptions(element: HTMLElement, onHover: (time: number | undefined) 
       },
       {
         ...axis,
-        size: 58,
+        size: 70,
         space: 28,
         grid: { stroke: color("--border"), width: 1 },
         values: (_, ticks) => ticks.map((bits) => bitRate(bits / 8).replace(".0", "")),

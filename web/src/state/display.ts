@@ -5,7 +5,7 @@ import { create } from "zustand";
 const THEME_KEY = "trunkline.theme";
 const prefersDark = matchMedia("(prefers-color-scheme: dark)");
 /** The same breakpoint as in `styles/phone.css`. */
-const narrowScreen = matchMedia("(max-width: 820px)");
+export const narrowScreen = matchMedia("(max-width: 820px)");
 
 interface Display {
   theme: "light" | "dark";

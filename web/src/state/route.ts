@@ -3,6 +3,7 @@
 import { create } from "zustand";
 import { setToken } from "../api/client";
 import type { Item } from "../model/cluster";
+import { narrowScreen } from "./display";
 
 export const VIEWS = ["map", "list", "addresses"] as const;
 const KINDS = ["host", "network", "endpoint"] as const;
@@ -23,7 +24,7 @@ function parse(fragment: string): Route {
   const kind = KINDS.find((candidate) => params.has(candidate));
   const explain = { kind: "explain", from: params.get("from") ?? "", to: params.get("to") ?? "" } as const;
   return {
-    view: VIEWS.find((view) => view === path) ?? "map",
+    view: VIEWS.find((view) => view === path) ?? (narrowScreen.matches ? "list" : "map"),
     panel: kind ? { kind, slug: params.get(kind) ?? "" } : params.has("from") ? explain : null,
     subnet: params.get("subnet"),
     block: params.get("block"),

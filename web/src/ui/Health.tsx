@@ -1,9 +1,20 @@
 /** Indicators of health. They differ in shape or text as well as in color. */
 
-import { Check, CircleCheck, CircleHelp, CircleX, Minus, TriangleAlert, X } from "lucide-react";
+import {
+  Check,
+  CircleCheck,
+  CircleHelp,
+  CircleX,
+  Minus,
+  ShieldAlert,
+  ShieldCheck,
+  TriangleAlert,
+  X,
+} from "lucide-react";
 import type { Step } from "../api/explain";
-import type { Interface } from "../api/topology";
+import type { Interface, Policy } from "../api/topology";
 import type { Health } from "../model/cluster";
+import { policyLabel } from "../model/features";
 
 export const HealthDot = ({ health }: { health: Health }) => <span className={`dot is-${health}`} />;
 
@@ -17,6 +28,16 @@ export function HealthBadge({ health, label }: { health: Health; label: string }
     <span className={`badge is-${health}`}>
       <HealthDot health={health} />
       {label}
+    </span>
+  );
+}
+
+/** Marks a container that a policy selects, with a warning if the policy does not cover all of its interfaces. */
+export function PolicyIcon({ policy }: { policy: Policy }) {
+  const hasGaps = !!policy.unprotected?.length;
+  return (
+    <span className={hasGaps ? "shield is-warning" : "shield"} title={policyLabel(policy)}>
+      {hasGaps ? <ShieldAlert /> : <ShieldCheck />}
     </span>
   );
 }

@@ -31,7 +31,7 @@ export function ItemLink({ item, className, children }: { item: Item; className?
 export function describeItem(item: Item): string {
   switch (item.kind) {
     case "host":
-      return [item.data.address, plural(item.endpoints.length, "endpoint")].filter(Boolean).join(" · ");
+      return [item.data.address, plural(item.endpoints.length, "container")].filter(Boolean).join(" · ");
     case "network":
       return [networkSummary(item), ...item.data.subnets.slice(0, 1).map((subnet) => subnet.prefix)].join(" · ");
     case "endpoint":

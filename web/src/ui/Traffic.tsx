@@ -13,7 +13,7 @@ export function Throughput({ series, direction }: { series: string; direction?: 
     const rates = traffic.rates(series);
     return rates ? bitRate(direction ? rates[direction] : rates.rx + rates.tx) : "";
   });
-  return <span className={text === "0 b/s" ? "rate idle" : "rate"}>{text}</span>;
+  return <span className={text === bitRate(0) ? "rate idle" : "rate"}>{text}</span>;
 }
 
 function sparklinePoints(series: string): string {

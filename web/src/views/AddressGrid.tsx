@@ -22,6 +22,7 @@ const MAX_ROOMY_CELLS = 16;
 const LEGEND = {
   "endpoint-cell": "Container",
   "block-cell": "Has containers",
+  host: "Host",
   gateway: "Gateway",
   reserved: "Reserved",
   "outside-pool": "Outside the pool",

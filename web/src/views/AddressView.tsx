@@ -6,6 +6,7 @@ import type { Subnet } from "../api/topology";
 import { type Assignment, type Block, assignments, blockAround, cellsOf, contains } from "../model/addresses";
 import { formatAddress, formatBlock, parseBlock, zoomToUsed } from "../model/addresses";
 import type { Cluster, Item, NetworkItem } from "../model/cluster";
+import { neighborsOf } from "../model/groups";
 import { navigate, useHref, useRoute } from "../state/route";
 import { Empty } from "../ui/Controls";
 import { ItemIcon, ItemLink } from "../ui/Item";
@@ -62,7 +63,7 @@ function scrollToTab(tab: HTMLElement | null) {
 function SubnetMap({ cluster, selected, entry: { key, network, subnet, whole } }: Props & { entry: Entry }) {
   const href = useHref();
   const requested = parseBlock(useRoute((route) => route.block) ?? "");
-  const used = useMemo(() => assignments(cluster, network, subnet, whole), [cluster, key]);
+  const used = useMemo(() => assignments(neighborsOf(cluster, network), whole), [cluster, key]);
   const isValid = requested && requested.length >= whole.length && contains(whole, requested);
   const block = isValid ? requested : zoomToUsed(whole, used);
   const name = formatBlock(block);

@@ -5,11 +5,12 @@ import { useDeferredValue, useMemo, useState } from "react";
 import { parseAddress } from "../model/addresses";
 import type { Cluster, EndpointItem, HostItem, Item, NetworkItem } from "../model/cluster";
 import { healthLabel, networkSummary } from "../model/cluster";
+import { policyLabel } from "../model/features";
 import { count } from "../model/format";
 import { search } from "../model/search";
 import { traffic } from "../state/live";
 import { Empty } from "../ui/Controls";
-import { HealthBadge } from "../ui/Health";
+import { HealthBadge, PolicyIcon } from "../ui/Health";
 import { ItemLink } from "../ui/Item";
 import { Throughput } from "../ui/Traffic";
 import { type Column, Table } from "./Table";
@@ -42,16 +43,33 @@ const STATUS: Column<Item> = {
   order: (item) => ["ok", "unknown", "warning", "down"].indexOf(item.health),
 };
 const SIZE: Column<HostItem | NetworkItem> = {
-  title: "Endpoints",
+  title: "Containers",
   cell: (item) => count(item.endpoints.length),
   order: (item) => item.endpoints.length,
   className: "numeric optional",
 };
 const RATES = [rate("Received", "rx"), rate("Sent", "tx")];
 
+/** Shows a container's name and policies, and its host and network if the screen has no room for their columns. */
+function ContainerName({ item }: { item: EndpointItem }) {
+  const { policy } = item.data;
+  return (
+    <>
+      <span className="name-line">
+        <ItemLink item={item} />
+        {policy && <PolicyIcon policy={policy} />}
+        {policy && <span className="visually-hidden">{policyLabel(policy)}</span>}
+      </span>
+      <span className="name-place">
+        {item.host.name} · {item.network.name}
+      </span>
+    </>
+  );
+}
+
 const ENDPOINT_COLUMNS: Column<EndpointItem>[] = [
-  NAME,
-  STATUS,
+  { ...NAME, cell: (item) => <ContainerName item={item} /> },
+  { ...STATUS, className: "status" },
   address("IP address", (item) => item.addresses),
   link("Network", (item) => item.network, "optional"),
   link("Host", (item) => item.host, "optional"),

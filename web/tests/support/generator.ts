@@ -26,7 +26,7 @@ function host(index: number): Host {
   const name = `host${index + 1}`;
   const link = { master: null, up: true, carrier: true, mtu: 1500, subnets: [], findings: [] };
   const interfaces: Interface[] = [
-    { ...link, name: "eth0", kind: "physical", vlan: null, lower: null, underlay: true },
+    { ...link, name: "eth0", kind: "physical", vlan: null, lower: null, underlay: true, subnets: ["10.0.0.0/24"] },
     { ...link, name: "eth0.20", kind: "vlan", vlan: 20, lower: "eth0", underlay: false },
   ];
   const state = { this: index === 0, state: "alive", unavailable: null, version: "0.1.0" } as const;
@@ -104,10 +104,14 @@ function counters(endpoints: Endpoint[], seconds: number): Counters {
 }
 
 /** Returns the counters at `uptime` milliseconds after the daemons started. */
-export function generateStats(topology: Topology, uptime: number): Stats {
+export function generateStats(topology: Topology, uptime: number, idle: ReadonlySet<string>): Stats {
   const sample = (host: Host) => {
     const local = topology.endpoints.filter((endpoint) => endpoint.host === host.id);
-    const of = (endpoints: Endpoint[]) => counters(endpoints, uptime / 1000);
+    const of = (endpoints: Endpoint[]) =>
+      counters(
+        endpoints.filter(({ id }) => !idle.has(id)),
+        uptime / 1000,
+      );
     const on = (network: Network) => of(local.filter((endpoint) => endpoint.network === network.id));
     const overlays = topology.networks.filter((network) => network.driver === "overlay");
     return {

@@ -31,6 +31,8 @@ export class GeneratedServer {
   failure: number | undefined;
   /** Whether even the topology needs the token, as on an address other than loopback. */
   requiresToken = false;
+  /** The IDs of the endpoints that have no traffic. */
+  readonly idle = new Set<string>();
   private readonly started = Date.now();
   private readonly http = createServer((request, response) => void this.handle(request, response));
 
@@ -64,7 +66,7 @@ export class GeneratedServer {
   }
 
   private async document(name: string, request: IncomingMessage) {
-    if (name === "stats") return generateStats(this.topology, Date.now() - this.started);
+    if (name === "stats") return generateStats(this.topology, Date.now() - this.started, this.idle);
     if (name === "topology") return { ...this.topology, redacted: !request.headers.authorization };
     const { source, destination } = (await json(request)) as ExplainRequest;
     return generateReport(this.topology, source, destination);
