@@ -341,8 +341,12 @@ impl<N: NetworkKey> Pool<N> {
 
     /// Returns whether `address` is free and within the network's dynamic range.
     pub(crate) fn is_allocatable(&self, network: &N, subnet: &IpNet, address: IpAddr) -> bool {
-        let n = number(address);
-        self.member(network, subnet).is_some_and(|member| member.range.contains(n)) && !self.in_use.contains_key(&n)
+        let is_dynamic = self.member(network, subnet).is_some_and(|member| member.range.contains(number(address)));
+        is_dynamic && !self.is_in_use(address)
+    }
+
+    pub(crate) fn is_in_use(&self, address: IpAddr) -> bool {
+        self.in_use.contains_key(&number(address))
     }
 
     /// Marks a free address as just released, adding `offset` to its release sequence number.

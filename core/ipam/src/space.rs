@@ -236,6 +236,12 @@ impl<N: NetworkKey> AddressSpace<N> {
         containing(&self.pools, space, address).is_some_and(|(_, pool)| pool.is_allocatable(network, &subnet, address))
     }
 
+    /// Returns whether [`Counts::in_use`] includes `address`, because it is claimed or reserved in any way.
+    pub fn is_in_use(&self, network: &N, address: IpAddr) -> bool {
+        let Ok((space, _)) = self.subnet_of(network, address) else { return false };
+        containing(&self.pools, space, address).is_some_and(|(_, pool)| pool.is_in_use(address))
+    }
+
     /// Returns the network keys in ascending order.
     pub fn networks(&self) -> impl Iterator<Item = &N> {
         self.networks.keys()

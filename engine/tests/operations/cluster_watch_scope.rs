@@ -1,6 +1,9 @@
 //! Tests that a host watches endpoints only on networks where it has local endpoints, and reads the rest on demand.
 
 use crate::fixture::cluster::Cluster;
+use crate::fixture::spec;
+use model::NetworkSpec;
+use model::request::EndpointSpec;
 use testkit::until;
 
 #[test]
@@ -34,4 +37,17 @@ fn host_watches_only_networks_with_local_endpoints() {
     until("host b observes n4", || known() == 3);
     b.restart();
     assert_eq!(known(), 3);
+}
+
+#[test]
+fn address_counts_do_not_depend_on_the_watch() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    let network = spec("overlay", "n", &["10.9.0.0/24"], &[("via", "10.9.0.50")]);
+    a.engine().create_network(&NetworkSpec { internal: true, ..network }).unwrap();
+    cluster.await_network("n");
+    let gateway = EndpointSpec { ip: "10.9.0.50".parse().ok(), ..EndpointSpec::default() };
+    a.attach_as("n", "gateway", gateway).unwrap();
+    a.attach("n", "client").unwrap();
+    assert_eq!(b.engine().network("n").unwrap().subnets, a.engine().network("n").unwrap().subnets);
 }

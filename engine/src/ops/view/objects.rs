@@ -191,11 +191,11 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
 
 /// Adds a remote endpoint to the view of a network that this host does not watch.
 fn add_unwatched_endpoint(managers: &Managers, view: &mut NetworkView, registry: &Registry, other: &Endpoint) {
-    if registry.remote.get(&other.id).is_some() {
-        return;
-    }
+    let (Some(network), None) = (registry.networks.get(&other.network), registry.remote.get(&other.id)) else { return };
     view.peers += 1;
-    for address in other.ep_iface.addresses() {
+    // The allocator already counts reserved addresses, such as that of a `via` gateway.
+    let allocator = &registry.addresses.allocator;
+    for address in other.ep_iface.addresses().filter(|it| !allocator.is_in_use(&network.name, it.addr())) {
         if let Some(subnet) = view.subnets.iter_mut().find(|used| used.subnet.prefix.contains(&address.addr())) {
             let is_dynamic = subnet.subnet.is_dynamic(address.addr());
             subnet.ips_in_use += 1;
