@@ -25,6 +25,8 @@ struct FailedStart {
     id: Name,
     name: Name,
     cause: String,
+    /// Whether the runtime has removed the container's network, as Docker 29 does after a failed `Join`.
+    is_disconnected: bool,
     /// Set for Podman, which does not report that a container was started or removed.
     last_run: Option<LastRun>,
 }
@@ -36,14 +38,14 @@ impl FailedStarts {
     }
 
     /// Records that `container` failed to start with `error`. Ignores a container without an ID.
-    pub fn insert(&self, container: &Container, error: &str) {
-        self.write(container, error, None);
+    pub fn insert(&self, container: &Container, error: &str, is_disconnected: bool) {
+        self.write(container, error, is_disconnected, None);
     }
 
     /// Records a failed attach of a Podman container to `namespace`, if it was a start that was not the first.
     pub(crate) fn insert_for_podman(&self, container: &Container, namespace: &Path, error: &str) {
         if let Some(last_run) = container.id.as_ref().and_then(|id| LastRun::before(id, namespace)) {
-            self.write(container, error, Some(last_run));
+            self.write(container, error, false, Some(last_run));
         }
     }
 
@@ -62,11 +64,15 @@ impl FailedStarts {
 
     /// Reports the containers that are still stopped.
     pub(crate) fn findings(&self) -> Vec<Finding> {
-        let finding = |FailedStart { name, cause, .. }| {
+        let finding = |FailedStart { name, cause, is_disconnected, .. }| {
             let (runtime, product) = (self.runtime, self.runtime.product_name());
+            let action = match is_disconnected {
+                true => format!("recreate the container, which {product} has disconnected from its network"),
+                false => format!("run `{runtime} start {name}`"),
+            };
             let message = format!(
                 "{product} could not start the container and will not try again: {cause}; hint: once the cause is \
-                 gone, run `{runtime} start {name}`"
+                 gone, {action}"
             );
             Finding::new(FindingCode::ContainerStartFailed, "container", name, message)
         };
@@ -81,12 +87,12 @@ impl FailedStarts {
         files.filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok())
     }
 
-    fn write(&self, container: &Container, error: &str, last_run: Option<LastRun>) {
+    fn write(&self, container: &Container, error: &str, is_disconnected: bool, last_run: Option<LastRun>) {
         let Some(id) = container.id.clone() else { return };
         let (path, name) = (self.directory.join(id.as_str()), container.name.clone().unwrap_or_else(|| id.clone()));
         // The error's hint may be outdated by the time it is read. Another attempt gives a current one.
         let cause = split_hint(error).0.replace(char::is_control, " ");
-        let record = schema::json(&FailedStart { id, name, cause, last_run });
+        let record = schema::json(&FailedStart { id, name, cause, is_disconnected, last_run });
         if let Err(error) = fs::create_dir_all(&self.directory).and_then(|()| fs::write(path, record)) {
             tracing::warn!(%error, "failed to record that a container could not start");
         }

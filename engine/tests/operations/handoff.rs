@@ -120,6 +120,17 @@ fn overlay_requests_are_retryable_with_shared_store() {
     inject_all_faults(TestEngine::shared, "overlay");
 }
 
+/// Docker 29 forgets a container's network if `Join` fails, but not if `CreateEndpoint` does.
+#[test]
+fn missing_parent_is_reported_before_the_join() {
+    let fixture = TestEngine::new();
+    let spec = spec("macvlan", "", &["10.1.0.0/24"], &[("parent", "eth0")]);
+    fixture.engine.bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: None, spec }).unwrap();
+    fixture.kernel().remove_host_link("eth0");
+    let error = fixture.engine.create_endpoint(NETWORK, ENDPOINT, &RuntimeEndpoint::default()).unwrap_err();
+    assert_eq!(error.code(), model::ErrorCode::ParentNotFound);
+}
+
 /// If a runtime dies partway through the sequence, `gc` removes its reservations after the grace period.
 #[test]
 fn gc_removes_abandoned_reservations_after_grace_period() {

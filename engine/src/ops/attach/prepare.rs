@@ -110,6 +110,14 @@ fn detach_stale_conflicts(
     detach_stale(cx, managers, conflicting)
 }
 
+/// Fails if the network's parent is missing. A handoff would only notice in `Join`, but if that fails, Docker 29
+/// disconnects the container for good, and starts it without the network from then on.
+fn require_parent(cx: &Context, network: &Network) -> Result<(), Error> {
+    let Some(name) = &network.parent else { return Ok(()) };
+    let link = cx.kernel.host_link(name).map_err(Error::kernel("inspect parent interface", name))?;
+    link.map(drop).ok_or_else(|| plan::Error::ParentMissing { name: name.clone() }.into())
+}
+
 /// Resolves the network and makes it usable on this host. Later stages refer to it by ID, because names can be reused.
 pub(super) fn prepare(
     cx: &Context,
@@ -133,7 +141,9 @@ pub(super) fn prepare(
     managers.egress.prepare(cx, &network, &workload.namespace)?;
     prepare_network(cx, managers, &network)?;
     // For a handoff, stale names and addresses were freed when the runtime requested its addresses.
-    if workload.handoff.is_none() {
+    if workload.handoff.is_some() {
+        require_parent(cx, &network)?;
+    } else {
         if cx.records.outage().is_none() && !cx.registry.lock().outbox.is_empty() {
             drain_outbox(cx, managers);
         }

@@ -83,7 +83,7 @@ impl DockerNames {
         }
         let container = found.describe();
         match found.attach_error() {
-            Some(error) => self.failed_starts.insert(&container, error),
+            Some(error) => self.failed_starts.insert(&container, error, found.network_settings.networks.is_empty()),
             None => self.failed_starts.remove(id),
         }
         let labels = self.client.own_labels(&found.image, &found.config.labels)?;

@@ -153,10 +153,10 @@ impl Work {
     fn list_containers(&mut self) -> io::Result<()> {
         let (listed, endpoints) = (self.names.client.containers(true)?, self.names.engine.bound_containers());
         let is_relevant = |container: &ContainerSummary| {
-            container.network_settings.networks.iter().any(|(network, settings)| {
-                let is_built_in = matches!(network.as_str(), "bridge" | "host" | "none");
-                endpoints.contains_key(&settings.endpoint) || is_stopped(&container.state) && !is_built_in
-            })
+            let networks = &container.network_settings.networks;
+            let is_custom = |network: &String| !matches!(network.as_str(), "bridge" | "host" | "none");
+            networks.values().any(|settings| endpoints.contains_key(&settings.endpoint))
+                || is_stopped(&container.state) && (networks.is_empty() || networks.keys().any(is_custom))
         };
         self.containers.extend(listed.into_iter().filter(is_relevant).map(|container| container.id));
         self.containers.extend(self.names.failed_starts.ids());

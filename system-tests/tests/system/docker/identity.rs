@@ -64,7 +64,8 @@ fn container_keeps_addresses_with_dhcp() {
     assert_keeps_addresses_in_any_order(&node, DHCP);
 }
 
-/// Docker does not serve its API until it has started its containers, so only their ports tell them apart.
+/// Docker does not serve its API until it has started its containers, so only their ports tell them apart. Version 29
+/// reveals only those that are published.
 #[test]
 fn dhcp_containers_keep_addresses_when_docker_restarts() {
     let (host, router) = lan();
@@ -73,7 +74,7 @@ fn dhcp_containers_keep_addresses_when_docker_restarts() {
     node.docker(&format!("{CREATE} --ipam-driver null -o dhcp=true lan"));
     let containers = [("web", 80), ("dns", 53)];
     for (name, port) in containers {
-        node.start_container(&format!("--net lan --restart always --stop-timeout 0 --expose {port}"), name);
+        node.start_container(&format!("--net lan --restart always --stop-timeout 0 --publish {port}"), name);
     }
     let before = containers.map(|(name, _)| addresses(&node, name));
     node.dockerd.restart().unwrap();
