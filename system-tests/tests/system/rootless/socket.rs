@@ -35,9 +35,9 @@ fn users_get_only_what_was_granted() {
         for target in [bob.target(), root.target(), host, Target::Pid(alice.pid()), Target::Path("/mnt/net".into())] {
             assert_refused(alice.connect("lan", "web", |it| it.target = target), PermissionDenied);
         }
-        lab.trunkline(&format!("network connect --name db --ip 192.168.56.130 lan {}", root.pid()));
+        lab.trunkline(&format!("network connect --ip 192.168.56.130 lan {}", root.pid()));
         assert_refused(alice.disconnect("lan", root.target()), PermissionDenied);
-        lab.trunkline("network disconnect lan db");
+        lab.trunkline(&format!("network disconnect lan {}", root.pid()));
         let changes: [fn(&mut ConnectRequest); 5] = [
             |it| it.define = Some(NetworkSpec::default()),
             |it| it.endpoint.mac_address = Some("02:00:00:00:00:01".into()),
@@ -90,7 +90,7 @@ fn endpoints_survive_the_daemon_and_leave_nothing_behind() {
         let explained = lab.trunkline(&format!("explain 4242/web {ROUTER}"));
         assert!(explained.contains("forwards from port to uplink"), "{explained}");
         let explained = lab.daemon.cli(["explain", "4242/web", super::lab::HOST]).unwrap().stdout;
-        assert!(explained.contains("from its own host"), "{explained}");
+        assert!(explained.contains("-o host_access=true"), "{explained}");
 
         let hide = "touch /mnt/other; unshare --net=/mnt/other true; \
                     for n in 0 1 2; do ip link set eth$n netns /mnt/other || true; done";
