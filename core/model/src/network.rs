@@ -190,6 +190,12 @@ pub struct Network {
 }
 
 impl Network {
+    /// Returns whether the network was created with `encrypted=false`, which overrides the cluster's default.
+    pub fn opts_out_of_encryption(&self) -> bool {
+        let is_given = self.options.keys().any(|key| crate::option::canonical_key(key) == crate::option::ENCRYPTED.key);
+        is_given && !self.settings.encrypted
+    }
+
     /// The current record schema version.
     pub const SCHEMA: u32 = 2;
 

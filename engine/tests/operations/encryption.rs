@@ -88,6 +88,16 @@ fn default_applies_only_to_new_overlays_without_the_option() {
         |name| serde_json::to_string(&second.network(name).unwrap()).unwrap().contains("encrypted\":true");
     assert_eq!(["before", "after", "off", "lan"].map(is_encrypted), [false, true, false, false]);
 
+    for network in ["before", "off"] {
+        cluster.hosts.iter().for_each(|host| drop(host.attach(network, "sandbox").unwrap()));
+    }
+    cluster.await_sync();
+    let findings = cluster.hosts[0].findings();
+    assert!(
+        matches!(&findings[..], [only] if only.contains("before") && only.contains("not encrypted")),
+        "{findings:?}"
+    );
+
     // Joining without the option accepts the network as it is, whatever the default is now.
     second.define_network("before", &before).unwrap();
     first.encryption().set_default(false).unwrap();

@@ -165,6 +165,9 @@ codes! {
         MtuMismatch = "mtu_mismatch",
             "An overlay's packets are larger than another host's underlay MTU.",
             "Raise the MTU on that host, or lower the overlay's with `trunkline network update -o mtu=BYTES`.";
+        OverlayNotEncrypted = "overlay_not_encrypted",
+            "Warning: The cluster encrypts new overlays, but this one is older, or a hostile host created it.",
+            "Recreate the network. To keep it unencrypted without this warning, add `-o encrypted=false`.";
         WireguardDrift = "wireguard_drift",
             "The WireGuard interface, its address, its key or one of its peers is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";

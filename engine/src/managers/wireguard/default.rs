@@ -8,7 +8,8 @@ use crate::managers::wireguard::{CachedDefault, WireguardManager};
 use crate::registry::change::Change;
 use crate::schema;
 use crate::schema::keys::log_invalid_record;
-use model::{NetworkSpec, Resolved, option};
+use model::view::Finding;
+use model::{FindingCode, Network, NetworkSpec, Resolved, option};
 use store::{EventKind, Txn};
 
 const SUBJECT: &str = "the default for encryption";
@@ -27,6 +28,17 @@ impl WireguardManager {
             resolved.settings.encrypted = true;
         }
         if resolved.settings.encrypted { needs_userspace(cx).map(drop) } else { Ok(()) }
+    }
+
+    /// Warns if traffic to other hosts is unencrypted against the default, although nobody asked for that.
+    pub(super) fn check_default(&self, cx: &Context, network: &Network) -> Option<Finding> {
+        let is_plain = network.settings.driver.has_stored_peers() && !network.settings.encrypted;
+        let is_unexpected = is_plain && !network.opts_out_of_encryption() && self.cached_default(cx);
+        (is_unexpected && !cx.registry.lock().remote.on(&network.id).is_empty()).then(|| {
+            let message = "traffic between hosts is not encrypted, unlike on new overlays; hint: recreate the network, \
+                           with -o encrypted=false if that is intended";
+            Finding::new(FindingCode::OverlayNotEncrypted, "network", &network.name, message)
+        })
     }
 
     /// Returns the default as this host last saw it. Without a record, only a managed cluster encrypts.

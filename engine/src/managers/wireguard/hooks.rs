@@ -94,6 +94,10 @@ impl Manager for WireguardManager {
         if is_unused(cx) { Ok(vec![with_gc_hint(unused_tunnel(cx))]) } else { self.check_tunnel(cx) }
     }
 
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        Ok(Vec::from_iter(self.check_default(cx, network).filter(|_| !endpoints.is_empty())))
+    }
+
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
         let findings = Vec::from_iter(is_unused(cx).then(|| unused_tunnel(cx)));
         if !dry_run && !findings.is_empty() {

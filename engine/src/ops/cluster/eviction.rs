@@ -143,9 +143,9 @@ pub fn record_owners(store: &dyn Store) -> Result<BTreeSet<HostId>, Error> {
     let mut owners: BTreeSet<HostId> = stored_endpoints(store)?.into_iter().map(|endpoint| endpoint.host).collect();
     for prefix in [schema::HOSTS, schema::KNOWN_HOSTS, schema::ENCRYPTION, schema::HOST_ACCESS] {
         let (entries, _) = store.list(prefix).map_err(Error::store("list", prefix))?;
-        owners.extend(
-            entries.iter().filter_map(|entry| entry.key.trim_end_matches('/').rsplit('/').next()?.parse().ok()),
-        );
+        // Hosts ignore a malformed key, and cannot delete it.
+        let keys = entries.iter().map(|entry| &entry.key).filter(|key| Txn::new().delete(*key).validate().is_ok());
+        owners.extend(keys.filter_map(|key| key.strip_suffix('/')?.rsplit('/').next()?.parse().ok()));
     }
     Ok(owners)
 }

@@ -24,6 +24,15 @@ fn default_is_set_by_the_cluster_and_not_by_joining_hosts() {
     managed::join(&cluster, 1);
     assert!(is_encrypted(&cluster, 1, "", "first"));
     assert!(!is_encrypted(&cluster, 1, "-o encrypted=false", "second"));
+    // Another host must agree to that before it joins the network.
+    until!(cluster.cli(0, "network inspect second").success());
+    let define = |options: &str| {
+        let (socket, spec) = (cluster.daemons[0].socket(), r#""name": "second", "driver": "overlay""#);
+        let request = format!("-X PUT --json '{{{spec}, \"options\": {options}}}' localhost/v1/networks/second");
+        cluster.daemons[0].shell(&format!("curl -s --unix-socket {} {request}", socket.display())).unwrap().stdout
+    };
+    assert!(define("{}").contains("which this definition lacks"), "{}", define("{}"));
+    assert!(define(r#"{"encrypted": "false"}"#).contains(r#""id""#));
     cluster.ok(1, "cluster update --encrypted=false");
     assert!(!is_encrypted(&cluster, 0, "", "third"));
 }

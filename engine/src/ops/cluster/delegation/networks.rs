@@ -3,6 +3,7 @@
 use super::{Review, Verdict, parse};
 use crate::registry::address_space::DOCKER_HOST_LABEL;
 use crate::registry::runtime_networks::{AUTO_REMOVE_LABEL, is_docker_label};
+use crate::schema::epoch::LAST_WRITE;
 use crate::schema::{self, keys, validate};
 use model::update::fixed_difference;
 use model::{Driver, Network, NetworkId, Subnet};
@@ -21,6 +22,10 @@ impl Review<'_> {
         let Some(new) = new else { return self.may_remove(&old) };
         if fixed_difference(&old, &new).is_some() || old.vni != new.vni || !self.fits(&new, &old.subnets)? {
             return Ok(false);
+        }
+        if (&old.name, &old.settings) != (&new.name, &new.settings) {
+            // A listing cannot be a condition, but every attach rewrites this key.
+            self.before(LAST_WRITE)?;
         }
         // Undo the changes that are allowed while other hosts use the network, and see whether any remain.
         let mut rest = new.clone();

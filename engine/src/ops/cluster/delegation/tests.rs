@@ -4,6 +4,9 @@ use crate::schema::network::network_json;
 use crate::schema::retained::RetainedClaim;
 use crate::test_context::TestContext;
 use model::{Endpoint, EndpointId, Name, NameKind, Network, NetworkId, Runtime, Vni};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use store::Layer;
 
 fn host(n: u8) -> HostId {
     HostId::from_entropy([n; 32])
@@ -12,14 +15,18 @@ fn host(n: u8) -> HostId {
 /// A store with an overlay that host 1 created. Host 2 is the client whose transactions are reviewed.
 struct Cluster {
     context: TestContext,
-    store: store::Redb,
+    store: Arc<dyn Store>,
     network: Network,
 }
 
 impl Cluster {
     fn new(options: &[(&str, &str)]) -> Self {
-        let (context, store) = (TestContext::new(), store::Redb::in_memory().unwrap());
-        let mut network = context.add_network("overlay", options);
+        Self::with_driver("overlay", options)
+    }
+
+    fn with_driver(driver: &str, options: &[(&str, &str)]) -> Self {
+        let (context, store) = (TestContext::new(), Arc::new(store::Redb::in_memory().unwrap()));
+        let mut network = context.add_network(driver, options);
         network.subnets[0].space.host = Some(host(1));
         store.commit(schema::put_network(&network, None).put(schema::known_key(&host(1)), "")).unwrap();
         Self { context, store, network }
@@ -41,7 +48,7 @@ impl Cluster {
 
     fn allows(&self, txn: &Txn) -> bool {
         let before = self.store.list("").unwrap().0;
-        match commit_for(&self.store, &host(2), txn) {
+        match commit_for(&*self.store, &host(2), txn) {
             Err(Error::Denied(_)) => assert_eq!(self.store.list("").unwrap().0, before),
             outcome => return outcome.map(|_| true).unwrap(),
         }
@@ -90,7 +97,7 @@ fn client_changes_only_its_own_endpoints_and_claims() {
     }
     // A lost race is a conflict, which the host retries with another address.
     let late = schema::put_endpoint(network, &cluster.endpoint(network, 2, 10), None);
-    assert!(commit_for(&cluster.store, &host(2), &late).unwrap_err().is_conflict());
+    assert!(commit_for(&*cluster.store, &host(2), &late).unwrap_err().is_conflict());
     assert!(cluster.allows(&Txn::new().put(claim(11), retained(1, true))));
     assert!(cluster.allows(&schema::delete_endpoint(network, &own)));
     assert!(cluster.allows(&record(&own)) && cluster.store.get(&claim(20)).unwrap().is_some());
@@ -148,4 +155,36 @@ fn client_gives_an_address_to_only_one_record() {
 fn client_cannot_close_a_port_on_other_hosts() {
     let cluster = Cluster::new(&[("vxlan_port", "53")]);
     assert!(!cluster.allows(&schema::put_network(&cluster.second_network(), None)));
+}
+
+/// Commits another host's transaction between a review and its commit.
+#[derive(Debug)]
+struct Race(Mutex<Option<Txn>>);
+
+impl Layer for Race {
+    fn submit(&self, store: &Arc<dyn Store>, txn: Txn) -> store::Pending {
+        self.0.lock().take().map(|first| store.commit(first)).transpose().unwrap();
+        store.submit(txn)
+    }
+}
+
+#[test]
+fn rename_loses_to_a_concurrent_attach() {
+    let cluster = Cluster::new(&[]);
+    let own = cluster.second_network();
+    assert!(cluster.allows(&schema::put_network(&own, None)));
+    let attach = schema::put_endpoint(&own, &cluster.endpoint(&own, 1, 10), None).put(LAST_WRITE, "1");
+    let renamed = Network { name: Name::new(NameKind::Network, "third").unwrap(), ..own.clone() };
+    let rename = replace(&renamed, |_| ()).put(schema::network_name_key(&renamed), own.id.as_str());
+    let store = Race(Mutex::new(Some(attach))).wrap(Arc::clone(&cluster.store));
+    assert!(matches!(commit_for(&*store, &host(2), &rename), Err(Error::Denied(_))));
+}
+
+#[test]
+fn client_cannot_take_over_a_dhcp_network_by_adding_a_subnet() {
+    let cluster = Cluster::with_driver("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
+    let mut learned = model::Subnet { learned: true, ..model::Subnet::bare("200.0.0.0/24".parse().unwrap()) };
+    learned.space.host = Some(host(2));
+    assert!(!cluster.allows(&replace(&cluster.network, |network| network.subnets.push(learned.clone()))));
+    assert!(!cluster.allows(&replace(&cluster.network, |network| network.subnets.insert(0, learned))));
 }

@@ -32,6 +32,10 @@ pub(super) fn fixed_difference(cx: &Context, network: &Network, definition: &Res
     if definition.encrypted.is_some_and(|encrypted| encrypted != actual.encrypted) {
         return Some(format!("it is {}encrypted", if actual.encrypted { "" } else { "not " }));
     }
+    // Any client of a managed cluster can create a network, and must not make that choice for the other hosts.
+    if definition.encrypted.is_none() && network.opts_out_of_encryption() && cx.config.signer.is_some() {
+        return Some("it has the option encrypted=false, which this definition lacks".into());
+    }
     if actual.dhcp != requested.dhcp {
         return Some(format!("its dhcp option is {}, not {}", actual.dhcp, requested.dhcp));
     }
