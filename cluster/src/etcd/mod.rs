@@ -11,7 +11,7 @@ mod tree;
 
 use crate::error::{Error, Result};
 use crate::system::{OLD_SUFFIX, archive, create_directory, write_file};
-use model::ErrorCode;
+use model::{ErrorCode, Installation};
 use process::{Account, Runner};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
@@ -32,15 +32,18 @@ impl Version {
 
     /// Returns the version of the etcd on the `PATH`. Fails if there is none, or if it is too old.
     pub(crate) fn installed() -> Result<Self> {
-        let hint = "hint: install etcd 3.4 or later, for example with `apt install etcd-server`";
-        let failed = |reason: String| Error::new(ErrorCode::EtcdFailed, format!("{reason}; {hint}"));
+        let failed = |message: String| Error::new(ErrorCode::EtcdFailed, message);
         let output = Command::new("etcd").arg("--version").output().map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => failed("etcd is not installed".to_owned()),
+            io::ErrorKind::NotFound => failed(format!(
+                "etcd is not installed; hint: {}",
+                Installation::package_hint("etcd-server", Path::exists)
+            )),
             _ => failed(format!("failed to run etcd: {error}")),
         })?;
         let text = String::from_utf8_lossy(&output.stdout);
         let minor = text.strip_prefix("etcd Version: 3.").and_then(|rest| rest.split('.').next()?.parse().ok());
-        let unsupported = || failed(format!("{:?} is not supported", text.lines().next().unwrap_or("this etcd")));
+        let (found, hint) = (text.lines().next().unwrap_or("this etcd"), "put etcd 3.4 or later in /usr/local/bin");
+        let unsupported = || failed(format!("{found:?} is not supported; hint: {hint}"));
         minor.map(Self).filter(|version| *version >= Self::OLDEST).ok_or_else(unsupported)
     }
 

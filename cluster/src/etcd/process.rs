@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::etcd::{Etcd, crash::Crash};
 use crate::system::{ignore_missing, retry, write_file};
-use model::ErrorCode;
+use model::{ErrorCode, Installation};
 use rustix::process::{Pid, Signal, getegid, geteuid, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -69,8 +69,7 @@ pub(super) enum Runner {
 
 impl Runner {
     pub(super) fn detect(run_dir: &Path) -> Self {
-        let directories = ["/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"];
-        let has_unit = directories.iter().any(|directory| Path::new(directory).join(UNIT).exists());
+        let has_unit = Installation::UNIT_DIRECTORIES.iter().any(|directory| Path::new(directory).join(UNIT).exists());
         // A second daemon on the same machine has another runtime directory, and must not share the unit.
         let owns_unit = Path::new(UNIT_LINK).parent() == Some(run_dir);
         if has_unit && owns_unit && Path::new("/run/systemd/system").is_dir() { Self::Systemd } else { Self::Detached }

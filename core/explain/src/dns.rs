@@ -225,8 +225,8 @@ impl<'a> Lookup<'a> {
         if matches!((response, &control), (DnsResponse::Silent(_), Some(DnsResponse::Silent(_)))) {
             let fix = match server {
                 DOCKER_RESOLVER => "Check that Docker is running".into(),
-                // The server may be stopped or hung.
-                _ => self.case.run_in(&host, "", "systemctl enable trunkline-dns && systemctl restart trunkline-dns"),
+                // The server may be stopped or hung, and that host's service manager is unknown.
+                _ => format!("On {}, restart the trunkline-dns service", self.case.inventory.host_name(&host.host)),
             };
             let step = self.fail(Cause::DnsServerFailed, format!("DNS server {server} is not responding: {response}"));
             return Resolution::Silent(server, step.with_fix(fix));

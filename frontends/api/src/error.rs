@@ -91,19 +91,11 @@ fn reason(error: &io::Error) -> String {
     error.to_string().split(" (os error ").next().unwrap_or_default().to_owned()
 }
 
-fn hint(error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            "run with sudo, or join the group that owns the socket (this grants root-level access)"
-        }
-        // Suggest systemctl only if systemd is running and the package's unit is installed.
-        _ if Path::new("/run/systemd/system").exists()
-            && Path::new("/usr/lib/systemd/system/trunkline.service").exists() =>
-        {
-            "start the daemon with `systemctl start trunkline`"
-        }
-        _ => "start the daemon with `trunkline daemon`",
+fn hint(error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        return "run with sudo, or join the group that owns the socket (this grants root-level access)".to_owned();
     }
+    format!("start the daemon with `{}`", model::Installation::detect(Path::exists).restart_command("trunkline"))
 }
 
 /// Parses one line of a streaming response, which contains either a value or a final error from the daemon.

@@ -33,7 +33,7 @@ enum Command {
     /// Run the daemon
     ///
     /// The daemon manages networks and IP addresses and serves the API. Containers stay connected while it is stopped.
-    /// The Debian package runs it as `trunkline.service`.
+    /// The packages run it as `trunkline.service`.
     ///
     /// Flags override environment variables, which override the configuration file. See trunkline.toml(5).
     Daemon(Box<::daemon::Flags>),
@@ -41,7 +41,7 @@ enum Command {
     ///
     /// The server resolves container names on networks created with `-o dns=true` and forwards all other queries to
     /// upstream servers. A container named `web` on the network `lan` resolves as `web`, `web.lan` and
-    /// `web.lan.internal`. The Debian package runs the server as `trunkline-dns.service`.
+    /// `web.lan.internal`. The packages run the server as `trunkline-dns.service`.
     Dns(::dns::Flags),
     /// Manage networks
     #[command(subcommand, arg_required_else_help = true)]
@@ -118,11 +118,16 @@ enum Command {
     /// Serve a live map of the cluster to your browser
     ///
     /// The page is read-only. Without the viewer token, it shows only what any user of this host can list. With sudo,
-    /// this command prints a URL that contains the token, and then runs as the user `nobody`. The Debian package
-    /// includes `trunkline-web.service`, which is disabled by default.
+    /// this command prints a URL that contains the token, and then runs as the user `nobody`. The packages
+    /// include `trunkline-web.service`, which is disabled by default.
     Web(crate::web::Args),
     /// Show the client and daemon versions
     Version,
+    /// Collect versions, status, findings and logs for a bug report
+    ///
+    /// The report is Markdown, and also works while the daemon is down. It contains names and IP addresses, but no
+    /// tokens, passwords or keys. Run it as root to include the logs.
+    BugReport,
     /// Diagnose problems on this host or between hosts
     ///
     /// By default, this command compares the state of this host with the store and reports each problem with a code. It
@@ -152,8 +157,8 @@ enum Command {
     Gc(gc::Args),
     /// Register Trunkline with Docker, Podman or a CNI runtime
     ///
-    /// The Debian package already sets up Docker and Podman. Use this command for CNI runtimes, or if you installed
-    /// Trunkline without the package. It is safe to run more than once and never overwrites unrelated files.
+    /// The packages and `install.sh` already set up Docker and Podman. Use this command for CNI runtimes, or if you
+    /// copied the binaries yourself. It is safe to run more than once and never overwrites unrelated files.
     ///
     /// If Trunkline's systemd units are installed, `--docker` enables the plugin sockets and restarts the Trunkline
     /// daemon, which does not interrupt container traffic. Docker is never restarted.
@@ -163,6 +168,9 @@ enum Command {
     /// Generate the man pages
     #[command(hide = true)]
     Man(document::ManArgs),
+    /// Run the Docker plugin's services
+    #[command(hide = true)]
+    Plugin,
 }
 
 impl Cli {
@@ -204,6 +212,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Status(args) => status::run(&args, &session),
         Command::Web(args) => crate::web::run(&args, &session),
         Command::Version => version::run(&session),
+        Command::BugReport => crate::bug_report::run(&session),
         Command::Check(args) => check::run(&args, &session),
         Command::Explain(args) => explain::run(&args, &session),
         Command::Capture(args) => crate::capture::run(&args, &session),
@@ -211,6 +220,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
         Command::Install(args) => install::run(&args),
         Command::Completions(args) => document::completions(&args),
         Command::Man(args) => document::man(&args),
+        Command::Plugin => crate::plugin::run(),
     }
 }
 

@@ -11,6 +11,10 @@ pub(crate) fn run(flags: &Flags, socket: Option<&Path>) -> Result<u8, Error> {
     if let Err(error) = &outcome {
         ::daemon::serve_startup_error(&error.to_string());
     }
+    if let (Err(error), Some(hint)) = (&outcome, kernel::too_old("Trunkline", (5, 10))) {
+        let source = std::io::Error::other(format!("{error}{hint}"));
+        return Err(Error::Process { operation: "run the daemon".into(), source });
+    }
     outcome?;
     Ok(0)
 }

@@ -85,7 +85,7 @@ pub(crate) enum Error {
     /// `peers --check` found differences between the kernel and the store.
     #[error(
         "{drifted} of {all} peers of network {network} differ from the store; hint: the daemon normally repairs this \
-         within seconds; if it does not, see `journalctl -u trunkline`"
+         within seconds; if it does not, see its log"
     )]
     Drift { network: String, drifted: usize, all: usize },
     /// At least one connectivity test in `check --peers` failed.

@@ -4,6 +4,7 @@
 //! spawns the sandbox process itself, so that sandboxes survive a daemon restart.
 
 mod address;
+mod bug_report;
 mod capture;
 mod check;
 mod clock;
@@ -32,6 +33,7 @@ mod options;
 mod output;
 mod parent;
 mod peers;
+mod plugin;
 mod policy;
 mod process;
 mod prompt;
@@ -53,7 +55,20 @@ mod web;
 use clap::{CommandFactory, FromArgMatches};
 use std::process::ExitCode;
 
+/// Keeps a statically linked glibc from loading the host's NSS modules, which are built for another glibc and crash it.
+fn use_builtin_resolver() {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    {
+        unsafe extern "C" {
+            fn __nss_configure_lookup(database: *const libc::c_char, services: *const libc::c_char) -> libc::c_int;
+        }
+        // SAFETY: the declaration matches <nss.h>, both strings are static, and no other thread exists yet.
+        unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+    }
+}
+
 fn main() -> ExitCode {
+    use_builtin_resolver();
     // `run` re-executes this binary for its child processes, which bypass normal argument parsing.
     if let Some(code) = run::role() {
         return code;

@@ -85,7 +85,7 @@ fn wait_for_exit_record(daemon: &mut Client, sandbox: &SandboxView) -> Result<()
             Ok(_) if Instant::now() > deadline => {
                 return Err(Error::NotRunning {
                     name: sandbox.name.clone(),
-                    hint: "the daemon has not recorded the exit yet; see `journalctl -u trunkline`",
+                    hint: "the daemon has not recorded the exit yet; see its log",
                 });
             }
             Ok(_) => std::thread::sleep(Duration::from_millis(5)),

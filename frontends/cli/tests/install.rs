@@ -108,17 +108,11 @@ fn install_is_idempotent_and_reversible() {
 }
 
 #[test]
-fn install_writes_docker_specs_without_systemd_units() {
+fn docker_needs_only_a_flag_without_systemd_units() {
     let root = fake_root(false);
     let before = files(&root);
     let stdout = ok(&root, "--docker");
-    assert_eq!(
-        files(&root)["etc/docker/plugins/trunkline-overlay.spec"],
-        "unix:///run/docker/plugins/trunkline-overlay.sock\n"
-    );
-    assert!(files(&root).contains_key("etc/docker/plugins/trunkline.spec"));
     assert!(stdout.ends_with("--docker-plugins /run/docker/plugins\n"), "{stdout}");
-    ok(&root, "--docker --uninstall");
     assert_eq!(files(&root), before);
 }
 
@@ -168,12 +162,13 @@ fn install_preserves_unmanaged_files() {
     fs::remove_file(&foreign).unwrap();
     symlink("/bin/true", &foreign).unwrap();
     assert_eq!(install(&root, "--podman").status.code(), Some(1));
-    let spec = root.path().join("etc/docker/plugins/trunkline.spec");
-    fs::create_dir_all(spec.parent().unwrap()).unwrap();
-    fs::write(&spec, "tcp://elsewhere:1\n").unwrap();
-    assert_eq!(install(&root, "--docker").status.code(), Some(1));
-    ok(&root, "--docker --podman --uninstall");
-    assert_eq!(fs::read_to_string(&spec).unwrap(), "tcp://elsewhere:1\n");
+    let drop_in = root.path().join("etc/containers/containers.conf.d/50-trunkline.conf");
+    fs::create_dir_all(drop_in.parent().unwrap()).unwrap();
+    fs::write(&drop_in, "precious").unwrap();
+    assert_eq!(install(&root, "--podman --netavark-dir /srv").status.code(), Some(1));
+    ok(&root, "--podman --netavark-dir /srv --uninstall");
+    ok(&root, "--podman --uninstall");
+    assert_eq!(fs::read_to_string(&drop_in).unwrap(), "precious");
     assert_eq!(fs::read_link(&foreign).unwrap(), Path::new("/bin/true"));
 }
 

@@ -155,6 +155,6 @@ pub(crate) fn reason(errno: Errno) -> &'static str {
 fn hint(errno: Errno) -> &'static str {
     match errno {
         Errno::ACCESS | Errno::PERM => "run the plugin as root",
-        _ => "start the daemon with `systemctl start trunkline` or `trunkline daemon`",
+        _ => "start the daemon (the trunkline service, or `trunkline daemon`)",
     }
 }

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 pub enum Error {
     /// None of the searched directories contains the page.
     #[error(
-        "the web page is not installed (no index.html in {searched}); hint: install the Debian package, or run `cargo \
+        "the web page is not installed (no index.html in {searched}); hint: install a package, or run `cargo \
          xtask web` in the source tree and pass `--assets web/dist`"
     )]
     NoPage {

@@ -53,7 +53,9 @@ impl Marker {
             if line.contains("meta expression") {
                 return Ok(marker);
             } else if let Some((_, reason)) = line.split_once("Error: ") {
-                return Err(io::Error::other(format!("nft: {}", printable(reason))));
+                // This is how older kernels reject the `owner` flag.
+                let note = if reason.ends_with("Invalid argument") { " (tracing needs Linux 5.12)" } else { "" };
+                return Err(io::Error::other(format!("nft: {}{note}", printable(reason))));
             }
         }
         Err(io::Error::other("nft does not support --interactive"))

@@ -20,6 +20,7 @@ mod namespace;
 mod netns;
 mod ports;
 mod program;
+mod release;
 mod rtnl;
 mod stream;
 pub mod sys;
@@ -35,6 +36,7 @@ pub use multicast::{Multicast, Snooped};
 pub use namespace::Namespace;
 pub use netns::{Netns, SandboxPath};
 pub use ports::PortReservation;
+pub use release::too_old;
 pub use rtnl::Rtnl;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

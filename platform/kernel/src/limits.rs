@@ -17,8 +17,7 @@ pub fn explain_limit(op: &str, errno: i32) -> Option<&'static str> {
              host; hint: use another overlay, or run the container on another host"
         }
         libc::EMFILE => {
-            "the daemon has reached its limit on open files; hint: raise LimitNOFILE with `systemctl edit \
-             trunkline`, or `ulimit -n` if you start the daemon yourself"
+            "the daemon has reached its limit on open files; hint: raise `ulimit -n`, or LimitNOFILE under systemd"
         }
         libc::ENFILE if !op.starts_with("link add") => {
             "the host has reached its limit on open files; hint: raise the sysctl fs.file-max"
@@ -38,8 +37,7 @@ pub fn explain_limit(op: &str, errno: i32) -> Option<&'static str> {
             "the limit on mounts was reached; hint: raise the sysctl fs.mount-max"
         }
         libc::EAGAIN if op == "start a thread" => {
-            "the limit on threads was reached; hint: raise TasksMax with `systemctl edit trunkline`, or the sysctl \
-             kernel.threads-max"
+            "the limit on threads was reached; hint: raise the sysctl kernel.threads-max, or TasksMax in a systemd unit"
         }
         _ => return None,
     })

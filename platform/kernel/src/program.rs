@@ -12,9 +12,7 @@ pub(crate) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> R
     let missing = |error: io::Error| {
         let limit = error.raw_os_error().and_then(|errno| crate::explain_limit(op, errno));
         let reason = match error.kind() {
-            io::ErrorKind::NotFound => {
-                format!("command not found; hint: install it with `apt install {}`", package(program))
-            }
+            io::ErrorKind::NotFound => not_found(package(program)),
             _ => limit.map_or_else(|| error.to_string(), str::to_owned),
         };
         Error::NotStarted { op: op.into(), program: program.into(), reason }
@@ -35,6 +33,11 @@ pub(crate) fn run(program: &str, arguments: &[&str], input: &str, op: &str) -> R
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => Err(failed(failure_reason(&output))),
     }
+}
+
+/// Returns the error message for a missing program, with the command that installs its `package`.
+pub(crate) fn not_found(package: &str) -> String {
+    format!("command not found; hint: {}", model::Installation::package_hint(package, std::path::Path::exists))
 }
 
 /// Returns the first nonempty line of stderr, or else the exit status.
@@ -69,10 +72,7 @@ mod tests {
     fn command_errors_include_stderr_or_install_hint() {
         let message = |program: &str, arguments: &[&str]| run(program, arguments, "input", "masquerade").unwrap_err();
         let missing = message("trunkline-nosuch", &[]).to_string();
-        assert_eq!(
-            missing,
-            "masquerade: trunkline-nosuch: command not found; hint: install it with `apt install iptables`"
-        );
+        assert!(missing.starts_with("masquerade: trunkline-nosuch: command not found; hint: install "), "{missing}");
         let failed = message("sh", &["-c", "echo; echo '  no such chain' >&2; exit 1"]).to_string();
         assert_eq!(failed, "masquerade: sh: no such chain");
         assert_eq!(message("sh", &["-c", "exit 4"]).to_string(), "masquerade: sh: exit status: 4");

@@ -56,8 +56,7 @@ pub enum Error {
     },
     /// Another process has the store's file open.
     #[error(
-        "failed to open store {}: locked by another daemon; hint: stop it first, for example with \
-         `systemctl stop trunkline.service 'trunkline*.socket'`",
+        "failed to open store {}: locked by another daemon; hint: stop it first (under systemd, its sockets too)",
         .path.display()
     )]
     Locked {

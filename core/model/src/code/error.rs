@@ -161,7 +161,7 @@ codes! {
             "Synchronize both clocks with NTP.";
         EtcdFailed = "etcd_failed",
             "etcd is not installed, is too old or failed to start.",
-            "Install etcd 3.4 or later, and check `journalctl -u trunkline-store`.";
+            "Install etcd 3.4 or later, and read the log that the message names.";
         StoreUnreachable = "store_unreachable",
             "The store is unreachable or could not complete the request.",
             "Check `trunkline status` and the store's servers or disk, then try again.";
@@ -203,10 +203,10 @@ codes! {
             "Run `trunkline check` and follow the hint for each finding.";
         DaemonUnreachable = "daemon_unreachable",
             "The daemon is not running or did not respond.",
-            "Check `systemctl status trunkline` and the socket path.";
+            "Check that the daemon is running, and the socket path.";
         DaemonFailed = "daemon_failed",
             "The daemon failed to start or stopped with an error.",
-            "Fix the cause shown by `journalctl -u trunkline`, then restart the daemon.";
+            "Fix the cause in the daemon's log, then restart the daemon.";
         InvalidResponse = "invalid_response",
             "The client could not parse the daemon's response.",
             "Use the same version of the client and the daemon.";

@@ -79,10 +79,10 @@ codes! {
             "Free or reserve the address on the server, and restart the container. Until then, a restart fails.";
         DnsNotRunning = "dns_not_running",
             "A network's containers use the DNS server, but it is not running.",
-            "Run `systemctl enable --now trunkline-dns`.";
+            "Start the `trunkline-dns` service.";
         DnsRedirectBroken = "dns_redirect_broken",
             "A Docker container's lookups do not reach the DNS server, so only Docker's resolver answers them.",
-            "Check that `nft` is installed, and run `systemctl restart trunkline-dns`.";
+            "Check that `nft` is installed, and restart the `trunkline-dns` service.";
         DnsUpstreamUnreachable = "dns_upstream_unreachable",
             "A server to which the DNS server forwards queries is not responding.",
             "Check that it is running and reachable from this host, or replace it.";

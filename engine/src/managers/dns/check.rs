@@ -45,8 +45,8 @@ impl DnsManager {
             let is_served = |e: &&Endpoint| self.is_expected_on(n) || self.redirected_sandbox(&e.id).is_some();
             registry.endpoints.on(&n.id).iter().any(is_served)
         };
-        let problem = "containers use trunkline-dns, but it is not running; hint: run `systemctl enable --now \
-                       trunkline-dns`, or `trunkline dns` without systemd";
+        let start = model::Installation::detect(std::path::Path::exists).restart_command("trunkline-dns");
+        let problem = &format!("containers use trunkline-dns, but it is not running; hint: run `{start}`");
         let networks = registry.ready_networks().filter(needs_dns);
         networks.map(|n| Finding::new(FindingCode::DnsNotRunning, "network", &n.name, problem)).collect()
     }

@@ -188,8 +188,8 @@ impl DnsManager {
             }
             if problems.is_empty() && is_silent() {
                 let message = format!(
-                    "trunkline-dns does not answer in the container, so only Docker resolves its names; hint: run \
-                     `systemctl restart trunkline-dns`, and check that the container does not use port {REDIRECT_PORT}"
+                    "trunkline-dns does not answer in the container, so only Docker resolves its names; hint: \
+                     restart it, and check that the container does not use port {REDIRECT_PORT}"
                 );
                 findings.push(endpoint_finding(FindingCode::DnsRedirectBroken, endpoint, message));
             }

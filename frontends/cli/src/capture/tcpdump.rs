@@ -28,7 +28,8 @@ pub(super) fn failed(error: io::Error) -> Error {
     // A directory in PATH that `nobody` cannot search turns "not found" into "permission denied".
     let source = match error.kind() {
         ErrorKind::NotFound | ErrorKind::PermissionDenied => {
-            io::Error::other("command not found; hint: install tcpdump, or use -w without a filter")
+            let install = model::Installation::package_hint("tcpdump", std::path::Path::exists);
+            io::Error::other(format!("command not found; hint: {install}, or use -w without a filter"))
         }
         _ => error,
     };

@@ -358,6 +358,7 @@ trunkline status --verbose
 trunkline status --format json",
     ),
     ("version", "trunkline version"),
+    ("bug-report", "trunkline bug-report > report.md"),
     (
         "check",
         r"

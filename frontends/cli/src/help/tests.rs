@@ -36,7 +36,7 @@ fn help(line: &str) -> String {
 #[test]
 fn root_help_lists_each_command_in_one_group() {
     let root = Cli::command();
-    let mut defined: Vec<_> = root.get_subcommands().map(Command::get_name).filter(|name| *name != "man").collect();
+    let mut defined: Vec<_> = root.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name).collect();
     let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
     defined.sort_unstable();
     grouped.sort_unstable();

@@ -3,6 +3,7 @@
 use super::Args;
 use super::item::{Content, Item};
 use crate::error::Error;
+use model::Installation;
 use std::path::{Path, PathBuf};
 
 /// The first directory in netavark's default plugin search path (`netavark_plugin_dirs` in containers-common).
@@ -15,15 +16,9 @@ const NETAVARK_FALLBACKS: [&str; 3] = ["/usr/libexec/netavark", "/usr/local/lib/
 /// repeat the default directories.
 const DROP_IN: &str = "/etc/containers/containers.conf.d/50-trunkline.conf";
 
-/// Directory of packaged systemd units.
-const UNITS: &str = "/usr/lib/systemd/system";
-
 /// Directory of units that start together with the daemon. Enabling the sockets under `sockets.target` instead would
 /// start them only at boot, and Docker would lose them after a manual stop and start.
 const WANTS: &str = "/etc/systemd/system/trunkline.service.wants";
-
-/// Directory of Docker plugin spec files, which can refer to sockets that do not exist yet.
-const SPECS: &str = "/etc/docker/plugins";
 
 /// Directory that Docker searches for plugin sockets.
 const SOCKETS: &str = "/run/docker/plugins";
@@ -102,34 +97,19 @@ impl Root {
         Ok(items)
     }
 
-    /// Returns the items that register the Docker plugins.
-    ///
-    /// If the systemd units are installed, these are symlinks that enable the sockets. Otherwise they are spec files,
-    /// which make Docker wait for the daemon's sockets instead of reporting an unknown driver.
+    /// Returns the symlinks that enable the Docker socket units. Without the units, the daemon creates the sockets.
     pub(super) fn docker(&self) -> Vec<Item> {
-        DRIVERS.iter().chain([&IPAM]).map(|name| self.docker_plugin(name)).collect()
-    }
-
-    fn docker_plugin(&self, name: &str) -> Item {
-        let unit = socket_unit(name);
-        let file = Path::new(UNITS).join(&unit);
-        match self.inside(&file).is_file() {
-            true => Item {
-                path: Path::new(WANTS).join(unit),
-                content: Content::Link(file),
-                purpose: "Docker plugin socket",
-            },
-            false => Item {
-                path: Path::new(SPECS).join(format!("{name}.spec")),
-                content: Content::Text(format!("unix://{SOCKETS}/{name}.sock\n")),
-                purpose: "Docker plugin spec",
-            },
-        }
+        let enable = |unit: String| {
+            let mut files = Installation::UNIT_DIRECTORIES.iter().map(|directory| Path::new(directory).join(&unit));
+            let content = Content::Link(files.rfind(|file| self.inside(file).is_file())?);
+            Some(Item { path: Path::new(WANTS).join(unit), content, purpose: "Docker plugin socket" })
+        };
+        socket_units().into_iter().filter_map(enable).collect()
     }
 
     /// Returns whether the Docker socket units are installed.
     fn has_units(&self) -> bool {
-        self.inside(&Path::new(UNITS).join(socket_unit(IPAM))).is_file()
+        !self.docker().is_empty()
     }
 
     /// Returns whether the running systemd instance manages the Docker socket units.

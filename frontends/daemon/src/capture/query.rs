@@ -75,7 +75,7 @@ impl Query for CaptureQuery {
         if !app.managed.as_ref().is_some_and(|managed| managed.config.remote_capture) {
             tracing::warn!(user = self.user, from = caller, "rejected a capture, because remote_capture is disabled");
             let hint = "run the command on that host, or set `remote_capture = true` in its \
-                        /etc/trunkline/trunkline.toml and run `systemctl restart trunkline` there";
+                        /etc/trunkline/trunkline.toml and restart its daemon";
             return Err(ApiError::new(StatusCode::FORBIDDEN, format!("remote capture is disabled; hint: {hint}")));
         }
         let (queue, mut error) = (Queue::new()?, None);

@@ -66,7 +66,7 @@ fn spawn(name: &LinkName) -> Result<Child, String> {
         command.env_remove(key);
     }
     command.spawn().map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => format!("command not found; hint: install it with `apt install {PROGRAM}`"),
+        io::ErrorKind::NotFound => crate::program::not_found(PROGRAM),
         _ => error.to_string(),
     })
 }

@@ -44,12 +44,10 @@ const DNSMASQ: &str = "-k --conf-file=/dev/null --user=root --pid-file=/run/dnsm
 
 /// Shell functions for faults. `drop FAMILY HOOK MATCH...` adds a table with one rule, and `undrop FAMILY` removes it.
 /// `forward_policy_drop` waits for Trunkline's accept rules, so that a later rule can be inserted above them.
-/// `guard CONTAINER FIELDS` applies a network policy. The lab has no systemd, so `systemctl` stands in for the one
-/// restart that a fix needs.
+/// `guard CONTAINER FIELDS` applies a network policy.
 const PRELUDE: &str = r#"
 drop() { f=$1 h=$2; shift 2; nft "add table $f f; add chain $f f c { type filter hook $h priority -10; }
     add rule $f f c $* drop"; }
-systemctl() { [ "$*" != "restart trunkline-dns" ] || kill -CONT $trunkline_dns; }
 undrop() { nft delete table $1 f; }
 guard() { echo "{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {name: guard},
     spec: {containerSelector: {matchNames: [$1]}, $2}}" | trunkline policy apply -f -; }

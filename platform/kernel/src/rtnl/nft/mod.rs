@@ -71,6 +71,10 @@ pub(super) fn load(table: &Table) -> Result<(), Error> {
     };
     let rules = match (run(&table.rules), &table.fallback) {
         (Ok(_), _) => &table.rules,
+        (Err(Error::Program { op, program, reason }), None) if table.rules.as_str().contains(" hook egress ") => {
+            let hint = crate::too_old("an egress policy on macvlan or ipvlan", (5, 16)).unwrap_or_default();
+            return Err(Error::Program { op, program, reason: reason + &hint });
+        }
         (Err(error), None) => return Err(error),
         (Err(_), Some(fallback)) => {
             run(fallback)?;

@@ -1,0 +1,70 @@
+//! `trunkline bug-report`.
+
+use crate::error::Error;
+use crate::output;
+use crate::session::Session;
+use model::Installation;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// The commands whose output is reported. None of them prints a setting, a label or a key.
+const COMMANDS: [&[&str]; 12] = [
+    &["trunkline", "version"],
+    &["uname", "-srvm"],
+    &["grep", "^PRETTY_NAME=", "/etc/os-release"],
+    &["dockerd", "--version"],
+    &["podman", "--version"],
+    &["containerd", "--version"],
+    &["nft", "--version"],
+    &["etcd", "--version"],
+    &["trunkline", "status", "--verbose"],
+    &["trunkline", "check"],
+    &["trunkline", "network", "ls"],
+    &["trunkline", "cluster", "status"],
+];
+
+/// Prints the report as Markdown. A command that fails or hangs is part of the report, and not an error.
+pub(crate) fn run(session: &Session) -> Result<u8, Error> {
+    let installation = Installation::detect(Path::exists);
+    let logs = installation.log_command();
+    output::line(&format!("Installation: {installation:?}"))?;
+    for words in COMMANDS.into_iter().chain(logs.as_ref().map(|words| &words[..])) {
+        let own = std::env::current_exe().ok().filter(|_| words[0] == "trunkline");
+        let mut command = Command::new("timeout");
+        command.arg("30").arg(own.unwrap_or_else(|| words[0].into())).args(&words[1..]);
+        let text = match command.env("TRUNKLINE_SOCKET", session.socket()).stdin(Stdio::null()).output() {
+            Ok(result) if result.status.code() == Some(127) => continue,
+            Ok(result) => {
+                let status = if result.status.success() { String::new() } else { result.status.to_string() };
+                String::from_utf8_lossy(&[result.stdout, result.stderr, status.into()].concat()).into_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+        output::line(&format!("\n````console\n$ {}\n{}\n````", words.join(" "), redact(text.trim_end())))?;
+    }
+    output::warn("the report contains names and IP addresses; hint: read it before you share it");
+    Ok(0)
+}
+
+/// Replaces the words that could hold a credential. Trunkline logs none, but the log also has other programs' output.
+fn redact(text: &str) -> String {
+    let is_secret = |word: &str| {
+        let assigns = |name: &str| word.to_lowercase().split_once(name).is_some_and(|(_, rest)| rest.contains('='));
+        let has_login = word.split_once("://").is_some_and(|(_, rest)| rest.contains('@'));
+        has_login || word.contains("tl1-") || ["password", "token", "secret"].into_iter().any(assigns)
+    };
+    let replace =
+        |word: &str| if is_secret(word) { word.replace(word.trim_end(), "REDACTED") } else { word.to_owned() };
+    text.split_inclusive(char::is_whitespace).map(replace).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_redacted() {
+        let text = "join tl1-abc\nstore=etcd://root:pw@db:2379 STORE_PASSWORD=pw  /#token=f0 etcd://db:2379 token";
+        assert_eq!(redact(text), "join REDACTED\nREDACTED REDACTED  REDACTED etcd://db:2379 token");
+    }
+}
