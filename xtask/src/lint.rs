@@ -12,6 +12,7 @@ pub(crate) fn run() -> Result<(), Error> {
     let started = Instant::now();
     deps::run()?;
     process::run(cargo::command().args(["fmt", "--all", "--check"]))?;
+    check_workflows()?;
     web::run_script("Checking the TypeScript", "lint")?;
     phase("Running clippy", clippy)?;
     let doc = ["doc", "--locked", "--no-deps", "--workspace"];
@@ -25,6 +26,15 @@ pub(crate) fn run() -> Result<(), Error> {
 /// Builds the user guide into `target/book`.
 pub(crate) fn build_guide() -> Result<(), Error> {
     process::run(process::command(MDBOOK.install()?).arg("build").arg(cargo::root()))
+}
+
+/// Runs actionlint, which Debian does not package. The workflow for pull requests always runs it.
+fn check_workflows() -> Result<(), Error> {
+    if process::find("actionlint").is_none() {
+        eprintln!("warning: actionlint is not installed; the GitHub workflows were not checked");
+        return Ok(());
+    }
+    process::run(process::command("actionlint").current_dir(cargo::root()))
 }
 
 /// Runs clippy, which applies the stricter `core/clippy.toml` to the crates in `core/`.
