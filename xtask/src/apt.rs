@@ -5,11 +5,18 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use tempfile::TempDir;
+
+use crate::architecture::Architecture;
 use crate::error::Error;
-use crate::{process, progress, setup};
+use crate::setup::{self, packages};
+use crate::{process, progress, sudo};
 
 /// The maximum number of installation attempts. The package lists are updated between attempts.
 const MAX_ATTEMPTS: u32 = 3;
+
+/// The arguments that download packages with their dependencies. Without locking, any user can do that.
+const DOWNLOAD: &[&str] = &["install", "-y", "--no-install-recommends", "--download-only", "-o", "Debug::NoLocking=1"];
 
 /// Installs packages without their recommendations.
 pub(crate) fn install(packages: &[&str]) -> Result<(), Error> {
@@ -27,8 +34,32 @@ pub(crate) fn install_file(package: &Path) -> Result<(), Error> {
 
 /// Downloads packages into `dir`, with their dependencies that are not installed.
 pub(crate) fn download_with_dependencies(packages: &[&str], dir: &Path) -> Result<(), Error> {
-    let archives = format!("Dir::Cache::Archives={}", dir.display());
-    install_with(&["--download-only", "-o", &archives], packages)
+    let options = [format!("Dir::Cache::Archives={}", dir.display())];
+    let download = || get(&options, &[DOWNLOAD, packages].concat());
+    download().or_else(|_| update(&[]).and_then(|()| download()))
+}
+
+/// Downloads packages of another Debian release or architecture into a temporary directory in the cache, with the
+/// dependencies that are not installed in the root file system `base`.
+pub(crate) fn download_closure(
+    suite: &str,
+    architecture: Architecture,
+    packages: &[&str],
+    base: Option<&Path>,
+) -> Result<TempDir, Error> {
+    let cache = cache()?;
+    let directory = TempDir::new_in(&cache).map_err(Error::file("create a directory in", &cache))?;
+    let mut options = private_lists(suite, &cache.join(architecture.name()))?;
+    options.extend(["APT::Architecture", "APT::Architectures"].map(|key| format!("{key}={}", architecture.name())));
+    options.push(format!("Dir::Cache::Archives={}", directory.path().display()));
+    options.extend(base.map(|base| format!("Dir::State::status={}/var/lib/dpkg/status", base.display())));
+    update(&options)?;
+    get(&options, &[DOWNLOAD, packages].concat()).map(|()| directory)
+}
+
+/// Updates the package lists that `options` select. Without options, these are the machine's own, which needs root.
+pub(crate) fn update(options: &[String]) -> Result<(), Error> {
+    if options.is_empty() { get_as_root(&["update"]) } else { get(options, &["update"]) }
 }
 
 /// Returns the numbers in a version or package name, for ordering.
@@ -42,10 +73,10 @@ fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
     setup::require_root_on_debian("installs packages")?;
     let arguments = [&["install", "-y", "--no-install-recommends"], flags, packages].concat();
     for attempt in 1.. {
-        match get(&[], &arguments) {
+        match get_as_root(&arguments) {
             Err(_) if attempt < MAX_ATTEMPTS => {
                 std::thread::sleep(Duration::from_secs(u64::from(attempt)));
-                get(&[], &["update"])?;
+                update(&[])?;
             }
             result => return result,
         }
@@ -54,8 +85,13 @@ fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
 }
 
 /// Runs apt-get and includes its output in the error if it fails. `options` are `-o` settings.
-pub(crate) fn get(options: &[String], arguments: &[&str]) -> Result<(), Error> {
+fn get(options: &[String], arguments: &[&str]) -> Result<(), Error> {
     run(apt_get(options).args(arguments), arguments)
+}
+
+fn get_as_root(arguments: &[&str]) -> Result<(), Error> {
+    sudo::authorize("installs packages")?;
+    run(&mut sudo::elevate(apt_get(&[]).args(arguments)), arguments)
 }
 
 /// Downloads one package file into `dir`.
@@ -68,7 +104,7 @@ fn apt_get(options: &[String]) -> Command {
     let mut command = process::command("apt-get");
     // Download as root, because apt's sandbox user cannot write under root's home directory.
     let defaults = ["Acquire::Retries=3", "DPkg::Lock::Timeout=300", "APT::Sandbox::User=root"];
-    command.env("DEBIAN_FRONTEND", "noninteractive").env("LC_ALL", "C").arg("-q").stdin(Stdio::null());
+    command.env("DEBIAN_FRONTEND", "noninteractive").env("LC_ALL", "C").arg("-q");
     // Keep needrestart from restarting unrelated services such as Docker.
     command.env("NEEDRESTART_SUSPEND", "1");
     for option in defaults.into_iter().chain(options.iter().map(String::as_str)) {
@@ -78,7 +114,7 @@ fn apt_get(options: &[String]) -> Command {
 }
 
 fn run(command: &mut Command, arguments: &[&str]) -> Result<(), Error> {
-    let output = command.output().map_err(process::start_error(command))?;
+    let output = command.stdin(Stdio::null()).output().map_err(process::start_error(command))?;
     if output.status.success() {
         return Ok(());
     }
@@ -135,6 +171,7 @@ pub(crate) fn cache() -> Result<PathBuf, Error> {
 
 /// Returns apt options that select another Debian release without changing this machine's package lists.
 pub(crate) fn private_lists(suite: &str, cache: &Path) -> Result<Vec<String>, Error> {
+    packages::install(&[packages::DEBIAN_KEYS])?;
     let (main, security) = mirrors();
     let apt = cache.join(format!("apt-{suite}"));
     for dir in ["lists/partial", "archives/partial"] {

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &Args) -> Result<u8, Error> {
         ("TRUNKLINE_CNI_BIN", binaries.join("trunkline-cni")),
         ("TRUNKLINE_BENCH_PEERS", peers),
     ];
-    let bench = cargo::build("release", &["trunkline-bench"])?.join("trunkline-bench");
+    let bench = cargo::build("release", &[], &["trunkline-bench"])?.join("trunkline-bench");
     let mut command = vec![bench.display().to_string()];
     command.extend(args.benchmark.to_possible_value().map(|value| value.get_name().to_owned()));
     command.extend(args.arguments.iter().cloned());

@@ -78,10 +78,11 @@ pub(crate) fn rustc(heading: &str) -> Result<String, Error> {
     found.next().map(str::to_owned).ok_or_else(missing)
 }
 
-/// Builds the binaries of `packages` with a cargo profile and returns the directory that contains them.
-pub(crate) fn build(profile: &str, packages: &[&str]) -> Result<PathBuf, Error> {
+/// Builds the binaries of `packages` and returns their directory. `settings` override the profile's.
+pub(crate) fn build(profile: &str, settings: &[&str], packages: &[&str]) -> Result<PathBuf, Error> {
     let mut command = command();
     command.args(["build", "--locked", "--bins", "--profile", profile]);
+    command.args(settings.iter().map(|setting| format!("--config=profile.{profile}.{setting}")));
     command.args(packages.iter().map(|package| format!("--package={package}")));
     progress::phase(&format!("Building {}", packages.join(" and ")), || process::run(&mut command))?;
     Ok(metadata()?.target_directory.join(if profile == "dev" { "debug" } else { profile }))

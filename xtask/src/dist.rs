@@ -3,15 +3,20 @@
 use std::fs;
 use std::path::PathBuf;
 
+use crate::architecture::Architecture;
 use crate::error::Error;
 use crate::setup::packages;
-use crate::{cargo, process, progress, web};
+use crate::{apt, cargo, process, progress, web};
 
 /// The shipped binaries: the daemon with its CLI, and the plugins for Podman and CNI.
 pub(crate) const BINARIES: [&str; 3] = ["trunkline", "trunkline-netavark", "trunkline-cni"];
 
+/// The cargo arguments that select the shipped packages. The CNI plugin is built on its own.
+pub(crate) const PACKAGES: [&str; 2] = ["--package=trunkline", "--package=trunkline-netavark"];
+pub(crate) const CNI_PACKAGE: &str = "--package=trunkline-cni-shim";
+
 /// The option to reuse existing binaries.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct Prebuilt {
     /// Use the binaries in this directory instead of building them
     #[arg(long, alias = "programs", env = "TRUNKLINE_BIN_DIR", value_name = "DIR")]
@@ -24,6 +29,14 @@ impl Prebuilt {
         match &self.bin_dir {
             Some(directory) => directory.canonicalize().map_err(Error::file("open", directory)),
             None => packages::install(&[packages::BUILD]).and_then(|()| build()),
+        }
+    }
+
+    /// Returns the subdirectory for another architecture if the user specified a directory, or else builds it.
+    pub(crate) fn or_cross_build(&self, architecture: Architecture) -> Result<PathBuf, Error> {
+        match self.bin_dir.as_ref().map(|directory| directory.join(architecture.name())) {
+            Some(directory) => directory.canonicalize().map_err(Error::file("open", directory)),
+            None => cross_build(architecture),
         }
     }
 
@@ -42,13 +55,34 @@ pub(crate) fn run() -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds all shipped binaries and returns the directory that contains them.
+/// Builds all shipped binaries for this machine and returns the directory that contains them.
 pub(crate) fn build() -> Result<PathBuf, Error> {
-    let directory = cargo::metadata()?.target_directory.join("dist");
+    build_for(&cargo::rustc("host")?, cargo::metadata()?.target_directory.join("dist"))
+}
+
+/// Installs the compilers for another architecture, and builds all shipped binaries with them.
+fn cross_build(architecture: Architecture) -> Result<PathBuf, Error> {
+    let triple = architecture.triple();
+    if process::find(&cross_compiler(&triple)).is_none() {
+        let compiler = format!("gcc-{}-linux-gnu", architecture.machine().replace('_', "-"));
+        apt::install(&[&compiler, &format!("libc6-dev-{}-cross", architecture.name())])?;
+    }
+    let library = process::output(process::command("rustc").args(["--print=target-libdir", "--target", &triple]))?;
+    if !fs::exists(library.trim()).unwrap_or(false) {
+        process::run(process::command("rustup").args(["target", "add", &triple]))?;
+    }
+    build_for(&triple, cargo::metadata()?.target_directory.join(format!("dist-{}", architecture.name())))
+}
+
+/// Returns the name of Debian's C compiler for another target.
+fn cross_compiler(triple: &str) -> String {
+    format!("{}-gcc", triple.replace("-unknown", ""))
+}
+
+fn build_for(triple: &str, directory: PathBuf) -> Result<PathBuf, Error> {
     fs::create_dir_all(&directory).map_err(Error::file("create", &directory))?;
-    let packages = ["--package=trunkline", "--package=trunkline-netavark"];
-    let output = progress::phase("Building Trunkline", || compile("dist", &packages, true))?;
-    let cni = progress::phase("Building the CNI plugin", cni)?;
+    let output = progress::phase(&format!("Building for {triple}"), || compile(triple, "dist", &PACKAGES, true))?;
+    let cni = progress::phase("Building the CNI plugin", || cni(triple))?;
     for name in BINARIES {
         let built = if cni.ends_with(name) { cni.clone() } else { output.join(name) };
         if !is_static(&fs::read(&built).map_err(Error::file("read", &built))?) {
@@ -64,19 +98,21 @@ pub(crate) fn build() -> Result<PathBuf, Error> {
 }
 
 /// Builds the CNI plugin and returns its path. Where possible it has no libc, which halves its startup time.
-pub(crate) fn cni() -> Result<PathBuf, Error> {
-    let freestanding = supports_freestanding(&cargo::rustc("host")?);
-    let mut arguments = vec!["--package=trunkline-cni-shim"];
+pub(crate) fn cni(triple: &str) -> Result<PathBuf, Error> {
+    let freestanding = supports_freestanding(triple);
+    let mut arguments = vec![CNI_PACKAGE];
     arguments.extend(freestanding.then_some("--no-default-features"));
-    Ok(compile("plugin", &arguments, !freestanding)?.join("trunkline-cni"))
+    Ok(compile(triple, "plugin", &arguments, !freestanding)?.join("trunkline-cni"))
 }
 
 /// Runs `cargo build` and returns its output directory.
-fn compile(profile: &str, arguments: &[&str], static_libc: bool) -> Result<PathBuf, Error> {
-    let triple = cargo::rustc("host")?;
+fn compile(triple: &str, profile: &str, arguments: &[&str], static_libc: bool) -> Result<PathBuf, Error> {
     let mut command = cargo::command();
     // An explicit target keeps the flags away from build scripts and macros.
-    command.args(["build", "--locked", "--bins", "--profile", profile, "--target", &triple]).args(arguments);
+    command.args(["build", "--locked", "--bins", "--profile", profile, "--target", triple]).args(arguments);
+    if triple != cargo::rustc("host")? {
+        command.arg("--config").arg(format!("target.{triple}.linker='{}'", cross_compiler(triple)));
+    }
     if static_libc {
         command.arg("--config").arg(format!("target.{triple}.rustflags=['-Ctarget-feature=+crt-static']"));
     }

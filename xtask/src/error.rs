@@ -13,13 +13,10 @@ pub(crate) enum Error {
     File { operation: &'static str, path: PathBuf, source: std::io::Error },
     #[error("unexpected result from {program}: {reason}")]
     UnexpectedOutput { program: &'static str, reason: String },
+    #[error("this command needs root because it {reason}\nhint: install sudo, or run the command as root")]
+    NotRoot { reason: &'static str },
     #[error(
-        "this command needs root because it {reason}\n\
-         hint: run `sudo env \"PATH=$PATH\" \"HOME=$HOME\" cargo xtask {arguments}`"
-    )]
-    NotRoot { reason: &'static str, arguments: String },
-    #[error(
-        "this command needs Debian because it installs packages with apt\n\
+        "this command needs Debian or Ubuntu because it installs packages with apt\n\
          hint: on other distributions, `cargo xtask dist` builds static binaries and `cargo test --workspace` runs \
          the unit tests"
     )]

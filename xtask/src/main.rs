@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod apt;
+mod architecture;
 mod bench;
 mod cargo;
 mod deb;
@@ -15,8 +16,10 @@ mod lint;
 mod probe;
 mod process;
 mod progress;
+mod release;
 mod rootfs;
 mod setup;
+mod sudo;
 mod test;
 mod vm;
 mod web;
@@ -64,6 +67,8 @@ enum Command {
     Dist,
     /// Build the Debian package and print its path
     Deb(deb::Args),
+    /// Build the packages, tarballs and Docker plugins of a release, and print their directory
+    Release(release::Args),
     /// Check crate layering and the use of unsafe code
     Deps,
     /// Install the dependencies of the tests, lints and benchmarks in advance
@@ -84,6 +89,7 @@ fn main() -> ExitCode {
         Command::Web => web::build().map(|directory| println!("{}", directory.display())).map(|()| 0),
         Command::Dist => dist::run().map(|()| 0),
         Command::Deb(args) => deb::run(&args).map(|()| 0),
+        Command::Release(args) => release::build(&args).map(|path| println!("{}", path.display())).map(|()| 0),
         Command::Deps => deps::run().map(|()| 0),
         Command::Setup => setup::everything().map(|()| 0),
     };

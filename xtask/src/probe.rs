@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use crate::error::Error;
-use crate::process;
+use crate::{process, sudo};
 
 /// The required modules that minimal kernels often lack.
 const MODULES: [&str; 4] = ["ipvlan", "8021q", "dummy", "wireguard"];
@@ -17,18 +17,11 @@ const LINKS: &str = "ip link add d0 type dummy \
 /// Returns whether this kernel can create dummy, VLAN, WireGuard and ipvlan interfaces.
 pub(crate) fn full_kernel() -> Result<bool, Error> {
     let quiet = |command: &mut std::process::Command| {
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        process::status(command)
+        process::status(sudo::elevate(command).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()))
     };
-    let mut unshare = process::command("unshare");
-    if process::is_root() {
-        // Load the modules in case autoloading is disabled. The probe below detects any failure.
-        if process::find("modprobe").is_some() {
-            let _ = quiet(process::command("modprobe").arg("-a").args(MODULES))?;
-        }
-        unshare.arg("--net");
-    } else {
-        unshare.args(["--map-root-user", "--net"]);
+    // Load the modules in case autoloading is disabled. The probe below detects any failure.
+    if process::find("modprobe").is_some() {
+        quiet(process::command("modprobe").arg("-a").args(MODULES))?;
     }
-    Ok(quiet(unshare.args(["--", "sh", "-c", LINKS]))?.success())
+    Ok(quiet(process::command("unshare").args(["--net", "--", "sh", "-c", LINKS]))?.success())
 }

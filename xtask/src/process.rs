@@ -2,12 +2,14 @@
 
 use std::env;
 use std::ffi::{OsStr, OsString};
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
 
 use crate::error::Error;
+use crate::progress;
 
 /// Returns `PATH` with the sbin directories appended, which Debian omits for regular users.
 pub(crate) fn search_path() -> OsString {
@@ -58,7 +60,7 @@ pub(crate) fn status(command: &mut Command) -> Result<ExitStatus, Error> {
 
 /// Runs a command with inherited stderr and returns its stdout. Fails on a nonzero exit code.
 pub(crate) fn output(command: &mut Command) -> Result<String, Error> {
-    command.stderr(std::process::Stdio::inherit());
+    command.stderr(Stdio::inherit());
     let output = command.output().map_err(start_error(command))?;
     if !output.status.success() {
         return Err(Error::Failed { command: command_line(command), status: output.status });
@@ -66,8 +68,24 @@ pub(crate) fn output(command: &mut Command) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Runs a command without input, copies its stdout and stderr, and returns its exit status.
+pub(crate) fn forward(
+    command: &mut Command,
+    out: &mut (impl Write + Send),
+    err: &mut impl Write,
+) -> Result<ExitStatus, Error> {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(start_error(command))?;
+    let (stdout, stderr) = progress::join(
+        || child.stdout.as_mut().map(|pipe| io::copy(pipe, out)).transpose(),
+        || child.stderr.as_mut().map(|pipe| io::copy(pipe, err)).transpose(),
+    );
+    stdout.and(stderr).map_err(Error::file("forward", "the output"))?;
+    child.wait().map_err(start_error(command))
+}
+
 /// Returns a `map_err` closure for a failure to spawn `command`.
-pub(crate) fn start_error(command: &Command) -> impl FnOnce(std::io::Error) -> Error + use<> {
+pub(crate) fn start_error(command: &Command) -> impl FnOnce(io::Error) -> Error + use<> {
     let program = command.get_program().to_string_lossy().into_owned();
     move |source| Error::Start { program, source }
 }

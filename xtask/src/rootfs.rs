@@ -1,12 +1,12 @@
 //! Builds cached Debian root file systems that provide newer container runtimes without changing the host's packages.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use crate::error::Error;
 use crate::setup::packages;
-use crate::{apt, process, progress};
+use crate::{apt, process, progress, sudo};
 
 /// The definition of a Debian root file system.
 struct Rootfs {
@@ -36,6 +36,8 @@ const STABLE: Rootfs = Rootfs {
             "etcd-server",
             "dnsmasq-base",
             "curl",
+            "sudo",
+            "tcpdump",
             "wireguard-go",
             "passt",
             "uidmap",
@@ -87,9 +89,9 @@ pub(crate) fn install_image_base() -> Result<(), Error> {
     IMAGE_BASE.install().map(drop)
 }
 
-/// Creates the Debian stable root file system unless it is cached.
-pub(crate) fn install() -> Result<(), Error> {
-    STABLE.install().map(drop)
+/// Returns the Debian stable root file system, creating it if necessary.
+pub(crate) fn install() -> Result<PathBuf, Error> {
+    STABLE.install()
 }
 
 /// Returns the root file system with the latest container runtimes, creating it if necessary.
@@ -107,50 +109,13 @@ impl Rootfs {
         if fs::read_to_string(rootfs.join(LIST)).is_ok_and(|cached| cached == list) {
             return Ok(rootfs);
         }
-        packages::install(&[&[("debootstrap", "debootstrap")]])?;
-        let scratch = cache.join(format!("new-{}", self.name));
-        let _ = fs::remove_dir_all(&scratch);
-        progress::phase(&format!("Bootstrapping Debian {} (first run only)", self.suite), || self.bootstrap(&scratch))?;
-        disable_resolved(&scratch)?;
-        fs::write(scratch.join(LIST), list).map_err(Error::file("write", scratch.join(LIST)))?;
-        if rootfs.exists() {
-            fs::remove_dir_all(&rootfs).map_err(Error::file("remove", &rootfs))?;
-        }
-        fs::rename(&scratch, &rootfs).map_err(Error::file("create", &rootfs))?;
-        Ok(rootfs)
+        packages::install(&[&[("debootstrap", "debootstrap")], packages::DEBIAN_KEYS])?;
+        let mut command = process::command("sh");
+        command.args(["-c", include_str!("rootfs.sh"), "rootfs.sh"]).arg(&rootfs).arg(apt::mirrors().0);
+        command.args([self.suite, self.packages, self.extra.0, &self.extra.1.join(" "), &list]);
+        let phase = format!("Bootstrapping Debian {} (first run only)", self.suite);
+        progress::phase(&phase, || run(&mut sudo::elevate(&command))).map(|()| rootfs)
     }
-
-    fn bootstrap(&self, scratch: &Path) -> Result<(), Error> {
-        let (mirror, _) = apt::mirrors();
-        let mut command = process::command("debootstrap");
-        command.args(["--variant=minbase", &format!("--include={}", self.packages), self.suite]);
-        run(command.arg(scratch).arg(&mirror))?;
-        let (suite, packages) = self.extra;
-        if suite != self.suite {
-            let list = scratch.join(format!("etc/apt/sources.list.d/{suite}.list"));
-            fs::write(&list, format!("deb {mirror} {suite} main\n")).map_err(Error::file("write", &list))?;
-        }
-        let apt_get = |args: &[&str]| {
-            let mut command = process::command("chroot");
-            // Accept an outdated mirror, as debootstrap does.
-            command.arg(scratch).args(["apt-get", "-q", "-o", "Acquire::Check-Valid-Until=false"]).args(args);
-            run(command.env("DEBIAN_FRONTEND", "noninteractive"))
-        };
-        apt_get(&["update"])?;
-        apt_get(&[&["install", "-y", "--no-install-recommends", "-t", suite], packages].concat())
-    }
-}
-
-/// Disables systemd-resolved and restores resolv.conf. Tests that need the service start it themselves.
-fn disable_resolved(rootfs: &Path) -> Result<(), Error> {
-    let etc = rootfs.join("etc");
-    let before = etc.join(".resolv.conf.systemd-resolved.bak");
-    if before.exists() {
-        fs::rename(&before, etc.join("resolv.conf")).map_err(Error::file("restore", before))?;
-        let unit = etc.join("systemd/system/sysinit.target.wants/systemd-resolved.service");
-        fs::remove_file(&unit).map_err(Error::file("remove", unit))?;
-    }
-    Ok(())
 }
 
 fn run(command: &mut Command) -> Result<(), Error> {
@@ -160,7 +125,5 @@ fn run(command: &mut Command) -> Result<(), Error> {
     }
     // debootstrap reports errors on stdout.
     let _ = std::io::Write::write_all(&mut std::io::stderr(), &[output.stdout, output.stderr].concat());
-    let args: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy()).collect();
-    let command = format!("{} {}", command.get_program().to_string_lossy(), args.join(" "));
-    Err(Error::Failed { command, status: output.status })
+    Err(Error::Failed { command: "rootfs.sh".to_owned(), status: output.status })
 }

@@ -5,10 +5,11 @@ mod tree;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::cargo::{self, Metadata};
+use crate::architecture::Architecture;
 use crate::error::Error;
-use crate::{dist, process, progress};
-use tree::Tree;
+use crate::release::notices;
+use crate::{cargo, dist, process, progress};
+pub(crate) use tree::Tree;
 
 /// The arguments of `cargo xtask deb`.
 #[derive(clap::Args)]
@@ -29,6 +30,20 @@ pub(crate) enum Packing {
     Fast,
 }
 
+/// What goes into the packages of one architecture.
+pub(crate) struct Contents<'a> {
+    pub(crate) architecture: Architecture,
+    /// The directory of the binaries.
+    pub(crate) programs: &'a Path,
+    /// The directory of the binaries for this machine, which generate the man pages and completions.
+    pub(crate) native: &'a Path,
+    /// The directory of the web page.
+    pub(crate) page: &'a Path,
+    /// The third-party notices, which a package needs if it is distributed.
+    pub(crate) notices: Option<&'a str>,
+    pub(crate) packing: Packing,
+}
+
 /// Builds the package and prints its path, which is the only output on stdout.
 pub(crate) fn run(args: &Args) -> Result<(), Error> {
     process::find("dpkg-deb").ok_or(Error::NotDebian)?;
@@ -40,17 +55,27 @@ pub(crate) fn run(args: &Args) -> Result<(), Error> {
 
 /// Packages the binaries in `programs` and the web page in `page`, and returns the package's path.
 pub(crate) fn build(programs: &Path, page: &Path, packing: Packing) -> Result<PathBuf, Error> {
-    let metadata = cargo::metadata()?;
-    let architecture = process::output(process::command("dpkg").arg("--print-architecture"))?.trim().to_owned();
-    let version = env!("CARGO_PKG_VERSION");
-    let directory = metadata.target_directory.join("deb");
+    let notices = (packing == Packing::Release).then(|| notices::collect(page)).transpose()?;
+    let (architecture, notices) = (Architecture::host()?, notices.as_deref());
+    let contents = Contents { architecture, programs, native: programs, page, notices, packing };
+    pack(&contents, &cargo::metadata()?.target_directory.join("deb"))
+}
+
+/// Creates the package in `directory` and returns its path.
+pub(crate) fn pack(contents: &Contents<'_>, directory: &Path) -> Result<PathBuf, Error> {
+    let (version, architecture) = (package_version(env!("CARGO_PKG_VERSION")), contents.architecture.name());
     let name = format!("trunkline_{version}_{architecture}");
-    let tree = Tree::new(directory.join(&name))?;
-    fill(&tree, &metadata, programs)?;
-    tree.copy_directory(page, "usr/share/trunkline/web")?;
-    tree.control(version, &architecture, packing)?;
+    let (tree, debian) = (contents.stage(directory.join(&name))?, cargo::root().join("packaging/debian"));
+    tree.copy(&debian.join("copyright"), "usr/share/doc/trunkline/copyright", 0o644)?;
+    tree.copy(&debian.join("lintian-overrides"), "usr/share/lintian/overrides/trunkline", 0o644)?;
+    tree.changelog(&version, &last_commit_time())?;
+    // Debian has its own places for these.
+    let (zsh, license) = (tree.root().join("usr/share/zsh"), tree.root().join("usr/share/doc/trunkline/LICENSE"));
+    fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions")).map_err(Error::file("rename", &zsh))?;
+    fs::remove_file(&license).map_err(Error::file("remove", &license))?;
+    tree.control(&version, architecture, contents.packing)?;
     let package = directory.join(format!("{name}.deb"));
-    let compression = match packing {
+    let compression = match contents.packing {
         Packing::Release => "-Zxz",
         Packing::Fast => "-Znone",
     };
@@ -62,12 +87,21 @@ pub(crate) fn build(programs: &Path, page: &Path, packing: Packing) -> Result<Pa
         true => Ok(()),
         false => Err(Error::Failed { command: "dpkg-deb --build".to_owned(), status }),
     })?;
-    fs::remove_dir_all(tree.root()).map_err(Error::file("remove", tree.root()))?;
-    Ok(package)
+    tree.remove().map(|()| package)
+}
+
+/// Converts a semantic version for dpkg and RPM, which sort `1.0.0~rc.1` before `1.0.0`.
+pub(crate) fn package_version(version: &str) -> String {
+    version.replace('-', "~")
+}
+
+/// Returns the project's URL from `TRUNKLINE_HOMEPAGE`, which the release workflow sets.
+pub(crate) fn homepage() -> Option<String> {
+    std::env::var("TRUNKLINE_HOMEPAGE").ok().filter(|url| !url.is_empty())
 }
 
 /// Returns the Unix timestamp of the last commit, or 0 if Git cannot provide it.
-fn last_commit_time() -> String {
+pub(crate) fn last_commit_time() -> String {
     if !cargo::root().join(".git").exists() {
         return "0".to_owned();
     }
@@ -76,17 +110,35 @@ fn last_commit_time() -> String {
     output.ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()).unwrap_or_else(|| "0".to_owned())
 }
 
-/// Adds the files to install to the staging directory.
-fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> {
-    let packaging = metadata.workspace_root.join("packaging");
-    let mut main = PathBuf::new();
-    for name in dist::BINARIES {
-        let source = programs.join(name);
-        let target = if name == "trunkline" { "usr/bin" } else { "usr/lib/trunkline" };
-        let placed = tree.copy(&source, &format!("{target}/{name}"), 0o755)?;
-        if name == "trunkline" {
-            main = placed;
+impl Contents<'_> {
+    /// Creates the directory `root` with the files that every kind of package installs.
+    pub(crate) fn stage(&self, root: PathBuf) -> Result<Tree, Error> {
+        let tree = Tree::new(root)?;
+        fill(&tree, self.programs)?;
+        tree.copy_directory(self.page, "usr/share/trunkline/web")?;
+        tree.copy(&cargo::root().join("LICENSE"), "usr/share/doc/trunkline/LICENSE", 0o644)?;
+        if let Some(text) = self.notices {
+            tree.write(&format!("usr/share/doc/trunkline/{}", notices::FILE), text, 0o644)?;
         }
+        let main = self.native.join("trunkline");
+        for (shell, file) in [
+            ("bash", "bash-completion/completions/trunkline"),
+            ("zsh", "zsh/site-functions/_trunkline"),
+            ("fish", "fish/vendor_completions.d/trunkline.fish"),
+        ] {
+            let script = process::output(process::command(&main).args(["completions", shell]))?;
+            tree.write(&format!("usr/share/{file}"), &script, 0o644)?;
+        }
+        tree.manual(&main).map(|()| tree)
+    }
+}
+
+/// Adds the binaries and the files from the repository to the staging directory.
+fn fill(tree: &Tree, programs: &Path) -> Result<(), Error> {
+    let packaging = cargo::root().join("packaging");
+    for name in dist::BINARIES {
+        let target = if name == "trunkline" { "usr/bin" } else { "usr/lib/trunkline" };
+        tree.copy(&programs.join(name), &format!("{target}/{name}"), 0o755)?;
     }
     // Podman searches /usr/libexec/netavark by default. Existing configurations may refer to the second path.
     for driver in ["macvlan", "ipvlan", "overlay"] {
@@ -111,22 +163,12 @@ fn fill(tree: &Tree, metadata: &Metadata, programs: &Path) -> Result<(), Error> 
         tree.copy(&packaging.join("monitoring").join(file), &format!("usr/share/trunkline/monitoring/{file}"), 0o644)?;
     }
     tree.copy(&packaging.join("docker/move-network"), "usr/lib/trunkline/move-network", 0o755)?;
-    tree.copy(&packaging.join("trunkline.toml"), "etc/trunkline/trunkline.toml", 0o644)?;
-    tree.copy(&packaging.join("debian/copyright"), "usr/share/doc/trunkline/copyright", 0o644)?;
-    tree.copy(&packaging.join("debian/lintian-overrides"), "usr/share/lintian/overrides/trunkline", 0o644)?;
-    tree.changelog(env!("CARGO_PKG_VERSION"), &last_commit_time())?;
-    for (shell, file) in [
-        ("bash", "bash-completion/completions/trunkline"),
-        ("zsh", "zsh/vendor-completions/_trunkline"),
-        ("fish", "fish/vendor_completions.d/trunkline.fish"),
-    ] {
-        let script = process::output(process::command(&main).args(["completions", shell]))?;
-        tree.write(&format!("usr/share/{file}"), &script, 0o644)?;
-    }
-    tree.manual(&main)
+    tree.copy(&packaging.join("hooks"), "usr/lib/trunkline/hooks", 0o755)?;
+    tree.copy(&packaging.join("trunkline.toml"), "etc/trunkline/trunkline.toml", 0o644).map(drop)
 }
 
-fn files(directory: &Path) -> Result<Vec<PathBuf>, Error> {
+/// Returns the sorted entries of a directory.
+pub(crate) fn files(directory: &Path) -> Result<Vec<PathBuf>, Error> {
     let read = fs::read_dir(directory).and_then(|entries| entries.map(|e| e.map(|e| e.path())).collect());
     let mut found: Vec<PathBuf> = read.map_err(Error::file("read", directory))?;
     found.sort();

@@ -1,4 +1,4 @@
-//! Stages the contents of the Debian package.
+//! Stages the contents of a package.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -9,13 +9,13 @@ use crate::error::Error;
 use crate::{cargo, process};
 
 /// The staging directory that becomes the package's root.
-pub(super) struct Tree {
+pub(crate) struct Tree {
     root: PathBuf,
 }
 
 impl Tree {
     /// Creates an empty staging directory, replacing any existing one.
-    pub(super) fn new(root: PathBuf) -> Result<Self, Error> {
+    pub(crate) fn new(root: PathBuf) -> Result<Self, Error> {
         let _ = fs::remove_dir_all(&root);
         fs::create_dir_all(&root).map_err(Error::file("create", &root))?;
         let tree = Self { root };
@@ -23,8 +23,12 @@ impl Tree {
         Ok(tree)
     }
 
-    pub(super) fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         &self.root
+    }
+
+    pub(crate) fn remove(self) -> Result<(), Error> {
+        fs::remove_dir_all(&self.root).map_err(Error::file("remove", &self.root))
     }
 
     /// Returns the staging path for `path` and creates its parent directories.
@@ -44,7 +48,7 @@ impl Tree {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(Error::file("set the mode of", path))
     }
 
-    pub(super) fn copy(&self, source: &Path, path: &str, mode: u32) -> Result<PathBuf, Error> {
+    pub(crate) fn copy(&self, source: &Path, path: &str, mode: u32) -> Result<PathBuf, Error> {
         let destination = self.destination(path)?;
         fs::copy(source, &destination).map_err(Error::file("copy", source))?;
         self.mode(&destination, mode)?;
@@ -52,7 +56,7 @@ impl Tree {
     }
 
     /// Copies a directory of non-executable files recursively.
-    pub(super) fn copy_directory(&self, source: &Path, path: &str) -> Result<(), Error> {
+    pub(crate) fn copy_directory(&self, source: &Path, path: &str) -> Result<(), Error> {
         for entry in super::files(source)? {
             let target = format!("{path}/{}", super::name(&entry));
             if entry.is_dir() {
@@ -64,7 +68,7 @@ impl Tree {
         Ok(())
     }
 
-    pub(super) fn write(&self, path: &str, text: &str, mode: u32) -> Result<PathBuf, Error> {
+    pub(crate) fn write(&self, path: &str, text: &str, mode: u32) -> Result<PathBuf, Error> {
         let destination = self.destination(path)?;
         fs::write(&destination, text).map_err(Error::file("write", &destination))?;
         self.mode(&destination, mode)?;
@@ -106,15 +110,17 @@ impl Tree {
     pub(super) fn control(&self, version: &str, architecture: &str, packing: Packing) -> Result<(), Error> {
         let installed = process::output(process::command("du").args(["-sk", "--apparent-size"]).arg(&self.root))?;
         let kibibytes = installed.split_whitespace().next().unwrap_or("0");
+        let homepage = super::homepage().map(|url| format!("Homepage: {url}\n")).unwrap_or_default();
         let control = format!(
             "Package: trunkline\nVersion: {version}\nArchitecture: {architecture}\nMaintainer: {MAINTAINER}\n\
              Installed-Size: {kibibytes}\nPre-Depends: init-system-helpers (>= 1.54~)\n\
              Depends: nftables\nRecommends: etcd-server (>= 3.4), tcpdump\n\
              Suggests: docker.io, podman, containerd, iptables\nSection: net\nPriority: optional\n\
-             {DESCRIPTION}"
+             {homepage}{DESCRIPTION}"
         );
         self.write("DEBIAN/control", &control, 0o644)?;
         self.write("DEBIAN/conffiles", "/etc/trunkline/trunkline.toml\n", 0o644)?;
+        self.copy(&cargo::root().join("packaging/preinst"), "DEBIAN/preinst", 0o755)?;
         for script in ["postinst", "prerm", "postrm"] {
             self.copy(&cargo::root().join("packaging/debian").join(script), &format!("DEBIAN/{script}"), 0o755)?;
         }

@@ -8,9 +8,10 @@ pub(crate) mod unpacked;
 
 use std::path::Path;
 
+use crate::architecture::Architecture;
 use crate::error::Error;
 use crate::test::Need;
-use crate::{process, rootfs, vm};
+use crate::{process, rootfs, sudo, vm};
 
 /// Installs the dependencies of every xtask command.
 pub(crate) fn everything() -> Result<(), Error> {
@@ -25,26 +26,21 @@ pub(crate) fn everything() -> Result<(), Error> {
     [cargo_tools::NEXTEST, cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }
 
-/// Checks that this process is root on a system with apt. `reason` completes the sentence "because it ...".
-pub(crate) fn require_root_on_debian(reason: &'static str) -> Result<(), Error> {
-    if !Path::new("/etc/debian_version").exists() || process::find("apt-get").is_none() {
-        return Err(Error::NotDebian);
-    }
-    require_root(reason)
+/// Checks that this system has apt.
+pub(crate) fn require_apt() -> Result<(), Error> {
+    let has_apt = Path::new("/etc/debian_version").exists() && process::find("apt-get").is_some();
+    if has_apt { Ok(()) } else { Err(Error::NotDebian) }
 }
 
-/// Checks that this process is root. `reason` completes the sentence "because it ...".
-pub(crate) fn require_root(reason: &'static str) -> Result<(), Error> {
-    if process::is_root() {
-        return Ok(());
-    }
-    Err(Error::NotRoot { reason, arguments: std::env::args().skip(1).collect::<Vec<_>>().join(" ") })
+/// Checks that this system has apt and that commands can run as root. `reason` completes "because it ...".
+pub(crate) fn require_root_on_debian(reason: &'static str) -> Result<(), Error> {
+    require_apt().and_then(|()| sudo::authorize(reason))
 }
 
 /// Checks that network and mount namespaces can be created, which root in a container usually cannot do.
 pub(crate) fn require_namespaces() -> Result<(), Error> {
-    let mut command = process::command("unshare");
-    let output = command.args(["--net", "--mount", "true"]).output().map_err(process::start_error(&command))?;
+    let mut command = sudo::elevate(process::command("unshare").args(["--net", "--mount", "true"]));
+    let output = command.output().map_err(process::start_error(&command))?;
     if output.status.success() {
         return Ok(());
     }
@@ -56,6 +52,14 @@ pub(crate) fn for_kernel_reboot() -> Result<(), Error> {
     packages::install(&[&[("mkfs.ext4", "e2fsprogs")]])?;
     vm::KERNELS.into_iter().try_for_each(vm::install)?;
     rootfs::install_bootable()
+}
+
+/// Installs what the release artifacts are tested with: OpenRC, rpm and an arm64 virtual machine.
+pub(crate) fn for_artifact_tests() -> Result<(), Error> {
+    packages::install(&[&[("qemu-system-aarch64", "qemu-system-arm"), ("depmod", "kmod"), ("cpio", "cpio")]])?;
+    let packages = ["openrc", "rpm", "libnss-myhostname"];
+    unpacked::closure("openrc-rpm", Architecture::host()?, &packages, Some(&rootfs::install()?))?;
+    unpacked::closure("vm-arm64", Architecture::Arm64, &["linux-image-cloud-arm64", "busybox-static"], None)
 }
 
 /// Installs Nomad, Kubernetes and the base of the container image.

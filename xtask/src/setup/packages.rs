@@ -12,6 +12,12 @@ pub(crate) type List = &'static [(&'static str, &'static str)];
 /// The C toolchain, which builds `ring` and links the binaries.
 pub(crate) const BUILD: List = &[("cc", "gcc"), ("/usr/include/stdio.h", "libc6-dev")];
 
+/// The packaging tools.
+pub(crate) const RELEASE: List = &[("rpmbuild", "rpm"), ("xz", "xz-utils")];
+
+/// The keys of Debian's archive, which Ubuntu does not install.
+pub(crate) const DEBIAN_KEYS: List = &[("/usr/share/keyrings/debian-archive-keyring.gpg", "debian-archive-keyring")];
+
 /// Tools for the default demo.
 pub(crate) const TOUR: List = &[
     ("ip", "iproute2"),

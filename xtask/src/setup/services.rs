@@ -57,10 +57,11 @@ pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
 /// Returns a command that runs `command` in a mount namespace with the unpacked programs.
 pub(crate) fn wrap(command: Vec<String>) -> Result<Vec<String>, Error> {
     let usr = root()?.join("usr");
-    if !usr.exists() {
+    let prefix = ["unshare", "--mount", "sh", "-c", OVERLAY, &usr.to_string_lossy()].map(str::to_owned);
+    // A command is already wrapped if xtask has run itself with sudo.
+    if !usr.exists() || command.starts_with(&prefix) {
         return Ok(command);
     }
-    let prefix = ["unshare", "--mount", "sh", "-c", OVERLAY, &usr.to_string_lossy()].map(str::to_owned);
     Ok(prefix.into_iter().chain(command).collect())
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
+use crate::architecture::Architecture;
 use crate::error::Error;
 use crate::{apt, process, progress};
 
@@ -31,6 +32,18 @@ pub(crate) fn prometheus() -> Result<(), Error> {
     unpack("prometheus-2", &["prometheus"], Some("bookworm"), "usr/bin")
 }
 
+/// Unpacks packages of Debian 13 as `name` in the cache, with the dependencies that the root file system `base` lacks.
+pub(super) fn closure(name: &str, target: Architecture, packages: &[&str], base: Option<&Path>) -> Result<(), Error> {
+    let destination = apt::cache()?.join(name);
+    if destination.exists() {
+        return Ok(());
+    }
+    let debs = progress::phase(&format!("Downloading {name}"), || {
+        apt::download_closure("trixie", target, packages, base).and_then(|debs| extract_all(debs.path()).map(|()| debs))
+    })?;
+    fs::rename(debs.path().join("root"), &destination).map_err(Error::file("create", &destination))
+}
+
 /// Makes `subdirectory` of the packages available as `name` in the cache. `suite` defaults to this machine's release.
 fn unpack(name: &str, packages: &[&str], suite: Option<&str>, subdirectory: &str) -> Result<(), Error> {
     let cache = apt::cache()?;
@@ -48,8 +61,12 @@ fn unpack(name: &str, packages: &[&str], suite: Option<&str>, subdirectory: &str
 }
 
 fn extract(options: &[String], packages: &[&str], directory: &Path) -> Result<(), Error> {
-    apt::get(options, &["update"])?;
+    apt::update(options)?;
     packages.iter().try_for_each(|package| apt::download(options, package, directory))?;
+    extract_all(directory)
+}
+
+fn extract_all(directory: &Path) -> Result<(), Error> {
     let script = r#"for file in *.deb; do dpkg-deb -x "$file" root; done"#;
     process::output(process::command("sh").args(["-ec", script]).current_dir(directory)).map(drop)
 }

@@ -41,7 +41,7 @@ impl Build {
             }
             // The shipped CNI plugin has no libc, so both variants are tested.
             self.add(&built.join("trunkline-cni"), "trunkline-cni-std")?;
-            self.add(&dist::cni()?, "trunkline-cni")?;
+            self.add(&dist::cni(&cargo::rustc("host")?)?, "trunkline-cni")?;
         }
         if needs.contains(&Need::WebPage) || needs.contains(&Need::Package) {
             let page = web::build_into(self.directory.path())?;

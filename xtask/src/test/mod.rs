@@ -46,8 +46,8 @@ pub(crate) struct Args {
     /// Run only the tests that --full adds
     #[arg(long, group = "tier")]
     remaining: bool,
-    /// Run the extended suite instead: long random tests, the latest runtimes, slow VM tests, a second kernel, power
-    /// loss, a real reboot, a rolling upgrade, Nomad and Kubernetes
+    /// Run the extended suite instead: long random tests, the latest runtimes, slow VM tests, other kernels, power
+    /// loss, a real reboot, a rolling upgrade, the release artifacts, Nomad and Kubernetes
     #[arg(long, group = "tier")]
     extended: bool,
     /// Run all `vm::` tests in a virtual machine with this kernel, even if the host kernel could run them

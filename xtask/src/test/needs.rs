@@ -34,6 +34,8 @@ pub(crate) enum Need {
     Scanners,
     /// A root file system that boots in a virtual machine.
     BootableDisk,
+    /// OpenRC, rpm and an arm64 virtual machine.
+    OtherHosts,
     /// Nomad and Kubernetes.
     Orchestrators,
 }
@@ -43,6 +45,7 @@ const USERS: &[(Need, &[&str])] = &[
     (
         Need::Runtimes,
         &[
+            "artifacts::",
             "bandwidth::",
             "capture::local::",
             "cni::runtimes::",
@@ -76,6 +79,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Prometheus, &["stats::monitoring::"]),
     (Need::Scanners, &["vm::demo::"]),
     (Need::BootableDisk, &["kernel_reboot::"]),
+    (Need::OtherHosts, &["artifacts::"]),
     (Need::Orchestrators, &["platforms::"]),
 ];
 
@@ -108,7 +112,7 @@ impl Need {
                 services::unpack(&[services::RUNTIMES])?;
                 services::unpack(&[services::DOCKER_CLIENT])?;
                 unpacked::podman_with_cni()?;
-                rootfs::install()
+                rootfs::install().map(drop)
             }
             Self::Package | Self::WebPage => packages::install(&[packages::WEB]),
             Self::Browser => packages::install(&[&[("chromium", "chromium")]]),
@@ -122,6 +126,7 @@ impl Need {
             Self::Prometheus => unpacked::prometheus(),
             Self::Scanners => packages::install(&[packages::LAN_DEMO]),
             Self::BootableDisk => setup::for_kernel_reboot(),
+            Self::OtherHosts => setup::for_artifact_tests(),
             Self::Orchestrators => setup::for_platform_tests(),
         }
     }

@@ -1,9 +1,9 @@
 //! Runs one suite with cargo-nextest, on this machine or in a virtual machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::{fs, io};
+use std::process::Command;
 
 use serde::Deserialize;
 
@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::setup::cargo_tools::NEXTEST;
 use crate::setup::services;
 use crate::vm::{Job, boot_and_run};
-use crate::{cargo, process, progress};
+use crate::{cargo, process, progress, sudo};
 
 /// The time limit for a whole virtual machine, in case its kernel hangs and nextest cannot time out a test.
 const VM_TIMEOUT_SECONDS: u64 = 5400;
@@ -106,7 +106,10 @@ impl Runner {
         let succeeded = progress::phase(&format!("Testing: {}", suite.name), || match &suite.kind {
             Kind::Host(profile) => {
                 let command = self.run_command(profile, suite)?;
-                run_logged(process::command(&command[0]).args(&command[1..]).envs(env), &log)
+                // nextest would create this directory as root.
+                let store = cargo::metadata()?.target_directory.join("nextest").join(profile);
+                fs::create_dir_all(&store).map_err(Error::file("create", &store))?;
+                run_logged(&mut sudo::elevate(process::command(&command[0]).args(&command[1..]).envs(env)), &log)
             }
             Kind::Vm(kernel) => {
                 let job = Job::new(kernel, cargo::root(), self.run_command("vm", suite)?);
@@ -172,12 +175,5 @@ impl Runner {
 
 /// Runs a command with its stdout and stderr sent to `log`. Returns whether it succeeded.
 fn run_logged(command: &mut Command, log: &SuiteLog) -> Result<bool, Error> {
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(process::start_error(command))?;
-    let (stdout, stderr) = progress::join(
-        || child.stdout.as_mut().map(|pipe| io::copy(pipe, &mut log.writer())).transpose(),
-        || child.stderr.as_mut().map(|pipe| io::copy(pipe, &mut log.writer())).transpose(),
-    );
-    stdout.and(stderr).map_err(Error::file("forward", "the test output"))?;
-    Ok(child.wait().map_err(process::start_error(command))?.success())
+    Ok(process::forward(command, &mut log.writer(), &mut log.writer())?.success())
 }

@@ -2,14 +2,15 @@
 
 use super::upgrade::{BASELINE, build_old_version};
 use crate::error::Error;
-use crate::rootfs;
 use crate::setup::conda;
-use crate::vm::{self, KERNELS};
+use crate::vm::{self, KERNELS, OLDEST_KERNEL};
+use crate::{release, rootfs};
 
 pub(super) const SYSTEM_TESTS: &str = "package(trunkline-system-tests)";
 const FULL_KERNEL: &str = "(package(trunkline-system-tests) & test(/^vm::/))";
 const POWER_LOSS: &str = "(package(trunkline-system-tests) & test(/^power_loss::/))";
 const KERNEL_REBOOT: &str = "(package(trunkline-system-tests) & test(/^kernel_reboot::/))";
+const ARTIFACTS: &str = "(package(trunkline-system-tests) & test(/^artifacts::/))";
 const UPGRADE: &str = "(package(trunkline-system-tests) & test(/^upgrade::/))";
 const RUNTIMES: &str =
     "(package(trunkline-system-tests) & test(/^(docker|docker_overlay|podman)::|^policy_sandbox::.*::docker_/))";
@@ -22,9 +23,14 @@ const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^mul
 const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
+const ARTIFACTS_ENV: &str = "TRUNKLINE_ARTIFACTS";
+
 /// Tests that take minutes each under emulation. Similar tests run on the host with other drivers.
 const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::|examples::|route_export::)/) \
     | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_)|ipvlan::(bandwidth_|names_))/)";
+
+/// The tests that run on the oldest kernel, which lacks some features that the others need.
+const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::)/)";
 
 /// How a suite is executed.
 pub(super) enum Kind {
@@ -44,6 +50,8 @@ enum Variant {
     LatestRuntimes,
     /// Trunkline as of this commit, to upgrade from.
     OlderVersion(String),
+    /// The artifacts of a release, from `TRUNKLINE_ARTIFACTS` or else newly built.
+    Release,
 }
 
 /// A set of tests and the environment in which they run.
@@ -88,6 +96,10 @@ impl Suite {
         let (name, path) = match &self.variant {
             Some(Variant::LatestRuntimes) => ("TRUNKLINE_LAB_RUNTIMES", rootfs::newest()?),
             Some(Variant::OlderVersion(commit)) => ("TRUNKLINE_OLDER_BIN", build_old_version(commit)?),
+            Some(Variant::Release) => match std::env::var_os(ARTIFACTS_ENV) {
+                Some(given) => (ARTIFACTS_ENV, std::fs::canonicalize(&given).map_err(Error::file("open", &given))?),
+                None => (ARTIFACTS_ENV, release::build(&release::Args::default())?),
+            },
             None => return Ok(self),
         };
         Ok(self.with_env(name, path.display()))
@@ -98,7 +110,7 @@ impl Suite {
 pub(super) enum VmTests<'a> {
     /// On the host, whose kernel has all the required modules.
     OnHost,
-    /// On the oldest supported kernel, without the slow tests. The extended suite runs the rest.
+    /// On the default kernel, without the slow tests. The extended suite runs the rest.
     Quick,
     /// On each of these kernel series.
     All(&'a [String]),
@@ -112,7 +124,8 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Su
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
     let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
-    let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL}");
+    let extended =
+        format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL} | {ARTIFACTS}");
     let on_host = format!("not ({in_vm} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     host.extend(has_doctests.then(|| Suite::new("doctests", Kind::Doctests, "all()")));
@@ -142,6 +155,8 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
         Suite::new("power loss", Kind::PowerLoss, POWER_LOSS),
         Suite::in_vm(KERNELS[0], SLOW_IN_VM),
         Suite::in_vm(KERNELS[1], "all()"),
+        Suite::in_vm(OLDEST_KERNEL, BASIC_IN_VM),
+        Suite { variant: Some(Variant::Release), ..Suite::new("artifacts", Kind::Host("extended"), ARTIFACTS) },
         reboot.with_env("TRUNKLINE_QEMU_CPU", vm::steady_cpu()),
     ]);
     let differential =

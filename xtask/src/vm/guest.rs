@@ -26,7 +26,7 @@ pub(crate) struct Output {
 }
 
 /// Boots a guest, runs the job's command in it and returns its exit code.
-pub(crate) fn boot_and_run(job: &Job, output: Output) -> Result<u8, Error> {
+pub(super) fn boot_and_run(job: &Job, output: Output) -> Result<u8, Error> {
     let kernel = Kernel::prepare(&job.kernel)?;
     let mut console = String::new();
     for accel in qemu::accelerators(job.accel) {

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::{apt, process};
 
 /// The Debian release that ships each kernel series, used if the host's package lists lack the series.
-const RELEASES: [(&str, &str); 2] = [("6.1", "bookworm"), ("6.12", "trixie")];
+const RELEASES: [(&str, &str); 3] = [("5.10", "bullseye"), ("6.1", "bookworm"), ("6.12", "trixie")];
 
 /// An unpacked kernel.
 pub(super) struct Kernel {
@@ -64,10 +64,10 @@ impl Kernel {
 fn fetch(series: &str, cache: &Path, scratch: &Path) -> Result<(), Error> {
     if !download_from(&[], series, scratch)? {
         // The package lists may be missing or stale. Only root can update them; other users fall back to private lists.
-        let renewed = process::is_root() && apt::get(&[], &["update"]).is_ok() && download_from(&[], series, scratch)?;
+        let renewed = process::is_root() && apt::update(&[]).is_ok() && download_from(&[], series, scratch)?;
         if !renewed {
             let options = private_lists(series, cache)?;
-            apt::get(&options, &["update"])?;
+            apt::update(&options)?;
             if !download_from(&options, series, scratch)? {
                 let reason = "it is in neither this Debian release nor the release that shipped it".to_owned();
                 return Err(Error::NoKernel { series: series.to_owned(), reason });

@@ -15,13 +15,16 @@ use std::io::{Write, stderr, stdout};
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
-use crate::{apt, probe, process, setup};
+use crate::{apt, probe, process, setup, sudo};
 
-pub(crate) use guest::{Output, boot_and_run};
+pub(crate) use guest::Output;
 pub(crate) use qemu::steady_cpu;
 
 /// The kernel series that the tests run on. The first is the default.
 pub(crate) const KERNELS: [&str; 2] = ["6.1", "6.12"];
+
+/// The oldest supported kernel series.
+pub(crate) const OLDEST_KERNEL: &str = "5.10";
 
 /// Enough for Docker and its containers. Unused guest memory costs nothing.
 const DEFAULT_MEMORY_MIB: u32 = 2048;
@@ -109,6 +112,18 @@ impl Job {
             command,
         }
     }
+
+    /// Returns the arguments of `cargo xtask vm` that describe this job.
+    fn arguments(&self) -> Vec<String> {
+        let Self { kernel, memory, cpus, append, accel, .. } = self;
+        let accel = format!("{accel:?}").to_lowercase();
+        let mut all = vec![format!("--kernel={kernel}"), format!("--mem={memory}"), format!("--smp={cpus}")];
+        all.extend([format!("--append={append}"), format!("--accel={accel}")]);
+        all.extend(self.timeout.map(|seconds| format!("--timeout={seconds}")));
+        all.extend(self.rw.iter().map(|directory| format!("--rw={}", directory.display())));
+        all.extend(self.env.iter().map(|(name, value)| format!("--env={name}={value}")));
+        [all, vec!["--".to_owned()], self.command.clone()].concat()
+    }
 }
 
 /// Runs the requested command in a virtual machine and returns its exit code.
@@ -141,7 +156,8 @@ pub(crate) fn run_on_suitable_kernel(
     let command = setup::services::wrap(command)?;
     let env = variables.iter().map(|(name, path)| ((*name).to_owned(), path.display().to_string()));
     if !needs_full_kernel || probe::full_kernel()? {
-        return process::status(process::command(&command[0]).args(&command[1..]).envs(env)).map(process::exit_code);
+        let mut command = sudo::elevate(process::command(&command[0]).args(&command[1..]).envs(env));
+        return process::status(&mut command).map(process::exit_code);
     }
     eprintln!("This kernel lacks modules that the tests need. Using a virtual machine with Linux {}.", KERNELS[0]);
     let directory = std::env::current_dir().map_err(Error::file("find", "."))?;
@@ -162,13 +178,29 @@ pub(crate) fn run_here(job: &Job) -> Result<u8, Error> {
     boot_and_run(job, Output { out, err })
 }
 
+/// Boots a guest, runs the job's command in it and returns its exit code.
+pub(crate) fn boot_and_run(job: &Job, mut output: Output) -> Result<u8, Error> {
+    if process::is_root() {
+        return guest::boot_and_run(job, output);
+    }
+    // overlayfs opens files with O_NOATIME, which virtiofsd can do for other users' files only as root.
+    sudo::authorize("shares this machine's file system with a virtual machine")?;
+    // This keeps root's files out of the cache.
+    kernel::Kernel::prepare(&job.kernel)?;
+    // Building the tests may have replaced this program's file.
+    let mut command = process::command(format!("/proc/{}/exe", std::process::id()));
+    let mut command = sudo::elevate(command.arg("vm").args(job.arguments()).current_dir(&job.directory));
+    match process::exit_code(process::forward(&mut command, &mut output.out, &mut output.err)?) {
+        125 => Err(Error::Died { console: "(see above)".to_owned() }),
+        code => Ok(code),
+    }
+}
+
 /// Installs any missing packages needed to run a virtual machine.
 fn install_programs() -> Result<(), Error> {
     if !cfg!(target_arch = "x86_64") {
         return Err(Error::Usage("the virtual machine requires an x86_64 host".to_owned()));
     }
-    // overlayfs opens files with O_NOATIME, which virtiofsd can do for other users' files only as root.
-    setup::require_root("shares this machine's file system with a virtual machine")?;
     let mut missing = Vec::new();
     for (program, package) in
         [("qemu-system-x86_64", "qemu-system-x86"), ("modprobe", "kmod"), ("ip", "iproute2"), ("xz", "xz-utils")]

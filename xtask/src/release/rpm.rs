@@ -1,0 +1,30 @@
+//! Builds the RPM package with rpmbuild.
+
+use std::path::Path;
+
+use super::VERSION;
+use crate::deb::{self, Contents, Packing};
+use crate::error::Error;
+use crate::{cargo, process};
+
+/// Creates the package in `output`.
+pub(super) fn pack(contents: &Contents<'_>, output: &Path) -> Result<(), Error> {
+    let (tree, packaging) = (contents.stage(output.join("rpm"))?, cargo::root().join("packaging"));
+    let scratch = tempfile::tempdir().map_err(Error::file("create", "a temporary directory"))?;
+    let mut macros = vec![
+        format!("_topdir {}", scratch.path().display()),
+        format!("_rpmdir {}", output.display()),
+        format!("tree {}", tree.root().display()),
+        format!("packaging {}", packaging.display()),
+        format!("trunkline_version {}", deb::package_version(VERSION)),
+        format!("_binary_payload {}", if contents.packing == Packing::Fast { "w0.gzdio" } else { "w6.xzdio" }),
+    ];
+    macros.extend(deb::homepage().map(|url| format!("homepage {url}")));
+    let mut command = process::command("rpmbuild");
+    command.args(["-bb", "--quiet", "--target", &format!("{}-linux", contents.architecture.machine())]);
+    command.args(macros.iter().flat_map(|definition| ["--define", definition]));
+    process::output(
+        command.arg(packaging.join("rpm/trunkline.spec")).env("SOURCE_DATE_EPOCH", deb::last_commit_time()),
+    )?;
+    tree.remove()
+}
