@@ -6,6 +6,7 @@
 extern crate engine as trunkline_engine;
 
 mod announce;
+mod artifacts;
 mod background_checks;
 mod bad_input;
 mod bandwidth;

@@ -9,17 +9,17 @@ use testkit::{DhcpServer, Host, Machine, Output, Switch};
 const BUILD_VARIABLES: [&str; 5] =
     ["CARGO_BUILD_", "CARGO_INCREMENTAL", "CARGO_PROFILE_", "CARGO_TARGET_", "RUSTFLAGS"];
 
-pub(super) struct Lan {
+pub(crate) struct Lan {
     _dhcp: DhcpServer,
     pub(super) router: Host,
-    pub(super) host1: Host,
+    pub(crate) host1: Host,
     pub(super) host2: Host,
-    pub(super) laptop: Host,
+    pub(crate) laptop: Host,
     _switch: Switch,
 }
 
 impl Lan {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let switch = Switch::plain().unwrap();
         let router = Host::joined("router", &switch, "192.168.1.1/24").unwrap();
         let [host1, host2, laptop] = [("host1", 10), ("host2", 11), ("laptop", 20)].map(|(name, octet)| {

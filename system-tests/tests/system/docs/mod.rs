@@ -10,7 +10,8 @@ mod policy;
 mod recipes;
 mod runner;
 
-use lan::{Lan, Node};
+pub(crate) use lan::Lan;
+use lan::Node;
 use runner::run_page;
 use std::fs;
 use std::path::Path;
@@ -23,6 +24,16 @@ fn repository() -> &'static Path {
 /// Reads a file, given its path in the repository.
 pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap_or_else(|error| panic!("failed to read {path}: {error}"))
+}
+
+/// Returns the Compose file in the README.
+pub(crate) fn readme_compose_file() -> String {
+    let mut actions = markdown::parse(&read("README.md")).unwrap().into_iter().flat_map(|block| block.actions);
+    let file = actions.find_map(|action| match action {
+        markdown::Action::Write { path, content } if path == "compose.yaml" => Some(content),
+        _ => None,
+    });
+    file.expect("the README has no compose.yaml")
 }
 
 /// Lists the files under a directory of the repository, recursively.
