@@ -149,7 +149,7 @@ codes! {
             "Compare it with the names and labels in `trunkline endpoint ls --format json`.";
         PolicyBlocksNames = "policy_blocks_names",
             "Warning: a policy closes Docker's resolver for a container, and no DNS server takes its place.",
-            "Run `systemctl start trunkline-dns`.";
+            "Start the `trunkline-dns` service.";
         InterfaceUnprotected = "interface_unprotected",
             "A container that a network policy isolates has another interface, which Trunkline does not manage.",
             "Disconnect the container from that interface's network.";

@@ -85,8 +85,8 @@ impl DnsManager {
     pub(crate) fn warnings(&self, cx: &Context) -> Vec<Finding> {
         let ids: Vec<EndpointId> =
             if self.is_stopped() { self.upstreams.lock().keys().cloned().collect() } else { Vec::new() };
-        let problem = "a network policy closes Docker's resolver, so the container resolves no names; hint: run \
-                       `systemctl start trunkline-dns`";
+        let problem = "a network policy closes Docker's resolver, so the container resolves no names; hint: start \
+                       the trunkline-dns service";
         let registry = cx.registry.lock();
         let closed = ids.iter().filter(|id| self.redirect_of(&registry, id).is_some_and(|it| it.all));
         let endpoints = closed.filter_map(|id| registry.endpoints.get(id));
