@@ -19,7 +19,7 @@
 //! [`Queries`] lets hosts query each other on the same port, also if they use an external store.
 //!
 //! A *member* is a host that runs etcd, as a voter or a learner, and holds the CA keys. The other hosts
-//! are *clients*, whose changes a member reviews. See `docs/decisions/managed-cluster.md`.
+//! are *clients*, whose changes a member reviews. See `design/managed-cluster.md`.
 
 #![forbid(unsafe_code)]
 

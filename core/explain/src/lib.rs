@@ -9,7 +9,7 @@
 //! 4. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
 //!
 //! `path` combines them for one flow, and `dns`, `address`, `loss` and `mtu` add what one small packet cannot show.
-//! `multicast` handles broadcast and multicast destinations, without a probe. See docs/decisions/explain.md.
+//! `multicast` handles broadcast and multicast destinations, without a probe. See design/explain.md.
 
 #![forbid(unsafe_code)]
 

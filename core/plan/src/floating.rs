@@ -1,7 +1,7 @@
 //! Floating IPs: addresses that any endpoint of a network may claim with gratuitous ARP or a neighbor advertisement.
 //!
 //! No table records the holder. Endpoints resolve these addresses themselves, as on a LAN, so a failover needs neither
-//! a daemon nor the store. See docs/decisions/floating-ips.md.
+//! a daemon nor the store. See design/floating-ips.md.
 
 use crate::object::Route;
 use ipnet::IpNet;

@@ -1,4 +1,4 @@
-//! Multicast routes, and broadcast and multicast on overlays (`-o multicast`). See `docs/decisions/multicast.md`.
+//! Multicast routes, and broadcast and multicast on overlays (`-o multicast`). See `design/multicast.md`.
 //!
 //! The sending host makes one unicast copy for each receiving host. The VXLAN device takes the receivers of a group
 //! from its multicast database (MDB), and those of all other frames from the all-zero entries of its FDB.

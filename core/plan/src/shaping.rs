@@ -1,4 +1,4 @@
-//! The traffic control objects that enforce bandwidth limits. See `docs/decisions/bandwidth.md`.
+//! The traffic control objects that enforce bandwidth limits. See `design/bandwidth.md`.
 //!
 //! A token bucket qdisc (tc-tbf(8)) can only queue the packets that one link transmits. To limit received packets, or
 //! the sum of several links, a filter redirects them to an intermediate functional block (ifb) device. That device has

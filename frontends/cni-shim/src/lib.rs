@@ -1,7 +1,7 @@
 //! The CNI plugin binary that container runtimes execute. It forwards each request to the daemon and prints the
 //! response.
 //!
-//! The binary starts once per request, so startup time matters (docs/decisions/runtimes.md). This crate is therefore
+//! The binary starts once per request, so startup time matters (design/runtimes.md). This crate is therefore
 //! `no_std`, and the shipped binary does not link libc. [`run`] is the entry point.
 
 #![no_std]

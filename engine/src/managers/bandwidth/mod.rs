@@ -1,4 +1,4 @@
-//! Enforces bandwidth limits with traffic control. See `docs/decisions/bandwidth.md`.
+//! Enforces bandwidth limits with traffic control. See `design/bandwidth.md`.
 
 pub(crate) mod drops;
 mod hooks;

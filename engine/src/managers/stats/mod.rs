@@ -1,4 +1,4 @@
-//! Reads traffic counters on demand, and keeps the totals of each network. See `docs/decisions/statistics.md`.
+//! Reads traffic counters on demand, and keeps the totals of each network. See `design/statistics.md`.
 
 mod read;
 mod sample;

@@ -1,4 +1,4 @@
-//! Runs the background checks. See `docs/decisions/background-checks.md`.
+//! Runs the background checks. See `design/background-checks.md`.
 //!
 //! Each check has a thread, so that a silent DHCP server does not delay the others. A round tests a fixed number of
 //! subjects in rotation, plus a fixed number of those that have failed. No check reads the store.

@@ -5,7 +5,7 @@
 //! packet sockets ─ source ────────────────────────────────┴─ Queue ─ HTTP response
 //! ```
 //!
-//! A full [`Queue`] drops and counts packets, so a slow client delays nothing else. See `docs/decisions/capture.md`.
+//! A full [`Queue`] drops and counts packets, so a slow client delays nothing else. See `design/capture.md`.
 
 mod query;
 mod queue;

@@ -1,4 +1,4 @@
-//! The guarantees in the "Managed clusters" section of SECURITY.md.
+//! The guarantees in the "Managed clusters" section of `design/security.md`.
 
 use super::{attach, etcdctl, etcdctl_line, gossip_key, put, request, voter_and_client};
 use crate::fixtures::cluster::Underlay;
