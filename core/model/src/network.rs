@@ -108,6 +108,11 @@ impl Settings {
         matches!(self.driver, Driver::Macvlan { .. }) && (self.guard || container.rootless)
     }
 
+    /// Returns whether the network must withstand a container that controls its own namespace.
+    pub fn distrusts(&self, container: &crate::Container) -> bool {
+        container.rootless || self.guards(container)
+    }
+
     /// Returns whether the network's interfaces work with a guard, which needs to know their MAC addresses.
     pub fn supports_guard(&self) -> bool {
         use crate::MacvlanMode::{Bridge, Private, Vepa};

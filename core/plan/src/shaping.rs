@@ -4,7 +4,8 @@
 //! the sum of several links, a filter redirects them to an intermediate functional block (ifb) device. That device has
 //! the qdisc, and afterward returns each packet to the place where it was taken (drivers/net/ifb.c).
 
-use model::{EndpointId, Limit};
+use crate::LinkInfo;
+use model::{Endpoint, EndpointId, Limit, Network};
 use std::collections::BTreeMap;
 
 /// The link kind of the devices that hold the queues.
@@ -28,6 +29,9 @@ const MAX_QUEUE: u64 = 16 << 20;
 
 /// The size of the largest segmentation offload packet with the headers of all its segments, in bytes.
 const MAX_GSO_BYTES: u64 = 72 * 1024;
+
+/// A limit that no link reaches, for a device that is needed only to complete checksums.
+const UNLIMITED: Limit = Limit { rate: 1_000_000_000_000, burst: None };
 
 /// The parameters of a token bucket qdisc.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,6 +126,11 @@ pub struct Shaper {
     pub receive: Option<TokenBucket>,
     /// The limit on transmitted packets.
     pub transmit: Option<TokenBucket>,
+    /// Whether the devices have no checksum offload, so that packets leave them with their final contents.
+    ///
+    /// A sender chooses where an offloaded checksum is written. It could otherwise use that to replace any 16 bits of
+    /// a packet, such as a part of its address or port, after the filters have accepted it.
+    pub completes_checksums: bool,
 }
 
 /// The observed state of the links and devices that a [`Shaper`] names.
@@ -175,8 +184,15 @@ pub struct Device {
 /// A change to traffic control. Links are identified by index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Creates the device with this name unless it exists, sets its root qdisc and brings it up.
-    PutDevice(String, TokenBucket),
+    /// Creates a device unless it exists, configures it and brings it up.
+    PutDevice {
+        /// The device's name.
+        name: String,
+        /// The root qdisc.
+        bucket: TokenBucket,
+        /// Whether to turn off checksum offload.
+        completes_checksums: bool,
+    },
     /// Deletes a device.
     DeleteDevice(u32),
     /// Replaces a link's root qdisc.
@@ -201,6 +217,23 @@ pub enum Change {
 }
 
 impl Shaper {
+    /// Plans the limits at one of an endpoint's bridge ports, from nothing that its container can change.
+    pub fn for_port(network: &Network, endpoint: &Endpoint, port: Option<&LinkInfo>) -> Self {
+        // An update changes the limits before it raises the MTU of the links.
+        let mtu = port.map(|port| port.mtu).max(network.settings.mtu).unwrap_or_default();
+        let limits = endpoint.options.bandwidth.effective(network.settings.bandwidth);
+        let completes_checksums = network.settings.distrusts(&endpoint.container);
+        let bucket = |limit| TokenBucket::new(limit, mtu);
+        Self {
+            owner: owner(&endpoint.id).to_owned(),
+            links: Vec::from_iter(port.map(|port| port.index)),
+            receive: limits.egress.or(completes_checksums.then_some(UNLIMITED)).map(bucket),
+            transmit: limits.ingress.map(bucket),
+            completes_checksums,
+            ..Self::default()
+        }
+    }
+
     /// Returns the name of the device for `hook`.
     pub fn device(&self, hook: Hook) -> String {
         format!("{}{}", hook.device_prefix(), self.owner)
@@ -237,7 +270,9 @@ impl Shaper {
             let name = self.device(hook);
             match (self.redirected(hook), observed.devices.get(&name)) {
                 (Some(bucket), Some(device)) if device.up && bucket.matches(device.root) => {}
-                (Some(bucket), _) => changes.push(Change::PutDevice(name, bucket)),
+                (Some(bucket), _) => {
+                    changes.push(Change::PutDevice { name, bucket, completes_checksums: self.completes_checksums })
+                }
                 (None, device) => removals.extend(device.map(|device| Change::DeleteDevice(device.index))),
             }
         }

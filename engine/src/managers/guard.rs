@@ -5,7 +5,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::findings::{AUTO_REPAIR_HINT, changes, endpoint_finding};
-use crate::host::guard::{guard_links, guard_netns, guard_path};
+use crate::host::guard::{guard_links, guard_netns, guard_path, protect_port};
 use crate::host::links::{ADDRESS_IN_USE, converge_link, converge_port};
 use crate::managers::Manager;
 use crate::managers::dns::Leases;
@@ -45,7 +45,11 @@ impl GuardManager {
         cx.nftables.set(&Owner::Endpoint(endpoint.id.clone()), &netns, table)?;
         converge_link(cx, &netns, &bridge)?;
         converge_link(cx, &netns, &uplink)?;
-        cx.kernel.observe_port(&netns, &port)?.map_or(Ok(()), |_| converge_port(cx, &netns, &port))
+        if cx.kernel.observe_port(&netns, &port)?.is_none() {
+            return Ok(());
+        }
+        protect_port(cx, &netns, network, endpoint, &port)?;
+        converge_port(cx, &netns, &port)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Gives a recreated endpoint the addresses that its container had before.
 
+use crate::Error;
 use crate::registry::Registry;
 use crate::registry::docker_assignments::docker_assignment;
 use crate::registry::request::{EndpointRequest, mac_holder};
@@ -7,10 +8,13 @@ use crate::schema;
 use crate::schema::sticky;
 use crate::schema::sticky::{Departure, Holder, PreviousAssignment};
 use model::{Endpoint, MacAddr, Network, NetworkId, Runtime, Timestamp};
+use std::cmp::Reverse;
 use std::net::IpAddr;
 
 /// The maximum number of a container's own older records that one removal deletes.
 const MAX_SUPERSEDED: usize = 4;
+/// The number of records that a user without privileges keeps on a network, so that they cannot displace the others.
+const MAX_PER_USER: usize = 64;
 
 /// Builds the assignment record to store when `endpoint` is removed. Returns `None` if its addresses are not sticky.
 pub(crate) fn departure(
@@ -29,10 +33,32 @@ pub(crate) fn departure(
     };
     let superseded = registry.previous_assignments.on(&network.id).filter(is_superseded).take(MAX_SUPERSEDED);
     let mut evicted: Vec<String> = superseded.map(|(key, _)| key.to_owned()).collect();
+    if evicted.is_empty() && endpoint.container.rootless {
+        let own = registry.previous_assignments.on(&network.id).filter(|(_, old)| is_same_user(old, endpoint));
+        let mut own = Vec::from_iter(own.filter(|(other, _)| *other != key));
+        own.sort_by_key(|(_, old)| Reverse(old.released));
+        evicted.extend(own.into_iter().skip(MAX_PER_USER).take(MAX_SUPERSEDED).map(|(key, _)| key.to_owned()));
+    }
     if evicted.is_empty() {
         evicted = registry.previous_assignments.surplus(&network.id, &key);
     }
     Some(Departure { key, assignment, evicted })
+}
+
+/// Fails if a rootless endpoint has the static address of a stopped container that is not its user's.
+pub(crate) fn reject_foreign_addresses(registry: &Registry, endpoint: &Endpoint) -> Result<(), Error> {
+    let is_foreign = |address: &IpAddr| {
+        let mut fixed = registry.previous_assignments.on(&endpoint.network).filter(|(_, old)| old.fixed);
+        fixed.any(|(_, old)| old.addresses.contains(address) && !is_same_user(old, endpoint))
+    };
+    let mut own = endpoint.ep_iface.addresses().filter(|_| endpoint.container.rootless).map(|it| it.addr());
+    own.find(is_foreign).map_or(Ok(()), |address| {
+        Err(Error::Forbidden(format!("permission denied: {address} is the static address of another user's container")))
+    })
+}
+
+fn is_same_user(assignment: &PreviousAssignment, endpoint: &Endpoint) -> bool {
+    assignment.holder.container.rootless && assignment.holder.container.namespace == endpoint.container.namespace
 }
 
 /// Adds a committed assignment record to the registry, unless its network was removed.

@@ -92,11 +92,9 @@ fn default_applies_only_to_new_overlays_without_the_option() {
         cluster.hosts.iter().for_each(|host| drop(host.attach(network, "sandbox").unwrap()));
     }
     cluster.await_sync();
-    let findings = cluster.hosts[0].findings();
-    assert!(
-        matches!(&findings[..], [only] if only.contains("before") && only.contains("not encrypted")),
-        "{findings:?}"
-    );
+    let mut warnings = cluster.hosts[0].findings();
+    warnings.retain(|finding| finding.contains("overlay_not_encrypted"));
+    assert!(matches!(&warnings[..], [only] if only.starts_with("network before:")), "{warnings:?}");
 
     // Joining without the option accepts the network as it is, whatever the default is now.
     second.define_network("before", &before).unwrap();

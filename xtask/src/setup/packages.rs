@@ -43,6 +43,7 @@ pub(crate) const NETWORK_TESTS: List = &[
     ("dig", "bind9-dnsutils"),
     ("iptables-nft", "iptables"),
     ("openssl", "openssl"),
+    ("python3", "python3"),
     ("sysctl", "procps"),
     ("wg", "wireguard-tools"),
     ("wireguard-go", "wireguard-go"),

@@ -40,7 +40,8 @@ fn second_link_moves_the_limit_from_the_root_qdisc_to_a_device() {
         priority: limit.priority(Hook::Transmit),
         device: device.clone(),
     };
-    let expected = [Change::PutDevice(device.clone(), limit), redirect(2), Change::DeleteRoot(2), redirect(3)];
+    let put = Change::PutDevice { name: device.clone(), bucket: limit, completes_checksums: false };
+    let expected = [put, redirect(2), Change::DeleteRoot(2), redirect(3)];
     assert_eq!(shaper(&[2, 3]).delta(&observed), expected);
     assert_eq!(device_owner(&device), Some("0123456789"));
 }

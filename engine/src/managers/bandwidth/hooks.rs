@@ -4,7 +4,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::findings::{AUTO_REPAIR_HINT, endpoint_finding};
 use crate::host::sandbox::{SandboxLinks, observe_sandbox};
-use crate::managers::bandwidth::{BandwidthManager, limits};
+use crate::managers::bandwidth::{BandwidthManager, needs_shapers};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::registry::Registry;
 use kernel::{KernelEvent, Netns};
@@ -20,8 +20,8 @@ impl Manager for BandwidthManager {
 
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         // A Docker container's limits are applied too late to keep it from starting.
-        if !limits(network, endpoint).is_empty() && !self.is_supported.load(Relaxed) {
-            let failed = Error::kernel("limit the bandwidth of container", endpoint.display_name());
+        if needs_shapers(network, endpoint) && !self.is_supported.load(Relaxed) {
+            let failed = Error::kernel("set up traffic control for container", endpoint.display_name());
             cx.kernel.supports(DEVICE_KIND).map_err(failed)?;
             self.is_supported.store(true, Relaxed);
         }

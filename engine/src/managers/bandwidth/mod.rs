@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// Owns the qdiscs, filters and ifb devices of the endpoints that have limits, and does nothing for the others.
+/// Owns the qdiscs, filters and ifb devices of the endpoints that need them, and does nothing for the others.
 pub(crate) struct BandwidthManager {
     overlay: Arc<OverlayManager>,
     /// The endpoints that may have objects in the kernel. An endpoint whose limits were removed stays here until its
@@ -33,10 +33,15 @@ impl BandwidthManager {
         Self { overlay, shaped, is_supported, may_have_strays: AtomicBool::new(true) }
     }
 
-    /// Returns whether the endpoint has limits, or may still have the objects of earlier ones.
+    /// Returns whether the endpoint needs objects in the kernel, or may still have those of earlier limits.
     fn is_shaped(&self, network: &Network, endpoint: &Endpoint) -> bool {
-        !limits(network, endpoint).is_empty() || self.shaped.lock().contains(&endpoint.id)
+        needs_shapers(network, endpoint) || self.shaped.lock().contains(&endpoint.id)
     }
+}
+
+/// Returns whether the endpoint has limits, or needs [its checksums completed](plan::shaping::Shaper).
+fn needs_shapers(network: &Network, endpoint: &Endpoint) -> bool {
+    !limits(network, endpoint).is_empty() || network.settings.distrusts(&endpoint.container)
 }
 
 fn limits(network: &Network, endpoint: &Endpoint) -> Bandwidth {

@@ -8,7 +8,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::guard::{guard_links, guard_netns};
 use crate::host::sandbox::SandboxLinks;
-use crate::managers::bandwidth::{BandwidthManager, limits};
+use crate::managers::bandwidth::{BandwidthManager, limits, needs_shapers};
 use crate::netns::netns_of;
 use kernel::Netns;
 use model::{Endpoint, Network};
@@ -24,23 +24,18 @@ impl BandwidthManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<Vec<(Netns, Shaper)>, kernel::Error> {
+        let outside = |port: Option<LinkInfo>| Shaper::for_port(network, endpoint, port.as_ref());
+        if let Some([.., port]) = guard_links(cx, network, endpoint) {
+            let guard = guard_netns(cx, &endpoint.id)?;
+            let shaper = outside(find_port(cx, &guard, Some(port))?);
+            return Ok(vec![(guard, shaper)]);
+        }
         let inner: Vec<&LinkInfo> = [&links.link].into_iter().chain(links.egress.as_ref().map(|e| &e.inner)).collect();
         // An update changes the limits before it raises the MTU of the links.
         let mtu = inner.iter().map(|link| link.mtu).chain(network.settings.mtu).max().unwrap_or_default();
         let limits = limits(network, endpoint);
         let [ingress, egress] = [limits.ingress, limits.egress].map(|limit| Some(TokenBucket::new(limit?, mtu)));
         let is_overlay = network.settings.driver.is_overlay();
-        let outside = |port: Option<u32>| Shaper {
-            links: port.into_iter().collect(),
-            receive: egress,
-            transmit: ingress,
-            ..unlimited(endpoint)
-        };
-        if let Some([.., port]) = guard_links(cx, network, endpoint) {
-            let guard = guard_netns(cx, &endpoint.id)?;
-            let shaper = outside(find_port(cx, &guard, Some(port))?);
-            return Ok(vec![(guard, shaper)]);
-        }
         // The bridge port alone is enough for an overlay endpoint with one link.
         let is_inside = !is_overlay || inner.len() > 1;
         let sandbox = Shaper {
@@ -58,7 +53,7 @@ impl BandwidthManager {
             _ if !endpoint.egress.is_empty() => {
                 outside(find_port(cx, &Netns::Host, plan::overlay::egress_port(endpoint))?)
             }
-            Some(dockers) => Shaper { has_other_owners: true, ..outside(Some(dockers.port.index)) },
+            Some(dockers) => Shaper { has_other_owners: true, ..outside(Some(dockers.port.clone())) },
             None => Shaper { released: peers(&links.others), ..unlimited(endpoint) },
         };
         shapers.push((Netns::Host, host));
@@ -76,7 +71,7 @@ impl BandwidthManager {
         self.shaped.lock().insert(endpoint.id.clone());
         let result = self.desired_shapers(cx, network, endpoint, links).and_then(|shapers| apply(cx, &shapers));
         result.map_err(Error::kernel("limit the bandwidth of container", endpoint.display_name()))?;
-        if limits(network, endpoint).is_empty() {
+        if !needs_shapers(network, endpoint) {
             self.shaped.lock().remove(&endpoint.id);
         }
         Ok(())
@@ -107,6 +102,11 @@ impl BandwidthManager {
         endpoint: &Endpoint,
     ) -> Result<(), kernel::Error> {
         let sandbox = Some(netns_of(&endpoint.attachment)).filter(|netns| *netns != Netns::Host);
+        if endpoint.container.rootless {
+            // Its user can make any change in the sandbox fail, which must not keep the endpoint from being removed.
+            let _ = apply(cx, &Vec::from_iter(sandbox.clone().map(|netns| (netns, unlimited(endpoint)))));
+        }
+        let sandbox = sandbox.filter(|_| !endpoint.container.rootless);
         let remaining: Vec<LinkInfo> = match sandbox.as_ref().map(|netns| cx.kernel.observe(netns, None)).transpose() {
             Err(error) if error.is_namespace_gone() => Vec::new(),
             links => links?.into_iter().flatten().map(|link| link.info).collect(),
@@ -125,10 +125,10 @@ fn unlimited(endpoint: &Endpoint) -> Shaper {
     Shaper { owner: owner(&endpoint.id).to_owned(), ..Shaper::default() }
 }
 
-/// Returns the index of a bridge port. The lookup does not depend on anything that the container can change.
-fn find_port(cx: &Context, netns: &Netns, plan: Option<LinkPlan>) -> Result<Option<u32>, kernel::Error> {
+/// Returns a bridge port. The lookup does not depend on anything that the container can change.
+fn find_port(cx: &Context, netns: &Netns, plan: Option<LinkPlan>) -> Result<Option<LinkInfo>, kernel::Error> {
     let port = plan.map(|plan| cx.kernel.observe_port(netns, &plan)).transpose()?.flatten();
-    Ok(port.map(|port| port.info.index))
+    Ok(port.map(|port| port.info))
 }
 
 /// Returns the indexes that the peers of a sandbox's `links` have, if they are on the host.

@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::default_route_mtu;
+use crate::host::guard::protect_port;
 use crate::host::links::EXISTS;
 use crate::managers::egress::EgressManager;
 use crate::managers::egress::bridge::inbound_routes;
@@ -41,6 +42,7 @@ impl EgressManager {
         }
         let link = repair(&netns, &plan, observed.as_ref(), &ops)?;
         self.links.lock().extend(link.map(|link| (endpoint.id.clone(), link)));
+        protect_port(cx, &Netns::Host, network, endpoint, &port).map_err(failed())?;
         // If the veth pair was just created, its bridge port has no configuration to read.
         let observed_port =
             if observed.is_some() { cx.kernel.observe_port(&Netns::Host, &port).map_err(failed())? } else { None };

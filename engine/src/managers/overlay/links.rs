@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::guard::guarded_plan;
+use crate::host::guard::{guarded_plan, protect_port};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::netns::netns_of;
 use kernel::{LinkRef, Netns};
@@ -87,6 +87,7 @@ impl OverlayManager {
         }
         claimed()?;
         if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
+            protect_port(cx, &overlay_ns.netns(), network, endpoint, &port).map_err(failed())?;
             let ops = plan::delta(&port, None);
             cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
         }
@@ -103,6 +104,7 @@ impl OverlayManager {
         let observed = cx.kernel.observe_port(&overlay_ns.netns(), &port).map_err(failed())?;
         let ops = plan::delta(&port, observed.as_ref());
         if !ops.is_empty() && observed.is_some() {
+            protect_port(cx, &overlay_ns.netns(), network, endpoint, &port).map_err(failed())?;
             cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(failed())?;
         }
         Ok(())

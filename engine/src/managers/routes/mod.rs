@@ -58,8 +58,9 @@ impl Manager for RouteManager {
         };
         let unused = endpoint.namespace_routes.iter().copied().filter(|route| !is_needed(*route));
         let ops: Vec<Op> = unused.map(Op::DelNamespaceRoute).collect();
-        apply(cx, endpoint, &ops)
-            .map_err(Error::kernel("remove the static routes of container", endpoint.display_name()))
+        // A rootless container's user can make this fail, which must not keep the endpoint from being removed.
+        let removed = apply(cx, endpoint, &ops).or_else(|error| endpoint.container.rootless.then_some(()).ok_or(error));
+        removed.map_err(Error::kernel("remove the static routes of container", endpoint.display_name()))
     }
 }
 

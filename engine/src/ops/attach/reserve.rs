@@ -13,7 +13,7 @@ use crate::registry::phase::Phase;
 use crate::registry::request::{EndpointRequest, check_request, endpoint_name, mac_holder};
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::registry::reuse::reuse_addresses;
-use crate::registry::sticky::{previous_mac, request_previous_addresses};
+use crate::registry::sticky::{previous_mac, reject_foreign_addresses, request_previous_addresses};
 use crate::schema::sticky::PreviousAssignment;
 use crate::system::entropy;
 use crate::{Error, schema};
@@ -81,7 +81,10 @@ pub(super) fn reserve<'a>(
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
     endpoint.fixed = allocation.is_static;
     endpoint.static_mac = workload.request.mac.is_some() || endpoint.options.ip.is_some();
-    if let Err(error) = managers.iter().try_for_each(|manager| manager.reserve(&registry, &network, &mut endpoint)) {
+    // Releasing such an address as a static one keeps it last in line.
+    let reserved = reject_foreign_addresses(&registry, &endpoint).inspect_err(|_| endpoint.fixed = true);
+    let reserve = |()| managers.iter().try_for_each(|manager| manager.reserve(&registry, &network, &mut endpoint));
+    if let Err(error) = reserved.and_then(reserve) {
         allocation.release(&mut registry, &network, &endpoint);
         return Err(error);
     }

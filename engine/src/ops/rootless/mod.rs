@@ -53,7 +53,7 @@ impl<'a> Rootless<'a> {
         let (network, quota) = self.authorize(name)?;
         let spec = restricted_spec(account, &network, request)?;
         let workload = Workload::direct(cx, &spec, self.locate(&request.target)?)?;
-        check_addresses(&cx.registry.lock(), &network, &workload.request)?;
+        check_addresses(&network, &workload.request)?;
         let _guard = cx.locks.take([Lock::Quota(network.id.clone(), account.uid)]);
         for previous in self.endpoints(&network).iter().filter(|endpoint| endpoint.owner == spec.owner) {
             lock_and_detach(cx, managers, &previous.id)?;

@@ -1,12 +1,10 @@
 //! The limits on what a user without privileges can request.
 
 use crate::Error;
-use crate::registry::Registry;
 use crate::registry::request::EndpointRequest;
 use model::request::{ConnectRequest, EndpointSpec};
 use model::rootless::Account;
 use model::{Container, EndpointOptions, ErrorCode, Labels, Limit, LinkName, Name, NameKind, Network, Owner, Runtime};
-use std::net::IpAddr;
 
 /// The maximum number of static routes, which become part of the endpoint's record.
 const MAX_ROUTES: usize = 32;
@@ -82,22 +80,14 @@ pub(super) fn restricted_spec(
     })
 }
 
-/// Rejects a static address that the user could not also have got dynamically, or that belongs to a stopped container
-/// of someone else.
-pub(super) fn check_addresses(registry: &Registry, network: &Network, request: &EndpointRequest) -> Result<(), Error> {
+/// Rejects a static address that the user could not also have got dynamically.
+pub(super) fn check_addresses(network: &Network, request: &EndpointRequest) -> Result<(), Error> {
     let settings = &network.settings;
-    let is_anothers = |address: IpAddr| {
-        let mut fixed = registry.previous_assignments.on(&network.id).filter(|(_, old)| old.fixed);
-        fixed.any(|(_, old)| {
-            old.addresses.contains(&address) && old.holder.container.namespace != request.container.namespace
-        })
-    };
     for address in request.addresses() {
         let reason = match network.subnet_of(address) {
             Some(subnet) if !subnet.is_dynamic(address) => "it is outside the network's IP range",
             Some(subnet) if subnet.gateway == Some(address) || settings.via.contains(&address) => "it is a gateway",
             _ if settings.failover => "the network has the failover option",
-            _ if is_anothers(address) => "it is the static address of another user's container",
             _ => continue,
         };
         return Err(Error::Forbidden(format!(

@@ -59,10 +59,11 @@ pub(super) type UserPermit = Arc<u32>;
 impl UserConnections {
     /// Counts a new connection. Returns `None` if it would exceed a limit for non-root users.
     pub(super) fn try_acquire(&mut self, caller: Caller, limits: &Limits) -> Option<UserPermit> {
-        let permit = Arc::new(caller.uid);
+        let subordinate = || range_start(&std::fs::read_to_string("/etc/subuid").ok()?, caller.uid);
+        let permit = Arc::new((!caller.is_root()).then(subordinate).flatten().unwrap_or(caller.uid));
         if !caller.is_root() {
             self.0.retain(|permit| permit.strong_count() > 0);
-            let from_user = self.0.iter().filter_map(Weak::upgrade).filter(|uid| **uid == caller.uid).count();
+            let from_user = self.0.iter().filter_map(Weak::upgrade).filter(|uid| *uid == permit).count();
             if from_user >= limits.max_per_user || self.0.len() >= limits.max_unprivileged {
                 return None;
             }
@@ -72,9 +73,24 @@ impl UserConnections {
     }
 }
 
+/// Returns the first ID of the range in subuid(5) that contains `uid`. One user can act as all IDs in a range.
+fn range_start(subuid: &str, uid: u32) -> Option<u32> {
+    subuid.lines().find_map(|line| {
+        let mut numbers = line.split(':').skip(1).map(|field| field.trim().parse::<u32>().ok());
+        let (start, count) = (numbers.next()??, numbers.next()??);
+        (uid.checked_sub(start)? < count).then_some(start)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn subordinate_ids_count_as_one_user() {
+        let starts = [1000, 100_000, 165_535, 165_536].map(|uid| range_start("invalid\nalice:100000:65536\n", uid));
+        assert_eq!(starts, [None, Some(100_000), Some(100_000), None]);
+    }
 
     #[test]
     fn user_limits_apply_to_all_users_except_root() {

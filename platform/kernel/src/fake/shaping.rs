@@ -29,7 +29,7 @@ impl State {
     pub(super) fn shape(&mut self, netns: &Netns, change: &Change) -> Result<(), Error> {
         let key = self.netns(netns)?;
         match *change {
-            Change::PutDevice(ref name, bucket) => {
+            Change::PutDevice { ref name, bucket, .. } => {
                 let index = self.device(key, name).map_or_else(|_| self.add_device(key, name), Ok)?;
                 self.queues(key, index)?.root = Some(bucket);
             }

@@ -292,7 +292,7 @@ impl<'a> LinkEditor<'a> {
             return self.context.sockets.take();
         }
         self.enter()?;
-        host::open_socket()
+        host::open_socket().map(|socket| socket.limited_for(self.namespace_id))
     }
 
     fn socket(&mut self) -> Result<&mut Socket, Error> {

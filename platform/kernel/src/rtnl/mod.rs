@@ -193,7 +193,7 @@ impl Rtnl {
                 let mut socket = {
                     let namespace = self.context.sandbox(sandbox)?;
                     let _guard = namespace.enter()?;
-                    host::open_socket()?
+                    host::open_socket()?.limited_for(Some(&sandbox.id))
                 };
                 work(&mut socket)
             }

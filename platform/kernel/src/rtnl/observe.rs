@@ -38,7 +38,7 @@ pub(super) fn name(socket: &Socket, index: u32) -> Result<String, NetlinkError> 
 
 /// Returns a link's MAC address, or `None` if it is not an Ethernet link (SIOCGIFHWADDR).
 pub(super) fn address(socket: &Socket, name: &str) -> Result<Option<MacAddr>, NetlinkError> {
-    let response = link_ioctl(socket, name, libc::SIOCGIFHWADDR as libc::Ioctl)?;
+    let response = link_ioctl(socket, name, libc::SIOCGIFHWADDR as libc::Ioctl, &mut [])?;
     // SAFETY: SIOCGIFHWADDR initializes this union member.
     let found = unsafe { response.ifr_ifru.ifru_hwaddr };
     let bytes: Vec<u8> = found.sa_data.iter().take(6).map(|byte| *byte as u8).collect();
@@ -48,13 +48,24 @@ pub(super) fn address(socket: &Socket, name: &str) -> Result<Option<MacAddr>, Ne
 
 /// Returns a link's MTU in bytes (SIOCGIFMTU).
 pub(super) fn mtu(socket: &Socket, name: &str) -> Result<u32, NetlinkError> {
-    let response = link_ioctl(socket, name, libc::SIOCGIFMTU as libc::Ioctl)?;
+    let response = link_ioctl(socket, name, libc::SIOCGIFMTU as libc::Ioctl, &mut [])?;
     // SAFETY: SIOCGIFMTU initializes this union member.
     Ok(unsafe { response.ifr_ifru.ifru_mtu }.unsigned_abs())
 }
 
-/// Runs a netdevice(7) ioctl on the link `name`.
-fn link_ioctl(socket: &Socket, name: &str, command: libc::Ioctl) -> Result<libc::ifreq, NetlinkError> {
+/// Makes the kernel compute checksums before a link transmits, like `ethtool -K NAME tx off`.
+pub(super) fn disable_checksum_offload(socket: &Socket, name: &str) -> Result<(), NetlinkError> {
+    const ETHTOOL_STXCSUM: u32 = 0x17;
+    link_ioctl(socket, name, libc::SIOCETHTOOL as libc::Ioctl, &mut [ETHTOOL_STXCSUM, 0]).map(drop)
+}
+
+/// Runs a netdevice(7) ioctl on the link `name`. `data` is the structure that the command expects, if any.
+fn link_ioctl(
+    socket: &Socket,
+    name: &str,
+    command: libc::Ioctl,
+    data: &mut [u32],
+) -> Result<libc::ifreq, NetlinkError> {
     // SAFETY: `ifreq` is a plain C struct for which all zeros is a valid value.
     let mut request: libc::ifreq = unsafe { mem::zeroed() };
     if name.len() >= request.ifr_name.len() {
@@ -63,7 +74,8 @@ fn link_ioctl(socket: &Socket, name: &str, command: libc::Ioctl) -> Result<libc:
     for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *to = from as libc::c_char;
     }
-    // SAFETY: the descriptor is open, the name ends with a zero, and the kernel writes no more than an `ifreq`.
+    request.ifr_ifru.ifru_data = data.as_mut_ptr().cast();
+    // SAFETY: the descriptor is open, the name ends with a zero, and the kernel accesses only the `ifreq` and `data`.
     let result = unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), command, &raw mut request) };
     if result == 0 { Ok(request) } else { Err(io::Error::last_os_error().into()) }
 }

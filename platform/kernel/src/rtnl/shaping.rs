@@ -52,7 +52,9 @@ pub(super) fn apply(rtnl: &Rtnl, netns: &Netns, changes: &[Change]) -> Result<()
     let socket = &mut host::open_socket()?;
     for change in changes {
         match change {
-            Change::PutDevice(name, bucket) => put_device(socket, name, *bucket).map(drop),
+            Change::PutDevice { name, bucket, completes_checksums } => {
+                put_device(socket, name, *bucket, *completes_checksums).map(drop)
+            }
             Change::DeleteDevice(index) => {
                 delete::delete(&rtnl.context.deleters, host::open_socket()?, &delete::listen()?, *index)
                     .map_err(|error| error.with_op("delete an ifb interface"))
@@ -72,13 +74,13 @@ pub(super) fn apply(rtnl: &Rtnl, netns: &Netns, changes: &[Change]) -> Result<()
 
 /// Creates one of each object in the calling thread's namespace, which must be a temporary one.
 pub(super) fn probe(socket: &mut Socket) -> Result<(), Error> {
-    let device = put_device(socket, "probe", TokenBucket { rate: 1 << 20, burst: 1 << 16, queue: 1 << 16 })?;
+    let device = put_device(socket, "probe", TokenBucket { rate: 1 << 20, burst: 1 << 16, queue: 1 << 16 }, false)?;
     let loopback = observe::index(socket, "lo").map_err(|error| error.with_op("find lo"))?;
     add_redirect(socket, loopback, Hook::Receive, MIN_PRIORITY, device)
 }
 
 /// Configures a device in the calling thread's namespace, and returns its index.
-fn put_device(socket: &mut Socket, name: &str, bucket: TokenBucket) -> Result<u32, Error> {
+fn put_device(socket: &mut Socket, name: &str, bucket: TokenBucket, completes_checksums: bool) -> Result<u32, Error> {
     let op = || format!("link add {name} ({DEVICE_KIND})");
     if find_device(socket, name)?.is_none() {
         create(socket, links::create_plain(name, DEVICE_KIND))
@@ -89,6 +91,9 @@ fn put_device(socket: &mut Socket, name: &str, bucket: TokenBucket) -> Result<u3
     let no_ipv6 = Sysctl { family: SysctlFamily::Ipv6, key: "disable_ipv6".into(), value: "1".into() };
     sysctl::set(&no_ipv6, name, op)?;
     put_root(socket, index, bucket)?;
+    if completes_checksums {
+        observe::disable_checksum_offload(socket, name).map_err(|error| error.with_op(op()))?;
+    }
     socket.request(links::set_up(index), 0).map_err(|error| error.with_op(op()))?;
     Ok(index)
 }

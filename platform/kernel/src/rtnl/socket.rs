@@ -4,6 +4,7 @@ mod batch;
 
 use crate::Error;
 use crate::sys::netlink::{find, number_at, text};
+use model::NamespaceId;
 use netlink_packet_core::{
     Emitable, NLM_F_ACK, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE,
     NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NetlinkSerializable,
@@ -22,6 +23,9 @@ const MAX_ACK_BYTES: usize = 1024;
 
 /// The maximum number of attempts at a dump that concurrent changes interrupt (NLM_F_DUMP_INTR).
 const MAX_DUMP_ATTEMPTS: usize = 64;
+
+/// The number of bytes that one socket may receive from a namespace that a user without privileges controls.
+const USER_BUDGET_BYTES: usize = 1 << 20;
 
 /// NLMSGERR_ATTR_MSG of linux/netlink.h.
 const EXTACK_MESSAGE: u16 = 1;
@@ -59,6 +63,8 @@ pub struct Socket {
     incoming: Vec<u8>,
     /// Whether a request was interrupted, so that stale responses may be queued.
     broken: bool,
+    /// The number of bytes that the socket may still receive, if that is limited.
+    budget: Option<usize>,
 }
 
 impl Socket {
@@ -77,7 +83,12 @@ impl Socket {
         inner.set_ext_ack(true)?;
         inner.set_cap_ack(true)?;
         inner.set_netlink_get_strict_chk(true)?;
-        Ok(Self { inner, sequence: 0, outgoing: Vec::new(), incoming: Vec::new(), broken: false })
+        Ok(Self { inner, sequence: 0, outgoing: Vec::new(), incoming: Vec::new(), broken: false, budget: None })
+    }
+
+    /// Limits the size of all responses if a user controls `namespace`, and could fill it with millions of routes.
+    pub(super) fn limited_for(self, namespace: Option<&NamespaceId>) -> Self {
+        Self { budget: namespace.and_then(|id| id.user).map(|_| USER_BUDGET_BYTES), ..self }
     }
 
     /// Opens a raw socket subscribed to the given multicast groups.
@@ -202,6 +213,11 @@ impl Socket {
         let (mut objects, mut interrupted) = (Vec::new(), false);
         loop {
             self.receive()?;
+            if let Some(budget) = &mut self.budget {
+                let extack = || Some("the namespace has too many interfaces, addresses or routes".into());
+                let remaining = budget.checked_sub(self.incoming.len());
+                *budget = remaining.ok_or_else(|| NetlinkError { errno: libc::E2BIG, extack: extack() })?;
+            }
             for message in Messages(&self.incoming) {
                 if message.sequence_number() != self.sequence {
                     continue;

@@ -15,6 +15,7 @@ const OWN6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x56, 0, 0, 0, 0, 0, 0x200);
 const VICTIM: Ipv4Addr = Ipv4Addr::new(192, 168, 56, 100);
 const VICTIM6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x56, 0, 0, 0, 0, 0, 0x100);
 const VLAN_20: &[u8] = &[0x81, 0, 0, 20];
+const OFFLOAD: &str = include_str!("offload.py");
 const ATTEMPT: Duration = Duration::from_millis(500);
 
 fn ipv4(source: Ipv4Addr, protocol: u8, payload: &[u8]) -> Vec<u8> {
@@ -69,6 +70,7 @@ fn frames(own: MacAddr, is_allowed: bool) -> Vec<(&'static str, Vec<u8>)> {
         ("a DHCP reply from any port", ipv4(OWN, 17, &udp(68))),
         ("a DHCP request", ipv4(OWN, 17, &udp(67))),
         ("a DHCPv6 reply", ipv6(OWN6, 17, &udp(546))),
+        ("a multicast router advertisement", ipv4(OWN, 2, &icmp(0x30))),
         ("VRRP", ipv4(OWN, 112, &[0; 8])),
         ("another EtherType", [&[0x88, 0xb5][..], &[0; 46]].concat()),
     ];
@@ -115,6 +117,17 @@ impl Attacker<'_> {
             let has_arrived = || capture.count(|frame| frame.destination.0 == marker) > 0;
             if is_allowed { until(name, has_arrived) } else { self.expect(name, has_arrived) }
         }
+    }
+
+    /// Has checksum offload change a packet's port after a filter could have read it.
+    fn rewrite_after_the_filter(&self) {
+        let Lab { host, router, .. } = *self.lab;
+        host.run("python3", ["-c", OFFLOAD]).unwrap();
+        let client = router.enter(|| UdpSocket::bind("0.0.0.0:68")).unwrap().unwrap();
+        client.set_nonblocking(true).unwrap();
+        assert!(self.run(&format!("python3 - {OWN} 255.255.255.255 <<'END'\n{OFFLOAD}END")));
+        self.settle();
+        self.expect("checksum offload", || client.recv(&mut [0; 2]).is_ok());
     }
 
     /// Lets `sender` send a datagram to `destination` until `witness` has seen it, and checks the attacker's view.
@@ -181,6 +194,7 @@ pub(crate) fn assert_guard_stops_attacks() {
             attacker.settle();
             until!(attacker.user.netns().enter(|| connects(VICTIM.into(), ATTEMPT)).unwrap());
             attacker.forge_frames();
+            attacker.rewrite_after_the_filter();
             assert!(attacker.run("ip address add 192.168.56.77/24 dev eth0"));
             attacker.expect("an unassigned address", || {
                 lab.router.enter(|| connects([192, 168, 56, 77].into(), ATTEMPT)).unwrap()

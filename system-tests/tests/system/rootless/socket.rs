@@ -35,9 +35,9 @@ fn users_get_only_what_was_granted() {
         for target in [bob.target(), root.target(), host, Target::Pid(alice.pid()), Target::Path("/mnt/net".into())] {
             assert_refused(alice.connect("lan", "web", |it| it.target = target), PermissionDenied);
         }
-        lab.trunkline(&format!("network connect --ip 192.168.56.130 lan {}", root.pid()));
+        lab.trunkline(&format!("network connect lan {}", root.pid()));
         assert_refused(alice.disconnect("lan", root.target()), PermissionDenied);
-        lab.trunkline(&format!("network disconnect lan {}", root.pid()));
+        lab.trunkline("run --name db --network lan --ip 192.168.56.130 true");
         let changes: [fn(&mut ConnectRequest); 5] = [
             |it| it.define = Some(NetworkSpec::default()),
             |it| it.endpoint.mac_address = Some("02:00:00:00:00:01".into()),
@@ -105,5 +105,34 @@ fn endpoints_survive_the_daemon_and_leave_nothing_behind() {
         std::fs::write(lab.config, "").unwrap();
         lab.daemon.launch().unwrap();
         assert!(!lab.socket().exists());
+    });
+}
+
+#[test]
+fn users_cannot_exhaust_or_mislead_the_daemon() {
+    Lab::run(|lab| {
+        lab.trunkline("network rm lan");
+        lab.trunkline("network create -o parent=eth0 --subnet 192.168.56.0/24 --ip-range 192.168.56.128/31 lan");
+        let (alice, bob) = (lab.user(ALICE), lab.user(BOB));
+
+        // The kernel can neither add nor delete this route.
+        let route = serde_json::json!([{ "destination": "fd01::/64", "target": { "via": "10.0.0.1" }, "metric": 1 }]);
+        let route = serde_json::from_value(route).unwrap();
+        alice.connect("lan", "web", |it| it.endpoint.namespace_routes = route).unwrap_err();
+        assert_eq!(lab.daemon.intents().unwrap(), 0);
+
+        // Bob's static address becomes the next one that the allocator would choose.
+        for (user, address) in [(&bob, "192.168.56.128"), (&alice, "192.168.56.129")] {
+            user.connect("lan", "db", |it| it.endpoint.ip = Some(address.into())).unwrap();
+            user.disconnect("lan", Target::Owner(owner("db"))).unwrap();
+        }
+        assert_refused(alice.connect("lan", "web", |_| {}), PermissionDenied);
+        alice.connect("lan", "web", |_| {}).unwrap();
+
+        let routes = "seq -f 'route add blackhole fd00::%04g' 9999 | ip -batch -";
+        assert!(alice.shell(lab.host, routes).success());
+        assert!(lab.daemon.cli(["check"]).unwrap().stdout.contains("too many"));
+        alice.disconnect("lan", Target::Owner(owner("web"))).unwrap();
+        lab.trunkline("check");
     });
 }
