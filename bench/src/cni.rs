@@ -52,6 +52,8 @@ struct Results {
     concurrency: usize,
     attach: Quantiles,
     detach: Quantiles,
+    /// The time until all concurrent attaches of a round have finished.
+    all_attached: Quantiles,
     /// The median attach time divided by Trunkline's.
     attach_ratio: Option<f64>,
     /// The median detach time divided by Trunkline's.
@@ -125,10 +127,13 @@ fn run_round(plugin: &dyn Plugin, first: usize, count: usize) -> Result<Times, E
 fn results(plugins: &[&dyn Plugin], concurrency: usize, times: Vec<Times>) -> Vec<Results> {
     let mut results: Vec<Results> = Vec::new();
     for (plugin, times) in plugins.iter().zip(times) {
+        let slowest = times.attach.chunks(concurrency).filter_map(|round| round.iter().max().copied());
+        let all_attached = Quantiles::of(slowest);
         let (attach, detach) = (Quantiles::of(times.attach), Quantiles::of(times.detach));
         let trunkline = results.first().map_or((attach.p50, detach.p50), |f| (f.attach.p50, f.detach.p50));
         let (attach_ratio, detach_ratio) = (ratio(attach.p50, trunkline.0), ratio(detach.p50, trunkline.1));
-        results.push(Results { name: plugin.title(), concurrency, attach, detach, attach_ratio, detach_ratio });
+        let name = plugin.title();
+        results.push(Results { name, concurrency, attach, detach, all_attached, attach_ratio, detach_ratio });
     }
     results
 }
@@ -139,7 +144,7 @@ fn table(results: &[Results]) -> String {
             .to_owned();
     for setting in results.chunk_by(|a, b| a.concurrency == b.concurrency) {
         let Some(first) = setting.first() else { continue };
-        let head = ["", "ADD p50", "p99", "ratio", "DEL p50", "p99", "ratio"];
+        let head = ["", "ADD p50", "p99", "ratio", "all done", "DEL p50", "p99", "ratio"];
         let mut rows = vec![head.iter().map(|c| (*c).to_owned()).collect::<Vec<_>>()];
         rows[0][0] = match first.concurrency {
             1 => format!("sequential, {} runs", first.attach.count),
@@ -154,6 +159,7 @@ fn table(results: &[Results]) -> String {
                 ms(attach.p50),
                 ms(attach.p99),
                 attach_ratio,
+                ms(f.all_attached.p50),
                 ms(detach.p50),
                 ms(detach.p99),
                 detach_ratio,
