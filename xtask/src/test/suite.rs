@@ -25,9 +25,10 @@ const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/)
 
 const ARTIFACTS_ENV: &str = "TRUNKLINE_ARTIFACTS";
 
-/// Tests that take minutes each under emulation. Similar tests run on the host with other drivers.
-const SLOW_IN_VM: &str = "test(/^vm::(crash::|engine_faults::|docker::|examples::|route_export::)/) \
-    | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_)|ipvlan::(bandwidth_|names_))/)";
+/// Tests that take a minute or more under emulation. Similar tests run on the host, or with other drivers.
+const SLOW_IN_VM: &str = "test(/^vm::(crash|demo|docker|encryption|engine_faults|examples|multicast|route_export)::/) \
+    | test(/^vm::(overlay::(egress_coexists_|forwarding_|nat_|overlay_link_|.*_ipv6)|ipvlan::(bandwidth_|names_))/) \
+    | test(/^vm::rootless::guard_/)";
 
 /// The tests that run on the oldest kernel, which lacks some features that the others need.
 const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::)/)";
