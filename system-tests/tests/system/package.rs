@@ -377,7 +377,8 @@ fn rootless_quadlet_returns_after_a_reboot() {
     let mut fixture = PackageFixture::installed(&host, &router);
     fixture.ok("test ! -e /run/trunkline/rootless.sock && groupadd media && useradd -m -u 4242 -G media alice");
     fixture.ok(r#"echo 'rootless = [{ network = "lan", users = ["@media"] }]' >> /etc/trunkline/trunkline.toml"#);
-    fixture.ok("systemctl restart trunkline && loginctl enable-linger alice && systemctl start user@4242");
+    // logind rejects callers outside its cgroup namespace.
+    fixture.ok("systemd-run --wait loginctl enable-linger alice && systemctl restart trunkline user@4242");
     fixture.ok("trunkline network create --subnet 192.168.1.0/24 --ip-range 192.168.1.20/32 -o parent=eth0 lan");
     let as_alice = "setpriv --reuid=alice --regid=alice --init-groups --reset-env sh -ec".split(' ');
     let started = fixture.machine.output(as_alice.chain([ROOTLESS_QUADLET])).unwrap();

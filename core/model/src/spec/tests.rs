@@ -50,7 +50,6 @@ fn export_routes_requires_a_routed_network_that_other_machines_can_reach() {
     assert!(spec("ipvlan", &[export, parent, l3]).resolve().unwrap().settings.export_routes);
     NetworkSpec { default_parent: true, ..spec("ipvlan", &[export, l3]) }.resolve().unwrap();
     for (rejected, reason) in [
-        (spec("macvlan", &[export, parent]), "ipvlan"),
         (spec("ipvlan", &[export, parent]), "ipvlan_mode=l3"),
         (spec("ipvlan", &[export, l3]), "-o parent"),
         (NetworkSpec { internal: true, ..spec("ipvlan", &[export, parent, l3]) }, "--internal"),

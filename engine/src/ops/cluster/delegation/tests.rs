@@ -173,7 +173,8 @@ fn rename_loses_to_a_concurrent_attach() {
     let cluster = Cluster::new(&[]);
     let own = cluster.second_network();
     assert!(cluster.allows(&schema::put_network(&own, None)));
-    let attach = schema::put_endpoint(&own, &cluster.endpoint(&own, 1, 10), None).put(LAST_WRITE, "1");
+    let victim = cluster.endpoint(&own, 1, 10);
+    let attach = Txn::new().put(schema::endpoint_key(&victim), schema::json(&victim)).put(LAST_WRITE, "1");
     let renamed = Network { name: Name::new(NameKind::Network, "third").unwrap(), ..own.clone() };
     let rename = replace(&renamed, |_| ()).put(schema::network_name_key(&renamed), own.id.as_str());
     let store = Race(Mutex::new(Some(attach))).wrap(Arc::clone(&cluster.store));
