@@ -363,7 +363,8 @@ mkdir -p ~/.config/containers/systemd && cd ~/.config/containers
 printf '[storage]\ndriver = "vfs"\n' > storage.conf
 printf '[Network]\nNetworkName=lan\nDriver=trunkline-macvlan\nOptions=network=lan\n' > systemd/lan.network
 printf '[Container]\nImage=localhost/busybox\nExec=/busybox sleep 100000\nStopTimeout=0\n' > systemd/web.container
-printf 'Network=lan.network\n[Install]\nWantedBy=default.target\n' >> systemd/web.container
+# A user cannot mount /proc on this machine, which has replaced a file in it.
+printf 'PodmanArgs=--pid=host\nNetwork=lan.network\n[Install]\nWantedBy=default.target\n' >> systemd/web.container
 tar -C /bin -c busybox | podman import - localhost/busybox
 systemctl --user daemon-reload
 systemctl --user start web
