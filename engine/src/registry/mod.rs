@@ -314,7 +314,7 @@ impl Registry {
             Ok(_) => {
                 self.addresses.reserved.insert(
                     key.into(),
-                    ReservedAddress { network: network.id, address, revision, since, fixed: false },
+                    ReservedAddress { network: network.id, address, revision, since, fixed: false, is_inherited: true },
                 );
             }
             Err(error) => tracing::error!(key, %error, "failed to load IP allocation"),
@@ -342,7 +342,7 @@ impl Registry {
         for address in endpoint.ep_iface.addresses().map(|a| a.addr()) {
             let (key, fixed) = (schema::claim_key(network, address), endpoint.fixed);
             let network = network.id.clone();
-            let claim = ReservedAddress { network, address, revision, since, fixed };
+            let claim = ReservedAddress { network, address, revision, since, fixed, is_inherited: false };
             self.addresses.reserved.insert(key, claim);
         }
     }

@@ -15,6 +15,8 @@ pub(crate) struct ReservedAddress {
     pub(crate) since: Timestamp,
     /// Whether the runtime requested this specific address. Not preserved across restarts.
     pub(crate) fixed: bool,
+    /// Whether the reservation is older than this process, and the runtime has not asked for it since.
+    pub(crate) is_inherited: bool,
 }
 
 /// Formats the claim value of a reservation: `<runtime> <host ID> <timestamp>`.

@@ -139,6 +139,42 @@ fn docker_container_gets_its_address_without_the_store() {
     }
 }
 
+/// When all hosts shut down together, the store can stop at any point of Docker's cleanup.
+#[test]
+fn docker_container_keeps_its_address_if_the_store_stopped_first() {
+    const NETWORK: &str = "d0c0000000000000000000000000000000000000000000000000000000000001";
+    let (pool, subnets): (PoolId, _) = ("10.9.0.0/24".parse().unwrap(), &DUAL_STACK[..1]);
+    for (is_response_lost, reboots) in [(false, true), (true, true), (false, false)] {
+        let cluster = Cluster::new(1);
+        let host = &cluster.hosts[0];
+        cluster.overlay("n", subnets, &[]);
+        let spec = spec("overlay", "", subnets, &[]);
+        host.engine().bind_network(&RuntimeNetwork { id: NETWORK.into(), existing: Some("n".into()), spec }).unwrap();
+        let start = |id: &str| {
+            let address = host.engine().request_container_address(&pool, None, &[]).unwrap();
+            let candidates = vec![Container { name: Container::field("web"), ..Container::default() }];
+            let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), candidates, ..Default::default() };
+            host.engine().create_endpoint(NETWORK, id, &request).unwrap();
+            address
+        };
+        let address = start("first");
+        cluster.await_sync();
+        if is_response_lost {
+            host.connection.lose_next_response(true);
+        }
+        host.engine().delete_endpoint("first").unwrap();
+        host.connection.set(Condition::Disconnected);
+        let _ = host.engine().release_address(&pool, address.addr());
+        if reboots {
+            boot_alone(host);
+        }
+        host.reconnect_store();
+        assert_eq!(start("second"), address, "response lost: {is_response_lost}, reboot: {reboots}");
+        cluster.assert_claims();
+        until!(host.findings().iter().all(|finding| !finding.contains("claim")));
+    }
+}
+
 #[test]
 fn container_restarts_when_its_attach_discovers_the_outage() {
     let cluster = Cluster::new(1);

@@ -12,6 +12,7 @@ use crate::ops::endpoint::detach::detach_stale;
 use crate::ops::endpoint::failover::release_failed_holders;
 use crate::ops::endpoint::offline_ipam::reserve_offline;
 use crate::ops::endpoint::outbox::flush_network_outbox;
+use crate::ops::endpoint::reservations::release_abandoned_reservations;
 use crate::ops::endpoint::retained::FullPool;
 use crate::registry::allocate::{claim_address, claim_if_contended};
 use crate::registry::docker_assignments::docker_assignment;
@@ -56,6 +57,7 @@ pub(super) fn reserve_address(
     flush_network_outbox(cx, managers, network);
     let record = cx.registry.lock().network(network.as_str())?.clone();
     cx.records.watch_network(&record)?;
+    release_abandoned_reservations(cx, network)?;
     if let AddressRequest::Address(address) = request {
         cx.records.prepare_allocation(&record, &[address])?;
         // The address may still belong to a container that exited without the daemon being notified.
@@ -164,7 +166,7 @@ fn try_claim(
         Ok(revision) => {
             let (network, address) = (network.id, claimed.address);
             let fixed = matches!(request, AddressRequest::Address(_));
-            let claim = ReservedAddress { network, address, revision, since, fixed };
+            let claim = ReservedAddress { network, address, revision, since, fixed, is_inherited: false };
             registry.addresses.reserved.insert(key, claim);
             Ok(Some(claimed.cidr()))
         }
@@ -216,6 +218,7 @@ fn renew_reservation(cx: &Context, network: &NetworkId, address: IpAddr) -> Opti
     let mut registry = cx.registry.lock();
     let record = registry.networks.get(network)?;
     let (key, subnet) = (schema::claim_key(record, address), record.subnet_of(address)?.prefix);
-    registry.reserved_for(network, &key)?.since = now();
+    let reserved = registry.reserved_for(network, &key)?;
+    (reserved.since, reserved.is_inherited) = (now(), false);
     IpNet::new(address, subnet.prefix_len()).ok()
 }

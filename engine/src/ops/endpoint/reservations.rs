@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::ops::endpoint::offline_ipam::{is_stale, release_offline, release_offline_reservations};
+use crate::registry::Registry;
 use crate::registry::reserved_addresses::ReservedAddress;
 use crate::schema::access::unless_conflict;
 use crate::{Error, schema};
@@ -10,6 +11,9 @@ use model::{FindingCode, Network, NetworkId, Timestamp};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use store::Txn;
+
+/// The time of a reservation that the runtime has released, but that is still in the store.
+const RELEASED: Timestamp = Timestamp(0);
 
 /// Releases a reserved address. If an endpoint still uses it, it is released when that endpoint is removed.
 pub(crate) fn release_reservation(cx: &Context, network: &Network, address: IpAddr) -> Result<(), Error> {
@@ -26,7 +30,7 @@ pub(crate) fn release_reservation(cx: &Context, network: &Network, address: IpAd
         }
         let Some(claim) = registry.addresses.reserved.get_mut(&key) else { return Ok(()) };
         // Mark the reservation as expired, so that garbage collection releases it if the store is unreachable now.
-        claim.since = Timestamp(0);
+        claim.since = RELEASED;
         claim.clone()
     };
     if cx.records.outage().is_some() { Ok(()) } else { drop_claim(cx, &key, &claim) }
@@ -73,12 +77,31 @@ pub(crate) fn sweep_claims(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, 
     Ok(findings)
 }
 
+/// Releases the reservations of removed endpoints that outlived a store outage or a shutdown, so that their containers
+/// can get those addresses again.
+pub(crate) fn release_abandoned_reservations(cx: &Context, network: &NetworkId) -> Result<(), Error> {
+    release_selected(cx, network, |registry, key, claim| {
+        // A later reservation is for a container that is starting.
+        let is_leftover = || registry.retained.holder(key).is_some_and(|container| claim.since <= container.stopped);
+        claim.since == RELEASED || claim.is_inherited && is_leftover()
+    })
+}
+
 /// Releases all reserved addresses of a network that is being removed.
 pub(crate) fn release_network_reservations(cx: &Context, network: &NetworkId) -> Result<(), Error> {
+    release_selected(cx, network, |_, _, _| true)
+}
+
+fn release_selected(
+    cx: &Context,
+    network: &NetworkId,
+    is_selected: impl Fn(&Registry, &str, &ReservedAddress) -> bool,
+) -> Result<(), Error> {
     let all: Vec<_> = {
         let registry = cx.registry.lock();
         let on_network = registry.addresses.reserved.iter().filter(|(_, c)| c.network == *network);
-        on_network.map(|(key, claim)| (key.clone(), claim.clone())).collect()
+        let selected = on_network.filter(|(key, claim)| is_selected(&registry, key, claim));
+        selected.map(|(key, claim)| (key.clone(), claim.clone())).collect()
     };
     all.iter().try_for_each(|(key, claim)| drop_claim(cx, key, claim))
 }
