@@ -57,7 +57,8 @@ pub(crate) fn for_kernel_reboot() -> Result<(), Error> {
 /// Installs what the release artifacts are tested with: OpenRC, rpm and an arm64 virtual machine.
 pub(crate) fn for_artifact_tests() -> Result<(), Error> {
     packages::install(&[&[("qemu-system-aarch64", "qemu-system-arm"), ("depmod", "kmod"), ("cpio", "cpio")]])?;
-    let packages = ["openrc", "rpm", "libnss-myhostname"];
+    // OpenRC conflicts with systemd-sysv, so apt must plan to remove that.
+    let packages = ["openrc", "systemd-sysv-", "rpm", "libnss-myhostname"];
     unpacked::closure("openrc-rpm", Architecture::host()?, &packages, Some(&rootfs::install()?))?;
     unpacked::closure("vm-arm64", Architecture::Arm64, &["linux-image-cloud-arm64", "busybox-static"], None)
 }

@@ -59,7 +59,7 @@ impl<'h> Server<'h> {
 
     /// Runs a step of `steps.sh` and returns its output.
     fn step(&self, name: &str) -> String {
-        self.try_step(name).unwrap_or_else(|error| panic!("{error}\n{:?}", self.try_step("logs")))
+        self.try_step(name).unwrap_or_else(|error| panic!("{error}\n{}", self.try_step("logs").unwrap_or_default()))
     }
 }
 

@@ -72,7 +72,8 @@ example)
     docker compose exec -T web hostname -i
     ;;
 cluster)
-    trunkline cluster init
+    # These machines share the kernel of the test host, which may lack WireGuard.
+    trunkline cluster init --encrypted=false
     docker network create -d trunkline-overlay --ipam-driver trunkline app
     docker run -d --name db --network app --restart always --init busybox sleep 3600
     ;;
