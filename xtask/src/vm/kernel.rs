@@ -81,15 +81,17 @@ fn fetch(series: &str, cache: &Path, scratch: &Path) -> Result<(), Error> {
     process::run(process::command("depmod").arg("-b").arg(&root).arg(&release))
 }
 
-/// Downloads the newest listed package of the series. Returns `false` if none is available.
+/// Downloads the newest available package of the series. Returns `false` if none is available.
 fn download_from(options: &[String], series: &str, dir: &Path) -> Result<bool, Error> {
     let pattern = format!("^linux-image-{}\\.[^ ]*-cloud-amd64(-unsigned)?$", series.replace('.', "\\."));
     let mut packages = apt::search(options, &pattern)?;
     packages.sort_by_key(|package| std::cmp::Reverse(apt::version_key(package)));
-    let Some(newest) = packages.first() else { return Ok(false) };
-    eprintln!("+ apt-get download {newest}");
-    // Stale lists can name packages that the mirror no longer has. The caller then updates them.
-    Ok(apt::download(options, newest, dir).is_ok())
+    // Lists can name packages that the mirror no longer has, as they do after a release's security support ends.
+    let is_downloaded = |package: &String| {
+        eprintln!("+ apt-get download {package}");
+        apt::download(options, package, dir).is_ok()
+    };
+    Ok(packages.iter().any(is_downloaded))
 }
 
 /// Returns apt options for private package lists of the release that ships `series`.

@@ -8,6 +8,7 @@ mount -t proc proc /proc
 mount -t sysfs sysfs /sys
 mount -t devtmpfs devtmpfs /dev
 mount -t tmpfs tmpfs /run
+hostname arm
 ip link set lo up
 modprobe dummy numdummies=1
 ip address add 192.168.1.10/24 dev dummy0
@@ -31,7 +32,7 @@ for network in lan app; do
     touch /run/$network
     unshare -n mount --bind /proc/self/ns/net /run/$network
     cni ADD $network $network >/result
-    address=$(sed -n 's/.*"address": *"\([0-9.]*\).*/\1/p' /result)
+    address=$(sed -n 's/.*"address": *"\(10\.[0-9.]*\).*/\1/p' /result)
     trunkline run --rm --network $network ping -c 1 -w 60 "$address"
     cni DEL $network $network
 done
