@@ -33,12 +33,12 @@ impl Version {
     /// Returns the version of the etcd on the `PATH`. Fails if there is none, or if it is too old.
     pub(crate) fn installed() -> Result<Self> {
         let failed = |message: String| Error::new(ErrorCode::EtcdFailed, message);
-        let output = Command::new("etcd").arg("--version").output().map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => failed(format!(
-                "etcd is not installed; hint: {}",
-                Installation::package_hint("etcd-server", Path::exists)
-            )),
-            _ => failed(format!("failed to run etcd: {error}")),
+        let output = Command::new("etcd").arg("--version").output().map_err(|error| {
+            let hint = Installation::package_hint("etcd-server", Path::exists);
+            match error.kind() {
+                io::ErrorKind::NotFound => failed(format!("etcd is not installed; hint: {hint}")),
+                _ => failed(format!("failed to run etcd: {error}; hint: {hint}")),
+            }
         })?;
         let text = String::from_utf8_lossy(&output.stdout);
         let minor = text.strip_prefix("etcd Version: 3.").and_then(|rest| rest.split('.').next()?.parse().ok());

@@ -102,7 +102,9 @@ fn store_in_an_older_format_is_rejected_and_left_untouched() {
 
         // The host treats the store as unavailable, and keeps its containers.
         host.start();
-        assert_error(&host.attach("n", "c1").unwrap_err(), ErrorCode::StoreUnreachable, &["older format"]);
+        // Its registration can notice first that the store has changed, without knowing how.
+        until!(host.attach("n", "c1").unwrap_err().to_string().contains("older format"));
+        assert_error(&host.attach("n", "c1").unwrap_err(), ErrorCode::StoreUnreachable, &[]);
         assert_eq!(host.local_endpoints().len(), 1);
         assert!(trunkline_engine::promote_store(&*store).is_err());
         host.stop();

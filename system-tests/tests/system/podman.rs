@@ -224,11 +224,12 @@ fn resolv_conf_has_lease_settings_and_keeps_a_server_after_disconnect() {
     let leased = fixture.ok("run --rm --network leased busybox cat /etc/resolv.conf");
     assert!(leased.contains("nameserver 192.168.1.53") && leased.contains("search iot.test"), "{leased}");
 
-    fixture.ok(&format!("{create} -o dns=true --subnet 10.1.0.0/24 a"));
-    fixture.ok(&format!("{create} -o dns=true --subnet 10.2.0.0/24 b"));
-    fixture.run("web", "--network a --network b");
+    // Podman would take a name such as `a` for the start of another network's ID.
+    fixture.ok(&format!("{create} -o dns=true --subnet 10.1.0.0/24 one"));
+    fixture.ok(&format!("{create} -o dns=true --subnet 10.2.0.0/24 two"));
+    fixture.run("web", "--network one --network two");
     let pid = fixture.ok("inspect --format {{.State.Pid}} web");
-    for (left, kept) in [("a", "10.2.0."), ("b", "10.1.0.")] {
+    for (left, kept) in [("one", "10.2.0."), ("two", "10.1.0.")] {
         fixture.ok(&format!("network disconnect {left} web"));
         let config = std::fs::read_to_string(format!("/proc/{pid}/root/etc/resolv.conf")).unwrap();
         assert!(config.contains("search dns.trunkline"), "{config}");

@@ -19,7 +19,7 @@ const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differenti
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman|rootless)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
-const MEMBERSHIP_INTERVAL: &str = "(package(trunkline-system-tests) & test(/^multicast::slow_/))";
+const LONG: &str = "test(/^(multicast::slow_|runtimes_crash::|cluster_of_1000_)/)";
 const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
 const CHAOS: &str = "(package(trunkline-system-tests) & test(/^chaos::cluster_/))";
 
@@ -125,8 +125,7 @@ pub(super) fn standard(vm_tests: &VmTests<'_>, has_doctests: bool) -> Vec<Vec<Su
         VmTests::All(kernels) => kernels.iter().map(|kernel| vec![Suite::in_vm(kernel, "all()")]).collect(),
     };
     let in_vm = if queues.is_empty() { "none()" } else { FULL_KERNEL };
-    let extended =
-        format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {MEMBERSHIP_INTERVAL} | {ARTIFACTS}");
+    let extended = format!("{POWER_LOSS} | {KERNEL_REBOOT} | {UPGRADE} | {PLATFORMS} | {LONG} | {ARTIFACTS}");
     let on_host = format!("not ({in_vm} | {LIFECYCLE} | {extended})");
     let mut host = vec![Suite::new("host", Kind::Host("default"), &on_host)];
     host.extend(has_doctests.then(|| Suite::new("doctests", Kind::Doctests, "all()")));
@@ -148,7 +147,7 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
     queues.push([2, 3, 4].map(chaos).into());
     let policies = Suite::new("random policies", Kind::Host("extended"), RANDOM_POLICIES);
     queues.push(vec![policies.with_env("TRUNKLINE_POLICY_SEED", 2).with_env("TRUNKLINE_POLICY_ROUNDS", 200)]);
-    queues.push(vec![Suite::new("multicast membership", Kind::Host("extended"), MEMBERSHIP_INTERVAL)]);
+    queues.push(vec![Suite::new("long tests", Kind::Host("extended"), LONG)]);
     let reboot = Suite::new("kernel reboot", Kind::Host("extended"), KERNEL_REBOOT);
     // Each emulated machine saturates a core, so they share one queue.
     queues.push(vec![

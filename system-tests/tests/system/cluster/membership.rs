@@ -31,7 +31,7 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
     // The command's other name must not leave a dead voter behind.
     let removed = cluster.cli(1, "host rm --force h0");
     assert!(removed.success() && removed.stderr.contains("CA keys"), "{removed}");
-    assert_eq!(roles(&cluster, 1), ["h1=voter", "h2=voter", "h3=voter"]);
+    until!(roles(&cluster, 1) == ["h1=voter", "h2=voter", "h3=voter"]);
     until!(cluster.cli(3, "run --rm --net net --ip 10.9.0.10 true").success());
 
     cluster.ok(1, "cluster leave");

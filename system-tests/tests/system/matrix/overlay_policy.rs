@@ -51,6 +51,7 @@ fn isolates_db(scene: &Scene<'_>) -> Outcome {
     web.assert_reaches(db.address());
     db.assert_reaches(other.address());
     other.assert_reaches(INTERNET[0]);
+    scene.check()?;
     if scene.has_used_option("guard") {
         assert!(db.netns.enter(|| Command::new("nft").arg("flush ruleset").status()).unwrap().unwrap().success());
     }
@@ -58,7 +59,6 @@ fn isolates_db(scene: &Scene<'_>) -> Outcome {
     for (from, to) in denied {
         ensure!(!from.reaches(to, ATTEMPT / 4), "{} reaches {to}", from.address());
     }
-    scene.check()?;
     scene.trunkline("policy rm db")?;
     denied.iter().for_each(|(from, to)| from.assert_reaches(to));
     Ok(())
