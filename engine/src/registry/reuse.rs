@@ -28,8 +28,8 @@ fn reusable(registry: &Registry, network: &Network, request: &EndpointRequest) -
     let mut fitting: Vec<&OutboxEntry> = registry.outbox.values().filter(fits).collect();
     let is_unidentified = holder.runtime == Some(Runtime::Docker) && request.candidates.is_empty();
     let has_other_mac = |entry: &OutboxEntry| entry.static_mac() != request.mac;
-    fitting
-        .sort_by_key(|entry| (has_other_mac(entry) && !is_same(entry), entry.rank(is_unidentified || is_same(entry))));
+    let may_be_owner = |entry: &OutboxEntry| is_unidentified && entry.departed.is_docker() || is_same(entry);
+    fitting.sort_by_key(|entry| (has_other_mac(entry) && !is_same(entry), entry.rank(may_be_owner(entry))));
     fitting.into_iter().map(|entry| entry.departed.id.clone()).collect()
 }
 

@@ -129,11 +129,14 @@ fn docker_container_gets_its_address_without_the_store() {
         stop("job", job);
         std::thread::sleep(std::time::Duration::from_millis(2));
         stop("web", web);
+        // Docker must not get this address, although it was in use last.
+        let podman = start_as(host, Podman, "db", None).unwrap();
         boot_alone(host);
         // Docker does not say which container starts, and the one that stopped last is the most likely.
         assert_eq!(start("web2"), web, "IPAM driver: {has_ipam_driver}");
+        assert_eq!(start_as(host, Podman, "db", None).unwrap(), podman);
         host.reconnect_store();
-        until!(host.local.list("outbox/").unwrap().0.is_empty() && cluster.records().len() == 1);
+        until!(host.local.list("outbox/").unwrap().0.is_empty() && cluster.records().len() == 2);
         cluster.assert_claims();
         until!(host.findings().is_empty());
     }

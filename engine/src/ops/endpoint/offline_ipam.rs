@@ -53,7 +53,7 @@ pub(crate) fn reusable_mac(
     if let Some(own) = vacant().find(|entry| is_candidate(candidates, &entry.departed.container)) {
         return own.departed.ep_iface.mac;
     }
-    let rank = |entry: &OutboxEntry| entry.rank(candidates.is_empty());
+    let rank = |entry: &OutboxEntry| (!entry.departed.is_docker(), entry.rank(candidates.is_empty()));
     let best = vacant().map(rank).min();
     let macs: Vec<MacAddr> =
         vacant().filter(|entry| Some(rank(entry)) == best).filter_map(|entry| entry.departed.ep_iface.mac).collect();
@@ -64,7 +64,7 @@ pub(crate) fn reusable_mac(
 ///
 /// A static address (`docker run --ip`) matches only an explicit request, because its container may start later. Partly
 /// reserved entries come first, so that consecutive IPv4 and IPv6 requests use the same entry. The entries
-/// of the `candidates` come next.
+/// of the `candidates` come next, and those of other runtimes last.
 fn vacant(
     registry: &Registry,
     network: &NetworkId,
@@ -85,7 +85,7 @@ fn vacant(
         };
         let free = entry.departed.ep_iface.addresses().find(|a| fits(a) && is_free(a));
         let may_be_owner = candidates.is_empty() || is_candidate(candidates, &entry.departed.container);
-        let rank = (reserved.is_empty(), entry.rank(may_be_owner));
+        let rank = (reserved.is_empty(), !entry.departed.is_docker(), entry.rank(may_be_owner));
         found.extend(free.map(|address| (rank, entry.departed.id.clone(), address)));
     }
     found.sort_by_key(|(rank, _, address)| (*rank, *address));
