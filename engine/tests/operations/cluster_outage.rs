@@ -525,7 +525,9 @@ fn hosts_update_store_restored_from_backup() {
     a.detach("n", "gone").unwrap();
     c.engine().remove_network("old").unwrap();
     until("all hosts observe the removal", || cluster.hosts.iter().all(|h| !h.has_network("old")));
-    cluster.overlay("new", &["10.10.0.0/24"], &[]);
+    // A network disappears from listings before its subnet is free.
+    until!(a.engine().create_network(&spec("overlay", "new", &["10.10.0.0/24"], &[])).is_ok());
+    cluster.await_network("new");
     b.attach("new", "d1").unwrap();
     c.attach("new", "e0").unwrap();
     c.attach("n", "e1").unwrap();
