@@ -183,21 +183,11 @@ impl Config {
         let wireguard = wireguard::load(layers, &state_dir)?;
         let remote_capture =
             layers.get(|l| &l.remote_capture).map(|s| s.parse("remote_capture", boolean)).transpose()?;
-        let gossip = [
-            ("bind", bind.as_ref().map(|s| &s.place)),
-            ("join", join.as_ref().map(|s| &s.place)),
-            ("keyring", keyring.as_ref().map(|s| &s.place)),
-        ];
         let is_managed = ::cluster::is_configured(&state_dir);
         if let Some(given) = layers.get(|l| &l.store).filter(|_| is_managed && store.path().is_none()) {
             let reason =
                 "this host is in a managed cluster; hint: remove the setting and run `trunkline cluster leave`";
             return Err(setting("store", &given.place, reason.into()));
-        }
-        let defined = gossip.into_iter().find_map(|(name, place)| Some((name, place?)));
-        if let Some((name, place)) = defined.filter(|_| store.path().is_some() && !is_managed) {
-            let reason = "a shared store is required; hint: set store to etcd://HOST:PORT or consul://HOST:PORT";
-            return Err(setting(name, place, reason.into()));
         }
         Ok(Self {
             store,

@@ -413,6 +413,6 @@ pub trait Kernel: Send + Sync {
     /// Reserves a host port. Fails if another process has bound it.
     fn reserve_port(&self, at: SocketAddr, protocol: PortProtocol) -> std::io::Result<PortReservation>;
 
-    /// Opens the descriptors of a [`model::dns::DnsUpdate::Listener`]. They keep `netns` alive, so pass them on at once.
+    /// Opens the descriptors of a [`model::dns::DnsUpdate::Listener`]. They keep `netns` alive, so pass them on now.
     fn listen(&self, netns: &Netns, listener: &DnsListener) -> std::io::Result<Vec<OwnedFd>>;
 }

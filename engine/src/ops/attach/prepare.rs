@@ -111,7 +111,7 @@ fn detach_stale_conflicts(
 }
 
 /// Fails if the network's parent is missing. A handoff would only notice in `Join`, but if that fails, Docker 29
-/// disconnects the container for good, and starts it without the network from then on.
+/// disconnects the container permanently, and starts it without the network from then on.
 fn require_parent(cx: &Context, network: &Network) -> Result<(), Error> {
     let Some(name) = &network.parent else { return Ok(()) };
     let link = cx.kernel.host_link(name).map_err(Error::kernel("inspect parent interface", name))?;

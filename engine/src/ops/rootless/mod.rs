@@ -102,7 +102,10 @@ impl<'a> Rootless<'a> {
 
     /// Identifies the namespace at a user's path. All failures look alike, so that they reveal nothing about files.
     fn locate(&self, target: &Target) -> Result<Attachment, Error> {
-        let denied = || Error::Forbidden("permission denied: the network namespace is missing or is not yours".into());
+        let denied = || {
+            let hint = kernel::too_old("rootless Podman", (5, 12)).unwrap_or_default();
+            Error::Forbidden(format!("permission denied: the network namespace is missing or is not yours{hint}"))
+        };
         let Target::Path(path) = target else { return Err(denied()) };
         // Root gets to see the path in suggested shell commands.
         let bytes = path.as_os_str().as_encoded_bytes();

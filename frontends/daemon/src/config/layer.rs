@@ -15,16 +15,16 @@ pub struct Flags {
     /// store]
     #[arg(long, value_name = "INTERFACE|IP", help_heading = "Cluster options")]
     pub advertise: Option<String>,
-    /// Listen address for gossip (TCP and UDP). Requires a shared store [env: TRUNKLINE_BIND] [default: port 7946 on
-    /// the advertised address]
+    /// Listen address for gossip (TCP and UDP), once this host is in a cluster [env: TRUNKLINE_BIND] [default: port
+    /// 7946 on the advertised address]
     #[arg(long, value_name = "IP[:PORT]", help_heading = "Cluster options")]
     pub bind: Option<String>,
-    /// Hosts to contact when joining the gossip cluster. Requires a shared store [env: TRUNKLINE_JOIN] [default: the
-    /// hosts registered in the store]
+    /// Hosts to contact when joining the gossip cluster [env: TRUNKLINE_JOIN] [default: the hosts
+    /// registered in the store]
     #[arg(long, value_name = "HOST[:PORT]", num_args = 1.., value_delimiter = ',', help_heading = "Cluster options")]
     pub join: Option<Vec<String>>,
     /// File with gossip encryption keys in Serf format: a JSON array of base64 keys, primary key first. The keys do not
-    /// encrypt container traffic. Requires a shared store [env: TRUNKLINE_KEYRING]
+    /// encrypt container traffic [env: TRUNKLINE_KEYRING]
     #[arg(long, value_name = "FILE", help_heading = "Cluster options")]
     pub keyring: Option<PathBuf>,
     /// Name of this host, which must be unique in the cluster [env: TRUNKLINE_HOST_NAME] [default: the system hostname]

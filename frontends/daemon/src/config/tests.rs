@@ -123,8 +123,6 @@ fn invalid_setting_error_names_source_and_hides_secrets() {
         (&[("ADVERTISE", "0.0.0.0")], "setting advertise in the environment: 0.0.0.0"),
         (&[("ADVERTISE", "no such link")], "\"no such link\""),
         (&[("STORE", "etcd://a"), ("BIND", "eth0")], "setting bind in the environment: \"eth0\""),
-        (&[("BIND", "127.0.0.1")], "setting bind in the environment: a shared store is required"),
-        (&[("JOIN", "a")], "setting join in the environment: a shared store is required"),
         (&[("STORE", "etcd://a"), ("JOIN", "a,b:c")], "setting join in the environment: \"b:c\""),
         (
             &[("STORE", "etcd://a"), ("KEYRING", "/no/keys")],
@@ -191,4 +189,12 @@ fn wireguard_settings_are_validated() {
     for invalid in ["wireguard_go = 'maybe'", "wireguard_port = 0", "wireguard_endpoint = '127.0.0.1'"] {
         assert!(load(invalid).is_err(), "{invalid}");
     }
+}
+
+/// The same file must work before `trunkline cluster init` and after `trunkline cluster leave`.
+#[test]
+fn gossip_settings_are_accepted_outside_a_cluster() {
+    let file = file("bind = '0.0.0.0:7950'\njoin = ['a']\n");
+    let config = Config::load(&Flags { config: Some(file.path().into()), ..Flags::default() }, None, empty_env);
+    assert!(!config.unwrap().is_shared());
 }

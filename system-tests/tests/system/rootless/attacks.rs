@@ -94,7 +94,7 @@ impl Attacker<'_> {
     }
 
     /// Completes a round trip, by which time the earlier frames on the same path have arrived.
-    fn settle(&self) {
+    fn wait_for_delivery(&self) {
         until!(self.lab.router.enter(|| connects(OWN.into(), ATTEMPT)).unwrap());
     }
 
@@ -113,7 +113,7 @@ impl Attacker<'_> {
         {
             let marker = [3, 0, 0, 0, 0, number];
             netns.send("eth0", &[&marker[..], &frame].concat()).unwrap();
-            self.settle();
+            self.wait_for_delivery();
             let has_arrived = || capture.count(|frame| frame.destination.0 == marker) > 0;
             if is_allowed { until(name, has_arrived) } else { self.expect(name, has_arrived) }
         }
@@ -126,7 +126,7 @@ impl Attacker<'_> {
         let client = router.enter(|| UdpSocket::bind("0.0.0.0:68")).unwrap().unwrap();
         client.set_nonblocking(true).unwrap();
         assert!(self.run(&format!("python3 - {OWN} 255.255.255.255 <<'END'\n{OFFLOAD}END")));
-        self.settle();
+        self.wait_for_delivery();
         self.expect("checksum offload", || client.recv(&mut [0; 2]).is_ok());
     }
 
@@ -191,7 +191,7 @@ pub(crate) fn assert_guard_stops_attacks() {
             let listed = user.shell(lab.host, "ip -brief link show eth0").stdout;
             let mac = listed.split_whitespace().nth(2).unwrap().parse().unwrap();
             let attacker = Attacker { lab, user, mac, is_guarded };
-            attacker.settle();
+            attacker.wait_for_delivery();
             until!(attacker.user.netns().enter(|| connects(VICTIM.into(), ATTEMPT)).unwrap());
             attacker.forge_frames();
             attacker.rewrite_after_the_filter();
