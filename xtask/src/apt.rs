@@ -69,7 +69,7 @@ pub(crate) fn version_key(version: &str) -> Vec<u64> {
 
 /// Runs `apt-get install`. Updates the package lists only if an attempt fails.
 fn install_with(flags: &[&str], packages: &[&str]) -> Result<(), Error> {
-    eprintln!("+ apt-get install {}", [flags, packages].concat().join(" "));
+    progress::print(&format!("+ apt-get install {}", [flags, packages].concat().join(" ")));
     setup::require_root_on_debian("installs packages")?;
     let arguments = [&["install", "-y", "--no-install-recommends"], flags, packages].concat();
     for attempt in 1.. {

@@ -46,7 +46,7 @@ pub(crate) fn is_root() -> bool {
 /// Prints a command and runs it with inherited output. Fails on a nonzero exit code.
 pub(crate) fn run(command: &mut Command) -> Result<(), Error> {
     let command_line = command_line(command);
-    eprintln!("+ {command_line}");
+    progress::print(&format!("+ {command_line}"));
     match status(command)? {
         status if status.success() => Ok(()),
         status => Err(Error::Failed { command: command_line, status }),

@@ -1,5 +1,6 @@
 //! Progress messages and phase durations, written to stderr.
 
+use std::io::{IsTerminal, stderr};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -10,15 +11,21 @@ const HEARTBEAT: Duration = Duration::from_secs(30);
 
 static FINISHED: Mutex<Vec<(String, Duration)>> = Mutex::new(Vec::new());
 
+/// Prints a line. On a terminal, it replaces the progress bar of a concurrent Cargo.
+pub(crate) fn print(line: &str) {
+    let erase = if stderr().is_terminal() { "\r\x1b[K" } else { "" };
+    eprintln!("{erase}{line}");
+}
+
 /// Runs `work` as a named phase and records its duration for [`print_durations`].
 pub(crate) fn phase<T>(name: &str, work: impl FnOnce() -> T) -> T {
-    eprintln!("==> {name}");
+    print(&format!("==> {name}"));
     let started = Instant::now();
     let result = thread::scope(|scope| {
         let (_running, finished) = channel::<()>();
         scope.spawn(move || {
             while finished.recv_timeout(HEARTBEAT) == Err(RecvTimeoutError::Timeout) {
-                eprintln!("==> {name} (running for {})", format_duration(started.elapsed()));
+                print(&format!("==> {name} (running for {})", format_duration(started.elapsed())));
             }
         });
         work()
