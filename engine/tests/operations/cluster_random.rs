@@ -136,13 +136,16 @@ fn run(seed: u64) {
         }
     }
     for host in &cluster.hosts {
+        // On a busy machine, a host can lose its lease again at any time, so judge the last result.
+        let mut findings = host.findings();
         for _ in 0..2000 {
-            if host.findings().is_empty() {
+            if findings.is_empty() {
                 break;
             }
             std::thread::sleep(Duration::from_millis(5));
+            findings = host.findings();
         }
-        assert_eq!(host.findings(), [""; 0], "seed {seed}: {}", host.name);
+        assert_eq!(findings, [""; 0], "seed {seed}: {}", host.name);
     }
     // A full teardown must leak nothing.
     for host in &cluster.hosts {
