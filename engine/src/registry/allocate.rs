@@ -70,7 +70,8 @@ pub(crate) fn claim_runtime_addresses(
             bound.insert(key, reservation);
             return Ok(());
         }
-        claim_address(registry, network, address.addr()).map_err(blame_docker_ipam)?;
+        let claim = claim_address(registry, network, address.addr());
+        claim.map_err(|error| if is_leased(network, address.addr()) { error } else { blame_docker_ipam(error) })?;
         claimed.push(address.addr());
         Ok(())
     };

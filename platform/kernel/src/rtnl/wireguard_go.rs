@@ -56,6 +56,9 @@ pub(super) fn create(context: &OpContext, link: &Link, namespace: Option<&Namesp
 }
 
 fn spawn(name: &LinkName) -> Result<Child, String> {
+    if !std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|it| it.join(PROGRAM).exists()) {
+        return Err(crate::program::not_found(PROGRAM));
+    }
     // The output is discarded, because a pipe would break when the daemon exits. Check the usual cause of failure here.
     std::fs::File::open(TUN_DEVICE).map_err(|error| format!("{TUN_DEVICE}: {error}; hint: run `modprobe tun`"))?;
     let mut command = Command::new(PROGRAM);
@@ -65,10 +68,7 @@ fn spawn(name: &LinkName) -> Result<Child, String> {
     for (key, _) in std::env::vars_os().filter(|(key, _)| key.as_encoded_bytes().starts_with(b"TRUNKLINE_")) {
         command.env_remove(key);
     }
-    command.spawn().map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => crate::program::not_found(PROGRAM),
-        _ => error.to_string(),
-    })
+    command.spawn().map_err(|error| error.to_string())
 }
 
 fn await_socket(child: &mut Child, name: &LinkName) -> Result<(), String> {
