@@ -178,4 +178,8 @@ impl StoreMonitor for Node {
     fn findings(&self) -> Vec<Finding> {
         survey(self, &self.state()).into_iter().filter_map(|health| health.finding).collect()
     }
+
+    fn is_removed(&self) -> bool {
+        self.state().host.revoked
+    }
 }

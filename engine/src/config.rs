@@ -121,6 +121,9 @@ pub trait StoreMonitor: std::fmt::Debug + Send + Sync {
 
     /// Contacts all servers and returns their problems. Blocks for a few seconds if a host is down.
     fn findings(&self) -> Vec<Finding>;
+
+    /// Returns whether this host has proof that it was removed from the cluster. It can then no longer read the store.
+    fn is_removed(&self) -> bool;
 }
 
 /// Signs messages as this host, and verifies the signatures of all hosts in the cluster.

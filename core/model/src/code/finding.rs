@@ -215,6 +215,9 @@ codes! {
         HostHeartbeatMissing = "host_heartbeat_missing",
             "Another host is registered in the store, but no gossip is received from it.",
             "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.";
+        HostRemoved = "host_removed",
+            "This host was removed from the cluster, which may have given its containers' IP addresses to others.",
+            "Remove the containers that were moved, run `trunkline cluster leave`, and join with a new token.";
         HostNotResynced = "host_not_resynced",
             "A host has not rewritten its records since the shared store was restored.",
             "Connect its daemon to the store. If the host is permanently gone, run `trunkline cluster remove`.";

@@ -94,6 +94,7 @@ impl Manager for OverlayManager {
     fn reconcile(&self, cx: &Context) {
         self.expire_idle_peers(cx);
         self.drop_stray_namespaces(cx);
+        self.remove_stale_vxlan_guard(cx);
         self.refresh_vxlan_guard(cx);
     }
 

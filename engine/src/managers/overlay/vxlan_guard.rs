@@ -28,6 +28,17 @@ impl OverlayManager {
         }
     }
 
+    /// Removes the rules of an earlier run if they are no longer needed, as after this host has left a cluster.
+    pub(super) fn remove_stale_vxlan_guard(&self, cx: &Context) {
+        let registry = cx.registry.lock();
+        let is_unused = trusted_ports(&registry).is_empty() && self.overlays_in_use(cx, &registry).ports.is_empty();
+        drop(registry);
+        // A host without overlays may lack nftables.
+        if is_unused && matches!(cx.kernel.read_table(&Netns::Host, &VxlanPolicy::default().table()), Ok(Some(_))) {
+            self.update_vxlan_guard(cx, false);
+        }
+    }
+
     /// Updates the rules if the cluster has got its first or lost its last unencrypted overlay on a port.
     pub(super) fn follow_networks(&self, cx: &Context) {
         let ports = trusted_ports(&cx.registry.lock());

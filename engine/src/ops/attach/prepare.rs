@@ -7,6 +7,7 @@ use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::overlay::gossip::reject_unrecorded_addresses;
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
+use crate::ops::cluster::eviction::require_membership;
 use crate::ops::endpoint::detach::{detach, detach_stale};
 use crate::ops::endpoint::failover::release_failed_holders;
 use crate::ops::endpoint::links::endpoint_has_link;
@@ -125,6 +126,7 @@ pub(super) fn prepare(
     reference: &str,
     workload: &Workload,
 ) -> Result<Network, Error> {
+    require_membership(cx)?;
     let network = cx.registry.lock().network(reference)?.clone();
     let network = with_local_parent(cx, await_parent(cx, network))?;
     cx.records.watch_network(&network)?;

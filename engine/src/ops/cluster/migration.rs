@@ -1,11 +1,13 @@
 //! Loads this host's own records, and migrates them when the host joins or leaves a cluster.
 
 use crate::context::Context;
+use crate::host::links::remove_host_link;
 use crate::managers::host_access::addresses::cache_host_addresses;
 use crate::netns::netns_of;
 use crate::persist::handoff_stage;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::local_copies::{COMPLETE, SNAPSHOT_REVISION, save_local_copy};
+use crate::records::cluster::outbox;
 use crate::schema::access::{commit_to, merged_record};
 use crate::schema::{SNAPSHOT, host_addresses, validate};
 use crate::system::now;
@@ -121,7 +123,8 @@ pub(crate) fn migrate_to_standalone(cx: &Context) -> Result<(), Error> {
     if cx.local.get(COMPLETE).map_err(Error::store("read", COMPLETE))?.is_none() {
         return Ok(());
     }
-    let attached = local_endpoints(cx, &load_snapshot(cx)?.0);
+    let mut attached = local_endpoints(cx, &load_snapshot(cx)?.0);
+    outbox::apply_queued(&*cx.local, &mut attached)?;
     ensure_endpoints_stored(cx, attached.values().filter(|endpoint| has_link(cx, endpoint)).collect())?;
     for endpoint in attached.values() {
         let key = schema::endpoint_key(endpoint);
@@ -157,12 +160,28 @@ fn has_host_access_addresses(cx: &Context, network: &NetworkId, addresses: &[IpA
     Ok(addresses.iter().all(has))
 }
 
+/// Removes the host-access interface of a network that stayed with the cluster.
+fn remove_host_access_link(cx: &Context, network: &Network) -> Result<(), Error> {
+    let (tag, name) = (plan::host_access_tag(&network.id), plan::host_access_name(network));
+    let observed = cx.kernel.observe(&Netns::Host, Some(&[tag])).map_err(Error::kernel("inspect", &name))?;
+    // Another host chose the network's ID, and thus the tag.
+    match observed.iter().any(|link| link.info.name == name) {
+        true => remove_host_link(cx, tag, &name),
+        false => Ok(()),
+    }
+}
+
 /// Deletes the cached snapshot on a standalone host. If the host later joined a cluster, a stale snapshot would make
 /// the shared store appear restored and bring deleted networks back.
 pub(crate) fn delete_snapshot(cx: &Context) -> Result<(), Error> {
     let exists = |key: &str| cx.local.get(key).map(|found| found.is_some()).map_err(Error::store("read", key));
     if !exists(COMPLETE)? && !exists(SNAPSHOT_REVISION)? && !exists(schema::epoch::KNOWN)? {
         return Ok(());
+    }
+    for entry in load_snapshot(cx)?.0.iter().filter(|entry| entry.key.starts_with(schema::NETWORKS)) {
+        if let (false, Ok(network)) = (exists(&entry.key)?, validate::network(&entry.key, &entry.value)) {
+            remove_host_access_link(cx, &network)?;
+        }
     }
     let list = |prefix: &'static str| cx.local.list(prefix).map_err(Error::store("list", prefix));
     let snapshot = [list(SNAPSHOT)?.0, list(schema::retained::PREFIX)?.0].concat();

@@ -10,6 +10,7 @@ use crate::registry::runtime_networks::Binding;
 use crate::schema::access::commit_to;
 use crate::schema::export::{describe_unique_key, is_shared_record, to_cluster_layout};
 use crate::schema::{SNAPSHOT, host_addresses, sticky};
+use crate::system::now;
 use crate::this_host::load_or_create_host_id;
 use crate::{Error, schema};
 use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
@@ -101,26 +102,30 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
     let (host, all) = (host_id(local)?, list(local)?);
     let uncached = |entry: &Entry| Some(Entry { key: entry.key.strip_prefix(SNAPSHOT)?.to_owned(), ..entry.clone() });
     let cached: Vec<Entry> = all.iter().filter_map(uncached).collect();
-    let own: Vec<_> = endpoints(&cached).filter(|(endpoint, _)| endpoint.host == host).collect();
+    let own = endpoints(&cached).map(|(endpoint, _)| (endpoint.id.clone(), endpoint));
+    let mut own = own.filter(|(_, endpoint)| endpoint.host == host).collect();
+    let queued = outbox::apply_queued(local, &mut own)?;
     let bindings = all.iter().filter(|entry| entry.key.starts_with(binding::PREFIX));
     let bound: BTreeSet<NetworkId> =
         bindings.filter_map(|entry| Some(schema::read::<Binding>(&entry.key, &entry.value).ok()?.network)).collect();
     let settings = cached.iter().filter(|entry| SETTINGS.contains(&entry.key.as_str()));
     let mut desired: BTreeMap<_, _> = settings.map(|entry| (entry.key.clone(), entry.value.clone())).collect();
     for (id, (network, entry)) in networks(&cached) {
-        let own: Vec<_> = own.iter().filter(|(endpoint, _)| endpoint.network == id).collect();
+        let own: Vec<_> = own.values().filter(|endpoint| endpoint.network == id).collect();
         let is_creator = network.subnets.iter().any(|subnet| subnet.space.host.as_ref() == Some(&host));
         if own.is_empty() && !is_creator && !keep_all && !bound.contains(&id) {
             continue;
         }
         desired.extend(puts(schema::put_network_record(&network, entry.value.clone(), None)));
-        for (endpoint, entry) in own {
-            desired.extend(puts(schema::put_endpoint(&network, endpoint, None)));
-            desired.insert(entry.key.clone(), entry.value.clone());
-        }
+        desired.extend(own.into_iter().flat_map(|endpoint| puts(schema::put_endpoint(&network, endpoint, None))));
         let (host_access, previous) = (host_addresses::key(&id, &host), sticky::prefix(&id));
         let related = cached.iter().filter(|entry| entry.key == host_access || entry.key.starts_with(&previous));
         desired.extend(related.map(|entry| (entry.key.clone(), entry.value.clone())));
+        // The containers that stopped during an outage get their addresses back when they start again.
+        let stopped = queued.iter().filter(|entry| entry.network.id == id && entry.successor.is_none());
+        for (key, assignment) in stopped.filter_map(|entry| sticky::assignment_of(&network, &entry.departed, now())) {
+            desired.insert(format!("{previous}{key}/"), schema::json(&assignment));
+        }
     }
     let is_obsolete =
         |key: &str| (is_shared_record(key) || key.starts_with(outbox::PREFIX)) && !desired.contains_key(key);

@@ -19,7 +19,8 @@ use crate::schema::{sticky, validate};
 use crate::system::now;
 use crate::{Error, schema};
 use model::{Endpoint, EndpointId, Name, Network};
-use store::Txn;
+use std::collections::BTreeMap;
+use store::{Store, Txn};
 
 pub(crate) const PREFIX: &str = "outbox/";
 /// Maximum number of attempts to commit an entry that conflicts with concurrent writes.
@@ -53,6 +54,19 @@ fn load(cluster: &ClusterRecords, departed: &EndpointId) -> Result<Option<Outbox
 
 fn load_all(cluster: &ClusterRecords) -> Result<Vec<OutboxEntry>, Error> {
     schema::list(cluster.local.as_ref(), PREFIX)
+}
+
+/// Updates the local copies of this host's `endpoints` with the changes that are queued in `local`. Returns the entries.
+pub(crate) fn apply_queued(
+    local: &dyn Store,
+    endpoints: &mut BTreeMap<EndpointId, Endpoint>,
+) -> Result<Vec<OutboxEntry>, Error> {
+    let entries: Vec<OutboxEntry> = schema::list(local, PREFIX)?;
+    for entry in &entries {
+        endpoints.retain(|id, _| *id != entry.departed.id && entry.sent.iter().all(|sent| sent.id != *id));
+        endpoints.extend(entry.successor.clone().map(|successor| (successor.id.clone(), successor)));
+    }
+    Ok(entries)
 }
 
 /// Queues the removal of an endpoint during a store outage. Its addresses stay allocated until the entry is sent.

@@ -1,7 +1,7 @@
 //! The roles of hosts as the cluster grows and shrinks.
 
 use super::{attach, filter_input, reach};
-use crate::fixtures::cluster::Underlay;
+use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed::{self, etcd_pid, roles};
 use testkit::until;
 
@@ -43,8 +43,46 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
     cluster.daemons[0].launch().unwrap();
     until!(cluster.ok(0, "cluster status").contains("was removed"));
     until!(!cluster.daemons[0].state_dir().join("store").exists());
+    // It must not take back an address that it remembers, or blame the hosts that reject it.
+    cluster.assert_fails(0, "run --rm --net net --ip 10.9.0.10 true", &["host_removed"]);
+    let found = cluster.cli(0, "check --format json").stdout;
+    assert!(found.contains("host_removed") && !found.contains("unreachable"), "{found}");
     cluster.ok(0, "cluster leave");
     attach(&cluster, 0);
+}
+
+#[test]
+fn leaving_during_an_outage_keeps_what_changed_and_leaks_nothing() {
+    let underlay = Underlay::new(2);
+    let mut cluster = managed::form(&underlay);
+    let lan = "-o parent=eth0 -o host_access=true --subnet 192.168.56.0/24 --ip-range 192.168.56.128/25";
+    cluster.ok(0, &format!("network create {lan} once"));
+    cluster.ok(0, "network create -d overlay -o host_access=true --subnet 10.7.0.0/24 unused");
+    cluster.ok(0, "network create -o parent=eth0 --subnet 10.8.0.0/24 kept");
+    until!(cluster.cli(1, "run --rm --net kept true").success());
+    cluster.ok(1, "run --rm --net once true");
+    for name in ["gone", "restarted", "stopped"] {
+        cluster.ok(1, &format!("run -d --net kept --name {name} sleep 3600"));
+    }
+    let address =
+        |cluster: &Cluster<'_>, name: &str| cluster.ok(1, &format!("exec {name} ip -4 -br address show eth0"));
+    let last_word = |line: String| line.split_whitespace().last().unwrap().to_owned();
+    let before = ["restarted", "stopped"].map(|name| last_word(address(&cluster, name)));
+
+    managed::power_off(&mut cluster, 0);
+    until!(cluster.cli(1, "check --format json").stdout.contains("store_unreachable"));
+    cluster.ok(1, "rm -f gone restarted stopped");
+    cluster.ok(1, "run -d --net kept --name restarted sleep 3600");
+    cluster.ok(1, "cluster leave --force");
+    cluster.ok(1, "check");
+    cluster.ok(1, "run -d --net kept --name stopped sleep 3600");
+    assert_eq!(["restarted", "stopped"].map(|name| last_word(address(&cluster, name))), before);
+
+    cluster.ok(1, "rm -f restarted stopped");
+    cluster.ok(1, "network rm kept");
+    assert_eq!(cluster.json(1, "network ls"), serde_json::json!([]));
+    let remains = cluster.daemons[1].shell("ip link; nft list tables").unwrap().stdout;
+    assert!(!remains.contains("trunkline"), "{remains}");
 }
 
 #[test]
