@@ -28,7 +28,12 @@ pub(crate) const RUNTIMES: List =
 pub(crate) const DOCKER_CLIENT: List = &[("/usr/bin/docker", "docker-cli")];
 
 /// Mounts `$0` beneath /usr, so that installed files take precedence, and runs the arguments.
-const OVERLAY: &str = r#"mount -t overlay -o "lowerdir=/usr:$0" trunkline /usr && exec "$@""#;
+///
+/// An overlay hides the mounts below it, such as a virtual machine's kernel modules, so they are mounted again.
+const OVERLAY: &str = r#"set -e; exec 9</usr; below=$(findmnt -ln -o TARGET | grep ^/usr/ || true)
+mount -t overlay -o "lowerdir=/usr:$0" trunkline /usr
+for path in $below; do mount --no-canonicalize --bind "/proc/self/fd/9${path#/usr}" "$path"; done
+exec "$@" 9<&-"#;
 
 /// Unpacks the packages whose programs are missing, with the dependencies that this machine lacks.
 pub(crate) fn unpack(lists: &[List]) -> Result<(), Error> {
