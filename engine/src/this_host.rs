@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::config::{EngineConfig, HostConfig};
 use crate::system::entropy;
-use model::{HostId, NamespaceId};
+use model::{ErrorCode, HostId, NamespaceId};
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use store::{Store, Txn};
@@ -66,4 +66,15 @@ pub(crate) fn load_or_create_host_id(local: &dyn Store) -> Result<HostId, Error>
     let id = HostId::from_entropy(entropy()?);
     local.commit(Txn::new().absent(ID).put(ID, id.as_str())).map_err(Error::store("record", "the host ID"))?;
     Ok(id)
+}
+
+/// Fails if a managed cluster has removed this host, which must then not reuse the addresses that it remembers.
+pub(crate) fn require_membership(config: &EngineConfig) -> Result<(), Error> {
+    if !config.store_monitor.as_ref().is_some_and(|monitor| monitor.is_removed()) {
+        return Ok(());
+    }
+    let message = "this host was removed from the cluster, so other hosts may use its containers' IP addresses; hint: \
+                   remove the containers that were moved elsewhere, run `trunkline cluster leave`, and join with a \
+                   new token";
+    Err(Error::Conflict(ErrorCode::HostRemoved, message.into()))
 }

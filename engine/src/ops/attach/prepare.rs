@@ -7,7 +7,6 @@ use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::overlay::gossip::reject_unrecorded_addresses;
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
-use crate::ops::cluster::eviction::require_membership;
 use crate::ops::endpoint::detach::{detach, detach_stale};
 use crate::ops::endpoint::failover::release_failed_holders;
 use crate::ops::endpoint::links::endpoint_has_link;
@@ -21,6 +20,7 @@ use crate::ops::network::late_parent::await_parent;
 use crate::registry::index::Key;
 use crate::registry::request::{EndpointRequest, networks_on_segment};
 use crate::schema::sticky::Holder;
+use crate::this_host::require_membership;
 use ipnet::{Ipv4Net, Ipv6Net};
 use model::{Attachment, Endpoint, EndpointId, Network};
 use std::net::IpAddr;
@@ -126,7 +126,7 @@ pub(super) fn prepare(
     reference: &str,
     workload: &Workload,
 ) -> Result<Network, Error> {
-    require_membership(cx)?;
+    require_membership(&cx.config)?;
     let network = cx.registry.lock().network(reference)?.clone();
     let network = with_local_parent(cx, await_parent(cx, network))?;
     cx.records.watch_network(&network)?;

@@ -246,17 +246,6 @@ fn commit_release(cx: &Context, id: &HostId, name: &str, txn: Txn) -> Result<(),
     }
 }
 
-/// Fails if a managed cluster has removed this host, which must then not reuse the addresses that it remembers.
-pub(crate) fn require_membership(cx: &Context) -> Result<(), Error> {
-    let message = "this host was removed from the cluster, so other hosts may use its containers' IP addresses; hint: \
-                   remove the containers that were moved elsewhere, run `trunkline cluster leave`, and join with a new \
-                   token";
-    match cx.config.store_monitor.as_ref().is_some_and(|monitor| monitor.is_removed()) {
-        true => Err(Error::Conflict(ErrorCode::HostRemoved, message.into())),
-        false => Ok(()),
-    }
-}
-
 /// Detaches this host's endpoints after another host evicted it, then deletes the tombstone. On failure, the eviction
 /// stays pending and is retried.
 pub(super) fn handle_eviction(cx: &Context, managers: &Managers, cluster: &ClusterRecords, removed: Eviction) {

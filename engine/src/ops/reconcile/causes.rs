@@ -1,7 +1,7 @@
 //! Removes the findings that are only symptoms of another finding, so that one cause is reported once.
 
 use crate::context::Context;
-use crate::ops::cluster::eviction::require_membership;
+use crate::this_host::require_membership;
 use model::view::Finding;
 use model::{FindingCode as Code, Network};
 use plan::LinkInfo;
@@ -23,7 +23,7 @@ const PARENT_PROBLEMS: [Code; 3] = [Code::ParentMissing, Code::ParentDown, Code:
 
 /// Replaces the symptoms in `found` with their causes. `networks` are the networks that were checked.
 pub(super) fn keep_causes(cx: &Context, networks: &[Network], found: &mut Vec<Finding>) {
-    if let Err(error) = require_membership(cx) {
+    if let Err(error) = require_membership(&cx.config) {
         found.retain(|finding| finding.code != Code::StoreUnreachable && !ISOLATION_SYMPTOMS.contains(&finding.code));
         found.insert(0, Finding::new(Code::HostRemoved, "host", &cx.this_host.name, error));
     }

@@ -56,7 +56,7 @@ fn load_all(cluster: &ClusterRecords) -> Result<Vec<OutboxEntry>, Error> {
     schema::list(cluster.local.as_ref(), PREFIX)
 }
 
-/// Updates the local copies of this host's `endpoints` with the changes that are queued in `local`. Returns the entries.
+/// Updates the local copies of this host's `endpoints` with the changes queued in `local`. Returns the entries.
 pub(crate) fn apply_queued(
     local: &dyn Store,
     endpoints: &mut BTreeMap<EndpointId, Endpoint>,
