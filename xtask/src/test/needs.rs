@@ -61,6 +61,7 @@ const USERS: &[(Need, &[&str])] = &[
             "package::",
             "platforms::",
             "podman::",
+            "policy_random::",
             "policy_sandbox::",
             "runtimes",
             "vm::docker::",
