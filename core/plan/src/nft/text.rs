@@ -108,6 +108,8 @@ impl Text {
                     family = Family::ALL.into_iter().find(|family| family.to_string() == name).unwrap_or(family);
                 }
                 (Some("set" | "map"), Some(name)) => {
+                    // nft before 1.1.2 crashes on a set that a later version declared with `type`.
+                    debug_assert!(line.contains("{ typeof "), "declare {name} with `typeof`");
                     let is_dynamic = line.contains("flags dynamic") || line.contains("flags timeout");
                     sets.insert(name.into(), Set { family, is_dynamic, has_ranges: line.contains("flags interval") });
                 }

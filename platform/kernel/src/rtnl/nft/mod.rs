@@ -66,7 +66,7 @@ pub(super) fn load(table: &Table) -> Result<(), Error> {
     let deletions: String = existing(name.as_str()).map_err(failed)?.iter().map(delete).collect();
     let (family, elements) = (fingerprint_table(table).0, table.element_commands());
     let run = |rules: &Text| {
-        let fingerprint = format!("add set {family} {name} {FINGERPRINT} {{ type mark . mark; }}");
+        let fingerprint = format!("add set {family} {name} {FINGERPRINT} {{ typeof meta mark . meta mark; }}");
         program::run("nft", &["-f", "-"], &format!("{deletions}{rules}\n{fingerprint}\n{elements}"), op)
     };
     let rules = match (run(&table.rules), &table.fallback) {
