@@ -31,6 +31,12 @@ fn bridge_pool(prefix: IpNet) -> PoolSpec {
     PoolSpec { gateway: plan::overlay::gateway_address(&prefix).map(|a| a.addr()), ..PoolSpec::new(prefix) }
 }
 
+fn new_pool(cx: &Context, prefixes: &Prefixes) -> Result<EgressPool, Error> {
+    // Skip the IPv6 subnet if IPv6 is disabled on the host.
+    let ipv6 = prefixes.v6.filter(|_| cx.kernel.settings().is_ok_and(|settings| settings.ipv6));
+    EgressPool::new(&Vec::from_iter([prefixes.v4, ipv6].into_iter().flatten().map(bridge_pool)))
+}
+
 /// Validates the record of the egress subnets. Accepts all other keys.
 pub(crate) fn validate_prefixes(key: &str, value: &[u8]) -> Result<(), Error> {
     if !key.starts_with(KEY) {
@@ -85,10 +91,7 @@ impl EgressManager {
     }
 
     fn adopt_prefixes(&self, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
-        // Skip the IPv6 subnet if IPv6 is disabled on the host.
-        let ipv6 = prefixes.v6.filter(|_| cx.kernel.settings().is_ok_and(|settings| settings.ipv6));
-        let pools: Vec<_> = [prefixes.v4, ipv6].into_iter().flatten().map(bridge_pool).collect();
-        *self.pool.lock() = EgressPool::new(&pools)?;
+        *self.pool.lock() = new_pool(cx, prefixes)?;
         Ok(())
     }
 
@@ -127,16 +130,19 @@ impl EgressManager {
     /// Replaces the egress subnets, unless an endpoint was attached in the meantime and uses the old ones.
     fn replace_prefixes(&self, cx: &Context, prefixes: &Prefixes) -> Result<(), Error> {
         let _guard = lock_egress_bridge(cx);
-        {
+        let replacement = new_pool(cx, prefixes)?;
+        // Concurrent attaches wait for the pool until its subnets are recorded.
+        let mut pool = {
             let registry = cx.registry.lock();
             if is_used(&registry) {
                 return Ok(());
             }
-            *self.pool.lock() = EgressPool::default();
-        }
+            self.pool.lock()
+        };
         let txn = Txn::new().put(KEY, schema::json(prefixes));
         cx.local.commit(txn).map_err(Error::store("record", "the egress bridge"))?;
-        self.adopt_prefixes(cx, prefixes)
+        *pool = replacement;
+        Ok(())
     }
 }
 
@@ -157,6 +163,22 @@ mod tests {
             host.engine.managers.egress.ensure_bridge(&host.engine.cx, force).unwrap();
             assert_eq!((host.created_links(), host.kernel.host_rules("trunkline-egress")), (vec![], None), "{force}");
         }
+    }
+
+    /// An attach that has passed `prepare` may allocate its egress address at any time.
+    #[test]
+    fn egress_pool_is_never_empty_while_it_is_replaced() {
+        let host = TestHost::new();
+        let (egress, cx) = (&host.engine.managers.egress, &host.engine.cx);
+        let prefixes = Prefixes { v4: Some("172.20.0.0/16".parse().unwrap()), v6: None };
+        let replace = || egress.replace_prefixes(cx, &prefixes).unwrap();
+        replace();
+        std::thread::scope(|scope| {
+            let replacing = scope.spawn(|| (0..500).for_each(|_| replace()));
+            while !replacing.is_finished() {
+                assert!(!egress.prefixes().is_empty());
+            }
+        });
     }
 
     #[test]
