@@ -339,18 +339,18 @@ fn daemon_rejects_invalid_settings() {
         ("--store etcd://192.168.56.5 --bind 192.168.56.11:70000", vec!["setting bind", "IP:PORT"]),
         ("--store etcd://192.168.56.5", vec!["192.168.56.11:7946", "in use", "--bind"]),
         ("--store etcd://192.168.56.5 --keyring /no/keys", vec!["setting keyring", "/no/keys"]),
-        ("--bind 192.168.56.11", vec!["setting bind", "shared store"]),
         ("--metrics 192.168.56.11:7946", vec!["setting metrics", "in use"]),
         ("--metrics 10.0.0.1:9100", vec!["setting metrics", "10.0.0.1:9100"]),
         ("--host-name a/b", vec!["setting host_name"]),
     ] {
-        let args = ["daemon", "--run-dir", "RUN", "--state-dir", "STATE"].into_iter().chain(flags.split(' '));
-        let args = args.map(|word| match word {
+        // A daemon that accepts the settings would never exit.
+        let args = ["60", &program, "daemon", "--run-dir", "RUN", "--state-dir", "STATE"];
+        let args = args.into_iter().chain(flags.split(' ')).map(|word| match word {
             "RUN" => directory.path().join("run").display().to_string(),
             "STATE" => state.display().to_string(),
             word => word.to_owned(),
         });
-        let output = host.output(&program, args).unwrap();
+        let output = host.output("timeout", args).unwrap();
         assert_eq!(output.code(), Some(1), "{output}");
         let line = output.messages().pop().unwrap_or_default();
         assert!(

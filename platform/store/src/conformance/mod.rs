@@ -98,6 +98,11 @@ fn assert_events(store: &dyn Store, received: &[Event], expected: &[Event]) {
         (!later).then_some(event)
     }) {
         let actual = received.iter().rev().find(|event| event.key == last.key);
+        // A key that is created and deleted between two polls is never seen.
+        let is_written = expected.iter().any(|event| event.key == last.key && event.kind != EventKind::Delete);
+        if actual.is_none() && last.kind == EventKind::Delete && is_written {
+            continue;
+        }
         assert_eq!(actual.map(|event| &event.kind), Some(&last.kind), "{}", last.key);
     }
 }

@@ -8,6 +8,7 @@ use testkit::{Host, Machine};
 
 /// The offset of the clock in seconds, with its sign.
 pub(super) const CLOCK_FILE: &str = "/etc/clock-offset";
+const FAKETIME: &str = "/usr/lib/libfaketime.so";
 /// etcd does not start while this file exists.
 pub(super) const STORE_HOLD_FILE: &str = "/etc/hold-store";
 
@@ -58,8 +59,7 @@ fn faketime_library() -> PathBuf {
 impl<'h> Node<'h> {
     /// Creates the machine, and leaves it off.
     pub(super) fn new(host: &'h Host, plan: &Plan) -> Self {
-        let library = faketime_library();
-        let shared = [&package(), &library].map(|file| file.parent().map(Path::to_owned).unwrap());
+        let shared = [package().parent().map(Path::to_owned).unwrap()];
         let node = Self { host, machine: Machine::install(host, &shared).unwrap() };
         node.machine.add_partition("/var/lib/trunkline", 400).unwrap();
         node.write("/etc/resolv.conf", "nameserver 192.168.1.1\n");
@@ -73,10 +73,11 @@ impl<'h> Node<'h> {
         node.extend_service("trunkline-store", "hold", &hold);
         if plan.faults().any(|fault| matches!(fault, Fault::Clock(..))) {
             node.write(CLOCK_FILE, "+0");
+            // Sharing its directory would stack too many overlays if the tests run in a container.
+            node.on_disk(FAKETIME, &format!("cp {} $0", faketime_library().display()));
             let settings = format!(
-                "Environment=LD_PRELOAD={} FAKETIME_TIMESTAMP_FILE={CLOCK_FILE} FAKETIME_CACHE_DURATION=1 \
-                 DONT_FAKE_MONOTONIC=1",
-                library.display()
+                "Environment=LD_PRELOAD={FAKETIME} FAKETIME_TIMESTAMP_FILE={CLOCK_FILE} FAKETIME_CACHE_DURATION=1 \
+                 DONT_FAKE_MONOTONIC=1"
             );
             ["trunkline", "trunkline-dns"].iter().for_each(|unit| node.extend_service(unit, "clock", &settings));
         }
