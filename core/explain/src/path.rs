@@ -119,12 +119,16 @@ impl<'a> Path<'a> {
                 continue;
             }
             // The kernel gives up on a neighbor one second after its last solicitation. A probe in that second fails
-            // without causing any packet, and the next one starts over.
-            let is_soliciting = round.hops().any(|hop| matches!(hop.seen.class, Class::Solicit(_)));
-            let sent_nothing = !is_soliciting && round.hops_of(Class::Request).next().is_none();
-            if std::mem::replace(&mut was_soliciting, is_soliciting) && sent_nothing && rounds.next().is_some() {
+            // without causing any packet, and the next one starts over. Watches start one after another, so only one
+            // end may have seen that solicitation.
+            let solicitations = || round.hops().filter(|hop| matches!(hop.seen.class, Class::Solicit(_)));
+            let has_missed = |site: &Site| solicitations().all(|hop| hop.at.site != site);
+            let mut ends = self.source.site.iter().chain(&self.destination.site);
+            let is_unresolved = round.hops_of(Class::Request).next().is_none();
+            if std::mem::take(&mut was_soliciting) && is_unresolved && ends.any(has_missed) && rounds.next().is_some() {
                 continue;
             }
+            was_soliciting = solicitations().next().is_some();
             let known = sites.len();
             let discovered = self.discover(case, &round);
             sites.extend(discovered.iter().flat_map(|side| inventory.sites(side, &self.source)));

@@ -93,6 +93,18 @@ fn address(index: u8) -> std::net::IpAddr {
     [10, 0, 0, index].into()
 }
 
+fn explain_to(destination: &str, failed_hosts: Vec<HostId>, observer: &dyn Observer) -> Report {
+    let inventory = Inventory {
+        this: host(1),
+        hosts: [1, 2].map(|index| (host(index), format!("h{index}"), Some(address(index)))).into(),
+        failed_hosts,
+        networks: Vec::new(),
+        policies: Default::default(),
+    };
+    let request = Request { source: "h1".into(), destination: destination.into(), ..Request::default() };
+    explain(&request, &inventory, observer).unwrap()
+}
+
 fn run(destination: &str, hosts: [Seen; 2], outcome: Outcome) -> Report {
     Script::new(hosts, outcome).run(destination)
 }
@@ -103,15 +115,7 @@ impl Script {
     }
 
     fn run(&self, destination: &str) -> Report {
-        let inventory = Inventory {
-            this: host(1),
-            hosts: [1, 2].map(|index| (host(index), format!("h{index}"), Some(address(index)))).into(),
-            failed_hosts: self.failed_hosts.clone(),
-            networks: Vec::new(),
-            policies: Default::default(),
-        };
-        let request = Request { source: "h1".into(), destination: destination.into(), ..Request::default() };
-        let report = explain(&request, &inventory, self).unwrap();
+        let report = explain_to(destination, self.failed_hosts.clone(), self);
         assert!(self.failed_calls.get() <= 1, "a host that timed out was asked again");
         report
     }
@@ -205,5 +209,50 @@ fn unpredicted_drop_in_a_policy_table_is_a_policy_drop() {
         let report = Script { blocks: vec![block], ..Script::new([SENT, RECEIVED], Outcome::Silent) }.run("h2:80");
         assert_eq!(report.cause, Some(Cause::PolicyDrop), "{report:#?}");
         assert!(!report.summary.contains("nftables") && report.fix.unwrap().contains("trunkline policy ls"));
+    }
+}
+
+/// Plays one script for each probe, and repeats the last one.
+struct Sequence {
+    scripts: Vec<Script>,
+    probes: Cell<usize>,
+}
+
+impl Observer for Sequence {
+    fn ask(&self, id: &HostId, query: &Query) -> Result<Answer, String> {
+        self.probes.set(self.probes.get() + usize::from(matches!(query, Query::In(_, Action::Probe { .. }))));
+        self.scripts[self.probes.get().clamp(1, self.scripts.len()) - 1].ask(id, query)
+    }
+
+    fn try_option(&self, _: &str, _: &str, _: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn random(&self) -> u64 {
+        0
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp(0)
+    }
+}
+
+#[test]
+fn probe_is_repeated_if_the_last_solicitation_may_have_preceded_a_watch() {
+    const SOLICIT: Class = Class::Solicit(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)));
+    const ASKED: Seen = Some(&[(SOLICIT, true)]);
+    const HEARD: Seen = Some(&[(SOLICIT, false)]);
+    let given_up = |hosts| Script::new(hosts, Outcome::Error("No route to host".into()));
+    for (name, second, probes) in [
+        ("seen by both", [ASKED, HEARD], 2),
+        ("before both watches", [NOTHING, NOTHING], 3),
+        ("before the destination's watch", [ASKED, NOTHING], 3),
+        ("before the source's watch", [NOTHING, HEARD], 3),
+    ] {
+        // The last probe starts its own solicitations, so a fourth one would show nothing new.
+        let scripts = vec![Script::new([ASKED, HEARD], Outcome::Silent), given_up(second), given_up([ASKED, NOTHING])];
+        let sequence = Sequence { scripts, probes: Cell::new(0) };
+        explain_to("h2:80", Vec::new(), &sequence);
+        assert_eq!(sequence.probes.get(), probes, "{name}");
     }
 }
