@@ -74,7 +74,10 @@ pub(super) fn resume(store: &dyn Store) {
             Err(error) if error.needs_list() && !store.capabilities().every_change => continue,
             other => other.unwrap(),
         };
-        assert_events(store, &up_to(&mut watch, third), expected);
+        let received = up_to(&mut watch, third);
+        assert_events(store, &received, expected);
+        // The key existed before the watch, so its deletion cannot be coalesced away.
+        assert!(received.iter().any(|event| event.key == "a" && event.kind == EventKind::Delete), "{received:?}");
     }
     // A new watch can resume from the last batch of a previous one.
     let mut watch = store.watch("", Some(third)).unwrap();
