@@ -10,6 +10,7 @@ use kernel::Kernel;
 use model::request::EndpointSpec;
 use plan::Route;
 use std::path::Path;
+use std::sync::mpsc::{self, TryRecvError};
 use testkit::until;
 use trunkline_engine::{Error, PoolId, PoolRequest, RuntimeEndpoint, RuntimeNetwork};
 
@@ -129,6 +130,27 @@ fn missing_parent_is_reported_before_the_join() {
     fixture.kernel().remove_host_link("eth0");
     let error = fixture.engine.create_endpoint(NETWORK, ENDPOINT, &RuntimeEndpoint::default()).unwrap_err();
     assert_eq!(error.code(), model::ErrorCode::ParentNotFound);
+}
+
+/// The periodic audit runs the same collection as `gc`, and can start between any two steps of a request.
+#[test]
+fn gc_leaves_the_reservations_of_running_requests() {
+    for (fixture, driver) in
+        [(TestEngine::new(), "macvlan"), (TestEngine::new(), "overlay"), (TestEngine::shared(), "overlay")]
+    {
+        (0..3).for_each(|request_index| send_request(&fixture, driver, request_index).unwrap());
+        let start_and_stop = || (3..=8).try_for_each(|request_index| send_request(&fixture, driver, request_index));
+        let (engine, (running, finished)) = (&fixture.engine, mpsc::channel::<()>());
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                while finished.try_recv() == Err(TryRecvError::Empty) {
+                    engine.gc(false).unwrap();
+                }
+            });
+            let _running = running;
+            (0..100).for_each(|round| start_and_stop().unwrap_or_else(|error| panic!("{driver} {round}: {error}")));
+        });
+    }
 }
 
 /// If a runtime dies partway through the sequence, `gc` removes its reservations after the grace period.

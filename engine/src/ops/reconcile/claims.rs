@@ -5,7 +5,7 @@ use crate::findings::{endpoint_finding, with_gc_hint};
 use crate::managers::set::Managers;
 use crate::ops::endpoint::sticky::delete_orphaned_sticky_records;
 use crate::ops::integrity::validate::validate_record;
-use crate::registry::reserved_addresses;
+use crate::registry::{Registry, reserved_addresses};
 use crate::schema::access::unless_conflict;
 use crate::schema::host_addresses;
 use crate::schema::retained::RetainedClaim;
@@ -93,6 +93,16 @@ fn local_claims(cx: &Context, managers: &Managers) -> BTreeMap<String, String> {
     all
 }
 
+/// Returns whether this host has allocated the address of the claim `key`.
+///
+/// A reservation is missing from the list of reservations while it is being written, and while an endpoint takes it
+/// over. Only the allocator has the address throughout.
+fn is_allocated_here(registry: &Registry, key: &str) -> bool {
+    let addresses = &registry.addresses;
+    let is_allocated = |(network, address)| addresses.has_claim(network, address) && !addresses.is_remote_claim(key);
+    addresses.reserved.contains_key(key) || schema::claimed(key, registry.networks.values()).is_some_and(is_allocated)
+}
+
 /// Searches a full store listing for claims without an owner record, and for records of local endpoints that no longer
 /// exist.
 fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
@@ -113,7 +123,7 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
     // A reserved address has no endpoint yet. Its host releases it, unless that host has left the cluster.
     let is_reserved = |claim: &Entry| {
         reserved_addresses::read_owner(&claim.value).is_some_and(|(host, _)| match host == cx.this_host.id {
-            true => cx.registry.lock().addresses.reserved.contains_key(&claim.key),
+            true => is_allocated_here(&cx.registry.lock(), &claim.key),
             false => hosts.contains(host.as_str()),
         })
     };
