@@ -110,8 +110,12 @@ pub(super) fn rewrite_network(
     let updated = {
         let mut registry = cx.registry.lock();
         adopt_names(&mut registry, &after)?;
-        // Attaches are conditional on the revision that is confirmed below, so they must use that revision's settings.
+        // Attaches are conditional on the revision that is set below, so they must use that revision's settings.
         adopt_update(&mut registry, &after);
+        // Without this, a late event for the previous record would bring the old name back.
+        if registry.networks.revision(&after.id).is_some_and(|known| known < revision) {
+            registry.networks.set_revision(&after.id, revision);
+        }
         registry.networks.get(&after.id).cloned()
     };
     Ok(updated.inspect(|updated| cx.records.confirm_network(updated, revision)))
