@@ -104,10 +104,18 @@ pub(super) fn restore_shared_routes(cx: &Context, sandbox: &Path) {
 pub(crate) fn reconcile_handoff(cx: &Context, managers: &Managers, id: &EndpointId) -> Option<Problem> {
     let (network, endpoint, handoff) = find_handoff(cx, id)?;
     match handoff.stage {
+        // Docker has forgotten a container that was starting when the power failed, and asks for its address again.
+        stage if stage != Stage::Live && predates_boot(cx, &endpoint) => {
+            detach(cx, managers, id).err().map(repair_failed)
+        }
         Stage::Reserved | Stage::Returned => None,
         Stage::Staged => reconcile_staged(cx, managers, &network, &endpoint, &handoff).err().map(repair_failed),
         Stage::Live => reconcile_live(cx, managers, &network, &endpoint, &handoff).err(),
     }
+}
+
+fn predates_boot(cx: &Context, endpoint: &Endpoint) -> bool {
+    endpoint.attachment.namespace.boot != cx.this_host.namespace.boot
 }
 
 /// Reconciles a handoff right after the runtime has changed its sandbox, if a manager is waiting for that. Returns
@@ -241,10 +249,9 @@ pub(crate) fn sweep_handoff(
         if registry.sync.first_pending() {
             return Ok(Vec::new());
         }
-        let has_rebooted = |e: &Endpoint| e.attachment.namespace.boot != cx.this_host.namespace.boot;
         let stale = |h: &&Handoff| match h.stage {
             Stage::Live => false,
-            _ if registry.endpoints.get(&h.endpoint).is_some_and(has_rebooted) => true,
+            _ if registry.endpoints.get(&h.endpoint).is_some_and(|e| predates_boot(cx, e)) => true,
             stage => (is_requested || stage == Stage::Returned) && is_stale(cx, h.since),
         };
         let is_idle = |id: &EndpointId| !registry.endpoints.is_changing(id);
@@ -301,8 +308,42 @@ fn interface_missing(network: &Network) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::reconcile::repair::reconcile_all;
     use crate::test_host::TestHost;
     use crate::{RuntimeEndpoint, RuntimeNetwork};
+
+    fn host_with_old_handoff(stage: Stage, has_rebooted: bool) -> TestHost {
+        let host = TestHost::new();
+        let (cx, id) = (&host.engine.cx, "1".repeat(64));
+        let spec = model::NetworkSpec {
+            driver: "macvlan".into(),
+            subnets: vec!["10.9.0.0/24".into()],
+            options: [("parent".into(), "eth0".into())].into(),
+            ..Default::default()
+        };
+        host.engine.bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
+        host.engine.create_endpoint(&id, &id, &RuntimeEndpoint::default()).unwrap();
+        let mut registry = cx.registry.lock();
+        let handoff = registry.runtimes.handoffs.values().next().unwrap().clone();
+        if has_rebooted {
+            registry.endpoints.get_mut(&handoff.endpoint).unwrap().attachment.namespace.boot = "earlier".into();
+        }
+        registry.runtimes.put_handoff(Handoff { stage, since: model::Timestamp(0), ..handoff });
+        drop(registry);
+        host
+    }
+
+    /// Docker starts its containers long before the first audit.
+    #[test]
+    fn startup_removes_the_unfinished_handoffs_of_an_earlier_boot() {
+        for stage in [Stage::Reserved, Stage::Staged, Stage::Returned] {
+            for has_rebooted in [false, true] {
+                let host = host_with_old_handoff(stage, has_rebooted);
+                reconcile_all(&host.engine.cx, &host.engine.managers);
+                assert_eq!(host.engine.endpoints().is_empty(), has_rebooted, "{stage:?} {has_rebooted}");
+            }
+        }
+    }
 
     #[test]
     fn old_handoff_is_removed_only_with_evidence_or_on_request() {
@@ -313,24 +354,8 @@ mod tests {
             (Stage::Staged, true, false, false),
             (Stage::Returned, false, false, false),
         ] {
-            let host = TestHost::new();
-            let (cx, id) = (&host.engine.cx, "1".repeat(64));
-            let spec = model::NetworkSpec {
-                driver: "macvlan".into(),
-                subnets: vec!["10.9.0.0/24".into()],
-                options: [("parent".into(), "eth0".into())].into(),
-                ..Default::default()
-            };
-            host.engine.bind_network(&RuntimeNetwork { id: id.clone(), existing: None, spec }).unwrap();
-            host.engine.create_endpoint(&id, &id, &RuntimeEndpoint::default()).unwrap();
-            let mut registry = cx.registry.lock();
-            let handoff = registry.runtimes.handoffs.values().next().unwrap().clone();
-            if has_rebooted {
-                registry.endpoints.get_mut(&handoff.endpoint).unwrap().attachment.namespace.boot = "earlier".into();
-            }
-            registry.runtimes.put_handoff(Handoff { stage, since: model::Timestamp(0), ..handoff });
-            drop(registry);
-            sweep_handoff(cx, &host.engine.managers, false, is_requested).unwrap();
+            let host = host_with_old_handoff(stage, has_rebooted);
+            sweep_handoff(&host.engine.cx, &host.engine.managers, false, is_requested).unwrap();
             assert_eq!(host.engine.endpoints().len(), usize::from(is_kept), "{stage:?} {has_rebooted} {is_requested}");
         }
     }
