@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::registry::Registry;
 use crate::registry::docker_assignments::docker_assignment;
+use crate::registry::index::Key;
 use crate::registry::request::{EndpointRequest, mac_holder};
 use crate::schema;
 use crate::schema::sticky;
@@ -25,11 +26,17 @@ pub(crate) fn departure(
 ) -> Option<Departure> {
     let (key, assignment) = sticky::assignment_of(network, endpoint, now)?;
     let holder = Holder::of(endpoint);
+    // The endpoint that now has a record's address replaces that record when it stops, possibly at this moment.
+    let is_taken_over = |key: &str, record: &PreviousAssignment| {
+        let users = record.addresses.iter().flat_map(|address| registry.endpoints.with(Key::Address(*address)));
+        let users = users.filter(|user| user.network == network.id);
+        users.filter_map(|user| sticky::assignment_of(network, user, now)).any(|(own, _)| own == key)
+    };
     // A record that was written while the endpoint existed belongs to another replica.
     let is_superseded = |(other_key, other): &(&str, &PreviousAssignment)| {
         let old = &other.holder;
         let is_same_interface = old.is_same(&holder) && (&old.host, &old.ifname) == (&holder.host, &holder.ifname);
-        *other_key != key && is_same_interface && other.released <= endpoint.created
+        *other_key != key && is_same_interface && other.released <= endpoint.created && !is_taken_over(other_key, other)
     };
     let superseded = registry.previous_assignments.on(&network.id).filter(is_superseded).take(MAX_SUPERSEDED);
     let mut evicted: Vec<String> = superseded.map(|(key, _)| key.to_owned()).collect();

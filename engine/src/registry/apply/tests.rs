@@ -286,3 +286,26 @@ fn live_host_survives_deletion_of_its_persistent_record() {
     apply_events(&mut registry, &[delete(known, 3), delete(lease, 3)]);
     assert!(registry.hosts.is_empty());
 }
+
+/// Both removals are planned before either is committed, so neither may delete the record that the other writes.
+#[test]
+fn containers_that_swapped_addresses_keep_both_records_if_they_stop_together() {
+    let named = |id: u8, name: &str, last: u8| {
+        let container = model::Container { name: model::Container::field(name), ..Default::default() };
+        let owner = model::Owner { runtime: model::Runtime::Docker, container: name.into(), ifname: "eth0".into() };
+        Endpoint { container, owner: Some(owner), ..endpoint(id, local_host(), last) }
+    };
+    let (mut registry, then) = (Registry::default(), model::Timestamp(0));
+    registry.add_network(&net(), Phase::Ready).unwrap();
+    for old in [named(1, "web", 10), named(2, "db", 11)] {
+        let (key, assignment) = schema::sticky::assignment_of(&net(), &old, then).unwrap();
+        registry.previous_assignments.put(&net().id, &key, assignment);
+    }
+    let (web, db) = (named(3, "web", 11), named(4, "db", 10));
+    registry.add_endpoint(&web, Phase::Ready);
+    let evicted =
+        |registry: &Registry| crate::registry::sticky::departure(registry, &net(), &web, then).unwrap().evicted;
+    assert_eq!(evicted(&registry), ["192.168.0.10"]);
+    registry.add_endpoint(&db, Phase::Removing);
+    assert_eq!(evicted(&registry), [""; 0]);
+}
