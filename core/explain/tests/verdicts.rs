@@ -240,17 +240,18 @@ impl Observer for Sequence {
 #[test]
 fn probe_is_repeated_if_the_last_solicitation_may_have_preceded_a_watch() {
     const SOLICIT: Class = Class::Solicit(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)));
-    const ASKED: Seen = Some(&[(SOLICIT, true)]);
-    const HEARD: Seen = Some(&[(SOLICIT, false)]);
+    const SOLICITED: Seen = Some(&[(SOLICIT, true)]);
+    const ARRIVED: Seen = Some(&[(SOLICIT, false)]);
     let given_up = |hosts| Script::new(hosts, Outcome::Error("No route to host".into()));
     for (name, second, probes) in [
-        ("seen by both", [ASKED, HEARD], 2),
+        ("seen by both", [SOLICITED, ARRIVED], 2),
         ("before both watches", [NOTHING, NOTHING], 3),
-        ("before the destination's watch", [ASKED, NOTHING], 3),
-        ("before the source's watch", [NOTHING, HEARD], 3),
+        ("before the destination's watch", [SOLICITED, NOTHING], 3),
+        ("before the source's watch", [NOTHING, ARRIVED], 3),
     ] {
         // The last probe starts its own solicitations, so a fourth one would show nothing new.
-        let scripts = vec![Script::new([ASKED, HEARD], Outcome::Silent), given_up(second), given_up([ASKED, NOTHING])];
+        let scripts =
+            vec![Script::new([SOLICITED, ARRIVED], Outcome::Silent), given_up(second), given_up([SOLICITED, NOTHING])];
         let sequence = Sequence { scripts, probes: Cell::new(0) };
         explain_to("h2:80", Vec::new(), &sequence);
         assert_eq!(sequence.probes.get(), probes, "{name}");
