@@ -52,10 +52,16 @@ fn lost_aaaa_queries_are_named() {
 #[test]
 fn host_that_answers_for_another_machine_is_no_plain_success() {
     Lab::run(Runtime::Run, &["ov1", "reached1"], |lab| {
-        lab.sh("h1", "sysctl -w net.bridge.bridge-nf-call-iptables=1");
+        lab.sh("h1", "sysctl -e net.bridge.bridge-nf-call-iptables=0");
         let _impostor = lab.enter("h1", || Service::tcp("[::]:3128"));
         lab.sh("h1", "iptables -t nat -A PREROUTING -p tcp --dport 80 -j REDIRECT --to-ports 3128");
+        await_output(lab, "explain reached1 203.0.113.10:80", &["so it is not known what answered"]);
 
+        // With br_netfilter, the new destination is visible on the bridge. Loading it would affect the whole machine.
+        if lab.sh("h1", "sysctl -e net.bridge.bridge-nf-call-iptables=1").is_empty() {
+            eprintln!("br_netfilter is not loaded, so the redirect was tested only without it");
+            return;
+        }
         await_output(lab, "explain reached1 203.0.113.10:80", &["Warning: A NAT rule redirects"]);
         // Without host access, the redirected request is rejected.
         await_output(lab, "explain ov1 203.0.113.10:80", &["Fix: A NAT rule redirects"]);
