@@ -170,7 +170,7 @@ impl Review<'_> {
     }
 
     /// Returns the keys of the endpoints of `host` that may have the address of `claim`.
-    fn search_users(&self, claim: &str, host: &HostId) -> Result<BTreeSet<String>, Error> {
+    fn search_users(&mut self, claim: &str, host: &HostId) -> Result<BTreeSet<String>, Error> {
         let mut found = BTreeSet::new();
         let Some(address) = schema::parse_claim(claim) else { return Ok(found) };
         for Entry { key, value, .. } in self.list(schema::ENDPOINTS)? {

@@ -13,7 +13,6 @@ mod origin;
 #[cfg(test)]
 mod tests;
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{HostId, Network, NetworkId};
@@ -46,7 +45,7 @@ pub fn commit_for(store: &dyn Store, host: &HostId, txn: &Txn, listing: &Mutex<(
             read: BTreeMap::new(),
             unchanged: BTreeSet::new(),
             listing,
-            turn: OnceCell::new(),
+            turn: None,
         };
         let denial = review.find_denial()?;
         drop(review.turn);
@@ -85,7 +84,7 @@ struct Review<'a> {
     unchanged: BTreeSet<String>,
     listing: &'a Mutex<()>,
     /// Holds `listing` from the first list until the verdict.
-    turn: OnceCell<MutexGuard<'a, ()>>,
+    turn: Option<MutexGuard<'a, ()>>,
 }
 
 impl Review<'_> {
@@ -172,8 +171,10 @@ impl Review<'_> {
     }
 
     /// Lists the records below `prefix`. A client can make them large, so its reviews take turns.
-    fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
-        self.turn.get_or_init(|| self.listing.lock());
+    fn list(&mut self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        if self.turn.is_none() {
+            self.turn = Some(self.listing.lock());
+        }
         Ok(self.store.list(prefix)?.0)
     }
 

@@ -132,7 +132,7 @@ impl Review<'_> {
     }
 
     /// Returns whether the two versions differ only in learned subnets, of which `new` drops none that has a claim.
-    fn changes_only_learned_subnets(&self, old: &Network, new: &Network) -> Verdict {
+    fn changes_only_learned_subnets(&mut self, old: &Network, new: &Network) -> Verdict {
         // These are the limits for a DHCP server. The last subnet is the original one.
         let may_learn = old.subnets.iter().any(|subnet| subnet.learned) || old.subnets.iter().all(Subnet::is_ipv6);
         let shortest = if old.ipv4() { 16 } else { 8 };
@@ -148,7 +148,7 @@ impl Review<'_> {
         Ok(is_allowed)
     }
 
-    fn has_claims(&self, subnet: &Subnet) -> Verdict {
+    fn has_claims(&mut self, subnet: &Subnet) -> Verdict {
         let claims = self.list(schema::CLAIMS)?;
         Ok(claims
             .iter()
@@ -157,13 +157,13 @@ impl Review<'_> {
     }
 
     /// Returns whether no other host relies on the network's name. Docker's stopped containers return by its ID.
-    fn may_rename(&self, network: &Network) -> Verdict {
+    fn may_rename(&mut self, network: &Network) -> Verdict {
         let docker_id = network.labels.get(&model::Runtime::Docker.network_label());
         let is_unnamed = docker_id.is_some_and(|id| runtime_networks::generated_name(id) == network.name.as_str());
         Ok(!self.has_other_endpoints(&network.id)? && (is_unnamed || !self.has_other_holds(&network.id)?))
     }
 
-    fn may_remove(&self, network: &Network) -> Verdict {
+    fn may_remove(&mut self, network: &Network) -> Verdict {
         let is_entitled = self.has_created(network) || network.labels.contains_key(AUTO_REMOVE_LABEL);
         // A host that adds its hold to a marked network notices the mark and backs off.
         Ok(is_entitled
@@ -175,12 +175,12 @@ impl Review<'_> {
         network.client.as_ref() == Some(self.host)
     }
 
-    fn has_other_endpoints(&self, network: &NetworkId) -> Verdict {
+    fn has_other_endpoints(&mut self, network: &NetworkId) -> Verdict {
         let endpoints = self.list(&format!("{}{network}/", schema::ENDPOINTS))?;
         Ok(!endpoints.iter().all(|entry| keys::endpoint_id(&entry.key).is_some_and(|id| id.is_on(self.host))))
     }
 
-    fn has_other_holds(&self, network: &NetworkId) -> Verdict {
+    fn has_other_holds(&mut self, network: &NetworkId) -> Verdict {
         let holds = self.list(&format!("{}{network}/", schema::NETWORK_HOLDS))?;
         Ok(!holds.iter().all(|entry| entry.key.ends_with(&format!("/{}/", self.host))))
     }
