@@ -54,6 +54,7 @@ fn two_homes_answer_queries_and_report_that_they_have_no_tunnel() {
         reach(&cluster, n, &format!("c{n}"), "10.9.0.10");
     }
     cluster.ok(2, "explain c0 c1");
+    until!(cluster.cli(2, "stats --no-stream --host h1").stdout.contains("c1 "));
     cluster.ok(2, "capture c1 --duration 1s -w /dev/null");
     cluster.ok(0, "check");
     let report = failed_check(&cluster, 1, "");
