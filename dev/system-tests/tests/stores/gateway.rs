@@ -86,6 +86,21 @@ impl Member {
         servers::open(&format!("etcd://{}", self.address), options)
     }
 
+    /// Connects through `proxy`, which forwards only the first connection.
+    fn connect_once(&self, proxy: &TcpListener) -> Arc<dyn Store> {
+        let listener = proxy.try_clone().unwrap();
+        let server = TcpStream::connect(&self.address).unwrap();
+        std::thread::spawn(move || {
+            let (client, _) = listener.accept().unwrap();
+            std::thread::scope(|scope| {
+                scope.spawn(|| std::io::copy(&mut &client, &mut &server));
+                let _ = std::io::copy(&mut &server, &mut &client);
+                let _ = client.shutdown(Shutdown::Both);
+            });
+        });
+        servers::open(&format!("etcd://{}", proxy.local_addr().unwrap()), &options())
+    }
+
     fn disconnect(&self) {
         for socket in self.connections.lock().drain(..) {
             let _ = socket.shutdown(Shutdown::Both);
@@ -190,8 +205,7 @@ fn client_has_limited_watches_and_writes() {
     assert_eq!(store.maintenance().unwrap().check_space(), Ok(()));
     assert!(matches!(store.grant(Duration::from_secs(86_400)), Err(Error::Denied(_))));
 
-    let connections = [Arc::clone(&store), member.connect(&options())];
-    let mut watches: Vec<_> = (0..9).map(|n| connections[n % 2].watch("none/", None).unwrap()).collect();
+    let mut watches: Vec<_> = (0..9).map(|_| store.watch("none/", None).unwrap()).collect();
     until!(watches.iter_mut().any(|watch| matches!(watch.try_recv(), Err(Error::Denied(_)))));
 
     let large = Txn::new().put("k", vec![0; 250_000]);
@@ -202,6 +216,26 @@ fn client_has_limited_watches_and_writes() {
     assert!(matches!(outcome, Err(Error::Denied(_))), "{outcome:?}");
     assert!(matches!(store.maintenance().unwrap().compact(1), Err(Error::Denied(_))));
     member.store.commit(large).unwrap();
+}
+
+#[test]
+fn connection_at_the_limit_of_watches_closes_the_others() {
+    let etcd = EtcdServer::start().unwrap();
+    let member = Member::start(&etcd, &options(), 0);
+    let start = member.store.commit(Txn::new().put("start", "")).unwrap().revision;
+    let change = member.store.commit(Txn::new().put("k", "")).unwrap().revision;
+
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let stores = [member.connect_once(&proxy), member.connect(&options())];
+    let mut watches = Vec::new();
+    for store in &stores {
+        for _ in 0..8 {
+            let mut watch = store.watch("k", Some(start)).unwrap();
+            assert_eq!(watch.recv().unwrap().revision, change);
+            watches.push(watch);
+        }
+    }
+    until!(watches[0].disconnected_since().is_some());
 }
 
 #[test]

@@ -1,4 +1,7 @@
 //! The limits that apply to all connections of one client together.
+//!
+//! A connection that the client has lost keeps its watches until a ping fails. A host uses one connection at a time, so
+//! the one that reaches a limit on watches closes the others.
 
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Weak};
@@ -7,10 +10,13 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
+use super::session;
+use crate::etcd::grpc::Status;
+
 const MAX_CONNECTIONS: usize = 4;
 const MAX_REVIEWS: usize = 16;
-/// A host has two watches, for the engine and the directory. Those of a lost connection count until it is closed.
-const MAX_WATCHES: usize = 2 * MAX_CONNECTIONS;
+/// A host has two watches, for the engine and the directory.
+const MAX_WATCHES: usize = 8;
 /// The number of prefixes in all watches. A host needs about five for each network that it uses.
 const MAX_PREFIXES: usize = 32_768;
 /// The bytes that a client can write at once, which is enough to attach about 10,000 containers.
@@ -28,8 +34,8 @@ pub(super) struct Account {
     connections: Mutex<Vec<Weak<TcpStream>>>,
     pub(super) reviews: Arc<Semaphore>,
     pub(super) listing: Mutex<()>,
-    pub(super) watches: Arc<Semaphore>,
-    pub(super) prefixes: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+    prefixes: Arc<Semaphore>,
     responses: Arc<Semaphore>,
     pub(super) budget: Mutex<Budget>,
 }
@@ -49,12 +55,57 @@ impl Default for Account {
 }
 
 impl Account {
+    /// Counts a watch of the connection `own` until the result is dropped.
+    pub(super) fn add_watch(&self, own: &Weak<TcpStream>) -> Result<OwnedSemaphorePermit, Status> {
+        self.take(&self.watches, own, "this host has too many watches")
+    }
+
+    /// Counts a prefix that the connection `own` watches until the result is dropped.
+    pub(super) fn add_prefix(&self, own: &Weak<TcpStream>) -> Result<OwnedSemaphorePermit, Status> {
+        self.take(&self.prefixes, own, "this host watches too many prefixes")
+    }
+
+    /// Takes one of `slots`. A failure is final only if no other connection can release one.
+    fn take(
+        &self,
+        slots: &Arc<Semaphore>,
+        own: &Weak<TcpStream>,
+        reason: &str,
+    ) -> Result<OwnedSemaphorePermit, Status> {
+        // This comes first, because a connection can end right after it has caused a failure.
+        let others = self.other_connections(own);
+        if let Ok(permit) = Arc::clone(slots).try_acquire_owned() {
+            return Ok(permit);
+        }
+        if others.is_empty() {
+            return Err(session::denied(reason));
+        }
+
+        close(&others);
+        Err(session::unavailable(reason))
+    }
+
+    fn other_connections(&self, own: &Weak<TcpStream>) -> Vec<Arc<TcpStream>> {
+        self.connections.lock().iter().filter(|other| !other.ptr_eq(own)).filter_map(Weak::upgrade).collect()
+    }
+
     /// Waits until there is room for a response of `bytes`, and counts it until the result is dropped.
-    pub(super) async fn reserve(&self, bytes: u32) -> Result<Option<OwnedSemaphorePermit>, AcquireError> {
+    pub(super) async fn reserve(
+        &self,
+        own: &Weak<TcpStream>,
+        bytes: u32,
+    ) -> Result<Option<OwnedSemaphorePermit>, AcquireError> {
         if bytes <= SMALL_RESPONSE_BYTES {
             return Ok(None);
         }
-        Arc::clone(&self.responses).acquire_many_owned(bytes.min(RESPONSE_BYTES)).await.map(Some)
+
+        let bytes = bytes.min(RESPONSE_BYTES);
+        if let Ok(permit) = Arc::clone(&self.responses).try_acquire_many_owned(bytes) {
+            return Ok(Some(permit));
+        }
+
+        close(&self.other_connections(own));
+        Arc::clone(&self.responses).acquire_many_owned(bytes).await.map(Some)
     }
 
     /// Counts a connection until the result is dropped. If there is no room, closes the oldest one, which the client
@@ -65,12 +116,18 @@ impl Account {
         if connections.len() >= MAX_CONNECTIONS
             && let Some(oldest) = connections.remove(0).upgrade()
         {
-            let _ = oldest.shutdown(Shutdown::Both);
+            close(&[oldest]);
         }
 
         let socket = Arc::new(socket);
         connections.push(Arc::downgrade(&socket));
         socket
+    }
+}
+
+fn close(connections: &[Arc<TcpStream>]) {
+    for socket in connections {
+        let _ = socket.shutdown(Shutdown::Both);
     }
 }
 
@@ -105,12 +162,15 @@ impl Budget {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::net::TcpListener;
     use std::task::{Context, Poll, Waker};
 
     use super::*;
 
     fn try_reserve(account: &Account, bytes: u32) -> Poll<Option<OwnedSemaphorePermit>> {
-        let reservation = std::pin::pin!(account.reserve(bytes));
+        let own = Weak::new();
+        let reservation = std::pin::pin!(account.reserve(&own, bytes));
         reservation.poll(&mut Context::from_waker(Waker::noop())).map(Result::unwrap)
     }
 
@@ -124,6 +184,19 @@ mod tests {
 
         drop(largest);
         assert!(try_reserve(&account, RESPONSE_BYTES).is_ready());
+    }
+
+    #[test]
+    fn response_that_must_wait_closes_the_other_connections() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let account = Account::default();
+        let other = account.add_connection(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+
+        let _unread = try_reserve(&account, RESPONSE_BYTES);
+        other.as_ref().write_all(b"open").unwrap();
+
+        assert!(try_reserve(&account, RESPONSE_BYTES).is_pending());
+        other.as_ref().write_all(b"closed").unwrap_err();
     }
 
     #[test]

@@ -101,7 +101,8 @@ impl Gateway {
         let account = Arc::clone(self.accounts.lock().entry(client.tag).or_default());
         let handle = account.add_connection(socket.try_clone()?);
         let recent = Arc::clone(&self.recent);
-        let session = Arc::new(Session::new(client, account, recent, self.tls.clone(), self.prefix.clone()));
+        let own = Arc::downgrade(&handle);
+        let session = Arc::new(Session::new(client, account, own, recent, self.tls.clone(), self.prefix.clone()));
 
         let runtime = tokio::runtime::Builder::new_current_thread().thread_name("store-review").enable_all().build()?;
         let outcome = runtime.block_on(server::serve(session, socket, tls));

@@ -99,7 +99,7 @@ async fn read_page(session: &Session, request: RangeRequest) -> Result<RangeResp
 /// Returns the part of the next watch response that the client may see, once its account has room for it.
 pub(super) async fn events(session: &Session, responses: &mut ResponseStream) -> Result<Bytes, Status> {
     let length = responses.next_length().await?.ok_or_else(closed)?;
-    let permit = session.account.reserve(length).await.map_err(session::unavailable)?;
+    let permit = session.account.reserve(&session.socket, length).await.map_err(session::unavailable)?;
     let mut response: WatchResponse = grpc::decode(&responses.next().await?.ok_or_else(closed)?)?;
     session.etcd().await?;
     response.events.retain(|event| visibility(session, &event.kv) != Visibility::Hidden);
@@ -142,10 +142,7 @@ impl WatchedPrefixes {
             return Err(session::denied("the prefixes of a watch must not overlap"));
         }
 
-        let Ok(permit) = Arc::clone(&session.account.prefixes).try_acquire_owned() else {
-            return Err(session::denied("this host watches too many prefixes"));
-        };
-        self.0.insert(prefix, permit);
+        self.0.insert(prefix, session.account.add_prefix(&session.socket)?);
         Ok(grpc::frame(request))
     }
 }

@@ -133,10 +133,7 @@ async fn serve_watch(session: Arc<Session>, requests: Requests, sender: Sender<F
 }
 
 async fn watch(session: &Session, mut requests: Requests, sender: &Sender<Frame<Bytes>>) -> Result<Infallible, Status> {
-    let Ok(permit) = Arc::clone(&session.account.watches).try_acquire_owned() else {
-        return Err(session::denied("this host has too many watches"));
-    };
-    let permit = Arc::new(permit);
+    let permit = Arc::new(session.account.add_watch(&session.socket)?);
     let mut prefixes = WatchedPrefixes::default();
 
     // etcd sends its headers only after the first request.

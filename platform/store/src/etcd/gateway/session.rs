@@ -3,7 +3,8 @@
 //! Clients share no connection to etcd, because one that stops reading would use up its flow-control window.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::net::TcpStream;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -36,6 +37,8 @@ pub(super) const WRITE_OVERHEAD: usize = 256;
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) account: Arc<Account>,
+    /// Identifies this connection in the account.
+    pub(super) socket: Weak<TcpStream>,
     pub(super) recent: Arc<Mutex<RecentWrites>>,
     pub(super) prefix: Prefix,
     pub(super) lists: Arc<Semaphore>,
@@ -50,13 +53,25 @@ impl Session {
     pub(super) fn new(
         client: Client,
         account: Arc<Account>,
+        socket: Weak<TcpStream>,
         recent: Arc<Mutex<RecentWrites>>,
         tls: Tls,
         prefix: Prefix,
     ) -> Self {
         let lists = Arc::new(Semaphore::new(MAX_LISTS));
         let gets = Arc::new(Semaphore::new(MAX_GETS));
-        Self { client, account, recent, prefix, lists, gets, tls, etcd: OnceCell::new(), admitted: OnceCell::new() }
+        Self {
+            client,
+            account,
+            socket,
+            recent,
+            prefix,
+            lists,
+            gets,
+            tls,
+            etcd: OnceCell::new(),
+            admitted: OnceCell::new(),
+        }
     }
 
     pub(super) fn is_usable(&self) -> bool {
