@@ -799,6 +799,11 @@ impl Engine {
     pub fn vxlan_ports(&self) -> Vec<u16> {
         limits::vxlan_ports(&self.cx)
     }
+
+    /// Returns the size in bytes of the largest packet of the unencrypted overlays, if they all set an MTU.
+    pub fn largest_vxlan_packet(&self, ipv6_underlay: bool) -> Option<u32> {
+        limits::largest_vxlan_packet(&self.cx, ipv6_underlay)
+    }
 }
 
 impl Drop for Engine {

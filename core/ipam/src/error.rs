@@ -120,7 +120,7 @@ pub enum Error {
     #[error(
         "no available {family} addresses on this network's address pools: {network} ({}); hint: all addresses are in \
          use by containers or other devices on the LAN; remove a container, or widen the range with \
-         `trunkline network update --ip-range`",
+         `trunkline network update --ip-range RANGE {network}`",
         list(ranges)
     )]
     Exhausted {

@@ -114,7 +114,7 @@ fn allocation_skips_auxiliary_addresses_like_docker() {
         next4(&mut space, "n"),
         "no available IPv4 addresses on this network's address pools: n (10.53.0.128/29); hint: all addresses are in \
          use by containers or other devices on the LAN; remove a container, or widen the range with \
-         `trunkline network update --ip-range`"
+         `trunkline network update --ip-range RANGE n`"
     );
     space.claim(&"n", ip("10.53.0.20")).unwrap();
     for (address, by) in [

@@ -25,12 +25,14 @@ pub(crate) fn describe(registry: &Registry, network: &Network, endpoints: &[&End
     }
 
     let (parts, hints): (Vec<String>, Vec<String>) =
-        by_host.into_iter().map(|(host, names)| describe_host(registry, host, &names.join(", "))).unzip();
+        by_host.into_iter().map(|(host, names)| describe_host(registry, network, host, &names)).unzip();
     Some(format!("network {} has active containers {}; hint: {}", network.name, parts.join(" and "), hints.join("; ")))
 }
 
 /// Returns a description of the endpoints `names` on `host`, and a hint for removing them.
-fn describe_host(registry: &Registry, host: &HostId, names: &str) -> (String, String) {
+fn describe_host(registry: &Registry, network: &Network, host: &HostId, names: &[String]) -> (String, String) {
+    let target = if let [only] = names { only.as_str() } else { "CONTAINER" };
+    let names = names.join(", ");
     if registry.this_host.as_ref().is_none_or(|(local_host, _)| local_host == host) {
         return (format!("({names})"), "disconnect them first".to_owned());
     }
@@ -38,7 +40,8 @@ fn describe_host(registry: &Registry, host: &HostId, names: &str) -> (String, St
     match registry.hosts.get(host) {
         Some(known) if known.missing_since.is_none() => {
             let name = &known.host.name;
-            (format!("on host {name} ({names})"), format!("run `trunkline network disconnect` on {name}"))
+            let hint = format!("run `trunkline network disconnect {} {target}` on {name}", network.name);
+            (format!("on host {name} ({names})"), hint)
         }
         known => {
             let name = known.map_or(host.short(), |known| known.host.name.as_str());

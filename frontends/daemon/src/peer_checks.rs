@@ -58,8 +58,10 @@ pub(crate) fn peers(engine: &Engine, membership: Option<&Arc<Membership>>) -> Re
     let membership = membership.ok_or_else(store_not_shared)?;
     let local = hosts.iter().find(|host| host.this).ok_or_else(store_not_shared)?;
     let vtep = local.vtep.ok_or_else(store_not_shared)?;
-    let mtu = local.underlay_mtu.unwrap_or(DEFAULT_MTU);
 
+    // A small path MTU is no fault once every overlay fits it.
+    let link_mtu = local.underlay_mtu.unwrap_or(DEFAULT_MTU);
+    let mtu = engine.largest_vxlan_packet(vtep.is_ipv6()).map_or(link_mtu, |size| size.min(link_mtu));
     let ports = &engine.vxlan_ports();
 
     let checks = thread::scope(|scope| {

@@ -124,6 +124,19 @@ pub(super) fn backlog_findings(cx: &Context) -> Vec<Finding> {
     findings
 }
 
+/// Returns the size in bytes of the largest packet of the unencrypted store-backed overlays, if they all set an MTU.
+pub(crate) fn largest_vxlan_packet(cx: &Context, ipv6_underlay: bool) -> Option<u32> {
+    let registry = cx.registry.lock();
+    let mut largest = None;
+    for network in registry.networks.values() {
+        if network.settings.driver.has_stored_peers() && !network.settings.encrypted {
+            let size = network.settings.mtu? + plan::overlay::overhead(ipv6_underlay);
+            largest = largest.max(Some(size));
+        }
+    }
+    largest
+}
+
 /// Returns the sorted UDP ports of the unencrypted store-backed overlays, or the default port if there is no overlay.
 pub(crate) fn vxlan_ports(cx: &Context) -> Vec<u16> {
     let registry = cx.registry.lock();

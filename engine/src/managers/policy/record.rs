@@ -113,7 +113,7 @@ pub(crate) fn check_policies_survive_join(ours: &[Entry], theirs: &[Entry]) -> R
         return Ok(());
     }
 
-    let hint = "apply them in the cluster first, or remove them on this host with `trunkline policy rm`";
+    let hint = "apply them in the cluster first, or remove them on this host with `trunkline policy rm NAME`";
     let message = format!("this host has policies that the cluster lacks: {}; hint: {hint}", lost.join(", "));
     Err(Error::Conflict(ErrorCode::StoreConflict, message))
 }

@@ -33,7 +33,7 @@ pub(super) fn bound_network(cx: &Context, id: &str) -> Result<Network, Error> {
         None => runtime_networks::created_for(&registry, id),
     };
     let hint = "; hint: the underlying Trunkline network was removed, so remove the Docker network with `docker \
-                network rm` and create it again";
+                network rm NETWORK` and create it again";
     found.cloned().ok_or_else(|| Error::NotFound { object: ObjectKind::Network, name: id.to_owned(), hint })
 }
 

@@ -22,7 +22,7 @@ use crate::{Error, schema};
 
 const IN_USE: &str = ": kept because containers may depend on it; hint: stop them, then run `trunkline gc` again";
 const HOST_DOWN: &str = ": kept because it may belong to an unreachable host; hint: start or remove that host first";
-const POLICIES: &str = ": kept because removing it would end all isolation; hint: run `trunkline policy apply`";
+const POLICIES: &str = ": kept because removing it would end all isolation; hint: run `trunkline policy apply -f FILE`";
 const NEWER: &str = ": kept because a newer version wrote it; hint: upgrade Trunkline on this host";
 
 /// Rewrites each invalid record whose correct value is known, and removes the others unless they are in use.

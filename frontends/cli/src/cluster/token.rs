@@ -100,9 +100,11 @@ impl TokenOutput {
         }
 
         let role = if *client_only {
-            "This token is for a client, which never gets the CA keys. For a member, use `token --member`."
+            "This token is for a client, which never gets the CA keys.\n\
+             For a member, run `trunkline cluster token --member`."
         } else {
-            "This token is for a member, which gets the CA keys. For a client, use `token --client-only`."
+            "This token is for a member, which gets the CA keys.\n\
+             For a client, run `trunkline cluster token --client-only`."
         };
         match self.format {
             TableOrJson::Json => output::json(token),
