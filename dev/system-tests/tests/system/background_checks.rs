@@ -96,12 +96,15 @@ fn assert_small_mtu_and_host_loss(underlay: &Underlay, cluster: &Cluster<'_>, fi
     advice::follow_check(h0);
     let events = finding_events(h0);
     underlay.connect(1, false);
-    await_findings(h0, &["host_unreachable"]);
+    let report = await_findings(h0, &["host_unreachable"]);
     await_findings(h1, &["store_unreachable", "underlay_down"]);
     assert_eq!(finding_events(h0), events);
     let status = cli(h0, "status");
     assert!(status.contains("? partial: "), "{status}");
     assert!(status.contains("─ net "), "{status}");
+
+    advice::run(h0, &report, "cluster remove");
+    await_findings(h0, &[]);
 }
 
 #[test]

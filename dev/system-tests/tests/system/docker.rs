@@ -6,6 +6,7 @@ mod mistakes;
 
 use testkit::{DhcpServer, DnsServer, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::docker::{DockerHost, lan};
 
 const MACVLAN: &str = "network create -d trunkline-macvlan --ipam-driver trunkline";
@@ -208,15 +209,15 @@ fn prune_keeps_networks_of_stopped_containers() {
     assert!(pruned.stderr.contains("network lan is in use by Docker"), "{pruned}");
     let rejected = node.daemon.cli(["network", "rm", "lan"]).unwrap();
     assert!(!rejected.success(), "{rejected}");
-    assert!(rejected.stderr.contains("docker network rm"), "{rejected}");
     node.docker("start c0 c1");
     node.ping("c0", "192.168.1.254");
     node.docker("rm -f c0 c1");
-    node.docker("network rm lan");
+    node.docker(&advice::arguments(&rejected.stderr, "docker network rm"));
     node.ok("network rm lan");
     // `--force` handles the case where Docker was uninstalled without removing its networks.
     let own = node.json("network ls")[0]["name"].as_str().unwrap().to_owned();
-    node.ok(&format!("network rm --force {own}"));
+    let rejected = node.daemon.cli(["network", "rm", &own]).unwrap();
+    advice::run(&node.daemon, &rejected.stderr, "--force");
     assert_eq!(node.ok("network ls -q"), "");
 }
 

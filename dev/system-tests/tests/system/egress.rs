@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use testkit::{Host, Sandbox, TestDaemon, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 
 const STORE: &str = "192.168.56.5";
@@ -163,6 +164,9 @@ fn port_taken_during_daemon_outage_is_reported() {
     let found = daemon.cli(["check"]).unwrap();
     assert!(!found.success(), "{found}");
     assert!(["published_port_in_use", "8080:80/tcp"].iter().all(|part| found.stdout.contains(part)), "{found}");
+    let sockets = advice::run(&daemon, &found.stdout, "ss -");
+    let listener = sockets.lines().find(|line| line.contains(":8080 ")).unwrap();
+    assert!(listener.contains(&format!("pid={},", std::process::id())), "{sockets}");
     // The daemon reserves the port again soon after it is released, without waiting for the periodic audit.
     drop(other);
     let start = Instant::now();

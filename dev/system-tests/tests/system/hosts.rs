@@ -7,6 +7,7 @@ use std::process::{Child, Stdio};
 
 use testkit::{ConsulOptions, ConsulServer, Host, Ping, StoreServer, TestDaemon, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::host::unwrapped;
 
@@ -97,14 +98,14 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     assert!(is_blocked(&output.stdout, "4790"), "{output}");
     assert!(output.stderr.contains("1 of 6 checks between hosts failed"), "{output}");
     underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
-    for name in ["usual", "moved"] {
-        cluster.ok(0, &format!("network rm {name}"));
-    }
+    cluster.ok(0, "network rm moved");
 
     filter("udp dport 4789 ip length > 1400 drop");
     let output = cluster.cli(0, "check --peers");
     assert!(output.stdout.contains("path_mtu_too_small"), "{output}");
-    assert!(output.stdout.contains("-o mtu=1350"), "{output}");
+    advice::run(&cluster.daemons[0], &output.stdout.replace("NETWORK", "usual"), "-o mtu=1350");
+    cluster.ok(0, "check --peers");
+    cluster.ok(0, "network rm usual");
 
     // An encrypted overlay has no tunnel before its first containers.
     cluster.ok(0, "network create -d overlay -o encrypted secure");

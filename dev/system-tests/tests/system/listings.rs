@@ -3,8 +3,8 @@
 use serde_json::Value;
 use testkit::{Host, Port, Switch};
 
-use crate::fixtures::host;
 use crate::fixtures::host::TestHost;
+use crate::fixtures::{advice, host};
 
 fn host(switch: &Switch) -> Host {
     let host = Host::new("host").unwrap();
@@ -75,6 +75,25 @@ fn create_warns_about_dhcp_lan_without_ip_range() {
         assert_eq!(message.contains("192.168.1.5 from a DHCP server"), should_warn, "{lifetime} {range}: {message}");
         fixture.ok("network rm lan");
     }
+}
+
+#[test]
+fn range_is_narrowed_and_widened_as_the_hints_say() {
+    let switch = Switch::plain().unwrap();
+    let host = host(&switch);
+    host::ip(&host, "address change 192.168.1.5/24 valid_lft 3600 preferred_lft 3600 dev eth0");
+    let fixture = TestHost::start(&host);
+    let warning = fixture.create_with_warning("-o parent=eth0 --subnet 192.168.1.0/24 lan");
+    advice::run(&fixture.daemon, &warning.replace("RANGE", "192.168.1.64-192.168.1.64"), "--ip-range");
+    let _first = fixture.attach("lan", "");
+
+    let error = fixture.assert_fails("run --rm --net lan true", &["[pool_exhausted]"]);
+    advice::run(&fixture.daemon, &error.replace("RANGE", "192.168.1.64-192.168.1.65"), "--ip-range");
+    let _second = fixture.attach("lan", "");
+
+    let report = fixture.cli("check --format json").stdout;
+    advice::run(&fixture.daemon, &report.replace("RANGE", "192.168.1.64/27"), "--ip-range");
+    fixture.ok("run --rm --net lan true");
 }
 
 #[test]
@@ -349,7 +368,7 @@ fn check_status_and_events_report_same_findings() {
         while !events().contains(code) {}
     }
     other.set_up("eth0").unwrap();
-    crate::fixtures::advice::follow_check(&fixture.daemon);
+    advice::follow_check(&fixture.daemon);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use testkit::{EtcdCluster, TestDaemon, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 
 /// Starts a cluster, creates the overlay `net` with the flags in `network`, and waits until both hosts have it.
@@ -166,14 +167,14 @@ fn names_and_addresses_are_unique_across_hosts() {
     cluster.assert_fails(1, "network create -d overlay --subnet 10.9.0.0/16 wider", &["10.9.0.0"]);
     cluster.ok(0, "run -d --net net --name x1 sleep 3600");
     cluster.converge("net", 1);
-    cluster.assert_fails(1, "network rm net", &["net", "[network_in_use]"]);
+    let in_use = cluster.assert_fails(1, "network rm net", &["net", "[network_in_use]"]);
     cluster.assert_fails(1, "run -d --net net --ip 10.9.0.2 --name x2 sleep 3600", &["10.9.0.2"]);
     // The /29 has five addresses besides the gateway, and one is already in use.
     for n in 0..4 {
         cluster.ok(usize::from(n % 2 == 0), &format!("run -d --net net --name y{n} sleep 3600"));
     }
     cluster.assert_fails(1, "run -d --net net --name z sleep 3600", &["[pool_exhausted]", "net"]);
-    cluster.ok(0, "rm -f x1");
+    advice::follow(&cluster.daemons[0], &in_use);
     until!(cluster.cli(1, "run -d --net net --name z sleep 3600").success());
     cluster.converge("net", 5);
     let default = cluster.ok(0, "network create -d overlay first");

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use testkit::{EtcdOptions, Sandbox, StoreServer, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 
 /// A delay long enough for a host's store lease to expire.
@@ -194,8 +195,8 @@ fn failed_host_keeps_addresses_until_removed() {
     until!(cluster.host_status(0, 2) == "failed" && cluster.host_status(1, 2) == "failed");
     assert_eq!(cluster.peers(0, "net"), ["10.9.0.11"]);
     // The failed host's address stays reserved until `cluster remove`.
-    cluster.assert_fails(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600", &["10.9.0.12"]);
-    cluster.ok(1, "cluster remove h2");
+    let error = cluster.assert_fails(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600", &["10.9.0.12"]);
+    advice::run(&cluster.daemons[1], &error, "cluster remove");
     until!(cluster.cli(0, "run -d --net net --ip 10.9.0.12 --name heir sleep 3600").success());
     cluster.converge("net", 3);
     assert_no_packet_loss(ping);

@@ -5,6 +5,8 @@ use std::process::Stdio;
 
 use testkit::{Host, Machine, Port, Switch, until};
 
+use crate::fixtures::advice;
+
 /// Returns the path of the package that `cargo xtask test` built.
 fn package() -> PathBuf {
     let path = std::env::var_os("TRUNKLINE_DEB").map(PathBuf::from);
@@ -178,7 +180,17 @@ fn dns_server_runs_unprivileged_and_restarts_without_daemon() {
     let processes: serde_json::Value = serde_json::from_str(&fixture.ok("trunkline ps --format json")).unwrap();
     let pid = processes[0]["pid"].to_string();
     let query = format!("nsenter --net --mount --root --target {pid} getent ahostsv4 web.lan");
-    until!(fixture.machine.ok(&query).is_ok_and(|found| found.starts_with("192.168.1.20 ")));
+    let resolves = || fixture.machine.ok(&query).is_ok_and(|found| found.starts_with("192.168.1.20 "));
+    until!(resolves());
+
+    fixture.ok("systemctl stop trunkline-dns.service");
+    let report = testkit::wait_for("check reports the stopped server", || {
+        let report = fixture.ok("trunkline check --format json || true");
+        report.contains("dns_not_running").then_some(report)
+    });
+    fixture.ok(&advice::command(&report, "trunkline-dns"));
+    until!(resolves());
+
     let process = "/proc/$(systemctl show trunkline-dns.service -P MainPID)";
     assert_eq!(fixture.ok(&format!("stat -c %U {process}")), "trunkline-dns");
     assert!(fixture.ok(&format!("grep CapBnd {process}/status")).ends_with("\t0000000000000000"));
@@ -316,10 +328,12 @@ fn cluster_store_runs_as_its_own_unprivileged_unit() {
     let wal = "/var/lib/trunkline/store/data/member/wal";
     fixture.ok(&format!("systemctl stop trunkline-store && truncate -s 0 {wal}/*.wal"));
     fixture.ok("systemctl start trunkline-store");
-    until!({
+    let found = testkit::wait_for("check reports the damage", || {
         let found = fixture.ok("trunkline check --format json || true");
-        found.contains("store_member_damaged") && found.contains("journalctl -u trunkline-store")
+        (found.contains("store_member_damaged") && found.contains("journalctl")).then_some(found)
     });
+    let journal = fixture.ok(&advice::command(&found, "journalctl"));
+    assert!(journal.contains("etcd"), "{journal}");
     // The daemon's capabilities suffice to read, replace and delete etcd's files.
     fixture.ok("systemctl stop trunkline-store.service && trunkline cluster recover --yes");
     fixture.ok("trunkline cluster leave && test ! -e /var/lib/trunkline/store");

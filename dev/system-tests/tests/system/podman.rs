@@ -3,6 +3,8 @@
 use serde_json::{Value, json};
 use testkit::{DhcpServer, DnsServer, EtcdServer, Host, Podman, Port, ServerLocation, Switch, TestDaemon, until};
 
+use crate::fixtures::advice;
+
 struct PodmanFixture<'h> {
     daemon: TestDaemon<'h>,
     podman: Podman<'h>,
@@ -152,21 +154,19 @@ fn macvlan_containers_reach_lan_and_release_addresses() {
     fixture.ok("stop -t 0 a");
     let pruned = fixture.daemon.cli(["network", "prune"]).unwrap();
     assert!(pruned.success(), "{pruned}");
-    assert!(pruned.stderr.contains("`podman network rm mcv`"), "{pruned}");
     fixture.ok("start a");
     assert_eq!(fixture.addresses(), previous);
 
     // Podman does not notify plugins when it removes a network, so the network must be pruned.
     fixture.ok("rm -f -t 0 a");
-    fixture.ok("network rm mcv");
+    fixture.ok(&advice::arguments(&pruned.stderr, "podman network rm mcv"));
     assert_eq!(fixture.trunkline("network prune").lines().last(), Some("mcv"));
     // A Trunkline network cannot be removed while a Podman network is bound to it.
     fixture.trunkline("network create -o parent=eth0 --subnet 10.2.0.0/24 lan");
     fixture.ok("network create -d trunkline-macvlan -o network=lan joined");
     let rejected = fixture.daemon.cli(["network", "rm", "lan"]).unwrap();
     assert!(!rejected.success(), "{rejected}");
-    assert!(rejected.stderr.contains("`podman network rm joined`"), "{rejected}");
-    fixture.ok("network rm joined");
+    fixture.ok(&advice::arguments(&rejected.stderr, "podman network rm joined"));
     fixture.trunkline("network rm lan");
 }
 
@@ -414,8 +414,7 @@ fn check_names_containers_that_did_not_start_again() {
     let findings = || fixture.daemon.cli(["check", "--format", "{{.Name}} {{.Hint}}"]).unwrap().stdout;
     until!(findings().lines().count() == 2);
     assert!(findings().starts_with("db "), "{}", findings());
-    assert!(findings().ends_with("`podman start web`\n"), "{}", findings());
-    fixture.ok("start web");
+    fixture.ok(&advice::arguments(&findings(), "podman start web"));
     fixture.ok("rm db");
     fixture.check();
 }

@@ -8,6 +8,7 @@ use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use serde_json::Value;
 use testkit::{Host, Output, Port, Switch, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::host::TestHost;
 
 /// Returns a switch and a host connected to it through `eth0`.
@@ -197,12 +198,16 @@ fn detached_sandbox_supports_logs_exec_stop_and_rm() {
     assert_eq!(fixture.ok("exec web cat /sys/class/net/eth0/carrier"), "1");
     assert_eq!(fixture.cli("exec -it web false").code(), Some(1));
     assert_eq!(fixture.cli("exec web no-such-command").code(), Some(127));
-    fixture.assert_fails("run -d --net mcv --name web sleep 1", &["[sandbox_exists]", "web"]);
-    fixture.assert_fails("rm web", &["[sandbox_running]", "web"]);
-    assert_eq!(fixture.ok("stop web"), "web");
+    let exists = fixture.assert_fails("run -d --net mcv --name web sleep 1", &["[sandbox_exists]", "web"]);
+    let running = fixture.assert_fails("rm web", &["[sandbox_running]", "web"]);
+    assert_eq!(advice::run(&fixture.daemon, &running, "stop"), "web\n");
     assert_eq!(status(&fixture, "web")["code"], 143);
     fixture.assert_fails("exec web true", &["web", "not running"]);
     assert_eq!(fixture.ok("rm web"), "web");
+    for error in [exists, running] {
+        fixture.ok("run -d --net mcv --name web sleep 1000");
+        advice::run(&fixture.daemon, &error, "rm -f");
+    }
     assert!(sandboxes(&fixture).is_empty());
     assert_eq!(std::fs::read_dir(fixture.daemon.run_dir().join("log")).unwrap().count(), 0);
     fixture.check();

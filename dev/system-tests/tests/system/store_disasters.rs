@@ -2,6 +2,7 @@
 
 use testkit::{ConsulOptions, ConsulServer, EtcdOptions, EtcdServer, Sandbox, StoreServer, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::host::unwrapped;
 
@@ -103,13 +104,14 @@ fn full_etcd_is_reported_and_recovers_without_restart() {
     cluster.ok(0, "run -d --net net --ip 10.9.0.50 --name gone sleep 3600");
     let ping = cluster.ping(0, "c0", "10.9.0.11", 600);
     until!(etcd.ctl(&["put", "junk", &"x".repeat(100_000)]).is_err());
-    cluster.assert_fails(0, "run -d --net net sleep 3600", &["[store_full]", "etcdctl compact"]);
+    let error = cluster.assert_fails(0, "run -d --net net sleep 3600", &["[store_full]", "etcdctl compact"]);
     assert_eq!([state(&cluster, 0), state(&cluster, 1)], ["full", "full"]);
     cluster.ok(0, "rm -f gone");
-    let status = etcd.ctl(&["endpoint", "status", "-w", "fields"]).unwrap();
+    let etcdctl = |line: &str| etcd.ctl(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    let status = etcdctl(&advice::arguments(&error, "etcdctl endpoint"));
     let revision = status.lines().find_map(|line| line.strip_prefix("\"Revision\" : ")).unwrap();
-    for command in [&["compact", "--physical", revision][..], &["defrag", "--cluster"], &["alarm", "disarm"]] {
-        etcd.ctl(command).unwrap();
+    for step in ["etcdctl compact", "etcdctl defrag", "etcdctl alarm"] {
+        etcdctl(&advice::arguments(&error, step).replace("REVISION", revision));
     }
     cluster.converge("net", 2);
     cluster.ok(1, "run -d --net net --ip 10.9.0.50 --name heir sleep 3600");

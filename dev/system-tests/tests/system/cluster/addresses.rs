@@ -2,7 +2,8 @@
 
 use testkit::{Host, Port, Switch, until};
 
-use super::{attach, reach};
+use super::{attach, reach, token_in};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed::{self, roles};
 
@@ -31,8 +32,9 @@ fn address_that_all_vms_share_is_avoided_and_join_names_a_working_one() {
     }
     let cluster = managed::standalone(&underlay, &[]);
     let token = cluster.ok(0, "cluster init -q --advertise nat0");
-    cluster.assert_fails(1, &format!("cluster join {token}"), &["10.0.2.15", "init --advertise 192.168.56.11"]);
-    cluster.ok(0, "cluster leave");
+    let error =
+        cluster.assert_fails(1, &format!("cluster join {token}"), &["10.0.2.15", "init --advertise 192.168.56.11"]);
+    advice::run(&cluster.daemons[0], &error, "cluster leave");
     assert!(cluster.ok(0, "cluster init").contains("192.168.56.11"));
     managed::join(&cluster, 1);
     assert_eq!(roles(&cluster, 0), ["h0=voter", "h1=learner"]);
@@ -99,10 +101,11 @@ fn voter_behind_one_to_one_nat_serves_the_store_and_a_plain_overlay() {
     let mut cluster = managed::standalone(&underlay, &[]);
 
     let token = cluster.ok(1, "cluster init -q");
-    cluster.assert_fails(0, &format!("cluster join {token}"), &["172.31.0.11:7947", "--advertise"]);
-    cluster.ok(1, "cluster leave");
+    let error = cluster.assert_fails(0, &format!("cluster join {token}"), &["172.31.0.11:7947", "--advertise"]);
+    advice::run(&cluster.daemons[1], &error, "cluster leave");
     cluster.assert_fails(1, "cluster init --advertise 172.31.0.99", &["not assigned"]);
-    cluster.ok(0, &format!("cluster join {}", cluster.ok(1, "cluster init -q --advertise 192.168.56.101")));
+    let printed = advice::run(&cluster.daemons[1], &error.replace("ADDRESS", "192.168.56.101"), "cluster init");
+    cluster.ok(0, &format!("cluster join {}", token_in(&printed)));
     assert_eq!(roles(&cluster, 0), ["h0=learner", "h1=voter"]);
     managed::add_net(&cluster);
     reach(&cluster, 0, "c0", "10.9.0.11");

@@ -2,7 +2,8 @@
 
 use testkit::until;
 
-use super::{attach, filter_input, reach};
+use super::{attach, filter_input, reach, token_in};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::managed::{self, etcd_pid, roles};
 
@@ -66,8 +67,8 @@ fn networks_and_containers_survive_init_join_and_leave() {
 fn rejected_join_changes_nothing_and_keeps_the_token() {
     let underlay = Underlay::new(3);
     let mut cluster = managed::standalone(&underlay, &[]);
-    cluster.assert_fails(0, "cluster token", &["cluster_state", "not in a cluster"]);
-    let token = cluster.ok(0, "cluster init -q");
+    let error = cluster.assert_fails(0, "cluster token", &["cluster_state", "not in a cluster"]);
+    let token = token_in(&advice::run(&cluster.daemons[0], &error, "cluster init"));
     let join = format!("cluster join {token}");
     cluster.assert_fails(0, "cluster init", &["cluster_state", "already"]);
     cluster.ok(0, "network create -o parent=eth0 --subnet 10.8.0.0/24 lan");
@@ -101,7 +102,10 @@ fn rejected_join_changes_nothing_and_keeps_the_token() {
 
     let output = cluster.daemons[1].shell(&format!("echo {token} | trunkline cluster join")).unwrap();
     assert!(output.success(), "{output}");
-    cluster.assert_fails(2, &join, &["invalid_token", "already been used"]);
+    let error = cluster.assert_fails(2, &join, &["invalid_token", "already been used"]);
+    // With a new token, only the host's name is still wrong.
+    let new = token_in(&advice::run(&cluster.daemons[0], &error, "cluster token"));
+    cluster.assert_fails(2, &format!("cluster join {new}"), &["host_exists"]);
     assert!(cluster.daemons.iter().all(|daemon| !daemon.log().contains(&token[50..70])));
 }
 
@@ -113,14 +117,16 @@ fn missing_etcd_is_reported_and_a_client_needs_none() {
     underlay.hosts[1].run("sh", ["-c", "for etcd in $(which -a etcd); do mount --bind /dev/null $etcd; done"]).unwrap();
     cluster.assert_fails(1, "cluster init", &["etcd_failed", "etcd-server"]);
     let token = cluster.ok(0, "cluster init -q");
-    cluster.assert_fails(1, &format!("cluster join {token}"), &["etcd_failed", "--client-only"]);
-    cluster.ok(1, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
+    let error = cluster.assert_fails(1, &format!("cluster join {token}"), &["etcd_failed"]);
+    let invitation = advice::run(&cluster.daemons[0], &error, "--client-only");
+    cluster.ok(1, &format!("cluster join {}", token_in(&invitation)));
     assert_eq!(roles(&cluster, 1), ["h0=voter", "h1=client"]);
     cluster.assert_fails(0, "cluster leave", &["no other host", "--force"]);
     cluster.ok(1, "cluster leave");
     // The last host keeps the cluster's networks.
     until!(cluster.cli(0, "network create -o parent=eth0 --subnet 10.8.0.0/24 lan").success());
-    cluster.ok(0, "cluster leave");
+    advice::follow(&cluster.daemons[0], &cluster.assert_fails(0, "cluster init", &["already"]));
+    assert_eq!(mode(&cluster, 0), "standalone");
     cluster.ok(0, "run --rm --net lan true");
 }
 

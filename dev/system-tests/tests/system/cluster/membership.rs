@@ -2,7 +2,8 @@
 
 use testkit::until;
 
-use super::{attach, filter_input, reach};
+use super::{attach, filter_input, reach, token_in};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed::{self, etcd_pid, roles};
 
@@ -14,11 +15,14 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
     for host in 1..3 {
         drop(managed::join(&cluster, host));
     }
-    assert!(cluster.ok(0, "cluster token").contains("is for a client"));
-    cluster.ok(3, &format!("cluster join {}", cluster.ok(0, "cluster token -q --member")));
+    let printed = cluster.ok(0, "cluster token");
+    assert!(printed.contains("is for a client"), "{printed}");
+    let printed = advice::run(&cluster.daemons[0], &printed, "--member");
+    cluster.ok(3, &format!("cluster join {}", token_in(&printed)));
     assert_eq!(roles(&cluster, 3), ["h0=voter", "h1=voter", "h2=voter", "h3=client"]);
     assert_eq!(cluster.json(3, "cluster status")["failures_tolerated"], 1);
-    cluster.assert_fails(3, "cluster token", &["cluster_state", "h0 or h1 or h2"]);
+    let error = cluster.assert_fails(3, "cluster token", &["cluster_state", "h0 or h1 or h2"]);
+    assert!(advice::run(&cluster.daemons[0], &error, "cluster token").contains("cluster join"));
     managed::add_net(&cluster);
 
     managed::power_off(&mut cluster, 0);
@@ -52,7 +56,7 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
     let found = cluster.cli(0, "check --format json").stdout;
     assert!(found.contains("host_removed"), "{found}");
     assert!(!found.contains("unreachable"), "{found}");
-    cluster.ok(0, "cluster leave");
+    advice::run(&cluster.daemons[0], &found, "cluster leave");
     attach(&cluster, 0);
 }
 

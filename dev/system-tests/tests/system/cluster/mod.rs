@@ -29,6 +29,11 @@ fn voter_and_client<'h>(underlay: &'h Underlay, init: &str) -> Cluster<'h> {
     cluster
 }
 
+/// Returns the token in the output of `cluster init` or `cluster token`.
+fn token_in(printed: &str) -> String {
+    printed.split_once("cluster join ").unwrap().1.split_whitespace().next().unwrap().to_owned()
+}
+
 /// Sends a request from h1 to h0's cluster port, with the certificate in `credentials` if given.
 fn request(cluster: &Cluster<'_>, credentials: Option<&Path>, body: &str) -> String {
     let certificate = credentials.map(|path| format!("-cert {}/host.pem", path.display())).unwrap_or_default();

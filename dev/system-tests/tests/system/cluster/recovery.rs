@@ -3,6 +3,7 @@
 use testkit::until;
 
 use super::{attach, reach};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Underlay, assert_no_packet_loss};
 use crate::fixtures::managed::{self, roles};
 
@@ -15,11 +16,15 @@ fn learner_takes_over_and_the_old_voter_follows() {
     let ping = cluster.ping(1, "c1", "10.9.0.10", 3600);
 
     managed::kill_daemon_and_etcd(&mut cluster, 0);
-    until!(cluster.json(1, "cluster status")["summary"].as_str().unwrap().contains("recover` on h1"));
-    let declined = cluster.daemons[1].shell("echo no | trunkline cluster recover").unwrap();
+    let summary = testkit::wait_for("the status suggests a recovery", || {
+        let status = cluster.json(1, "cluster status");
+        status["summary"].as_str().filter(|summary| summary.contains("recover` on h1")).map(str::to_owned)
+    });
+    let recover = advice::command(&summary, "recover");
+    let declined = cluster.daemons[1].shell(&format!("echo no | {recover}")).unwrap();
     assert!(!declined.success(), "{declined}");
     assert!(declined.stderr.contains("(h0)"), "{declined}");
-    let confirmed = cluster.daemons[1].shell("echo yes | trunkline cluster recover").unwrap();
+    let confirmed = cluster.daemons[1].shell(&format!("echo yes | {recover}")).unwrap();
     assert!(confirmed.success(), "{confirmed}\n{}", cluster.daemons[1].log());
     attach(&cluster, 1);
     cluster.assert_fails(1, "run --rm --net net --ip 10.9.0.10 true", &["address_in_use"]);

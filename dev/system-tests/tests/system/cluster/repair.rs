@@ -3,6 +3,7 @@
 use testkit::until;
 
 use super::attach;
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed::{self, roles};
 
@@ -24,12 +25,12 @@ fn while_down(cluster: &mut Cluster<'_>, host: usize, line: &str) {
     cluster.daemons[host].launch().unwrap();
 }
 
-/// Waits until `check` on `host` prints all of `parts`.
-fn await_finding(cluster: &Cluster<'_>, host: usize, parts: &[&str]) {
-    until!({
+/// Waits until `check` on `host` prints all of `parts`, and returns its output.
+fn await_finding(cluster: &Cluster<'_>, host: usize, parts: &[&str]) -> String {
+    testkit::wait_for(&format!("check prints {parts:?}"), || {
         let found = cluster.cli(host, "check --format json").stdout;
-        parts.iter().all(|part| found.contains(part))
-    });
+        parts.iter().all(|part| found.contains(part)).then_some(found)
+    })
 }
 
 #[test]
@@ -89,8 +90,8 @@ fn only_voter_is_explained_but_never_rebuilt() {
     }
 
     while_down(&mut cluster, 0, &format!("umount -l $PWD; cd $PWD; {DAMAGE}"));
-    await_finding(&cluster, 1, &["store_member_damaged", "cluster recover"]);
+    let found = await_finding(&cluster, 1, &["store_member_damaged", "cluster recover"]);
     assert!(!in_store(&cluster, 0, "ls").contains("data.old"));
-    cluster.ok(1, "cluster recover --yes");
+    cluster.ok(1, &format!("{} --yes", advice::arguments(&found, "trunkline cluster recover")));
     until!(roles(&cluster, 0) == ["h0=learner", "h1=voter"] && cluster.cli(0, "check").success());
 }

@@ -4,6 +4,7 @@ use serde_json::json;
 use testkit::until;
 
 use super::{client_store, etcdctl, etcdctl_line, get, gossip_key, put, request, state, voter_and_client};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed::{self, roles};
 
@@ -116,7 +117,8 @@ fn write_to_the_store_can_neither_hide_a_token_nor_undo_its_revocation() {
     assert!(listed.lines().count() == 2, "{listed}");
 
     cluster.assert_fails(1, &format!("cluster token rm {id}"), &["is a client"]);
-    cluster.assert_fails(0, "cluster token rm 000000000000", &["invalid_token"]);
+    let error = cluster.assert_fails(0, "cluster token rm 000000000000", &["invalid_token"]);
+    assert!(advice::run(&cluster.daemons[0], &error, "token ls").contains(id));
     let used = state(&cluster, 1)["host"]["value"]["serial"].as_str().unwrap()[..12].to_owned();
     cluster.assert_fails(0, &format!("cluster token rm {used}"), &["h1 has already used"]);
     assert_eq!(cluster.ok(0, &format!("cluster token rm {id}")), id);

@@ -7,6 +7,7 @@ use store::{Error, Txn};
 use testkit::until;
 
 use super::{attach, client_store, etcdctl, gossip_key, request, state, voter_and_client};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::managed::{self, roles};
 
@@ -191,8 +192,8 @@ fn removal_lists_the_networks_of_a_client() {
     cluster.ok(1, "run -d --net trap --name server sleep 3600");
 
     let removal = cluster.cli(0, "cluster remove --force h1");
-    assert!(removal.stderr.contains("trunkline network rm --force trap"), "{}", removal.stderr);
     assert!(!underlay.hosts[0].output("ip", ["route"]).unwrap().stdout.contains("10.50.0."));
     assert_eq!(etcdctl(&cluster, 0, "get --prefix trunkline/v1/claim").stdout.trim(), "");
-    cluster.ok(0, "network rm --force trap");
+    advice::run(&cluster.daemons[0], &removal.stderr, "network rm --force trap");
+    until!(cluster.ok(0, "network ls -q").is_empty());
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use testkit::{TestDaemon, until};
 
 use crate::cni::fixture::{CniFixture, Container, GATEWAY, Lan, Plugin, address, with};
+use crate::fixtures::advice;
 
 fn endpoints(fixture: &CniFixture<'_>) -> Vec<Value> {
     let listed: Value = serde_json::from_str(&fixture.trunkline("endpoint ls --format json")).unwrap();
@@ -245,7 +246,7 @@ fn status_reports_parent_pool_and_daemon_failures() {
     assert_eq!(code, 51);
     assert!(text.contains("[parent_down]"), "{text}");
     assert!(text.contains("p0"), "{text}");
-    lan.host.set_up("p0").unwrap();
+    advice::follow(fixture.daemon(), &text);
     fixture.call_global("STATUS", &config).assert_ok();
     lan.host.delete("p0").unwrap();
     assert_eq!(fixture.call_global("STATUS", &config).error().0, 51);
@@ -305,7 +306,7 @@ fn gc_removes_only_unlisted_attachments() {
 #[test]
 fn check_reports_each_kind_of_drift() {
     let lan = Lan::new();
-    let fixture = CniFixture::with_daemon(&lan.host);
+    let mut fixture = CniFixture::with_daemon(&lan.host);
     let c = Container::new("c");
     let config = fixture.config("1.1.0", &json!({ "mtu": 1400 }));
     for (mutation, word) in [
@@ -332,7 +333,7 @@ fn check_reports_each_kind_of_drift() {
     lan.host.set_down("p0").unwrap();
     let (code, text) = fixture.check(&c, &config, &result).error();
     assert_eq!((code, text.contains("[parent_down]")), (101, true), "{text}");
-    lan.host.set_up("p0").unwrap();
+    advice::follow(fixture.daemon(), &text);
     fixture.check(&c, &config, &result).assert_ok();
     // CHECK fails if `prevResult` does not match the endpoint.
     let mut other = result.clone();

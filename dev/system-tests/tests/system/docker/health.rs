@@ -2,6 +2,7 @@
 
 use testkit::{DnsServer, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::docker::{DockerHost, lan};
 
 const CREATE: &str = "network create -d trunkline-macvlan --ipam-driver trunkline -o parent=eth0 \
@@ -57,8 +58,8 @@ fn check_names_containers_that_did_not_start_at_boot() {
     assert_eq!(findings(&node).stdout, both);
     let report = node.daemon.cli(["check"]).unwrap();
     assert!(!report.success(), "{report}");
-    assert!(["eth0", "`docker start web`"].iter().all(|s| report.stdout.contains(s)), "{report}");
-    node.docker("start web");
+    assert!(report.stdout.contains("eth0"), "{report}");
+    node.docker(&advice::arguments(&report.stdout, "docker start web"));
     node.docker("rm db");
     until!(findings(&node).success());
 }

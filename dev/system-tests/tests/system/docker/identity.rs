@@ -2,6 +2,7 @@
 
 use testkit::{DhcpServer, until};
 
+use crate::fixtures::advice;
 use crate::fixtures::docker::{DockerHost, lan};
 
 const CREATE: &str = "network create -d trunkline-macvlan -o parent=eth0";
@@ -123,7 +124,7 @@ fn output_uses_docker_names_and_commands_accept_them() {
     node.docker("rename web site");
     until("the new name is shown", || endpoint()["name"] == "site");
     let rejected = node.daemon.cli(["network", "rm", "home_lan"]).unwrap();
-    assert!(rejected.stderr.contains("docker network rm home_lan"), "{rejected}");
+    let remove = advice::arguments(&rejected.stderr, "docker network rm home_lan");
     // A joined network keeps its name, but Docker's name refers to it too.
     node.ok("network create --subnet 10.6.0.0/24 -o parent=eth0 shared");
     node.docker("network create -d trunkline-macvlan --ipam-driver null -o network=shared backend");
@@ -133,6 +134,6 @@ fn output_uses_docker_names_and_commands_accept_them() {
     assert_eq!(node.endpoints().len(), 1);
 
     node.docker("rm -f site");
-    node.docker("network rm home_lan");
+    node.docker(&remove);
     until("the network is removed", || !node.ok("network ls").contains("home_lan"));
 }

@@ -55,8 +55,7 @@ fn old_shim_is_a_warning_whose_command_keeps_the_container_reachable() {
     node.check();
 
     let report = reported(&node, "host_access_shadowed");
-    let command = report.split('`').find(|part| part.starts_with("ip route")).unwrap();
-    advice::follow(&node.daemon, &format!("`{command}`"));
+    advice::run(&node.daemon, &report, "ip route");
     host.run("ping", ["-c", "1", "-W", "5", "192.168.1.5"]).unwrap();
     assert!(!node.ok("check").contains("host_access"));
 }

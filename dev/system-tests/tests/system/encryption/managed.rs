@@ -7,7 +7,7 @@ use testkit::until;
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::encrypted::Encrypted;
-use crate::fixtures::managed;
+use crate::fixtures::{advice, managed};
 
 /// The type of an encrypted message on a gossip stream.
 const ENCRYPTED_MESSAGE: u8 = 10;
@@ -38,6 +38,14 @@ fn default_is_set_by_the_cluster_and_not_by_joining_hosts() {
     assert!(define(r#"{"encrypted": "false"}"#).contains(r#""id""#));
     cluster.ok(1, "cluster update --encrypted=false");
     assert!(!is_encrypted(&cluster, 0, "", "third"));
+}
+
+#[test]
+fn init_says_how_to_turn_encryption_back_on() {
+    let underlay = Underlay::new(1);
+    let cluster = managed::standalone(&underlay, &[]);
+    advice::run(&cluster.daemons[0], &cluster.cli(0, "cluster init").stderr, "--encrypted");
+    assert!(is_encrypted(&cluster, 0, "", "first"));
 }
 
 #[test]

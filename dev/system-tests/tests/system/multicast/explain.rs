@@ -4,6 +4,7 @@ use serde_json::Value;
 use testkit::until;
 
 use super::fixture::{GROUPS, Net};
+use crate::fixtures::advice;
 use crate::fixtures::cluster::Underlay;
 
 /// Isolates all containers, and admits only UDP port 5001.
@@ -33,11 +34,11 @@ fn explain_names_the_option_the_hosts_the_members_and_the_policy() {
     let expect = |destination: &str, cause: &str, parts: &[&str]| {
         await_report(&net, sender["name"].as_str().unwrap(), destination, cause, parts);
     };
-    let enable = "trunkline network update net -o multicast=true";
+    let enable = "`trunkline network update net -o multicast=true`";
     expect("239.1.1.1:5000", "wrong_route", &[enable]);
     expect("10.9.0.255:5000", "isolated", &[enable]);
 
-    net.cluster.ok(0, "network update net -o multicast=true");
+    advice::follow(&net.cluster.daemons[0], enable);
     expect("239.1.1.1:5000", "not_listening", &["No other container"]);
     for broadcast in ["255.255.255.255", "10.9.0.255", "224.0.0.251"] {
         let _receiver = net.join(1, broadcast);

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use testkit::{Host, Switch, TestDaemon, until};
 
 use super::{bearer, curl, minimal_page, request, serve};
+use crate::fixtures::advice;
 
 /// Returns a host at 192.168.1.10 and a laptop on the same LAN.
 fn lan() -> (Switch, Host, Host) {
@@ -98,6 +99,10 @@ fn token_unlocks_details_until_it_is_replaced() {
 
     let replacement = sh(&daemon, "trunkline web token --rotate");
     assert_eq!(get("/api/topology", &["-H", &bearer(&replacement)]).status, 200);
+    for error in [get("/api/topology", &["-H", &token]), get("/api/explain", &["-d", "{}"])] {
+        // The test already runs as root.
+        assert_eq!(sh(&daemon, &advice::arguments(&error.json().to_string(), "sudo ")), replacement);
+    }
     for wrong in [server.token(), &replacement[..63], &format!("{replacement}0"), ""] {
         for path in ["/api/topology", "/api/stats"] {
             assert_eq!(get(path, &["-H", &bearer(wrong)]).status, 401, "{path} {wrong}");
