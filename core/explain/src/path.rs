@@ -1,26 +1,20 @@
 //! Tests one flow from a source to a destination, and returns its steps.
 
-use std::collections::BTreeSet;
+mod observe;
+
 use std::net::{IpAddr, SocketAddr};
+
+pub(crate) use observe::to_trace;
 
 use crate::case::Case;
 use crate::diagnose::{self, Leg, Loss, asymmetry, firewall_block};
-use crate::inventory::{Side, Site};
+use crate::inventory::Side;
 use crate::loss::{self, Sample};
-use crate::observation::{Class, Flow, Route, Space, Traced};
-use crate::query::{Action, Answer, Outcome, Query};
+use crate::observation::{Class, Route, Space};
+use crate::query::{Answer, Outcome, Query};
 use crate::round::{Hop, Round};
 use crate::trail::{self, Handoff};
 use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address, mtu, narrate, network_policy};
-
-/// How long the first probe waits, in milliseconds. It allows for one retransmitted SYN.
-const FIRST_WAIT_MS: u32 = 1300;
-/// How long later probes wait. A router gives up on ARP and reports that after 3 seconds.
-const WAIT_MS: u32 = 3300;
-/// The most probes for one path. Each further one watches more namespaces, or traces the firewall.
-const MAX_ROUNDS: usize = 4;
-/// The most kinds of packets to trace through the firewall.
-const MAX_TRACED: usize = 12;
 
 #[derive(Clone)]
 pub(crate) struct Path<'a> {
@@ -117,108 +111,6 @@ impl<'a> Path<'a> {
         tested.steps.extend(self.delivery(case, round, visible));
         tested.verified = self.follow_reply(leg, outcome, &mut tested.steps);
         tested
-    }
-
-    /// Probes until more observation would not help. Also returns whether an earlier probe failed.
-    fn observe(&mut self, case: &'a Case<'a>) -> Option<(Round, Outcome, bool)> {
-        let inventory = case.inventory;
-        let mut sites = BTreeSet::<Site>::from_iter(inventory.sites(&self.source, &self.destination));
-        sites.extend(inventory.sites(&self.destination, &self.source));
-
-        let mut traced = Vec::new();
-        let mut was_soliciting = false;
-        for number in 1..=MAX_ROUNDS {
-            let is_last = number == MAX_ROUNDS;
-            let flow = case.flow(self.protocol, self.from, self.to);
-            let wait_ms = if traced.is_empty() { FIRST_WAIT_MS } else { WAIT_MS };
-            let site = self.source.site.as_ref().or(self.destination.site.as_ref())?;
-            let action = if self.source.site.is_some() {
-                Action::Probe { flow, wait_ms }
-            } else {
-                Action::Simulate { flow, wait_ms }
-            };
-            let (round, answer) = Round::run(case, &sites, flow, &traced, || case.act(site, action));
-            if !round.states.contains_key(site) {
-                return None;
-            }
-            let Answer::Outcome(outcome) = answer? else { return None };
-
-            if outcome == Outcome::PortInUse {
-                continue;
-            }
-            if was_soliciting && !is_last && self.missed_solicitation(&round) {
-                was_soliciting = false;
-                continue;
-            }
-            was_soliciting = solicitations(&round).next().is_some();
-
-            let known = sites.len();
-            if let Some(side) = self.discover(case, &round) {
-                sites.extend(inventory.sites(&side, &self.source));
-            }
-            let is_final = sites.len() == known && (outcome == Outcome::Completed || !traced.is_empty());
-            if is_final || is_last {
-                return Some((round, outcome, !traced.is_empty()));
-            }
-            if outcome != Outcome::Completed {
-                traced = to_trace(case, &round);
-                if let Some(neighbor) = self.next_hop_of_reply(case).map(Traced::Neighbor)
-                    && !traced.contains(&neighbor)
-                {
-                    traced.push(neighbor);
-                }
-            }
-        }
-        None
-    }
-
-    /// Returns the neighbor that the destination must resolve in order to reply.
-    ///
-    /// Neighbor caches change between probes, so the next one can get that far even if the last one did not.
-    fn next_hop_of_reply(&self, case: &Case<'_>) -> Option<IpAddr> {
-        let sender = self.source.site.as_ref()?;
-        let receiver = self.destination.site.as_ref()?;
-        let Route::Via { source, .. } = case.route_to(sender, self.to.ip())? else { return None };
-        let from = self.from.or(source)?;
-
-        let Route::Via { gateway, .. } = case.route_to(receiver, from)? else { return None };
-        Some(gateway.unwrap_or(from))
-    }
-
-    /// Returns whether the probe was not sent, and one end saw no solicitation that would explain this.
-    ///
-    /// The kernel gives up on a neighbor one second after its last solicitation. A probe in that second fails without
-    /// causing any packet, and the next one starts over. Watches start one after another, so only one end may have
-    /// seen that solicitation.
-    fn missed_solicitation(&self, round: &Round) -> bool {
-        let is_unresolved = round.hops_of(Class::Request).next().is_none();
-        let mut ends = [&self.source, &self.destination].into_iter().filter_map(|side| side.site.as_ref());
-        is_unresolved && ends.any(|site| !saw_solicitation(round, site))
-    }
-
-    /// Returns the container to which the request was last sent: a router, or the target of a NAT rule. The latter
-    /// becomes the path's destination.
-    fn discover(&mut self, case: &'a Case<'a>, round: &Round) -> Option<Side<'a>> {
-        let inventory = case.inventory;
-        let last = *trail::of_class(round, self.source.site.as_ref(), Class::Request).last()?;
-        let host = &last.at.site.host;
-        let destination = last.seen.destination;
-
-        let is_local = last.seen.outgoing
-            && last.at.link.kind == "veth"
-            && last.at.link.port.is_some()
-            && round.is_uplink(last.at);
-        if is_local
-            && let Some(Answer::Owner(Some(Space::Container(id)))) = case.ask(host, &Query::Locate(destination.ip()))
-        {
-            let endpoint = inventory.endpoints().find(|endpoint| endpoint.id == id)?;
-            self.destination = inventory.unpinned_container(endpoint);
-            return Some(self.destination.clone());
-        }
-
-        let (_, mac) = last.seen.macs?;
-        let router = inventory.with_mac(mac).find(|endpoint| self.source.is_on(&endpoint.network_id))?;
-        Some(inventory.unpinned_container(router))
     }
 
     /// Returns whether the destination was watched, and did not send the reply.
@@ -380,14 +272,6 @@ fn may_vary(step: &Step) -> bool {
         && matches!(step.cause, Some(Cause::PacketLost | Cause::TunnelBlocked | Cause::NotListening))
 }
 
-fn solicitations(round: &Round) -> impl Iterator<Item = Hop<'_>> {
-    round.hops().filter(|hop| matches!(hop.seen.class, Class::Solicit(_)))
-}
-
-fn saw_solicitation(round: &Round, site: &Site) -> bool {
-    solicitations(round).any(|hop| hop.at.site == site)
-}
-
 /// Returns the steps of a leg that ends in a loss.
 fn lost(leg: &Leg<'_>) -> Vec<Step> {
     let (mut steps, step) = match leg.diagnose() {
@@ -444,59 +328,4 @@ fn lossy(case: &Case<'_>, round: &Round) -> Step {
     let step =
         firewall_block(case, round).unwrap_or(step.with_fix("If this happens again, look for packet loss or overload"));
     step.with_status(Status::Warning).with_direction(Direction::Reply)
-}
-
-/// Returns the packets that a failed round depended on: the probe, its tunnels and its neighbors.
-pub(crate) fn to_trace(case: &Case<'_>, round: &Round) -> Vec<Traced> {
-    let Flow { destination, .. } = round.flow;
-    let mut all = vec![Traced::Probe(destination)];
-    all.extend(round.hops_of(Class::Request).map(|hop| Traced::Probe(hop.seen.destination)));
-
-    let vteps: BTreeSet<IpAddr> = round.states.keys().filter_map(|site| case.inventory.vtep(&site.host)).collect();
-    for hop in round.hops().filter(|hop| hop.seen.outgoing && hop.seen.class != Class::Encrypted) {
-        if hop.at.encrypts() {
-            let encrypted = round.hops_of(Class::Encrypted).find(|hop| vteps.contains(&hop.seen.destination.ip()));
-            let port = encrypted.map_or(plan::wireguard::DEFAULT_PORT, |hop| hop.seen.destination.port());
-            all.extend(tunnels_between(&vteps, port, None));
-        } else if let Some((vni, port)) = hop.at.link.vxlan {
-            all.extend(tunnels_between(&vteps, port, Some(vni)));
-        }
-        if let Some(outer) = hop.seen.tunnel {
-            all.push(Traced::Tunnel { source: outer.source, destination: outer.destination, vni: Some(outer.vni) });
-        }
-    }
-
-    // A request that the sender's own firewall drops is never seen, so trace each container's next hop in any case.
-    for site in round.states.keys().filter(|site| matches!(site.space, Space::Container(_))) {
-        if let Some(Route::Via { gateway, .. }) = case.route_to(site, destination.ip()) {
-            all.push(Traced::Neighbor(gateway.unwrap_or(destination.ip())));
-        }
-    }
-    for hop in round.hops() {
-        if let Class::Solicit(target) = hop.seen.class
-            && hop.seen.outgoing
-            && hop.at.has(hop.seen.source.ip())
-        {
-            all.push(Traced::Neighbor(target));
-        }
-    }
-
-    let mut distinct = Vec::new();
-    for traced in all {
-        if distinct.len() < MAX_TRACED && !distinct.contains(&traced) {
-            distinct.push(traced);
-        }
-    }
-    distinct
-}
-
-/// Returns the tunnels from each of `vteps` to each of the others.
-fn tunnels_between(vteps: &BTreeSet<IpAddr>, port: u16, vni: Option<u32>) -> Vec<Traced> {
-    let mut tunnels = Vec::new();
-    for &source in vteps {
-        for &to in vteps.iter().filter(|to| **to != source) {
-            tunnels.push(Traced::Tunnel { source, destination: (to, port).into(), vni });
-        }
-    }
-    tunnels
 }

@@ -217,14 +217,27 @@ fn unpredicted_drop_in_a_policy_table_is_a_policy_drop() {
 }
 
 /// Plays one script for each probe, and repeats the last one.
+#[derive(Default)]
 struct Sequence {
     scripts: Vec<Script>,
+    /// Whether the hosts have direct routes to each other.
+    are_neighbors: bool,
     probes: Cell<usize>,
+    /// The packets that the last watch traced.
+    traced: RefCell<Vec<Traced>>,
 }
 
 impl Observer for Sequence {
     fn ask(&self, id: &HostId, query: &Query) -> Result<Answer, String> {
-        self.probes.set(self.probes.get() + usize::from(matches!(query, Query::In(_, Action::Probe { .. }))));
+        let own = address(if *id == host(1) { 1 } else { 2 });
+        match query {
+            Query::Watch { traced, .. } => self.traced.borrow_mut().clone_from(traced),
+            Query::In(_, Action::Probe { .. }) => self.probes.set(self.probes.get() + 1),
+            Query::In(_, Action::Route { flow, .. }) if self.are_neighbors && flow.destination.ip() != own => {
+                return Ok(Answer::Route(Route::Via { link: 2, gateway: None, source: Some(own), table: None }));
+            }
+            _ => {}
+        }
         self.scripts[self.probes.get().clamp(1, self.scripts.len()) - 1].ask(id, query)
     }
 
@@ -256,48 +269,16 @@ fn probe_is_repeated_if_the_last_solicitation_may_have_preceded_a_watch() {
         // The last probe starts its own solicitations, so a fourth one would show nothing new.
         let scripts =
             vec![Script::new([SOLICITED, ARRIVED], Outcome::Silent), given_up(second), given_up([SOLICITED, NOTHING])];
-        let sequence = Sequence { scripts, probes: Cell::new(0) };
+        let sequence = Sequence { scripts, ..Sequence::default() };
         explain_to("h2:80", Vec::new(), &sequence);
         assert_eq!(sequence.probes.get(), probes, "{name}");
-    }
-}
-
-/// Two hosts on one link. Records what the last watch traced.
-struct Neighbors {
-    sequence: Sequence,
-    traced: RefCell<Vec<Traced>>,
-}
-
-impl Observer for Neighbors {
-    fn ask(&self, id: &HostId, query: &Query) -> Result<Answer, String> {
-        let own = address(if *id == host(1) { 1 } else { 2 });
-        match query {
-            Query::Watch { traced, .. } => self.traced.borrow_mut().clone_from(traced),
-            Query::In(_, Action::Route { flow, .. }) if flow.destination.ip() != own => {
-                return Ok(Answer::Route(Route::Via { link: 2, gateway: None, source: Some(own), table: None }));
-            }
-            _ => {}
-        }
-        self.sequence.ask(id, query)
-    }
-
-    fn try_option(&self, _: &str, _: &str, _: &str) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn random(&self) -> u64 {
-        0
-    }
-
-    fn now(&self) -> Timestamp {
-        Timestamp(0)
     }
 }
 
 #[test]
 fn neighbor_of_the_reply_is_traced_although_the_first_probe_was_not_sent() {
     let scripts = [[NOTHING, NOTHING], [SENT, RECEIVED]].map(|hosts| Script::new(hosts, Outcome::Silent)).into();
-    let observer = Neighbors { sequence: Sequence { scripts, probes: Cell::new(0) }, traced: RefCell::default() };
+    let observer = Sequence { scripts, are_neighbors: true, ..Sequence::default() };
     explain_to("h2:80", Vec::new(), &observer);
 
     let traced = observer.traced.take();
