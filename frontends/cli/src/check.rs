@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::filter::Filtered;
 use crate::listing::{Listing, Row};
 use crate::session::Session;
-use crate::{cluster, output};
+use crate::{cluster, explain, output};
 
 /// The time that the daemon gets to accept a request. At boot, systemd holds requests until the network is online.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -123,39 +123,69 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         return peers(args, session);
     }
 
-    let CheckReport { findings: all, tested, untested } = request(session, "Testing traffic", call::check())?;
-    let (warnings, mut findings): (Vec<_>, Vec<_>) = all.into_iter().partition(|finding| finding.code.is_warning());
+    let report = request(session, "Testing traffic", call::check())?;
+    let mut problems = report.findings.clone();
+    problems.retain(|finding| !finding.code.is_warning());
     if args.listing.is_table() {
-        findings = merge_networks(findings);
+        problems = merge_networks(problems);
+        print_table(&args.listing, &report, &problems)?;
+    } else {
+        print_for_script(&args.listing, &report)?;
     }
-    let empty_message = if !findings.is_empty() {
+
+    if !problems.is_empty() {
+        return Err(Error::Problems(problems.len()));
+    }
+    Ok(if report.findings.iter().any(is_inconclusive) { explain::INCONCLUSIVE } else { 0 })
+}
+
+fn print_table(listing: &Listing, report: &CheckReport, problems: &[Finding]) -> Result<(), Error> {
+    let empty_message = if !problems.is_empty() {
         Finding::EMPTY_MESSAGE
-    } else if warnings.iter().any(|warning| warning.code == FindingCode::CheckInconclusive) {
+    } else if report.findings.iter().any(is_inconclusive) {
         "Inconclusive: some probes failed, but no fault could be proven."
-    } else if untested.is_empty() {
+    } else if report.untested.is_empty() {
         "No problems found on this host."
     } else {
         "No problems found on this host, but not everything was tested."
     };
-    args.listing.print_or(empty_message, &findings)?;
+    listing.print_or(empty_message, problems)?;
 
-    for warning in warnings {
-        let message = format!("{} {}: {}", output::object_name(&warning.object), warning.name, warning.message());
-        // Scripts that read the other formats take every entry for a problem.
-        if args.listing.is_table() {
-            output::line(&format!("warning: {}", output::with_hint_line(&message)))?;
-        } else {
-            output::warn(&message);
-        }
+    for warning in report.findings.iter().filter(|finding| finding.code.is_warning()) {
+        output::line(&format!("warning: {}", output::with_hint_line(&describe(warning))))?;
     }
-    if args.listing.is_table() {
-        output::line(&format!("Tested: {}", tested.join(", ")))?;
-        for subject in untested {
-            output::line(&format!("Not tested: {}", output::one_line(&subject)))?;
-        }
+    output::line(&format!("Tested: {}", report.tested.join(", ")))?;
+    for subject in &report.untested {
+        output::line(&not_tested(subject))?;
     }
+    Ok(())
+}
 
-    if findings.is_empty() { Ok(0) } else { Err(Error::Problems(findings.len())) }
+/// Lists only the findings that affect the exit status, because scripts take an empty list for a pass.
+fn print_for_script(listing: &Listing, report: &CheckReport) -> Result<(), Error> {
+    let (listed, warnings): (Vec<_>, Vec<_>) =
+        report.findings.iter().cloned().partition(|finding| !finding.code.is_warning() || is_inconclusive(finding));
+    listing.print(&listed)?;
+
+    for warning in &warnings {
+        output::warn(&describe(warning));
+    }
+    for subject in &report.untested {
+        output::note(&not_tested(subject));
+    }
+    Ok(())
+}
+
+fn is_inconclusive(finding: &Finding) -> bool {
+    finding.code == FindingCode::CheckInconclusive
+}
+
+fn describe(finding: &Finding) -> String {
+    format!("{} {}: {}", output::object_name(&finding.object), finding.name, finding.message())
+}
+
+fn not_tested(subject: &str) -> String {
+    format!("Not tested: {}", output::one_line(subject))
 }
 
 /// Combines the findings of networks that have the same problem, such as a shared parent without carrier.

@@ -150,6 +150,11 @@ pub(crate) fn print_error(line: &str) {
     let _ = writeln!(io::stderr(), "trunkline: {}", with_hint_line(line));
 }
 
+/// Prints a line on standard error, where it does not mix with output for another program.
+pub(crate) fn note(line: &str) {
+    let _ = writeln!(io::stderr(), "{}", sanitize(line));
+}
+
 /// Prints `warning: …` on standard error.
 pub(crate) fn warn(line: &str) {
     let _ = writeln!(io::stderr(), "warning: {}", with_hint_line(line));

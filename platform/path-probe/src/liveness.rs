@@ -106,16 +106,15 @@ pub fn dns_status(namespace: &Namespace, server: IpAddr, limit: Duration) -> Dns
     }
 }
 
-/// Returns whether `server` answers or denies a random public name, which it cannot have cached.
+/// Returns how `server` responds to a random public name, which it cannot have cached.
 ///
 /// # Errors
 /// Fails if the namespace cannot be entered or the query cannot be sent.
-pub fn resolves_uncached(namespace: &Namespace, server: IpAddr, limit: Duration) -> io::Result<bool> {
+pub fn uncached_status(namespace: &Namespace, server: IpAddr, limit: Duration) -> io::Result<DnsStatus> {
     // Unlike other reserved domains, this one is resolved normally (RFC 6761 section 6.5).
     let text = format!("check-{:08x}.example.com.", getrandom::u32().unwrap_or_default());
     let name = Name::from_ascii(text).map_err(|error| io::Error::other(error.to_string()))?;
-    let status = namespace.run(|| query_status(server, vec![query(name, RecordType::A)], limit))?;
-    Ok(status == DnsStatus::Answered)
+    namespace.run(|| query_status(server, vec![query(name, RecordType::A)], limit))
 }
 
 fn query_status(server: IpAddr, mut pending: Vec<Message>, limit: Duration) -> io::Result<DnsStatus> {

@@ -345,6 +345,7 @@ fn check_status_and_events_report_same_findings() {
     let untested = "Not tested: network lan (no running container on this host)";
     let summary = "No problems found on this host, but not everything was tested.";
     assert_eq!(fixture.ok("check"), format!("{summary}\nTested: configuration\n{untested}"));
+    assert_eq!(fixture.cli("check --format json").stderr.trim(), untested);
     for (change, code, hint, state) in
         [("other", "parent_no_carrier", "cable", "no carrier"), ("host", "parent_down", "ip link set lan0 up", "down")]
     {

@@ -5,7 +5,7 @@ mod names;
 mod summary;
 mod tcpdump;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -169,7 +169,7 @@ impl<'a> Capture<'a> {
             CaptureMessage::Started => {
                 self.waiting = None;
                 self.output()?.flush()?;
-                report(&format!("Capturing on {}", self.describe()));
+                output::note(&format!("Capturing on {}", self.describe()));
             }
             CaptureMessage::Packet(packet) => {
                 self.output()?.packet(&packet)?;
@@ -194,8 +194,8 @@ impl<'a> Capture<'a> {
             CaptureMessage::End(ending) => {
                 match ending {
                     Ending::Complete => {}
-                    Ending::ContainerStopped => report("The container stopped or was disconnected"),
-                    Ending::NetworkRemoved => report("The network was removed"),
+                    Ending::ContainerStopped => output::note("The container stopped or was disconnected"),
+                    Ending::NetworkRemoved => output::note("The network was removed"),
                 }
                 return Ok(false);
             }
@@ -207,7 +207,7 @@ impl<'a> Capture<'a> {
         if self.waiting.is_some_and(|since| since.elapsed() > PROGRESS_DELAY) {
             self.waiting = None;
             if io::stderr().is_terminal() {
-                report("Waiting for all hosts to start capturing...");
+                output::note("Waiting for all hosts to start capturing...");
             }
         }
     }
@@ -267,7 +267,7 @@ impl<'a> Capture<'a> {
         if self.missing > 0 {
             summary.push_str(&format!(" (incomplete: {} failed)", output::count(self.missing, "host")));
         }
-        report(&summary);
+        output::note(&summary);
 
         if dropped > 0 {
             output::warn(
@@ -276,9 +276,4 @@ impl<'a> Capture<'a> {
         }
         Ok(finished?)
     }
-}
-
-/// Prints progress on standard error, because standard output may carry the packets.
-fn report(line: &str) {
-    let _ = writeln!(io::stderr(), "{}", output::sanitize(line));
 }

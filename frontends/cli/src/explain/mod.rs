@@ -13,7 +13,7 @@ use crate::style::{DEFAULT_WIDTH, Terminal};
 
 const UNREACHABLE: u8 = 1;
 const USAGE: u8 = 2;
-const INCONCLUSIVE: u8 = 3;
+pub(crate) const INCONCLUSIVE: u8 = 3;
 const FAILURE: u8 = 4;
 
 #[derive(Debug, clap::Args)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use explain::{Cause, Family, Report, Status, Step};
 use model::FindingCode;
-use model::view::Finding;
+use model::view::{EndpointView, Finding};
 
 use crate::app::App;
 use crate::check::coverage::{self, Coverage};
@@ -17,6 +17,7 @@ use crate::check::trial::{Failure, Outcome, Promise, Trial};
 const MAX_DIAGNOSES: usize = 8;
 /// The time after which a diagnosis sends no more queries.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
+const STOPPED: &str = "the container has stopped";
 
 struct Suspect<'a> {
     subject: &'a Subject<'a>,
@@ -35,7 +36,7 @@ enum Conclusion {
 
 /// Adds the results of `trials` to `findings` and `coverage`.
 pub(super) fn conclude(app: &App, trials: Vec<Trial<'_>>, findings: &mut Vec<Finding>, coverage: &mut Coverage) {
-    let suspects = select(trials, findings, coverage);
+    let suspects = select(app, trials, findings, coverage);
     let (diagnosed, others) = suspects.split_at(suspects.len().min(MAX_DIAGNOSES));
     let mut conclusions = parallel::map(diagnosed, |suspect| examine(app, suspect, true));
     conclusions.extend(parallel::map(others, |suspect| examine(app, suspect, false)));
@@ -74,12 +75,13 @@ fn warn(coverage: &mut Coverage, subject: &Subject<'_>, promise: Promise, messag
 }
 
 /// Returns the failures, starting with those that most need a diagnosis, and records all other trials.
-fn select<'a>(trials: Vec<Trial<'a>>, findings: &[Finding], coverage: &mut Coverage) -> Vec<Suspect<'a>> {
+fn select<'a>(app: &App, trials: Vec<Trial<'a>>, findings: &[Finding], coverage: &mut Coverage) -> Vec<Suspect<'a>> {
     let mut ranked: Vec<(usize, Suspect<'a>)> = Vec::new();
     for Trial { subject, promise, outcome } in trials {
         match outcome {
             Outcome::Passed => coverage.count(promise.name()),
             Outcome::Untested(reason) => skip(coverage, subject, promise, &reason),
+            Outcome::Inconclusive(_) if has_stopped(app, subject, None) => skip(coverage, subject, promise, STOPPED),
             Outcome::Inconclusive(message) => warn(coverage, subject, promise, &message),
             Outcome::Failed(_) if findings.iter().any(|finding| promise.known_causes().contains(&finding.code)) => {
                 skip(coverage, subject, promise, coverage::OTHER_PROBLEM);
@@ -119,8 +121,12 @@ fn examine(app: &App, Suspect { subject, promise, failure }: &Suspect<'_>, may_d
     if (failure.retry)() {
         return Conclusion::Works;
     }
-    if has_stopped(app, subject, failure) {
-        return Conclusion::Untested("the container has stopped".into());
+    let peer = subject.peers.iter().copied().find(|peer| peer.ips().any(|address| address == failure.target));
+    if has_stopped(app, subject, peer) {
+        return Conclusion::Untested(STOPPED.into());
+    }
+    if may_be_intended && !may_diagnose {
+        return Conclusion::Untested("no response, and not in this run's sample of diagnoses".into());
     }
 
     // A router may ignore some of its clients on purpose, so only evidence from inside the cluster proves a fault.
@@ -150,9 +156,8 @@ fn failed_step(report: Report) -> Option<Step> {
 }
 
 /// Returns whether a container at either end of the path has left the network.
-fn has_stopped(app: &App, subject: &Subject<'_>, failure: &Failure<'_>) -> bool {
+fn has_stopped(app: &App, subject: &Subject<'_>, peer: Option<&EndpointView>) -> bool {
     let Ok(network) = app.engine.network(subject.network.id.as_str()) else { return true };
-    let peer = subject.peers.iter().copied().find(|peer| peer.ips().any(|address| address == failure.target));
     let mut ends = peer.into_iter().chain([subject.endpoint]);
 
     !subject.container().links().iter().any(|link| link.index == subject.link)

@@ -1,5 +1,8 @@
 //! Tests name resolution through the servers in a container's own resolv.conf.
 
+mod public;
+mod silence;
+
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -22,8 +25,6 @@ const MAX_LABEL_BYTES: usize = 63;
 const FOREIGN_NAME: &str = "trunkline.invalid.";
 /// The time for a lookup. Trunkline's server tries the next upstream server after two and a half seconds.
 const LOOKUP_WAIT: Duration = Duration::from_secs(4);
-/// The role under which a server that has resolved a public name is remembered.
-const PUBLIC_RESOLVER: &str = "public resolver";
 
 /// A server that resolves the container's public names, and its response to a direct query.
 struct Upstream<'a> {
@@ -101,17 +102,17 @@ pub(super) fn try_upstream<'a>(subject: &'a Subject<'a>, resolver: &ResolverConf
     };
 
     let required = required_status(is_forwarded, upstream.status);
-    let excuse = excuse_for_silence(subject, &upstream);
+    let excuse = silence::excuse(subject, &upstream);
     let status = best_status(container, &servers, required, first_wait(upstream.status, excuse.is_some()));
     if status >= required {
         subject.remember_response(Promise::Upstream.name(), upstream.server);
-        return try_public_name(subject, &servers, upstream.server, status);
+        return public::try_name(subject, &servers, &upstream, status);
     }
     if let Some(reason) = excuse {
         return Outcome::Untested(reason);
     }
     if status == DnsStatus::Failed && matches!(upstream.status, DnsStatus::Failed | DnsStatus::Refused) {
-        return try_public_name(subject, &servers, upstream.server, status);
+        return public::try_name(subject, &servers, &upstream, status);
     }
 
     let service = format!("{}/udp", SocketAddr::new(upstream.server, plan::dns::PORT));
@@ -132,17 +133,6 @@ pub(super) fn try_upstream<'a>(subject: &'a Subject<'a>, resolver: &ResolverConf
     Outcome::Failed(Failure { message, target: upstream.server, request, retry })
 }
 
-/// Returns why it would be no fault if the container got no response.
-fn excuse_for_silence(subject: &Subject<'_>, upstream: &Upstream<'_>) -> Option<String> {
-    if let Some(reason) = restriction(subject) {
-        return Some(reason.into());
-    }
-    if is_beyond_own_lan(subject, upstream) {
-        return Some(format!("no response from {}, but the LAN may be isolated from it", upstream.server));
-    }
-    None
-}
-
 /// Returns the time for the first query, which is short if silence is likely. The one before a finding gets full time.
 fn first_wait(upstream: DnsStatus, is_excused: bool) -> Duration {
     if is_excused {
@@ -152,34 +142,6 @@ fn first_wait(upstream: DnsStatus, is_excused: bool) -> Duration {
     } else {
         LOOKUP_WAIT
     }
-}
-
-/// Tests that `upstream`, which responds with `status` through the container's `servers`, reaches the internet now.
-fn try_public_name<'a>(subject: &Subject<'_>, servers: &[IpAddr], upstream: IpAddr, status: DnsStatus) -> Outcome<'a> {
-    let container = subject.container();
-    let had_internet = status == DnsStatus::Public || subject.has_responded(PUBLIC_RESOLVER, upstream);
-    if had_internet && !servers.iter().any(|server| container.resolves_uncached(*server, LOOKUP_WAIT)) {
-        return Outcome::Inconclusive(format!(
-            "DNS server {upstream} responds to {}, but no longer resolves new public names; hint: check that server's \
-             internet access and its own upstream servers",
-            container.name()
-        ));
-    }
-    if status < DnsStatus::Public {
-        // The site may have no internet access.
-        return Outcome::Untested(format!("{upstream} responds, but did not resolve a public name"));
-    }
-
-    subject.remember_response(PUBLIC_RESOLVER, upstream);
-    // getaddrinfo(3) waits for both address families, even on a network without IPv6.
-    if servers.iter().all(|server| container.loses_aaaa_query(*server)) {
-        return Outcome::Inconclusive(format!(
-            "DNS server {upstream} answers the A queries of {}, but not its AAAA queries, so most lookups stall; \
-             hint: find the DNS server or firewall that drops them",
-            container.name()
-        ));
-    }
-    Outcome::Passed
 }
 
 /// Returns the worst response that passes, given the upstream server's response to a direct query.
@@ -251,37 +213,6 @@ fn should_respond(subject: &Subject<'_>, upstream: &Upstream<'_>) -> bool {
 
     let is_on_lan = matches!(sender.route(server), Some(Route::Via { gateway: None, .. }));
     status == DnsStatus::Silent && is_on_lan && Sender::Host.router(Family::of(server)).is_some()
-}
-
-/// Returns whether the container merely inherited a server that the host reaches through another LAN.
-fn is_beyond_own_lan(subject: &Subject<'_>, upstream: &Upstream<'_>) -> bool {
-    let Upstream { server, sender: Sender::Host, .. } = *upstream else { return false };
-    let network = subject.network;
-    let is_promised = network.settings.dns
-        || network.settings.driver.is_overlay()
-        || subject.endpoint.resolver.servers.contains(&server)
-        || subject.endpoint.addresses.iter().any(|own| own.contains(&server))
-        || subject.has_responded(Promise::Upstream.name(), server);
-    if is_promised {
-        return false;
-    }
-
-    let Some(Route::Via { link: index, .. }) = Sender::Host.route(server) else { return false };
-    Sender::Host.links().iter().any(|link| link.index == index && link.name != network.parent)
-}
-
-/// Returns why the container may be meant to have no access to the resolver.
-fn restriction(subject: &Subject<'_>) -> Option<&'static str> {
-    if subject.endpoint.policy.as_ref().is_some_and(|policy| policy.egress) {
-        return Some("no response, which its network policy may intend");
-    }
-    if subject.network.settings.export_routes && subject.endpoint.not_ready {
-        return Some("no response, but the container's route is withdrawn until it is ready");
-    }
-
-    let uplink = subject.uplink_kind(Family::Ipv4).or_else(|| subject.uplink_kind(Family::Ipv6));
-    let is_direct = matches!(uplink, Some("veth" | "macvlan" | "ipvlan")) && subject.network.settings.via.is_empty();
-    if is_direct { None } else { Some("no response, but the container uses a VPN or has no default route") }
 }
 
 #[cfg(test)]

@@ -142,9 +142,9 @@ impl<'a> Sender<'a> {
         matches!(answer, Some(Answer::Dns(DnsResponse::Silent(_))))
     }
 
-    pub(super) fn resolves_uncached(self, server: IpAddr, wait: Duration) -> bool {
-        let Some(namespace) = self.open() else { return false };
-        liveness::resolves_uncached(&namespace, server, wait).unwrap_or(false)
+    pub(super) fn uncached_status(self, server: IpAddr, wait: Duration) -> DnsStatus {
+        let Some(namespace) = self.open() else { return DnsStatus::Unreachable };
+        liveness::uncached_status(&namespace, server, wait).unwrap_or(DnsStatus::Unreachable)
     }
 
     pub(super) fn dns_status(self, server: IpAddr, wait: Duration) -> DnsStatus {

@@ -57,7 +57,8 @@ fn client_becomes_a_voter_and_a_reinstalled_voter_is_replaced() {
         until!(cluster.cli(host, "check").stdout.contains("store_not_redundant"));
     }
 
-    let [status, leave, token] = commands(&cluster.cli(2, "check --format json").stderr);
+    let notes = cluster.cli(2, "check --format json").stderr;
+    let [status, leave, token] = commands(notes.split("Not tested").next().unwrap());
     assert!(run(&cluster, 0, &status).contains("h2 is only a client: joined with a client token"));
     run(&cluster, 2, &leave);
     invite(&cluster, 0, &token, 2);

@@ -44,18 +44,18 @@ fn await_full_pass(lab: &Lab<'_>) -> String {
     })
 }
 
-/// Waits until `check` exits with status 0 and prints `text`. It must never report an unqualified success.
-fn await_report(lab: &Lab<'_>, text: &str) -> String {
+/// Waits until `check` exits with `status` and prints `text`. It must never report an unqualified success.
+fn await_report(lab: &Lab<'_>, status: i32, text: &str) -> String {
     testkit::wait_for(text, || {
         let output = lab.daemon("h1").cli(["check"]).unwrap();
         println!("{}", output.stdout);
         assert!(!output.stdout.contains("No problems found on this host."), "{output}");
-        (output.success() && output.stdout.contains(text)).then_some(output.stdout)
+        (output.code() == Some(status) && output.stdout.contains(text)).then_some(output.stdout)
     })
 }
 
 fn await_inconclusive(lab: &Lab<'_>, symptom: &str) -> String {
-    let report = await_report(lab, symptom);
+    let report = await_report(lab, 3, symptom);
     assert!(report.starts_with("Inconclusive"), "{report}");
     assert!(report.contains("[check_inconclusive]"), "{report}");
     report
@@ -119,16 +119,23 @@ fn ipv6_faults_and_unexplained_faults_are_reported() {
 #[test]
 fn resolver_with_only_cached_or_local_answers_is_no_pass() {
     Lab::run(Runtime::Run, &["ov1"], |lab| {
-        until!(lab.sh("h1", "trunkline check").contains("upstream DNS (1)"));
+        let _resolver = lab.start_local_resolver();
+        let redirect = "PREROUTING -t nat -p udp --dport 53 -j REDIRECT --to-ports 5300";
+        lab.sh("router", &format!("iptables -A {redirect}"));
+        await_report(lab, 0, "refuses example.com");
+        lab.sh("router", &format!("iptables -D {redirect}"));
+
+        until!(lab.daemon("h1").cli(["check"]).unwrap().stdout.contains("upstream DNS (1)"));
         // Only the random name starts with a label of 14 bytes.
         lab.sh("router", "drop inet input udp dport 53 @th,160,8 14");
         await_inconclusive(lab, "no longer resolves new public names");
+        until!(lab.daemon("h1").cli(["check", "--format", "json"]).unwrap().stdout.contains("check_inconclusive"));
         lab.sh("router", "undrop inet");
 
         // The root's name is a zero byte after the UDP and DNS headers.
         lab.sh("router", "drop inet input udp dport 53 @th,160,8 0");
 
-        let report = await_report(lab, "did not resolve a public name");
+        let report = await_report(lab, 0, "did not resolve a public name");
         assert!(report.contains("not everything was tested"), "{report}");
     });
 }

@@ -183,6 +183,14 @@ impl Lab<'_> {
         places.iter().flat_map(facts).collect()
     }
 
+    /// Starts another DNS server on the router, on port 5300. It has the root zone, but refuses public names.
+    pub(super) fn start_local_resolver(&self) -> Process {
+        let router = &self.machines["router"];
+        let flags = "-k --conf-file=/dev/null --user=root --pid-file=/run/local-resolver.pid --no-resolv --no-hosts \
+                     --port=5300 --dns-rr=.,2,016100";
+        Process::spawn(router, router.command("dnsmasq", flags.split_whitespace()))
+    }
+
     pub(super) fn daemon(&self, host: &str) -> &TestDaemon<'_> {
         &self.daemons[usize::from(host == "h2")]
     }

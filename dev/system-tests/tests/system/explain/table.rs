@@ -152,8 +152,8 @@ impl Fault {
         let (repairs, inspections): (Vec<_>, _) =
             advice.into_iter().flatten().flatten().partition(Suggestion::is_repair);
         for Suggestion { place, command } in inspections {
-            // `check` fails if it finds a problem.
-            let tolerance = if command.starts_with("trunkline check") { " || [ $? = 1 ]" } else { "" };
+            // `check` fails if it finds a problem or is inconclusive.
+            let tolerance = if command.starts_with("trunkline check") { " || echo $? | grep -qx '[13]'" } else { "" };
             lab.sh(place.as_deref().unwrap_or("h1"), &format!("{command}{tolerance}"));
         }
         if repairs.is_empty() {

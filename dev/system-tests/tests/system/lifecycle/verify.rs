@@ -218,7 +218,8 @@ impl<'a> Expected<'a> {
         let mut is_outage = false;
         for (host, node) in self.nodes_on() {
             let report = node.json("check")?;
-            let findings: Vec<String> = report.as_array().unwrap().iter().map(describe).collect();
+            let proven = report.as_array().unwrap().iter().filter(|finding| finding["code"] != "check_inconclusive");
+            let findings: Vec<String> = proven.map(describe).collect();
             let says = |parts: &[&str]| findings.iter().any(|finding| parts.iter().any(|part| finding.contains(part)));
             let names = |cause: &str, parts: &[&str]| {
                 require(says(parts), || format!("`check` on h{host} does not name {cause}: {findings:?}"))
