@@ -106,12 +106,15 @@ pub(super) fn try_upstream<'a>(subject: &'a Subject<'a>, resolver: &ResolverConf
     let status = best_status(container, &servers, required, first_wait(upstream.status, excuse.is_some()));
     if status >= required {
         subject.remember_response(Promise::Upstream.name(), upstream.server);
-        return public::try_name(subject, &servers, &upstream, status);
     }
-    if let Some(reason) = excuse {
+    // A response does not end the excuse, because Trunkline's server itself rejects what a policy forbids.
+    if status < DnsStatus::Public
+        && let Some(reason) = excuse
+    {
         return Outcome::Untested(reason);
     }
-    if status == DnsStatus::Failed && matches!(upstream.status, DnsStatus::Failed | DnsStatus::Refused) {
+    let is_rejected_upstream = matches!(upstream.status, DnsStatus::Failed | DnsStatus::Refused);
+    if status >= required || (status == DnsStatus::Failed && is_rejected_upstream) {
         return public::try_name(subject, &servers, &upstream, status);
     }
 

@@ -17,7 +17,7 @@ pub(super) fn excuse(subject: &Subject<'_>, upstream: &Upstream<'_>) -> Option<S
         return Some(reason.into());
     }
     if is_beyond_own_lan(subject, upstream) {
-        return Some(format!("no response from {}, but the LAN may be isolated from it", upstream.server));
+        return Some(format!("no public answer from {}, but the LAN may be isolated from it", upstream.server));
     }
     None
 }
@@ -42,14 +42,14 @@ fn is_beyond_own_lan(subject: &Subject<'_>, upstream: &Upstream<'_>) -> bool {
 /// Returns why the container may be meant to have no access to the resolver.
 fn restriction(settings: &Settings, endpoint: &EndpointView, uplink: Option<&str>) -> Option<&'static str> {
     if endpoint.policy.as_ref().is_some_and(|policy| policy.egress) {
-        return Some("no response, which its network policy may intend");
+        return Some("no public answer, which its network policy may intend");
     }
     if settings.export_routes && endpoint.not_ready {
-        return Some("no response, but the container's route is withdrawn until it is ready");
+        return Some("no public answer, but the container's route is withdrawn until it is ready");
     }
 
     let is_direct = matches!(uplink, Some("veth" | "macvlan" | "ipvlan")) && settings.via.is_empty();
-    if is_direct { None } else { Some("no response, but the container uses a VPN or has no default route") }
+    if is_direct { None } else { Some("no public answer, but the container uses a VPN or has no default route") }
 }
 
 #[cfg(test)]
