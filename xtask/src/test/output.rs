@@ -68,14 +68,14 @@ fn panic_message(lines: &[String], summary: &str) -> String {
 
 /// Removes the middle of a long line. If it quotes a log, the cause is usually at the end.
 fn shorten(line: &str) -> String {
-    const KEPT: usize = 400;
+    const END_LENGTH: usize = 400;
     let characters: Vec<char> = line.chars().collect();
-    if characters.len() <= 2 * KEPT {
+    if characters.len() <= 2 * END_LENGTH {
         return line.to_owned();
     }
 
-    let start: String = characters[..KEPT].iter().collect();
-    let end: String = characters[characters.len() - KEPT..].iter().collect();
+    let start: String = characters[..END_LENGTH].iter().collect();
+    let end: String = characters[characters.len() - END_LENGTH..].iter().collect();
     format!("{start} ... {end}")
 }
 

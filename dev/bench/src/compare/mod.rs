@@ -55,7 +55,7 @@ enum Part {
 /// Runs the benchmark and returns its results as Markdown.
 pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let versions = lab::versions()?;
-    // A step takes about a tenth of this on two idle cores.
+    // A step takes about 10% of this limit on two idle cores.
     let progress = progress::Progress::start(Duration::from_secs(120 + 10 * u64::from(args.rounds)));
 
     let mut rows = Vec::new();
