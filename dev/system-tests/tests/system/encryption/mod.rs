@@ -6,4 +6,4 @@ mod datapath;
 mod keys;
 mod managed;
 mod nat;
-mod senders;
+pub(crate) mod senders;

@@ -91,6 +91,11 @@ fn accepted(net: &Encrypted<'_>, sources: &[(&str, &str)], port: u16) -> BTreeSe
 
 #[test]
 fn host_cannot_send_from_the_addresses_of_other_hosts() {
+    assert_forged_sources_are_dropped();
+}
+
+/// Asserts that a host cannot send from the addresses of others, also after the victim has restored its rules.
+pub(crate) fn assert_forged_sources_are_dropped() {
     let underlay = Underlay::new(3);
     let etcd = underlay.etcd(1);
     let mut net = start(Cluster::start_with(&underlay, &etcd, |_| FLAGS.into()));

@@ -2,6 +2,7 @@
 
 use testkit::until;
 
+use crate::encryption::senders::assert_forged_sources_are_dropped;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::encrypted::{Encrypted, address, assert_only_wireguard};
 
@@ -29,4 +30,9 @@ fn kernel_module_carries_an_encrypted_overlay() {
     net.disconnect(1);
     until!(net.peer_keys(0).is_empty());
     until!(underlay.hosts[1].run("ss", ["-ulnH", "sport", "4799"]).unwrap().stdout.is_empty());
+}
+
+#[test]
+fn kernel_module_identifies_the_sending_host() {
+    assert_forged_sources_are_dropped();
 }
