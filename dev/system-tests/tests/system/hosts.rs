@@ -100,7 +100,8 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
     cluster.ok(0, "network rm moved");
 
-    filter("udp dport 4789 ip length > 1400 drop");
+    // Longer packets are batches of segments that fit, and dropping them would stall the transfer test.
+    filter("udp dport 4789 ip length 1401-1500 drop");
     let output = cluster.cli(0, "check --peers");
     assert!(output.stdout.contains("path_mtu_too_small"), "{output}");
     advice::run(&cluster.daemons[0], &output.stdout.replace("NETWORK", "usual"), "-o mtu=1350");

@@ -241,6 +241,10 @@ fn status_reports_parent_pool_and_daemon_failures() {
     assert!(text.contains("[pool_exhausted]"), "{text}");
     fixture.del(&c, &config).assert_ok();
     fixture.call_global("STATUS", &config).assert_ok();
+    fixture.add(&c, &config).result();
+    advice::follow(fixture.daemon(), &text.replace("RANGE", "10.20.0.9-10.20.0.10"));
+    fixture.call_global("STATUS", &config).assert_ok();
+    fixture.del(&c, &config).assert_ok();
     lan.host.set_down("p0").unwrap();
     let (code, text) = fixture.call_global("STATUS", &config).error();
     assert_eq!(code, 51);

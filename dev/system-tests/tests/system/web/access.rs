@@ -101,7 +101,7 @@ fn token_unlocks_details_until_it_is_replaced() {
     assert_eq!(get("/api/topology", &["-H", &bearer(&replacement)]).status, 200);
     for error in [get("/api/topology", &["-H", &token]), get("/api/explain", &["-d", "{}"])] {
         // The test already runs as root.
-        assert_eq!(sh(&daemon, &advice::arguments(&error.json().to_string(), "sudo ")), replacement);
+        assert_eq!(sh(&daemon, &advice::arguments(&error.body, "sudo ")), replacement);
     }
     for wrong in [server.token(), &replacement[..63], &format!("{replacement}0"), ""] {
         for path in ["/api/topology", "/api/stats"] {
