@@ -453,6 +453,7 @@ fn inputs(
     let is_hidden = matches!(state.phase, Phase::Founding { recovering: true, .. });
     Ok(Inputs {
         version,
+        data_version: if state.data_of == Some(member.incarnation) { state.data_version } else { None },
         member: member.clone(),
         directory: Directory::clone(&state.directory),
         authority: authority.clone(),

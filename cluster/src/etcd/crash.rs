@@ -2,11 +2,15 @@
 //!
 //! Only etcd's own last words count as a verdict on its data. Anything unknown is reported, and never repaired.
 
+use crate::etcd::settings::SKIPPED_VERSION;
+
 /// etcd logs this for each of its settings whenever it starts.
 const START: &str = "recognized and used environment variable";
 /// The beginnings of the lines with which Go's runtime and etcd's logger end the process.
 const FATAL: [&str; 5] =
     ["panic: ", "fatal error: ", "unexpected fault address", r#"{"level":"panic""#, r#"{"level":"fatal""#];
+/// etcd exits after this line, although it is only a warning.
+const BAD_SETTING: &str = r#""msg":"failed to verify flags""#;
 const NO_SPACE: [&str; 2] = ["no space left on device", "disk quota exceeded"];
 /// Errors of bbolt, and of etcd's packages `wal`, `snap` and `raft`, about the contents of their files.
 const DAMAGED: [&str; 14] = [
@@ -28,7 +32,7 @@ const DAMAGED: [&str; 14] = [
 /// The leader knows that this member once had more of the log, as after the rollback of a disk.
 const OUTDATED: [&str; 2] = ["Was the raft log corrupted, truncated, or lost?", "has already been bootstrapped"];
 /// Errors about data that another version of etcd wrote. The first is etcd-io/etcd#19557.
-const INCOMPATIBLE: [&str; 7] = [
+const INCOMPATIBLE: [&str; 8] = [
     "too many learner members",
     "invalid downgrade",
     "cannot be downgraded",
@@ -36,6 +40,7 @@ const INCOMPATIBLE: [&str; 7] = [
     "cannot detect storage schema version",
     "cannot create migration plan",
     r#"version "3."#,
+    SKIPPED_VERSION,
 ];
 const MAX_MESSAGE_CHARS: usize = 160;
 
@@ -63,7 +68,7 @@ impl Crash {
     }
 
     fn of_run(run: &[&str]) -> Option<Self> {
-        let at = run.iter().position(|line| FATAL.iter().any(|start| line.starts_with(start)))?;
+        let at = run.iter().position(|line| is_fatal(line))?;
         let message = match serde_json::from_str::<serde_json::Value>(run[at]) {
             Ok(entry) => ["msg", "error"].iter().filter_map(|key| entry[key].as_str()).collect::<Vec<_>>().join(": "),
             Err(_) => run[at].to_owned(),
@@ -90,6 +95,10 @@ impl Crash {
     }
 }
 
+fn is_fatal(line: &str) -> bool {
+    FATAL.iter().any(|start| line.starts_with(start)) || line.contains(BAD_SETTING)
+}
+
 #[cfg(test)]
 mod tests {
     use super::Cause::*;
@@ -109,6 +118,9 @@ mod tests {
             (fatal("listen tcp 10.0.0.1:7949: bind: cannot assign requested address"), Some(Other)),
             (fatal("membership: too many learner members in cluster"), Some(Incompatible)),
             (fatal(r#"version \"3.7.0\" is not supported"#), Some(Incompatible)),
+            (format!(r#"{{"level":"warn",{BAD_SETTING},"error":"{SKIPPED_VERSION}"}}"#), Some(Incompatible)),
+            (format!(r#"{{"level":"warn",{BAD_SETTING},"error":"invalid value"}}"#), Some(Other)),
+            (format!("unrecognized environment variable ETCD_MAX_LEARNERS={SKIPPED_VERSION}"), None),
             (fatal("open data/member/snap/db: permission denied"), Some(Other)),
             (r#"{"level":"warn","msg":"rejected connection","server-name":"crc mismatch"}"#.into(), None),
             (format!("unexpected fault address 0x7f19cc005000|fatal error: fault|{in_bbolt}"), Some(Damaged)),

@@ -37,6 +37,20 @@ ETCD_LOG_LEVEL=warn
 TZ=UTC
 ";
 
+/// The invalid value that [`upgrade_guard`] sets. etcd quotes it when it exits.
+pub(super) const SKIPPED_VERSION: &str = "upgrade-to-3.5-first";
+
+/// Returns a setting that etcd 3.4 and 3.5 ignore, and with which later versions refuse to start.
+///
+/// etcd 3.6 accepts the data of 3.4, and then commits a log entry that crashes every member that still runs 3.4.
+fn upgrade_guard(data_version: Option<Version>, members: usize) -> String {
+    if data_version == Some(Version(4)) && members > 1 {
+        format!("# Keeps etcd 3.6 from crashing members that run 3.4.\nETCD_MAX_LEARNERS={SKIPPED_VERSION}\n")
+    } else {
+        String::new()
+    }
+}
+
 /// Returns the settings that depend on etcd's version.
 ///
 /// Peers skip the check of addresses, because a host may connect from one that is not in its certificate. By default,
@@ -62,6 +76,8 @@ pub(crate) struct Settings {
 pub(crate) struct Inputs {
     /// The installed version, if it is known.
     pub(crate) version: Option<Version>,
+    /// The version that last used the data, if any has.
+    pub(crate) data_version: Option<Version>,
     pub(crate) member: Member,
     pub(crate) directory: Directory,
     pub(crate) authority: Authority,
@@ -114,8 +130,24 @@ impl Inputs {
             ("peer.pem", self.peer.bundle().into()),
             ("peer.crl", peer.revocation_list(&self.revoked)?),
         ];
+        let guard = upgrade_guard(self.data_version, self.directory.members.len());
         let environment =
-            format!("# Written by the Trunkline daemon.\n{variables}{FIXED}{}", for_version(self.version));
+            format!("# Written by the Trunkline daemon.\n{variables}{FIXED}{guard}{}", for_version(self.version));
         Ok(Settings { environment, tls_files })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_member_that_could_crash_others_is_kept_from_skipping_a_version() {
+        for (minor, members, expected) in
+            [(Some(4), 2, true), (Some(4), 1, false), (Some(5), 3, false), (None, 3, false)]
+        {
+            let guard = upgrade_guard(minor.map(Version), members);
+            assert_eq!(guard.contains(SKIPPED_VERSION), expected, "{minor:?}, {members}");
+        }
     }
 }

@@ -185,6 +185,7 @@ fn data_that_a_new_etcd_rejects_is_rebuilt_or_recovered() {
     let settings = fs::read_to_string(store.join("etcd.env")).unwrap();
     assert!(settings.contains("ETCD_PEER_SKIP_CLIENT_SAN"), "{settings}");
     assert!(!settings.contains("EXPERIMENTAL"), "{settings}");
+    assert_eq!(settings.contains("ETCD_MAX_LEARNERS=upgrade-to-3.5-first"), next == 5, "{settings}");
 
     let _rolling = upgrade_etcd(&cluster, 2, 1);
     until!(!store.join("data/rejected").exists());
