@@ -113,16 +113,14 @@ fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
             allocator.counts(&network.name, &subnet.prefix).is_ok_and(|counts| counts.dynamic_available > 0)
         });
         if !subnets.is_empty() && !has_free_address {
-            found.push(Finding::new(
-                FindingCode::PoolExhausted,
-                "pool",
-                &network.name,
-                format!(
-                    "network {0} has no free {family} addresses; hint: widen the range with `trunkline network update \
-                     --ip-range RANGE {0}`",
-                    network.name
-                ),
-            ));
+            let name = &network.name;
+            let hint = if subnets.iter().all(|subnet| subnet.ranges.is_empty()) {
+                "remove a container, or create a network with a larger subnet".to_owned()
+            } else {
+                format!("widen the range with `trunkline network update --ip-range RANGE {name}`")
+            };
+            let message = format!("network {name} has no free {family} addresses; hint: {hint}");
+            found.push(Finding::new(FindingCode::PoolExhausted, "pool", name, message));
         }
     }
     found
