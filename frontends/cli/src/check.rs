@@ -77,7 +77,13 @@ impl Row for PeerCheck {
     const ENDS_WITH_MESSAGE: bool = true;
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        let result = if self.ok { "ok" } else { "failed" };
+        let result = if !self.ok {
+            "failed"
+        } else if self.code.is_some() {
+            "skipped"
+        } else {
+            "ok"
+        };
         let code = self.code.map_or("-", |code| code.as_str());
         vec![self.host.clone(), self.check.clone(), result.into(), code.into(), self.detail.clone()]
     }

@@ -68,9 +68,7 @@ pub(crate) fn peers(engine: &Engine, membership: Option<&Arc<Membership>>) -> Re
         let mut running = Vec::new();
         for host in hosts.iter().filter(|host| !host.this) {
             if let Some((this, other)) = across_nat(engine, local, host) {
-                running.push(scope.spawn(move || {
-                    vec![to_peer_check(host, check_across_nat(engine, membership, &this, &other, host.status))]
-                }));
+                running.push(scope.spawn(move || vec![check_across_nat(engine, membership, &this, &other, host)]));
             } else if host.vtep != Some(vtep) {
                 // A previous installation may have left a record with this host's address.
                 running.push(scope.spawn(move || check_host(engine, membership, vtep, mtu, ports, host)));
@@ -94,26 +92,27 @@ fn check_across_nat(
     membership: &Arc<Membership>,
     local: &Host,
     remote: &Host,
-    status: HostState,
-) -> Outcome {
+    host: &HostView,
+) -> PeerCheck {
     let skipped = Problem::new(FindingCode::PeerTestSkipped, "skipped: the remote daemon is unreachable");
-    if status != HostState::Alive || engine.has_tunnel(&remote.id) {
+    if host.status != HostState::Alive || engine.has_tunnel(&remote.id) {
         let result = match engine.test_tunnel(&remote.id, &background_query(Arc::clone(membership))) {
             TunnelTest::Passed => Ok("full-size packets pass through NAT".into()),
             TunnelTest::Failed(found) => Err(Problem { code: found.code, reason: found.problem, hint: found.hint }),
             TunnelTest::Inconclusive => Err(skipped),
         };
-        return Outcome { check: "tunnel", result };
+        return to_peer_check(host, Outcome { check: "tunnel", result });
     }
 
-    let result = if local.nat.is_some() && remote.nat.is_some() {
-        let message = "skipped: both hosts are behind NAT, and cannot reach each other without a forwarded port; hint: \
-                       to test one, start a container on each host, on the same encrypted overlay";
-        Err(Problem::new(FindingCode::PeerTestSkipped, message))
+    let can_connect = local.nat.is_none() || remote.nat.is_none();
+    let message = if can_connect {
+        "skipped: one host is behind NAT, so their tunnel can be tested only once they share an encrypted overlay"
     } else {
-        Ok("only one host is behind NAT; their tunnel is not tested until they share an encrypted overlay".into())
+        "skipped: both hosts are behind NAT, and cannot reach each other without a forwarded port; hint: to test one, \
+         start a container on each host, on the same encrypted overlay"
     };
-    Outcome { check: "nat", result }
+    let result = Err(Problem::new(FindingCode::PeerTestSkipped, message));
+    PeerCheck { ok: can_connect, ..to_peer_check(host, Outcome { check: "nat", result }) }
 }
 
 /// Tests one host through WireGuard if it is a peer, and directly unless all of its overlay traffic is encrypted.

@@ -402,8 +402,8 @@ codes! {
             "A connectivity test could not be run.",
             "Check the daemon log on both hosts.";
         PeerTestSkipped = "peer_test_skipped",
-            "A connectivity test was skipped because an earlier test failed.",
-            "Fix the earlier failure first.";
+            "A connectivity test was skipped because an earlier test failed, or a host is behind NAT.",
+            "Fix any earlier failure first.";
     }
 }
 

@@ -26,9 +26,9 @@ pub struct PeerCheck {
     /// Test name: `gossip-tcp`, `gossip-udp`, `vxlan`, `path-mtu`, `transfer` or `wireguard`. Across NAT, it is
     /// `tunnel` or `nat`.
     pub check: String,
-    /// Whether the test passed.
+    /// Whether the test passed, or was skipped for a reason that is not a fault.
     pub ok: bool,
-    /// The stable code of the failure, if the test failed.
+    /// The stable code of the result, if the test failed or was skipped.
     pub code: Option<FindingCode>,
     /// The test result, or the reason for the failure.
     pub detail: String,
