@@ -319,7 +319,11 @@ impl Node {
 
     /// Keeps the last known version while there is no program, as in the middle of an upgrade.
     fn detect_etcd_version(&self) {
-        if let Ok(version) = Version::installed() {
+        if let Ok(version) = Version::installed()
+            && self.installed_etcd() != Some(version)
+        {
+            // This version may accept the data that the previous one rejected.
+            *self.failures.lock() = Failures::default();
             *self.installed.lock() = Some(version);
         }
     }

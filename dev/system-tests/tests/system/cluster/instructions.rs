@@ -187,6 +187,12 @@ fn data_that_a_new_etcd_rejects_is_rebuilt_or_recovered() {
     assert!(!settings.contains("EXPERIMENTAL"), "{settings}");
     assert_eq!(settings.contains("ETCD_MAX_LEARNERS=upgrade-to-3.5-first"), next == 5, "{settings}");
 
+    // Back on its old version, it continues with the same data.
+    cluster.daemons[2].host().run("sh", ["-ec", "umount --lazy $(which etcd)"]).unwrap();
+    until!(cluster.json(0, "cluster status")["failures_tolerated"] == 1);
+    until!(advice::findings(&cluster.daemons[2]).iter().all(|it| it["code"] != "store_member_damaged"));
+    assert!(!cluster.daemons[2].log().contains("requested a new copy"));
+
     let _rolling = upgrade_etcd(&cluster, 2, 1);
     until!(!store.join("data/rejected").exists());
     until!(cluster.json(0, "cluster status")["failures_tolerated"] == 1);
