@@ -800,9 +800,9 @@ impl Engine {
         limits::vxlan_ports(&self.cx)
     }
 
-    /// Returns the size in bytes of the largest packet of the unencrypted overlays, if they all set an MTU.
-    pub fn largest_vxlan_packet(&self, ipv6_underlay: bool) -> Option<u32> {
-        limits::largest_vxlan_packet(&self.cx, ipv6_underlay)
+    /// Returns the size in bytes of the largest packet of the overlays, if they all set an MTU.
+    pub fn largest_overlay_packet(&self, ipv6_underlay: bool) -> Option<u32> {
+        limits::largest_overlay_packet(&self.cx, ipv6_underlay)
     }
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn peers(engine: &Engine, membership: Option<&Arc<Membership>>) -> Re
 
     // A small path MTU is no fault once every overlay fits it.
     let link_mtu = local.underlay_mtu.unwrap_or(DEFAULT_MTU);
-    let mtu = engine.largest_vxlan_packet(vtep.is_ipv6()).map_or(link_mtu, |size| size.min(link_mtu));
+    let mtu = engine.largest_overlay_packet(vtep.is_ipv6()).map_or(link_mtu, |size| size.min(link_mtu));
     let ports = &engine.vxlan_ports();
 
     let checks = thread::scope(|scope| {

@@ -124,13 +124,13 @@ pub(super) fn backlog_findings(cx: &Context) -> Vec<Finding> {
     findings
 }
 
-/// Returns the size in bytes of the largest packet of the unencrypted store-backed overlays, if they all set an MTU.
-pub(crate) fn largest_vxlan_packet(cx: &Context, ipv6_underlay: bool) -> Option<u32> {
+/// Returns the size in bytes of the largest packet of the store-backed overlays, if they all set an MTU.
+pub(crate) fn largest_overlay_packet(cx: &Context, ipv6_underlay: bool) -> Option<u32> {
     let registry = cx.registry.lock();
     let mut largest = None;
     for network in registry.networks.values() {
-        if network.settings.driver.has_stored_peers() && !network.settings.encrypted {
-            let size = network.settings.mtu? + plan::overlay::overhead(ipv6_underlay);
+        if network.settings.driver.has_stored_peers() {
+            let size = network.settings.mtu?.saturating_add(plan::overlay::network_overhead(network, ipv6_underlay));
             largest = largest.max(Some(size));
         }
     }
