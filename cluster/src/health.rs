@@ -146,6 +146,7 @@ fn rebuild_obstacle(node: &Node, member: &Member, cause: Cause) -> Option<String
     let name = &member.name;
     let directory = etcd.directory().display();
 
+    let required = VersionChange::find(node).and_then(VersionChange::required_version);
     let is_needed = member.voter && state.directory.voters().count() < VOTERS;
     if is_needed || !node.store.health().reachable {
         let condition = if is_needed { "" } else { "unless the other voters regain their quorum, " };
@@ -157,9 +158,13 @@ fn rebuild_obstacle(node: &Node, member: &Member, cause: Cause) -> Option<String
                 format!("another member, or on {name} with --backup and a file from {}", snapshots.display())
             }
         };
-        Some(format!("{condition}run `trunkline cluster recover` on {place}"))
-    } else if let Some(version) = VersionChange::find(node).and_then(VersionChange::required_version) {
-        Some(format!("install etcd {version} on {name}, because etcd can neither go back nor skip a version"))
+        let install = required.map(|version| format!("install etcd {version} on {name}, or ")).unwrap_or_default();
+        Some(format!("{condition}{install}run `trunkline cluster recover` on {place}"))
+    } else if let Some(version) = required {
+        Some(format!(
+            "install etcd {version} on {name}, because etcd cannot go back, and all members must run each version \
+             before any runs the next"
+        ))
     } else if etcd.free_mib().is_none_or(|free| free < NEW_MEMBER_MIB) {
         Some(format!("it is rebuilt once {directory} on {name} has {NEW_MEMBER_MIB} MiB of free space"))
     } else if etcd.old_copies() >= MAX_OLD_COPIES {

@@ -416,12 +416,18 @@ impl Node {
     /// Records whether etcd has exited, and restarts it if necessary.
     fn supervise_etcd(&self, process: &mut Process) -> Result<()> {
         process.checked = Instant::now();
-        if self.etcd.has_exited(&mut process.pid) {
+        let previous_pid = process.pid;
+        let has_exited = self.etcd.has_exited(&mut process.pid);
+        if has_exited {
             let crash = self.etcd.last_crash();
             self.failures.lock().record_exit(crash);
-            self.detect_etcd_version();
         } else {
             self.failures.lock().record_running();
+        }
+
+        // systemd can start another version between two checks.
+        if has_exited || process.pid != previous_pid {
+            self.detect_etcd_version();
         }
         self.etcd.supervise()
     }
