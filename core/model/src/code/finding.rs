@@ -408,7 +408,7 @@ codes! {
 }
 
 impl FindingCode {
-    /// Returns whether the code describes a risk rather than a fault. A warning does not make `check` fail.
+    /// Returns whether the code describes a risk rather than a proven fault.
     pub fn is_warning(self) -> bool {
         self.summary().starts_with("Warning: ")
     }

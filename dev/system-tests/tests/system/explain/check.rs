@@ -128,7 +128,7 @@ fn resolver_with_only_cached_or_local_answers_is_no_pass() {
         until!(lab.daemon("h1").cli(["check"]).unwrap().stdout.contains("upstream DNS (1)"));
         // Only the random name starts with a label of 14 bytes.
         lab.sh("router", "drop inet input udp dport 53 @th,160,8 14");
-        await_inconclusive(lab, "no longer resolves new public names");
+        await_inconclusive(lab, "does not resolve new public names");
         until!(lab.daemon("h1").cli(["check", "--format", "json"]).unwrap().stdout.contains("check_inconclusive"));
         lab.sh("router", "undrop inet");
 

@@ -31,7 +31,7 @@ pub(super) fn try_name<'a>(
             return Outcome::Untested(format!("{server} refuses example.com, but may serve only some domains"));
         }
         return Outcome::Inconclusive(format!(
-            "DNS server {server} responds to {}, but no longer resolves new public names; hint: check that server's \
+            "DNS server {server} responds to {}, but does not resolve new public names; hint: check that server's \
              internet access and its own upstream servers",
             container.name()
         ));
