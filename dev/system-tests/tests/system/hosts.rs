@@ -106,10 +106,12 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     assert!(output.stdout.contains("path_mtu_too_small"), "{output}");
     advice::run(&cluster.daemons[0], &output.stdout.replace("NETWORK", "usual"), "-o mtu=1350");
     cluster.ok(0, "check --peers");
+    cluster.ok(0, "network create -d overlay -o encrypted secure");
+    let output = cluster.cli(0, "check --peers");
+    assert!(output.stdout.contains("path_mtu_too_small"), "the encrypted overlay needs the full size: {output}");
     cluster.ok(0, "network rm usual");
 
     // An encrypted overlay has no tunnel before its first containers.
-    cluster.ok(0, "network create -d overlay -o encrypted secure");
     assert_eq!(rows_with(&cluster.ok(0, "check --peers"), &["wireguard", "ok"]), 1);
     filter("udp dport 4799 drop");
     let output = cluster.cli(0, "check --peers");
