@@ -74,7 +74,8 @@ fn ask(link: &Link, tap: &Tap, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, Ma
                 let Class::Advert(address) = seen.class else { continue };
                 let Some((owner, to)) = seen.macs else { continue };
                 // A parent interface also sees the answers to its macvlan interfaces.
-                let is_for_link = to == mac || to.is_multicast();
+                let is_for_link =
+                    to.is_multicast() || (to == mac && may_have_asked(link, seen.destination.ip(), address));
                 if is_for_link && targets.contains(&address) && !found.contains(&(address, owner)) {
                     found.push((address, owner));
                 }
@@ -87,6 +88,14 @@ fn ask(link: &Link, tap: &Tap, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, Ma
 
     found.truncate(max_owners);
     Ok(found)
+}
+
+/// Returns whether an answer for `target` that is addressed to `asker` can be for this interface's requests.
+///
+/// Without addresses, it sends only probes, but still sees the answers to the kernel's own requests. Some devices
+/// answer a probe with an announcement, which is addressed to the target itself.
+fn may_have_asked(link: &Link, asker: IpAddr, target: IpAddr) -> bool {
+    !link.addresses.is_empty() || asker.is_unspecified() || asker.is_multicast() || asker == target
 }
 
 fn has_address(link: &Link, address: IpAddr) -> bool {

@@ -161,6 +161,11 @@ fn switch_is_not_blamed_if_neighbors_ignore_address_probes() {
         lab.sh("switch", "bridge fdb replace $lan1_mac dev p-pc master static sticky");
         lab.sh("lan1", "ip neigh flush all");
 
+        // The router's replies to the host's own requests must not count as answers to the probes.
+        let host = lab.daemon("h1").host();
+        let script = "while sleep 0.1; do ip neigh flush to 192.168.1.1; ping -c1 -W1 192.168.1.1 >/dev/null; done";
+        let _requests = testkit::Process::spawn(host, host.command("sh", ["-c", script]));
+
         let report = lab.explain("h1", "lan1 203.0.113.10:80");
         assert_eq!(report["cause"], "neighbor_unreachable", "{report}");
         assert!(report.to_string().contains("ignores address probes"), "{report}");
