@@ -94,8 +94,11 @@ impl Monitor {
         }
 
         if let Some(server) = self.0.lock().get_mut(&address) {
-            server.has_responded |= responded;
-            let is_failure = !responded && (server.has_responded || health.is_suspect(address));
+            let is_suspect = health.is_suspect(address);
+            // A server that was failing only as a suspect, and no longer is one, has answered a container's query.
+            let is_up = responded || (!server.has_responded && server.failures > 0 && !is_suspect);
+            server.has_responded |= is_up;
+            let is_failure = !is_up && (server.has_responded || is_suspect);
             server.failures = if is_failure { server.failures.saturating_add(1) } else { 0 };
         }
     }
@@ -122,5 +125,26 @@ mod tests {
         }
         assert_eq!(round(&[worked, never], None), [worked]);
         assert!(round(&[never], None).is_empty());
+    }
+
+    #[tokio::test]
+    async fn server_that_has_answered_only_a_query_is_reported_when_it_fails_again() {
+        let monitor = Monitor::default();
+        let health = std::sync::Arc::new(Health::default());
+        let address = SocketAddr::from(([127, 0, 0, 1], 9));
+        let target = Target { address, tcp: false, relay: None };
+        health.probe(&target, PROBE_TIMEOUT);
+        monitor.select(&health, vec![target], true);
+        monitor.record(&health, address, false);
+
+        // The server answers a container while a probe that it has missed is still waiting.
+        health.record_response(address);
+        monitor.record(&health, address, false);
+
+        for _ in 0..REQUIRED_FAILURES {
+            assert!(monitor.unresponsive().is_empty());
+            monitor.record(&health, address, false);
+        }
+        assert_eq!(monitor.unresponsive(), [address]);
     }
 }
