@@ -62,7 +62,8 @@ impl Declared {
 
     /// Works like [`Self::install`] with another version of the table, but trusts the kernel to have the current one.
     pub(super) fn replace(&mut self, kernel: &dyn Kernel, table: Table) -> Result<bool, Error> {
-        if table.is_needed && self.table.is_needed && table.rules == self.table.rules {
+        let is_same = table.rules == self.table.rules && table.is_gate_needed == self.table.is_gate_needed;
+        if table.is_needed && self.table.is_needed && is_same {
             let remove = self.table.elements.difference(&table.elements).cloned().collect();
             let add = table.elements.difference(&self.table.elements).cloned().collect();
             self.update(kernel, remove, add)?;
@@ -92,17 +93,16 @@ impl Declared {
         // The bridge can be newer than the table, and a new element can stand for a new port.
         let lacked_bridge = self.gated == Ok(false);
         let may_have_new_port = !changes.is_empty() && self.table.gate.is_some_and(|gate| gate.has_open_ports);
-        if lacked_bridge || may_have_new_port {
+        if self.table.is_gate_needed && (lacked_bridge || may_have_new_port) {
             self.install_gate(kernel);
         }
         Ok(())
     }
 
-    /// Installs the gate. The table works without it, so only `check` reports a failure.
+    /// Installs or removes the gate. The table works without it, so only `check` reports a failure.
     fn install_gate(&mut self, kernel: &dyn Kernel) {
-        let is_needed = true;
         self.gated = match self.table.gate {
-            Some(gate) => kernel.set_gate(gate, is_needed),
+            Some(gate) => kernel.set_gate(gate, self.table.is_gate_needed),
             None => Ok(true),
         };
     }
@@ -157,7 +157,7 @@ impl Declared {
         problems.extend(blocked.iter().map(|reason| Problem::new(FindingCode::EgressBlocked, reason)));
 
         let Some(gate) = self.table.gate else { return Ok(problems) };
-        if kernel.lacks_gate(gate)? {
+        if self.table.is_gate_needed && kernel.lacks_gate(gate)? {
             let risk = format!("`nft flush ruleset` would open {}, because its tc filters are missing", gate.bridge);
             problems.push(match &self.gated {
                 Err(error) => Problem::new(*code, format!("{risk}: {error}")),

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use model::{Driver, FindingCode, MacAddr, Resolution, Settings};
 
 use super::element::Field;
-use super::text::Raw;
+use super::text::{self, Raw};
 use super::{Element, Table, Text, element, senders};
 use crate::Neighbor;
 use crate::floating::TUNNELED_ARP;
@@ -18,12 +19,14 @@ const TARGET_OPTION: [u8; 2] = [2, 1];
 /// The source that other hosts' solicitations for a floating IP get. It does not derive from any MAC address.
 const ANONYMOUS: &str = "fe80::88b5";
 
-/// Builds the table for an overlay's namespace, whose local ports have the address pairs `neighbors`.
+/// Builds the table for the namespace of an overlay with `subnets`, whose local ports have the address pairs
+/// `neighbors`.
 ///
 /// Floating IPs work across hosts only if the table `can_rewrite` packets. The same goes for the protection of
 /// the neighbor entries of the `bridge` itself from other hosts, unless the overlay is encrypted.
 pub fn table(
     settings: &Settings,
+    subnets: &[IpNet],
     bridge: MacAddr,
     neighbors: impl Iterator<Item = Neighbor>,
     can_rewrite: bool,
@@ -34,6 +37,7 @@ pub fn table(
     let has_group = matches!(settings.driver, Driver::Overlay { resolution: Resolution::Group(_), .. });
 
     let rules = Text::new(include_str!("anti_spoofing.nft"))
+        .with("internal", settings.internal.then(|| internal(settings, subnets)))
         .with("floating", has_proxy.then(|| Text::new(include_str!("floating.nft"))))
         .with("senders", settings.encrypted.then(|| Text::new(include_str!("senders.nft"))))
         .when("if_encrypted", settings.encrypted)
@@ -57,6 +61,17 @@ pub fn table(
     Table { elements, ..Table::new(Text::new(NAME), FindingCode::OverlayFilterMissing, rules) }
 }
 
+/// Builds the chain that delivers packets for addresses outside `subnets` only to the overlay's `routers`.
+fn internal(settings: &Settings, subnets: &[IpNet]) -> Text {
+    let (subnets4, subnets6) = text::by_family(subnets.iter().copied());
+    // A peer that the store does not know may be a router too.
+    let is_routed = !settings.routers.is_empty() || !settings.driver.has_stored_peers();
+    Text::new(include_str!("internal.nft"))
+        .with("subnets4", subnets4)
+        .with("subnets6", subnets6)
+        .when("if_routed", is_routed)
+}
+
 /// Builds the rules that drop a neighbor solicitation if its option differs from the frame's source MAC address.
 fn drop_other_senders() -> Text {
     let template = Text::new(
@@ -78,6 +93,12 @@ fn raw(addresses: &[IpAddr]) -> Vec<Raw> {
     addresses.iter().map(|address| Raw(element::octets(*address))).collect()
 }
 
+/// Returns the element that allows neighbor advertisements for an IPv6 address at a MAC address.
+pub(super) fn advertisement(Neighbor { address, mac }: Neighbor) -> Element {
+    let message = [&element::octets(address)[..], &TARGET_OPTION, &mac.0].concat();
+    Element::new("advertisements", [Field::Raw(message)])
+}
+
 /// Returns the elements that allow the address pairs `neighbors`, and any address for those that are `-o routers`.
 pub fn elements(settings: &Settings, neighbors: impl Iterator<Item = Neighbor>) -> Vec<Element> {
     let mut elements = Vec::new();
@@ -87,8 +108,7 @@ pub fn elements(settings: &Settings, neighbors: impl Iterator<Item = Neighbor>) 
             elements.extend(senders::local(pair));
         }
         if address.is_ipv6() {
-            let message = [&element::octets(address)[..], &TARGET_OPTION, &mac.0].concat();
-            elements.push(Element::new("advertisements", [Field::Raw(message)]));
+            elements.push(advertisement(pair));
         }
         if settings.routers.iter().any(|range| range.contains(&address)) {
             elements.push(Element::new("routers", [Field::Mac(mac)]));

@@ -51,6 +51,8 @@ pub struct Table {
     pub forwarded: BTreeMap<LinkName, Vec<IpNet>>,
     /// The bridge whose traffic must stop if another program deletes the table.
     pub gate: Option<Gate>,
+    /// Whether `gate` should exist while the table does.
+    pub is_gate_needed: bool,
 }
 
 /// Traffic control filters that drop a host bridge's frames, except for ARP and those that a table has stamped.
@@ -107,6 +109,7 @@ impl Table {
             elements: BTreeSet::new(),
             forwarded: BTreeMap::new(),
             gate: None,
+            is_gate_needed: true,
         }
     }
 

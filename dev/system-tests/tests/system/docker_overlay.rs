@@ -2,6 +2,7 @@
 
 mod by_name;
 mod mss;
+mod neighbors;
 
 use std::net::UdpSocket;
 

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use ipnet::IpNet;
 use model::{Endpoint, ErrorCode, Network};
 use plan::Neighbor;
 use plan::nft::Table;
@@ -108,7 +109,8 @@ fn source_table(cx: &Context, network: &Network, peers: Option<&PeerTables>) -> 
     let endpoints = registry.endpoints.on(&network.id).into_iter().flat_map(neighbors);
     let host = plan::overlay_access::neighbors(registry.host_addresses(&network.id));
     let bridge = plan::overlay::bridge_mac(&network);
-    let mut table = anti_spoofing::table(&network.settings, bridge, endpoints.chain(host), can_rewrite);
+    let subnets: Vec<IpNet> = network.subnets.iter().map(|subnet| subnet.prefix).collect();
+    let mut table = anti_spoofing::table(&network.settings, &subnets, bridge, endpoints.chain(host), can_rewrite);
     drop(registry);
 
     if let Some(peers) = peers {

@@ -1,20 +1,23 @@
 //! The firewalls for the interfaces on `docker_gwbridge`, which Docker gives to overlay containers for egress.
 //!
+//! All overlays share that bridge, so each of their containers' ports is guarded, with or without a policy.
+//!
 //! Docker adds such an interface after `Join`, and again whenever a container leaves its last network with a gateway.
-//! It does not call the plugin in between, and the daemon may be down. While this host has an isolated container, every
-//! new port of the bridge is therefore held until it has arrived in a sandbox, which shows whose it is.
+//! It does not call the plugin in between, and the daemon may be down. While a container lacks its port, every new port
+//! of the bridge is therefore held until it has arrived in a sandbox, which shows whose it is. This also delays Swarm's
+//! containers, so the hold is permanent only on a host that has an isolated container.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use kernel::{KernelEvent, Netns};
-use model::{EndpointId, FindingCode, MacAddr, Problem, Stage};
+use model::{EndpointId, FindingCode, MacAddr, Network, Problem, Stage};
 use plan::ObservedKind;
 use plan::checksums::{Completion, DOCKER_DEVICE};
 use plan::nft::Element;
 use plan::nft::policy::Site;
-use plan::nft::policy::elements::{Subject, guarded_port, hold, known_port};
+use plan::nft::policy::elements::{Subject, guarded_port, hold, isolated_port, known_port};
 use policy::{Compiled, Identity};
 
 use crate::Error;
@@ -24,15 +27,13 @@ use crate::host::{checksums, persist, sandbox};
 use crate::managers::policy::identity;
 use crate::managers::policy::ruleset::{Firewall, Ruleset};
 
-const PORTS: Firewall = Firewall::on_host(Site::DockerPorts);
-
-/// The isolated overlay endpoints of Docker's containers, and the rules for their egress.
+/// The overlay endpoints of Docker's containers, and the rules for their egress.
 pub(super) struct DockerFirewalls {
     pub(super) ruleset: Ruleset,
     containers: BTreeMap<EndpointId, Container>,
     /// The containers' ports, by index.
     guarded: BTreeMap<u32, Port>,
-    /// The elements of [`PORTS`] after the last commit.
+    /// The elements of the table for the ports after the last commit.
     ports: BTreeSet<Element>,
     /// Whether the containers or the ports may have changed since then.
     is_stale: bool,
@@ -40,6 +41,9 @@ pub(super) struct DockerFirewalls {
 
 struct Container {
     identity: Identity,
+    is_isolated: bool,
+    /// Whether its sandbox has been searched for a port.
+    was_read: bool,
     /// The index of the container's port, which its overlay endpoints share.
     port: Option<u32>,
 }
@@ -50,6 +54,8 @@ struct Port {
     addresses: Vec<IpAddr>,
     mac: Option<MacAddr>,
     filters: SharedPort,
+    /// Whether `filters` were installed since the last audit.
+    has_filters: bool,
     has_user_namespace: bool,
 }
 
@@ -66,63 +72,99 @@ impl Default for DockerFirewalls {
 }
 
 impl DockerFirewalls {
-    pub(super) fn contains(&self, id: &EndpointId) -> bool {
-        self.containers.contains_key(id)
-    }
-
     pub(super) fn is_needed(&self) -> bool {
         !self.containers.is_empty()
     }
 
+    fn has_isolated(&self) -> bool {
+        self.containers.values().any(|container| container.is_isolated)
+    }
+
+    fn ports_firewall(&self) -> Firewall {
+        Firewall::on_host(Site::DockerPorts { has_isolated: self.has_isolated() })
+    }
+
+    /// Returns whether Docker has finished setting up the port with this index.
+    fn is_complete(&self, port: Option<u32>) -> bool {
+        port.and_then(|index| self.guarded.get(&index)).is_some_and(|port| !port.addresses.is_empty())
+    }
+
     /// Returns the firewalls that must not exist, although an earlier process may have installed them.
     pub(super) fn unneeded(&self) -> Vec<Firewall> {
-        if self.is_needed() { Vec::new() } else { vec![self.ruleset.firewall().clone(), PORTS] }
+        let mut unneeded = Vec::new();
+        if !self.has_isolated() {
+            unneeded.push(self.ruleset.firewall().clone());
+        }
+        if !self.is_needed() {
+            unneeded.push(self.ports_firewall());
+        }
+        unneeded
     }
 
     /// Computes the rules from the beginning.
     pub(super) fn rebuild(&mut self, cx: &Context, compiled: &Arc<Compiled>) {
         self.ruleset.recompile(Arc::clone(compiled));
+        self.update_all(cx);
+    }
+
+    /// Reads all endpoints, and makes the next commit compare all ports with the kernel.
+    pub(super) fn update_all(&mut self, cx: &Context) {
         let handoffs: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
         let ids: BTreeSet<EndpointId> = handoffs.into_iter().chain(self.containers.keys().cloned()).collect();
         self.update(cx, &ids);
+        self.forget_filters();
+    }
+
+    fn forget_filters(&mut self) {
+        for port in self.guarded.values_mut() {
+            port.has_filters = false;
+        }
     }
 
     /// Follows the addition, change or removal of endpoints.
     pub(super) fn update<'a>(&mut self, cx: &Context, ids: impl IntoIterator<Item = &'a EndpointId>) {
         for id in ids {
-            let identity = joined_identity(cx, id);
-            let previous = self.containers.remove(id);
-            if let Some(identity) = identity
-                && identity::is_isolated(self.ruleset.compiled(), &identity)
-            {
-                let port = previous.and_then(|container| container.port);
-                self.containers.insert(id.clone(), Container { identity, port });
-                self.is_stale = true;
-            } else if previous.is_some() {
-                self.ruleset.remove(id);
-                self.is_stale = true;
-            }
+            let Some(identity) = joined_identity(cx, id) else {
+                self.remove(id);
+                continue;
+            };
+            let is_isolated = identity::is_isolated(self.ruleset.compiled(), &identity);
+            let port = self.containers.get(id).and_then(|container| container.port);
+            self.containers.insert(id.clone(), Container { identity, is_isolated, was_read: false, port });
+            self.is_stale = true;
+        }
+    }
+
+    /// Forgets an endpoint, if it is one of Docker's on an overlay.
+    pub(super) fn remove(&mut self, id: &EndpointId) {
+        if self.containers.remove(id).is_some() {
+            self.ruleset.remove(id);
+            self.is_stale = true;
         }
     }
 
     /// Notes a change of the host's interfaces, and returns whether the rules may depend on it.
     pub(super) fn observe(&mut self, event: &KernelEvent) -> bool {
+        let has_lost_device = match event {
+            KernelEvent::LinkChanged(link) => link.name == DOCKER_DEVICE && !link.up,
+            KernelEvent::LinkGone { name, .. } => name == DOCKER_DEVICE,
+            _ => false,
+        };
+        if has_lost_device {
+            self.forget_filters();
+            self.is_stale = true;
+        }
+
         self.is_stale |= match event {
             KernelEvent::LinkChanged(link) if link.kind == ObservedKind::Veth && link.master.is_some() => {
                 let is_held = self.ports.contains(&hold()) && !self.ports.contains(&known_port(&link.name));
                 let lacks_addresses = self.guarded.get(&link.index).is_some_and(|port| port.addresses.is_empty());
                 (is_held && link.lower_elsewhere) || lacks_addresses
             }
-            KernelEvent::LinkChanged(link) => link.name == DOCKER_DEVICE && !link.up,
-            KernelEvent::LinkGone { index, name, .. } => self.guarded.contains_key(index) || name == DOCKER_DEVICE,
+            KernelEvent::LinkGone { index, .. } => self.guarded.contains_key(index),
             _ => false,
         };
         self.is_stale
-    }
-
-    /// Makes the next commit look for the ports again.
-    pub(super) fn invalidate(&mut self) {
-        self.is_stale |= self.is_needed();
     }
 
     /// Finds the containers' ports, and updates the kernel.
@@ -132,37 +174,34 @@ impl DockerFirewalls {
         }
 
         let moved = self.find_ports(cx).map_err(Error::kernel("find", "Docker's egress interfaces"))?;
-        let mut claimed = BTreeSet::<u32>::new();
-        for (id, Container { identity, port }) in &self.containers {
-            // An address has one profile, so a shared port follows the policies of one of its endpoints.
-            if let Some(index) = port
-                && !claimed.contains(index)
-                && let Some(Port { addresses, .. }) = self.guarded.get(index)
-            {
-                claimed.insert(*index);
-                self.ruleset.set_subject(id, identity, addresses.iter().copied().map(Subject::Address).collect());
-            } else {
-                self.ruleset.remove(id);
-            }
-        }
+        let isolated = self.assign_policies();
         let enforced = self.ruleset.commit(cx);
 
         let mut completed = self.release_unguarded_ports(cx);
         let mut ports = BTreeSet::new();
-        for Port { name, addresses, mac, filters, has_user_namespace } in self.guarded.values() {
-            let result = checksums::complete(cx, filters);
-            // A guarded port without addresses is cut off.
-            ports.extend(guarded_port(name, *mac, if enforced.is_ok() && result.is_ok() { addresses } else { &[] }));
-            if *has_user_namespace {
-                ports.insert(plan::nft::checksums::named_port(name));
+        for (index, port) in &mut self.guarded {
+            if !port.has_filters {
+                let result = checksums::complete(cx, &port.filters);
+                port.has_filters = result.is_ok();
+                completed = completed.and(result);
             }
-            completed = completed.and(result);
+
+            let is_isolated = isolated.contains(index);
+            let is_safe = port.has_filters && (enforced.is_ok() || !is_isolated);
+            // A guarded port without addresses is cut off.
+            ports.extend(guarded_port(&port.name, port.mac, if is_safe { &port.addresses } else { &[] }));
+            if is_isolated {
+                ports.insert(isolated_port(&port.name));
+            }
+            if port.has_user_namespace {
+                ports.insert(plan::nft::checksums::named_port(&port.name));
+            }
         }
-        if self.is_needed() {
+        if self.containers.values().any(|container| container.is_isolated || !self.is_complete(container.port)) {
             ports.extend(moved.values().map(|name| known_port(name)).chain([hold()]));
         }
 
-        PORTS.install(cx, ports.clone())?;
+        self.ports_firewall().install(cx, ports.clone())?;
         self.ports = ports;
         self.is_stale = enforced.is_err() || completed.is_err();
         if let Err(error) = completed {
@@ -170,6 +209,26 @@ impl DockerFirewalls {
             tracing::warn!(%error, "failed to complete checksums on Docker's egress bridge; will retry");
         }
         enforced
+    }
+
+    /// Makes the addresses of the isolated containers' ports subjects of the policies, and returns those ports.
+    fn assign_policies(&mut self) -> BTreeSet<u32> {
+        let mut isolated = BTreeSet::new();
+        for (id, container) in &self.containers {
+            // An address has one profile, so a shared port follows the policies of one of its endpoints.
+            if container.is_isolated
+                && let Some(index) = container.port
+                && !isolated.contains(&index)
+                && let Some(port) = self.guarded.get(&index)
+            {
+                isolated.insert(index);
+                let subjects = port.addresses.iter().copied().map(Subject::Address).collect();
+                self.ruleset.set_subject(id, &container.identity, subjects);
+            } else {
+                self.ruleset.remove(id);
+            }
+        }
+        isolated
     }
 
     /// Stops completing checksums on the ports that are no longer guarded, including those of an earlier process.
@@ -209,11 +268,15 @@ impl DockerFirewalls {
             .collect();
 
         self.guarded.retain(|index, port| moved.get(index) == Some(&port.name));
+        let has_unclaimed = moved.keys().any(|index| !self.is_complete(Some(*index)));
         for (id, container) in &mut self.containers {
-            if container.port.and_then(|port| self.guarded.get(&port)).is_some_and(|port| !port.addresses.is_empty()) {
+            let known = container.port.and_then(|port| self.guarded.get(&port));
+            if known.is_some_and(|port| !port.addresses.is_empty()) {
                 continue;
             }
-            let found = read_port(cx, id)?;
+            // A container that has another gateway has no port, and need not be read whenever its neighbors change.
+            let found = if has_unclaimed || !container.was_read { read_port(cx, id)? } else { None };
+            container.was_read = true;
             container.port = found.as_ref().map(|(index, _)| *index);
             let Some((index, mut port)) = found else { continue };
             if self.guarded.get(&index).is_none_or(|known| known.addresses.is_empty()) {
@@ -229,10 +292,15 @@ impl DockerFirewalls {
     }
 }
 
+/// Returns whether Docker connects the containers of `network` to its bridge, unless they have another gateway.
+pub(super) fn may_have_port(network: &Network) -> bool {
+    network.settings.driver.is_overlay() && !network.settings.internal
+}
+
 /// Returns the identity of an endpoint that has joined an overlay with egress.
 fn joined_identity(cx: &Context, id: &EndpointId) -> Option<Identity> {
     let (network, endpoint, handoff) = persist::find_handoff(cx, id)?;
-    if handoff.stage == Stage::Reserved || !network.settings.driver.is_overlay() || network.settings.internal {
+    if handoff.stage == Stage::Reserved || !may_have_port(&network) {
         return None;
     }
     Some(identity::identity(&network, &endpoint))
@@ -261,7 +329,8 @@ fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Port)>, kerne
                 peer: Peer::Index(egress.inner.index),
             };
             let has_user_namespace = sandbox.id.user.is_some();
-            let port = Port { name: egress.port.name, addresses, mac: egress.inner.mac, filters, has_user_namespace };
+            let name = egress.port.name;
+            let port = Port { name, addresses, mac: egress.inner.mac, filters, has_filters: false, has_user_namespace };
             return Ok(Some((egress.port.index, port)));
         }
     }

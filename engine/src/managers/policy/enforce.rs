@@ -24,7 +24,7 @@ pub(super) struct Enforcement {
     /// The position in the registry's feed, or `None` if everything must be read again.
     cursor: Option<u64>,
     /// Whether the registry has been loaded. Until then, the rules of the previous process stay in force.
-    is_started: bool,
+    pub(super) is_started: bool,
     /// Whether the firewalls that the previous process left unnecessarily have been removed.
     is_swept: bool,
 }
@@ -104,8 +104,9 @@ impl PolicyManager {
     }
 
     /// Removes a detached endpoint's rules and connections, and the state of an overlay whose namespace is gone.
-    pub(super) fn release_endpoint(&self, cx: &Context, network: &Network) {
+    pub(super) fn release_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         let mut state = self.advance(cx);
+        state.firewalls.docker.remove(&endpoint.id);
         if state.firewalls.overlays.contains_key(&network.id) && firewalls::overlay_firewall(cx, network).is_none() {
             state.firewalls.forget(cx, &network.id);
         }
@@ -132,7 +133,7 @@ impl PolicyManager {
             if state.firewalls.has_orphans || !cx.registry.lock().orphans.links().is_empty() {
                 state.cursor = None;
             }
-            state.firewalls.docker.invalidate();
+            state.firewalls.docker.update_all(cx);
         }
         self.sync_or_log(cx);
 
@@ -184,13 +185,13 @@ fn sweep(firewalls: &Firewalls, cx: &Context, had_policies: bool) -> Result<(), 
     }
     if had_policies {
         unneeded.extend(firewalls.sandboxes.unneeded(cx));
-        unneeded.extend(firewalls.docker.unneeded());
     }
+    unneeded.extend(firewalls.docker.unneeded());
 
     for firewall in &unneeded {
         firewall.install(cx, BTreeSet::new())?;
     }
-    if had_policies && !firewalls.docker.is_needed() {
+    if !firewalls.docker.is_needed() {
         firewalls.docker.release_unguarded_ports(cx).map_err(Error::kernel("release", "Docker's egress interfaces"))?;
     }
     Ok(())

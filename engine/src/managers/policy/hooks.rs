@@ -5,8 +5,9 @@ use model::view::{EndpointView, Finding};
 use model::{Endpoint, Network};
 
 use crate::context::Context;
+use crate::host::persist;
 use crate::host::sandbox::SandboxLinks;
-use crate::managers::policy::PolicyManager;
+use crate::managers::policy::{PolicyManager, docker_egress};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::registry::change::Change;
 use crate::registry::watch_scope::Subscription;
@@ -42,6 +43,9 @@ impl Manager for PolicyManager {
     }
 
     fn sandbox_need(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
+        if docker_egress::may_have_port(network) && persist::handoff_stage(cx, &endpoint.id).is_some() {
+            return SandboxNeed::Configure;
+        }
         self.need(cx, network, endpoint)
     }
 
@@ -53,12 +57,14 @@ impl Manager for PolicyManager {
         links: &SandboxLinks,
     ) -> Result<(), Error> {
         self.enforce_sandbox(cx, network, endpoint, !links.link.up)?;
-        self.record_unprotected(cx, endpoint, links);
+        if self.need(cx, network, endpoint) != SandboxNeed::None {
+            self.record_unprotected(cx, endpoint, links);
+        }
         Ok(())
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        self.release_endpoint(cx, network);
+        self.release_endpoint(cx, network, endpoint);
         self.release_sandbox(cx, network, endpoint);
         Ok(())
     }

@@ -12,8 +12,8 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::sandbox;
 use crate::host::sandbox::SandboxLinks;
-use crate::managers::SandboxNeed;
 use crate::managers::policy::{PolicyManager, enforce, identity, sandboxes};
+use crate::managers::{Manager, SandboxNeed};
 use crate::messages::findings;
 use crate::nftables::Owner;
 use crate::registry::runtime_networks;
@@ -75,7 +75,7 @@ impl PolicyManager {
     /// Installs all rules that can precede the interfaces of a Docker container. An error rejects the container.
     pub(crate) fn protect_on_join(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         self.enforce_endpoint(cx, network, endpoint)?;
-        if self.need(cx, network, endpoint) == SandboxNeed::None {
+        if self.sandbox_need(cx, network, endpoint) == SandboxNeed::None {
             return Ok(());
         }
 
@@ -97,6 +97,7 @@ impl PolicyManager {
         is_new: bool,
     ) -> Result<(), Error> {
         let mut state = self.advance(cx);
+        let is_started = state.is_started;
         let firewalls = &mut state.firewalls;
         let compiled = Arc::clone(firewalls.compiled());
         if !network.settings.driver.is_overlay() {
@@ -105,10 +106,12 @@ impl PolicyManager {
             return firewalls.sandboxes.enforce(cx, &compiled, &endpoint.id, is_new);
         }
 
-        // The feed does not report the stages of a handoff.
-        if !firewalls.docker.contains(&endpoint.id) {
-            firewalls.docker.update(cx, [&endpoint.id]);
+        // The rules of the previous process also cover the containers that this one has not read yet.
+        if !is_started {
+            return Ok(());
         }
+        // The feed does not report the stages of a handoff.
+        firewalls.docker.update(cx, [&endpoint.id]);
         firewalls.docker.commit(cx)
     }
 

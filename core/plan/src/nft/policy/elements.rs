@@ -17,9 +17,9 @@ use std::ops::RangeInclusive;
 
 use model::MacAddr;
 
-use crate::LinkTag;
-use crate::nft::element;
 use crate::nft::element::{Element, Field};
+use crate::nft::{anti_spoofing, element};
+use crate::{LinkTag, Neighbor};
 
 /// The profile of an interface that is not isolated in a direction, and the list of services that allows everything.
 pub const UNRESTRICTED: u32 = 1;
@@ -120,11 +120,21 @@ pub fn guarded_port(name: &str, mac: Option<MacAddr>, addresses: &[IpAddr]) -> V
         elements.push(Element::new(set, [port.clone(), Field::Address(address)]));
     }
     if let Some(mac) = mac {
+        let link_local = crate::overlay::link_local(mac);
         elements.push(Element::new("port_macs", [port.clone(), Field::Mac(mac)]));
+        elements.push(Element::new("port_link_locals", [port.clone(), Field::Address(link_local)]));
+        for &address in addresses.iter().filter(|address| address.is_ipv6()).chain([&link_local]) {
+            elements.push(anti_spoofing::advertisement(Neighbor { address, mac }));
+        }
     }
 
     elements.push(Element::new("guarded_ports", [port]));
     elements
+}
+
+/// Makes a guarded port depend on the policy table. This needs [`hold`].
+pub fn isolated_port(name: &str) -> Element {
+    Element::new("isolated_ports", [Field::Name(name.into())])
 }
 
 #[cfg(test)]

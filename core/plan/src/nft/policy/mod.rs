@@ -57,7 +57,10 @@ pub enum Site {
     /// The traffic of [`DOCKER_BRIDGE`], whose containers are identified by their addresses.
     DockerEgress,
     /// The ports of [`DOCKER_BRIDGE`].
-    DockerPorts,
+    DockerPorts {
+        /// Whether a policy isolates any container that has or may get such a port.
+        has_isolated: bool,
+    },
 }
 
 impl Site {
@@ -84,7 +87,7 @@ pub fn name(site: &Site) -> Text {
         Site::Overlay | Site::Egress => Text::new("trunkline-policy"),
         Site::Sandbox { tag, .. } => Text::new("trunkline-policy-${tag}").with("tag", *tag),
         Site::DockerEgress => Text::new("trunkline-policy-docker"),
-        Site::DockerPorts => Text::new("trunkline-docker-ports"),
+        Site::DockerPorts { .. } => Text::new("trunkline-docker-ports"),
     }
 }
 
@@ -104,7 +107,11 @@ pub fn table(site: &Site, elements: BTreeSet<Element>, can_rewrite: bool) -> Tab
         }
         Site::Sandbox { tag, seal: Some(seal) } => table.elements.extend(stamps(*tag, seal)),
         Site::Egress => table.gate = Some(gate),
-        Site::DockerPorts => table.gate = Some(Gate { bridge: DOCKER_BRIDGE, has_open_ports: true, ..gate }),
+        Site::DockerPorts { has_isolated } => {
+            table.gate = Some(Gate { bridge: DOCKER_BRIDGE, has_open_ports: true, ..gate });
+            // The gate also stops Swarm's containers, which only a policy justifies.
+            table.is_gate_needed = *has_isolated;
+        }
         _ => {}
     }
     table
@@ -115,7 +122,7 @@ fn rules(site: &Site) -> Text {
         Site::Overlay => (Family::Bridge, Text::new(include_str!("overlay.nft"))),
         Site::Egress => (Family::Inet, host_rules(GATEWAY_BRIDGE)),
         Site::DockerEgress => (Family::Inet, host_rules(DOCKER_BRIDGE)),
-        Site::DockerPorts => (Family::Bridge, Text::new(include_str!("docker_ports.nft"))),
+        Site::DockerPorts { .. } => (Family::Bridge, Text::new(include_str!("docker_ports.nft"))),
         Site::Sandbox { tag, seal } => {
             let sealed = seal.as_ref().map(|it| Text::new(include_str!("seal.nft")).with("interface", &it.interface));
             let rules = Text::new(include_str!("sandbox.nft")).with("seal", sealed).with("tag", tag.0);

@@ -8,7 +8,7 @@ use testkit::{Host, Sandbox};
 use super::lab::PORT;
 
 /// A VLAN tag with the ID 0, which the receiver ignores.
-pub(super) const PRIORITY_TAG: &[u8] = &[0x81, 0, 0, 0];
+pub(crate) const PRIORITY_TAG: &[u8] = &[0x81, 0, 0, 0];
 
 /// Sends `packet`, which starts with its EtherType, from the overlay interface of `from`.
 pub(super) fn send_frame(from: &Host, to: MacAddr, tags: &[u8], packet: &[u8]) {
@@ -17,7 +17,7 @@ pub(super) fn send_frame(from: &Host, to: MacAddr, tags: &[u8], packet: &[u8]) {
 }
 
 /// Builds a UDP packet with its EtherType. An IPv6 packet has a destination options header.
-pub(super) fn udp(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn udp(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
     let length = |header: usize| u16::try_from(header + 8 + payload.len()).unwrap().to_be_bytes();
     let datagram = |checksum: [u8; 2]| [&[0x30, 0][..], &PORT.to_be_bytes(), &length(0), &checksum, payload].concat();
     match (source, destination) {

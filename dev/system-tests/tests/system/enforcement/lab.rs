@@ -11,7 +11,7 @@ use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed;
 
 /// The UDP port of an [`Inbox`].
-pub(super) const PORT: u16 = 5000;
+pub(crate) const PORT: u16 = 5000;
 
 const SUBNETS: &str = "--subnet 10.9.0.0/24 --subnet 10.8.0.0/24 --subnet fd09::/64 --subnet fd08::/64";
 

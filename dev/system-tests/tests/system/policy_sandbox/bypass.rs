@@ -123,9 +123,10 @@ fn checksum_offload_cannot_bypass_the_rules_of_an_egress_bridge() {
             assert_eq!(leaks(bed), 0, "{bridge}");
 
             bed.trunkline("policy rm db").unwrap();
-            until!(!bed.host.has_link("tlcx-docker").unwrap());
+            until!(reaches(&db, ROUTER, DENIED));
+            let before = leaks(bed);
             run_in(&db, &forgery.send());
-            until!(leaks(bed) > 0);
+            until!(leaks(bed) > before);
         });
     }
 }

@@ -47,11 +47,10 @@ fn docker_egress_interface_is_covered_from_outside() {
         let (_, other_address) = egress(&other);
         let from_lan = |port| bed.router.enter(|| is_answered(HOST_ADDRESS, port)).unwrap();
         let from_host = |port| bed.host.enter(|| is_answered(address, port)).unwrap();
-        let paths: [(&str, &dyn Fn() -> bool); 5] = [
+        assert!(!reaches(&other, address, DENIED));
+        let paths: [(&str, &dyn Fn() -> bool); 3] = [
             ("published port", &|| from_lan(DENIED)),
             ("from the host", &|| from_host(DENIED)),
-            ("from a neighbor", &|| reaches(&other, address, DENIED)),
-            ("to a neighbor", &|| reaches(&db, other_address, DENIED)),
             ("to the host", &|| reaches(&db, HOST_ADDRESS, 9)),
         ];
         for (name, is_open) in &paths {
@@ -82,8 +81,10 @@ fn docker_egress_interface_is_covered_from_outside() {
         bed.host.run("nft", [tables.map(|table| format!("delete table {table};")).concat()]).unwrap();
         let open = Vec::from_iter(paths.iter().filter(|(_, is_open)| is_open()).map(|(name, _)| name));
         let leaked = reaches(&db, INTERNET[0], DENIED);
+        let reached_neighbor = reaches(&db, other_address, DENIED) || reaches(&other, address, DENIED);
         signal("-CONT");
         assert!(open.is_empty(), "{open:?}");
+        assert!(!reached_neighbor);
         assert!(!leaked, "{open:?}");
         assert_isolated(bed, &db);
 
@@ -147,7 +148,8 @@ fn docker_egress_interface_is_covered_from_outside() {
         until!(bed.host.run("nft", ["list ruleset"]).unwrap().stdout.contains("bridge trunkline-docker-ports"));
         bed.trunkline("policy rm db").unwrap();
         until!(reaches(&db, INTERNET[0], DENIED) && !db.resolve(EXTERNAL_NAME).is_empty());
-        assert!(!bed.host.run("nft", ["list tables"]).unwrap().stdout.contains("-docker"));
+        assert!(!bed.host.run("nft", ["list tables"]).unwrap().stdout.contains("policy-docker"));
+        assert_eq!(bed.host.run("tc", ["filter", "show", "dev", "docker_gwbridge", "ingress"]).unwrap().stdout, "");
     });
 }
 
