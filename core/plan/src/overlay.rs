@@ -214,6 +214,9 @@ pub const GATEWAY_BRIDGE: &str = "trunkline-gw";
 /// The prefix of the names of the egress bridge's ports.
 pub const GATEWAY_PORT_PREFIX: &str = "tl-gw";
 
+/// The lowest metric of a default route that yields to those of Docker and of router advertisements, which have 1024.
+const DOCKER_FALLBACK_METRIC: u32 = 2048;
+
 /// The tag of the egress bridge.
 pub const GATEWAY_TAG: LinkTag = LinkTag(0x7472_6775);
 
@@ -280,7 +283,8 @@ pub fn gateway_neighbors(endpoint: &Endpoint) -> impl Iterator<Item = Neighbor> 
 
 /// Returns host routes to an endpoint's overlay addresses through its egress interface.
 pub fn gateway_routes(endpoint: &Endpoint) -> impl Iterator<Item = Route> {
-    endpoint.ep_iface.addresses().filter_map(|address| {
+    let addresses = if supplements_docker(endpoint) { Vec::new() } else { endpoint.ep_iface.addresses().collect() };
+    addresses.into_iter().filter_map(|address| {
         let via = endpoint.egress.iter().find(|assigned| assigned.addr().is_ipv6() == address.addr().is_ipv6())?;
         Some(Route::new(IpNet::from(address.addr()), Some(via.addr())))
     })
@@ -301,6 +305,13 @@ pub fn has_egress(network: &Network) -> bool {
     settings.driver.has_stored_peers() || network.subnets.iter().all(|subnet| subnet.gateway.is_none())
 }
 
+/// Returns whether an endpoint's egress interface carries only IPv6.
+///
+/// Docker gives its containers egress and published ports through a bridge of its own, which it creates without IPv6.
+fn supplements_docker(endpoint: &Endpoint) -> bool {
+    endpoint.owner.as_ref().is_some_and(|owner| owner.runtime == model::Runtime::Docker)
+}
+
 /// Returns the tag of an endpoint's egress interface.
 pub fn egress_tag(endpoint: &Endpoint) -> LinkTag {
     LinkTag::of(&endpoint.id.as_str()[8..])
@@ -310,18 +321,23 @@ pub fn egress_tag(endpoint: &Endpoint) -> LinkTag {
 pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> LinkPlan {
     let tag = egress_tag(endpoint);
 
-    // A caller that chooses interface names may request `eth1` later, so avoid the `eth` prefix in that case.
-    let name = if endpoint.ifname.is_some() { "gw" } else { "eth" };
+    // A runtime that chooses interface names may want `eth1` later, so avoid the `eth` prefix in that case.
+    let name = if endpoint.ifname.is_some() || supplements_docker(endpoint) { "gw" } else { "eth" };
     let alias = format!("trunkline egress of endpoint {} network {}", endpoint.id.short(), network.name);
     let link_name = LinkNameSpec::Numbered(name.into());
     let kind =
         LinkKind::Veth(Some(VethPeer { netns: None, name: LinkNameSpec::Numbered(GATEWAY_PORT_PREFIX.into()), tag }));
     let link = Link { mac: derived_mac(addresses), ..Link::new(link_name, kind, tag, alias) };
 
+    let mut addresses = addresses.to_vec();
+    if supplements_docker(endpoint) {
+        addresses.retain(|address| address.addr().is_ipv6());
+    }
+
     LinkPlan {
         sysctls: crate::endpoint::ipv6_sysctls(addresses.iter().any(|a| a.addr().is_ipv6()), false),
-        addresses: addresses.to_vec(),
         routes: addresses.iter().filter_map(|assigned| egress_route(endpoint, assigned)).collect(),
+        addresses,
         ..LinkPlan::new(link)
     }
 }
@@ -330,6 +346,13 @@ pub fn egress(network: &Network, endpoint: &Endpoint, addresses: &[IpNet]) -> Li
 fn egress_route(endpoint: &Endpoint, assigned: &IpNet) -> Option<Route> {
     let gateway = gateway_address(&assigned.trunc())?.addr();
     let route = Route::new(crate::endpoint::default_route(gateway.is_ipv6()), Some(gateway));
+    if let IpNet::V6(assigned) = assigned
+        && supplements_docker(endpoint)
+    {
+        // The container's other overlays are not known yet, but the address makes the metric unique among them.
+        let [.., host] = assigned.addr().segments();
+        return Some(Route { metric: Some(DOCKER_FALLBACK_METRIC + u32::from(host)), ..route });
+    }
     Some(crate::endpoint::with_metric(route, endpoint))
 }
 

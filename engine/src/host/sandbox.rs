@@ -22,8 +22,11 @@ pub(crate) struct SandboxLinks {
     pub(crate) link: LinkInfo,
     /// The routes through `link`.
     pub(crate) routes: Vec<plan::Route>,
-    /// The interface for traffic that leaves an overlay.
+    /// The interface for traffic that leaves an overlay through the egress bridge.
     pub(crate) egress: Option<EgressLink>,
+    /// The interface on [`DOCKER_BRIDGE`]. All overlays of a container share it, and Docker removes or replaces it when
+    /// the container joins or leaves a network that has a gateway.
+    pub(crate) docker_egress: Option<EgressLink>,
     /// All other interfaces, except the loopback interface.
     pub(crate) others: Vec<LinkInfo>,
 }
@@ -37,9 +40,6 @@ pub(crate) struct EgressLink {
     pub(crate) port: LinkInfo,
     /// The addresses of `inner`.
     pub(crate) addresses: Vec<IpNet>,
-    /// Whether Docker created the pair. All overlays of a container then share it, and Docker removes or replaces it
-    /// when the container joins or leaves a network that has a gateway.
-    pub(crate) is_dockers: bool,
 }
 
 /// Reads the interfaces in an endpoint's sandbox. Returns `None` if the endpoint has no interface in a sandbox.
@@ -60,23 +60,25 @@ fn observe_links(cx: &Context, endpoint: &Endpoint, netns: Netns) -> Result<Opti
     all.retain(|link| link.info.kind != ObservedKind::Loopback);
     let Some(link) = take_tagged(&mut all, LinkTag::of(endpoint.id.as_str())) else { return Ok(None) };
 
-    let egress = if !endpoint.egress.is_empty() {
-        match take_tagged(&mut all, plan::overlay::egress_tag(endpoint)) {
-            Some(inner) => egress_link(cx, &inner)?,
-            None => None,
-        }
-    } else if link.info.kind == ObservedKind::Veth && is_on_docker_overlay(cx, endpoint) {
+    let mut egress = None;
+    if !endpoint.egress.is_empty()
+        && let Some(inner) = take_tagged(&mut all, plan::overlay::egress_tag(endpoint))
+    {
+        egress = egress_link(cx, &inner)?;
+    }
+
+    let docker_egress = if link.info.kind == ObservedKind::Veth && is_on_docker_overlay(cx, endpoint) {
         // Docker renames and addresses its interface before it brings it up.
         find_docker_egress(cx, &endpoint.id, &endpoint.attachment.namespace, &all)?.filter(|egress| egress.inner.up)
     } else {
         None
     };
 
-    if let Some(egress) = &egress {
+    if let Some(egress) = &docker_egress {
         all.retain(|link| link.info.index != egress.inner.index);
     }
     let others = all.into_iter().map(|link| link.info).collect();
-    Ok(Some(SandboxLinks { netns, link: link.info, routes: link.routes, egress, others }))
+    Ok(Some(SandboxLinks { netns, link: link.info, routes: link.routes, egress, docker_egress, others }))
 }
 
 fn is_on_docker_overlay(cx: &Context, endpoint: &Endpoint) -> bool {
@@ -142,7 +144,7 @@ fn read_docker_egress(cx: &Context, links: &[ObservedLink]) -> Result<Option<Egr
     for link in links.iter().filter(|link| link.info.kind == ObservedKind::Veth && link.info.lower_elsewhere) {
         let Some(egress) = egress_link(cx, link)? else { continue };
         if egress.port.master == Some(bridge) {
-            return Ok(Some(EgressLink { is_dockers: true, ..egress }));
+            return Ok(Some(egress));
         }
     }
     Ok(None)
@@ -162,7 +164,7 @@ fn egress_link(cx: &Context, inner: &ObservedLink) -> Result<Option<EgressLink>,
     if port.lower != Some(inner.info.index) {
         return Ok(None);
     }
-    Ok(Some(EgressLink { inner: inner.info.clone(), port, addresses: inner.addresses.clone(), is_dockers: false }))
+    Ok(Some(EgressLink { inner: inner.info.clone(), port, addresses: inner.addresses.clone() }))
 }
 
 /// Returns the sandboxes into which the runtime may have moved a handoff's link.

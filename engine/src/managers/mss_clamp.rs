@@ -93,7 +93,7 @@ impl Manager for MssClampManager {
                 && plan::overlay::has_egress(&network)
                 && let Ok(Some(links)) = sandbox::observe_sandbox(cx, &endpoint)
             {
-                clamped.insert(&id, links.egress);
+                clamped.insert(&id, links.docker_egress);
             }
         }
 
@@ -121,7 +121,7 @@ impl Manager for MssClampManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<(), Error> {
-        self.clamped.lock().set_link(cx, &endpoint.id, links.egress.clone());
+        self.clamped.lock().set_link(cx, &endpoint.id, links.docker_egress.clone());
         Ok(())
     }
 

@@ -36,11 +36,14 @@ impl BandwidthManager {
         let port = find_port(cx, &segment.netns(), plan::overlay::port(network, endpoint, segment.mtu))?;
         shapers.push((segment.netns(), outside(port)));
 
-        let host = if !endpoint.egress.is_empty() {
-            let egress_port = find_port(cx, &Netns::Host, plan::overlay::egress_port(endpoint))?;
-            outside(egress_port)
-        } else if let Some(docker_egress) = &links.egress {
-            Shaper { has_other_owners: true, ..outside(Some(docker_egress.port.clone())) }
+        let own_plan = if endpoint.egress.is_empty() { None } else { plan::overlay::egress_port(endpoint) };
+        let own_port = find_port(cx, &Netns::Host, own_plan)?;
+        let host = if let Some(docker_egress) = &links.docker_egress {
+            let mut shaper = Shaper { has_other_owners: true, ..outside(Some(docker_egress.port.clone())) };
+            shaper.links.extend(own_port.map(|port| port.index));
+            shaper
+        } else if !endpoint.egress.is_empty() {
+            outside(own_port)
         } else {
             Shaper { released: peers(&links.others), ..unlimited(endpoint) }
         };
@@ -121,7 +124,7 @@ impl BandwidthManager {
 /// Returns the shaper that limits the sum of an endpoint's links inside its sandbox.
 fn sandbox_shaper(network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Shaper {
     let mut inner = vec![&links.link];
-    if let Some(egress) = &links.egress {
+    for egress in links.egress.iter().chain(&links.docker_egress) {
         inner.push(&egress.inner);
     }
     let mut shaper = Shaper {
@@ -130,7 +133,7 @@ fn sandbox_shaper(network: &Network, endpoint: &Endpoint, links: &SandboxLinks) 
         ..unlimited(endpoint)
     };
     // The bridge port alone is enough for an overlay endpoint with one link.
-    if network.settings.driver.is_overlay() && links.egress.is_none() {
+    if network.settings.driver.is_overlay() && inner.len() == 1 {
         return shaper;
     }
 

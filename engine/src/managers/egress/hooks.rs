@@ -132,9 +132,9 @@ impl Manager for EgressManager {
     }
 }
 
-/// Returns whether an endpoint in `namespace` gets egress. A runtime that moves the interface itself provides its own.
+/// Returns whether an endpoint in `namespace` gets egress. Docker's are still on the host, and lack only IPv6.
 fn provides_egress(network: &Network, namespace: &Attachment) -> bool {
-    plan::overlay::has_egress(network) && netns::netns_of(namespace) != Netns::Host
+    plan::overlay::has_egress(network) && (netns::netns_of(namespace) != Netns::Host || network.ipv6())
 }
 
 /// Returns a repair for each settled endpoint whose port on the egress bridge is `link`.

@@ -18,12 +18,13 @@ const MAX_MTU: u32 = 65535;
 impl EgressManager {
     /// Creates or repairs an endpoint's egress interface and its port on the egress bridge.
     pub(crate) fn repair_link(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if endpoint.egress.is_empty() {
+        // The namespace of a Docker container is known only once Docker has moved the overlay interface there.
+        let netns = netns::netns_of(&endpoint.attachment);
+        if endpoint.egress.is_empty() || netns == Netns::Host {
             return Ok(());
         }
 
         self.ensure_bridge(cx, false)?;
-        let netns = netns::netns_of(&endpoint.attachment);
         let mut plan = plan::overlay::egress(network, endpoint, &endpoint.egress);
         let Some(port) = plan::overlay::egress_port(endpoint) else { return Ok(()) };
         let failed = Error::kernel("set up egress for container", endpoint.display_name());

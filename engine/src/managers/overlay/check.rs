@@ -77,7 +77,7 @@ fn check_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, overlay_
     if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
         links.push(("overlay bridge port", overlay_ns.netns(), port));
     }
-    if !endpoint.egress.is_empty() {
+    if !endpoint.egress.is_empty() && netns::netns_of(&endpoint.attachment) != Netns::Host {
         let link = plan::overlay::egress(network, endpoint, &endpoint.egress);
         links.push(("egress interface", netns::netns_of(&endpoint.attachment), link));
         if let Some(port) = plan::overlay::egress_port(endpoint) {

@@ -202,9 +202,7 @@ impl PolicyManager {
         drop(registry);
 
         let mut candidates: Vec<&LinkInfo> = links.others.iter().collect();
-        if let Some(egress) = &links.egress
-            && egress.is_dockers
-        {
+        if let Some(egress) = &links.docker_egress {
             candidates.push(&egress.inner);
         }
 

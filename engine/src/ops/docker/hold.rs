@@ -85,7 +85,7 @@ pub(super) fn configure_moved_link(
     }
 
     let Some(links) = await_final_name(cx, endpoint, timeout)? else { return Ok(()) };
-    let egress_port = links.egress.as_ref().map(|egress| egress.port.index);
+    let egress_port = links.docker_egress.as_ref().map(|egress| egress.port.index);
     let progress = HandoffProgress { is_held: release.is_some(), is_configured: true, egress_port };
     cx.registry.lock().endpoints.set_handoff_progress(&endpoint.id, progress);
     endpoint::sandbox::configure_links(cx, managers, network, endpoint, &links)?;

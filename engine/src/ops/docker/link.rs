@@ -242,9 +242,11 @@ pub(super) fn reconcile_staged(
 
         cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
         announce_moved_link(cx, network, &moved, &link.info);
+        // The managers configure all of the endpoint's interfaces together.
+        let connected = managers.egress.repair_link(cx, network, &moved);
         let configured = hold::configure_moved_link(cx, managers, network, &moved, &link.info, UP_TIMEOUT);
         let repaired = managers.run_all(|manager| manager.reconcile_endpoint(cx, network, &moved));
-        return configured.and(repaired);
+        return connected.and(configured).and(repaired);
     }
     managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint))
 }

@@ -26,6 +26,9 @@ fn remove_handoff_links(
 ) -> Result<(), kernel::Error> {
     let tag = LinkTag::of(endpoint.id.as_str());
     managers.overlay.remove_port(cx, network, endpoint)?;
+    if !endpoint.egress.is_empty() {
+        cx.kernel.apply(&Netns::Host, plan::overlay::egress_tag(endpoint), &[Op::DelLink])?;
+    }
     for sandbox in sandbox::candidate_sandboxes(cx, handoff) {
         cx.kernel.apply(&Netns::Sandbox(sandbox), tag, &[Op::DelLink])?;
     }

@@ -52,9 +52,13 @@ pub(super) fn try_egress<'a>(subject: &'a Subject<'a>, family: Family) -> Option
     }
     let router = Sender::Host.router(family)?;
 
+    let uplink = subject.uplink_kind(family);
+    let mut planned = subject.endpoint.egress.iter().flat_map(|egress| &egress.addresses);
+    let lacks_route = uplink.is_none() && planned.any(|address| Family::of(address.addr()) == family);
+
     let outcome = if matches!(router, IpAddr::V6(address) if address.is_unicast_link_local()) {
         Outcome::Untested("the IPv6 router has a link-local address, which only the host can use".into())
-    } else if subject.uplink_kind(family) != Some("veth") {
+    } else if uplink != Some("veth") && !lacks_route {
         Outcome::Untested("the container's default route does not use it".into())
     } else if !explain::allows_ping(subject.inventory, subject.endpoint, Direction::Egress, router) {
         Outcome::Untested(FORBIDDEN.into())

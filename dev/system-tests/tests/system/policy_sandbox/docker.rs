@@ -154,6 +154,36 @@ fn docker_egress_interface_is_covered_from_outside() {
 }
 
 #[test]
+fn dual_stack_overlay_has_ipv6_egress_that_obeys_policies() {
+    Testbed::run(Runtime::Docker, |bed| {
+        bed.host.add_address("eth0", "fd00:1::250/64").unwrap();
+        bed.host.add_route("::/0", "fd00:1::1").unwrap();
+        create_network(bed, "app", "overlay", &format!("{OVERLAY} --subnet=fd00:9::/64"));
+        create_network(bed, "second", "overlay", "--subnet=10.8.0.0/24 --subnet=fd00:8::/64 --opt=egress_rate=100mbit");
+        let db = start(bed, "db", "app", &format!("--label=app=db --publish={ALLOWED}:{ALLOWED}"));
+        let assert_connected = || {
+            until!(INTERNET.iter().all(|address| reaches(&db, address, ALLOWED)));
+            until!(bed.router.enter(|| is_answered(HOST_ADDRESS, ALLOWED)).unwrap());
+            bed.trunkline("check").unwrap();
+        };
+        assert_connected();
+        bed.runtime.connect("db", "second").unwrap();
+        assert_connected();
+        bed.runtime.disconnect("db", "app").unwrap();
+        assert_connected();
+
+        assert!(reaches(&db, INTERNET[1], DENIED));
+        apply(bed, POLICY);
+        until!(!reaches(&db, INTERNET[1], DENIED));
+        assert_connected();
+
+        bed.runtime.remove("db").unwrap();
+        until!(!bed.host.has_link("trunkline-gw").unwrap());
+        bed.trunkline("check").unwrap();
+    });
+}
+
+#[test]
 fn docker_container_is_cut_off_until_its_identity_is_known() {
     Testbed::run(Runtime::Docker, |bed| {
         create_network(bed, "lan", "macvlan", LAN);
