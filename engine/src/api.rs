@@ -19,6 +19,7 @@ use model::{Container, DriverKind, EndpointInterface, Name, NetworkSpec, Timesta
 use plan::TestEnd;
 use store::Store;
 
+use crate::addresses::kept;
 use crate::config::EngineConfig;
 use crate::context::Context;
 use crate::host::test_link::TestLink;
@@ -39,7 +40,7 @@ use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 use crate::ops::docker::network::RuntimeNetwork;
 use crate::ops::docker::pool::{Pool, PoolRequest};
 use crate::ops::docker::{endpoint, lease, naming, network, pool, release, session};
-use crate::ops::endpoint::{detach, kept, readiness};
+use crate::ops::endpoint::{detach, readiness};
 use crate::ops::local_view::LocalView;
 use crate::ops::metrics::Gauges;
 use crate::ops::monitor::PeerQuery;

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 #![warn(clippy::missing_errors_doc)]
 
+mod addresses;
 mod api;
 mod concurrency;
 mod config;

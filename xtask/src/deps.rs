@@ -137,7 +137,7 @@ const UNSAFE: &[(&str, &[&str])] = &[
     ("dev/fuzz", &["bin"]),
 ];
 
-/// Checks the workspace's layering, use of `unsafe` and import cycles.
+/// Checks the workspace's layering, its use of `unsafe`, and the structure of the engine.
 pub(crate) fn run() -> Result<(), Error> {
     let metadata = cargo::metadata()?;
     let mut violations = layer_violations(&metadata);

@@ -2,7 +2,6 @@
 
 pub(crate) mod addresses;
 pub(crate) mod checksums;
-pub(crate) mod claims;
 pub(crate) mod drift;
 pub(crate) mod guard;
 pub(crate) mod lan;
@@ -13,7 +12,5 @@ pub(crate) mod netns;
 pub(crate) mod obsolete;
 pub(crate) mod persist;
 pub(crate) mod ports;
-pub(crate) mod recall;
-pub(crate) mod removal;
 pub(crate) mod sandbox;
 pub(crate) mod test_link;

@@ -6,12 +6,13 @@ use ledger::Holder;
 use model::Endpoint;
 use store::Txn;
 
+use crate::addresses::{previous, slots};
 use crate::context::Context;
 use crate::machine::system;
-use crate::registry::{Registry, slots};
+use crate::registry::Registry;
 use crate::schema::sticky::Departure;
 use crate::schema::{access, sticky, validate};
-use crate::{Error, registry, schema};
+use crate::{Error, schema};
 
 /// Deletes all obsolete records, which frees their names. Does nothing during an outage.
 pub(crate) fn delete_all(cx: &Context) -> Result<(), Error> {
@@ -40,7 +41,7 @@ fn may_be_running(registry: &Registry, endpoint: &Endpoint) -> bool {
 }
 
 /// Deletes an endpoint's record and name, if they exist. Several threads may do so at once.
-pub(super) fn delete(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+pub(crate) fn delete(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
     let failed = || cx.records.failed("delete the record of container", endpoint.display_name());
     while let Some(record) = cx.store.get(&schema::endpoint_key(endpoint)).map_err(failed())? {
         let stored = validate::endpoint(&record.key, &record.value).unwrap_or_else(|_| endpoint.clone());
@@ -50,7 +51,7 @@ pub(super) fn delete(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
         let committed = cx.store.commit(sticky::add(txn, &endpoint.network, departure.as_ref()));
         if access::unless_conflict(committed).map_err(failed())?.is_some() {
             if let Some(departure) = departure {
-                registry::sticky::remember(&mut cx.registry.lock(), &endpoint.network, departure);
+                previous::remember(&mut cx.registry.lock(), &endpoint.network, departure);
             }
             break;
         }
@@ -65,5 +66,5 @@ fn departure(registry: &Registry, endpoint: &Endpoint) -> Option<Departure> {
     if !slot.last.as_ref()?.assignment.holder.is_same(&Holder::of(endpoint)) {
         return None;
     }
-    registry::sticky::departure(registry, network, endpoint, system::now())
+    previous::departure(registry, network, endpoint, system::now())
 }

@@ -3,9 +3,9 @@
 use model::{Endpoint, EndpointId, ErrorCode, Handoff, Network, Stage};
 use store::Txn;
 
+use crate::addresses::slots;
 use crate::context::Context;
 use crate::machine::system;
-use crate::registry::slots;
 use crate::schema::{access, rewrite};
 use crate::{Error, schema};
 

@@ -4,6 +4,7 @@ use ledger::Input;
 use model::{Endpoint, ProvisionedLink, Sandbox};
 use store::{Entry, Txn};
 
+use crate::addresses::{previous, slots};
 use crate::context::Context;
 use crate::host::persist;
 use crate::managers::set::Managers;
@@ -11,7 +12,7 @@ use crate::ops::cluster::migration;
 use crate::ops::docker::binding;
 use crate::ops::network::{local_parent, rollout};
 use crate::registry::phase::Phase;
-use crate::registry::{Registry, network_record, slots, sticky};
+use crate::registry::{Registry, network_record};
 use crate::schema::claim::Claim;
 use crate::schema::sticky::PREVIOUS_ASSIGNMENTS;
 use crate::{Error, schema};
@@ -67,7 +68,7 @@ fn load_networks_and_endpoints(cx: &Context) -> Result<(), Error> {
     }
 
     let (previous, _) = cx.store.list(PREVIOUS_ASSIGNMENTS).map_err(Error::store("list", PREVIOUS_ASSIGNMENTS))?;
-    sticky::load_previous_assignments(
+    previous::load_previous_assignments(
         &mut registry,
         previous.iter().map(|entry| (entry.key.as_str(), entry.value.as_slice())),
     );

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use model::{Container, Endpoint, EndpointId, Labels, Name, Network, Owner, Runtime, Stage};
 
 use crate::Error;
+use crate::addresses::{docker_assignments, previous};
 use crate::context::Context;
 use crate::host::persist;
 use crate::managers::set::Managers;
 use crate::registry::pools::PoolId;
 use crate::registry::runtime_networks::{Binding, BindingState, DEFAULT_POOLS_LABEL, generated_name};
-use crate::registry::{Registry, address_space, docker_assignments, runtime_networks, sticky, trust};
+use crate::registry::{Registry, address_space, runtime_networks, trust};
 
 /// One of a container runtime's networks on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +94,7 @@ fn bound_network(registry: &Registry, id: &str, network: &Network, binding: Opti
     BoundNetwork {
         id: id.to_owned(),
         needs_name: name.is_none() || is_tentative || can_rename(registry, id, network),
-        dhcp_pool: placeholders.iter().copied().find(|pool| sticky::is_leased(network, pool.subnet.addr())),
+        dhcp_pool: placeholders.iter().copied().find(|pool| previous::is_leased(network, pool.subnet.addr())),
         placeholders,
         name,
         pools: network.subnets.iter().flat_map(|subnet| PoolId::all_of(network, subnet)).collect(),

@@ -6,13 +6,14 @@ use model::view::SandboxView;
 use model::{ErrorCode, Name, NameKind, NamespaceId, Sandbox, SandboxId, SandboxStatus};
 use store::Txn;
 
+use crate::addresses::kept;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::machine::system;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
 use crate::ops::attach::{Workload, pipeline};
-use crate::ops::endpoint::{detach, kept, links, permission, target};
+use crate::ops::endpoint::{detach, links, permission, target};
 use crate::ops::view::objects;
 use crate::records::intent::{Intent, Subject};
 use crate::registry::phase::Phase;

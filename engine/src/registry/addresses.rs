@@ -23,7 +23,7 @@ struct RemoteClaim {
 
 /// The IP address allocator, with remote claims and excluded addresses.
 ///
-/// It counts an idle address of the ledger as free, so only [`crate::registry::choice`] may pick dynamic addresses.
+/// It counts an idle address of the ledger as free, so only [`crate::addresses::choice`] may pick dynamic addresses.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Addresses {
     pub(crate) allocator: AddressSpace<Name>,
@@ -85,7 +85,7 @@ impl Addresses {
     }
 
     /// Delays the reuse of a free address, for as long as possible if a container `is_expected` back.
-    pub(super) fn requeue(&mut self, network: &Network, address: IpAddr, is_expected: bool) {
+    pub(crate) fn requeue(&mut self, network: &Network, address: IpAddr, is_expected: bool) {
         if is_expected {
             self.allocator.deprioritize(&network.name, address);
         } else {
@@ -93,7 +93,7 @@ impl Addresses {
         }
     }
 
-    pub(super) fn describe_remote_claim(&mut self, key: &str, host: Option<HostId>, revision: u64) {
+    pub(crate) fn describe_remote_claim(&mut self, key: &str, host: Option<HostId>, revision: u64) {
         if let Some(claim) = self.remote_claims.get_mut(key) {
             claim.host = host;
             claim.revision = revision;
@@ -106,7 +106,7 @@ impl Addresses {
     }
 
     /// Returns the revision of another host's claim, or 0 if it is unknown.
-    pub(super) fn remote_revision(&self, key: &str) -> u64 {
+    pub(crate) fn remote_revision(&self, key: &str) -> u64 {
         self.remote_claims.get(key).map_or(0, |claim| claim.revision)
     }
 

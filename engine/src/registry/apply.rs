@@ -11,16 +11,17 @@ use std::sync::Arc;
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId};
 use store::{Entry, Event, EventKind};
 
+use crate::addresses::hints::PreviousAssignments;
+use crate::addresses::{previous, slots};
 use crate::messages::gossip;
 use crate::registry::change::{Change, Listing};
 use crate::registry::hosts::Eviction;
 use crate::registry::phase::Phase;
-use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::watch_scope::Listed;
-use crate::registry::{Registry, apply_hosts, learned_subnets, network_record, runtime_networks, slots, updates};
+use crate::registry::{Registry, apply_hosts, learned_subnets, network_record, runtime_networks, updates};
+use crate::schema;
 use crate::schema::sticky::PREVIOUS_ASSIGNMENTS;
 use crate::schema::{host_addresses, keys, sticky, validate};
-use crate::{registry, schema};
 
 /// The follow-up work that a batch of store events requires from the store watcher.
 #[derive(Debug, Default)]
@@ -209,7 +210,7 @@ fn apply_previous_assignments(registry: &mut Registry, events: &LastEvents<'_>) 
     }
 
     let written = events.puts(PREVIOUS_ASSIGNMENTS).map(|(event, value)| (event.key.as_str(), value));
-    registry::sticky::load_previous_assignments(registry, written);
+    previous::load_previous_assignments(registry, written);
 }
 
 /// Passes the events that the managers interpret on to them.

@@ -32,7 +32,7 @@ impl Contention {
 
     /// Chooses a random one of the next free addresses that are `suitable`, in a cluster of `hosts`. Returns `None` if
     /// the network is not contended or has no such address.
-    pub(super) fn choose(
+    pub(crate) fn choose(
         &self,
         allocator: &AddressSpace<Name>,
         network: &Network,

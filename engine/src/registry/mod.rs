@@ -4,13 +4,10 @@
 
 pub(crate) mod address_space;
 mod addresses;
-pub(crate) mod allocate;
 pub(crate) mod apply;
 mod apply_hosts;
 pub(crate) mod change;
-pub(crate) mod choice;
 mod contention;
-pub(crate) mod docker_assignments;
 pub(crate) mod endpoints;
 pub(crate) mod excluded_addresses;
 pub(crate) mod hosts;
@@ -26,15 +23,12 @@ pub(crate) mod overlay_hosts;
 pub(crate) mod pending_updates;
 pub(crate) mod phase;
 pub(crate) mod pools;
-mod previous_assignments;
 pub(crate) mod quarantine;
 mod remote;
 pub(crate) mod request;
 pub(crate) mod runtime_networks;
 pub(crate) mod runtimes;
 mod sandboxes;
-pub(crate) mod slots;
-pub(crate) mod sticky;
 mod sweep;
 mod sync;
 pub(crate) mod trust;
@@ -49,6 +43,7 @@ use std::time::Instant;
 use ledger::{Effect, Input, Keep, Ledger};
 use model::{Endpoint, EndpointId, Host, HostId, LinkName, Network, NetworkId, Parent, ProvisionedLink, Sandbox, Vni};
 
+use crate::addresses::hints::PreviousAssignments;
 use crate::machine::system;
 use crate::machine::this_host::ThisHost;
 use crate::registry::addresses::Addresses;
@@ -62,7 +57,6 @@ use crate::registry::orphans::OrphanedLinks;
 use crate::registry::overlay_hosts::OverlayHosts;
 use crate::registry::pending_updates::PendingUpdates;
 use crate::registry::phase::Phase;
-use crate::registry::previous_assignments::PreviousAssignments;
 use crate::registry::quarantine::Quarantine;
 use crate::registry::remote::RemoteEndpoints;
 use crate::registry::runtimes::RuntimeObjects;
@@ -76,7 +70,7 @@ use crate::{Error, ObjectKind, schema};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Registry {
     /// This host's ID and name.
-    this_host: Option<(HostId, String)>,
+    pub(crate) this_host: Option<(HostId, String)>,
     pub(crate) networks: KnownNetworks,
     /// The updates that have not been applied to this host's kernel yet.
     pub(crate) updates: PendingUpdates,

@@ -37,7 +37,7 @@ pub(crate) struct EndpointRequest {
     pub(crate) container: Container,
     /// See [`Endpoint::identified`].
     pub(crate) identified: bool,
-    /// The containers that Docker may be connecting. See [`crate::registry::docker_assignments`].
+    /// The containers that Docker may be connecting. See [`crate::addresses::docker_assignments`].
     pub(crate) candidates: Vec<Container>,
     /// See [`Endpoint::fingerprint`].
     pub(crate) fingerprint: u32,
@@ -199,7 +199,7 @@ pub(crate) fn endpoint_name(
 }
 
 /// Rejects an endpoint with more IP addresses than one store transaction can claim.
-pub(super) fn check_address_count(count: usize) -> Result<(), Error> {
+pub(crate) fn check_address_count(count: usize) -> Result<(), Error> {
     let max = EndpointInterface::MAX_ADDRESSES;
     if count <= max {
         return Ok(());

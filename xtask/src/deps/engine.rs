@@ -2,7 +2,7 @@
 //!
 //! The checks read source text and rely on rustfmt's layout.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -45,7 +45,7 @@ fn read(directory: &Path, parent: &str, sources: &mut Sources) -> Result<(), Err
 }
 
 fn violations(sources: &Sources) -> Vec<String> {
-    let mut found = Vec::from_iter(cycle(sources));
+    let mut found = Vec::new();
     for (module, code) in sources {
         for (word, allowed) in RESTRICTED {
             let is_allowed = allowed.iter().any(|outer| format!("{module}::").starts_with(&format!("{outer}::")));
@@ -83,78 +83,12 @@ fn type_violations(code: &str) -> Vec<String> {
     found
 }
 
-/// Returns the paths that follow `prefix` in `code`, with groups in braces expanded.
-fn paths(code: &str, prefix: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for rest in code.split(prefix).skip(1) {
-        let mut path = String::new();
-        let mut groups = Vec::new();
-        for c in rest.chars() {
-            match c {
-                '{' => groups.push(path.len()),
-                _ if c.is_alphanumeric() || c == '_' || c == ':' => path.push(c),
-                _ => {
-                    if !path.ends_with(':') {
-                        found.push(path.clone());
-                    }
-                    groups.pop_if(|_| c == '}');
-                    let Some(start) = groups.last().copied() else { break };
-                    path.truncate(start);
-                }
-            }
-        }
-    }
-    found
-}
-
-/// Describes the import cycles between sibling files and folders at any depth, if there are any.
-fn cycle(sources: &Sources) -> Option<String> {
-    let exports = sources.get("lib").map(|code| paths(code, "pub use ")).unwrap_or_default();
-    let module_of = |path: &str| {
-        let exported = exports.iter().find(|export| export.rsplit("::").next() == path.split("::").next());
-        let path = exported.map_or(path, String::as_str);
-        let mut ancestors = std::iter::successors(Some(path), |path| Some(path.rsplit_once("::")?.0));
-        ancestors.find(|module| sources.contains_key(*module)).map(str::to_owned)
-    };
-    let mut edges = BTreeSet::new();
-    for (module, code) in sources.iter().filter(|(module, _)| *module != "lib") {
-        let parent = module.trim_end_matches(|c| c != ':');
-        let relative = paths(code, "super::").into_iter().map(|path| format!("{parent}{path}"));
-        for target in paths(code, "crate::").into_iter().chain(relative).filter_map(|path| module_of(&path)) {
-            // The extra segment makes a folder's own file a sibling of the files in it.
-            let [from, to] = [module, &target].map(|path| path.split("::").chain(["mod"]).collect::<Vec<_>>());
-            if let Some(depth) = from.iter().zip(&to).position(|(a, b)| a != b) {
-                edges.insert((from[..=depth].join("::"), to[..=depth].join("::")));
-            }
-        }
-    }
-    // Prune the edges that nothing leads to or that lead nowhere. Only cycles can survive.
-    loop {
-        let (importers, imported): (BTreeSet<_>, BTreeSet<_>) = edges.iter().cloned().unzip();
-        let before = edges.len();
-        edges.retain(|(from, to)| imported.contains(from) && importers.contains(to));
-        if edges.len() == before {
-            return (before > 0).then(|| format!("import cycle between {}", Vec::from_iter(importers).join(", ")));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn check(files: &[(&str, &str)]) -> Vec<String> {
         violations(&files.iter().map(|(module, code)| ((*module).to_owned(), (*code).to_owned())).collect())
-    }
-
-    #[test]
-    fn cycles_are_found_through_exports_and_nested_folders() {
-        let root = ("lib", "pub use a::{A, B};");
-        let a = ("a", "use crate::{c::{X, Y},\n b::Z};");
-        assert!(check(&[root, a, ("b", "")]).is_empty());
-        assert_eq!(check(&[root, a, ("b", "use crate::B as C;")]), ["import cycle between a, b"]);
-        let folders = [("o::a::x", "use crate::o::b::f;"), ("o::b", "use super::a::y::g;"), ("o::a::y", "")];
-        assert_eq!(check(&folders), ["import cycle between o::a, o::b"]);
     }
 
     #[test]

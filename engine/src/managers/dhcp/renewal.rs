@@ -11,6 +11,7 @@ use ledger::Input;
 use model::{Endpoint, EndpointId, FindingCode, Lease, LeaseClient, Network, NetworkId, Problem, Timestamp};
 use store::Txn;
 
+use crate::addresses::slots;
 use crate::context::Context;
 use crate::host::lan;
 use crate::machine::system;
@@ -19,7 +20,7 @@ use crate::managers::dhcp::keys::LEASES;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
 use crate::managers::dhcp::{DhcpManager, acquire, client, confirmation, keys, last_lease, renumber, routes, subnet};
 use crate::messages::events::EventKind;
-use crate::registry::{Registry, slots};
+use crate::registry::Registry;
 use crate::schema::access;
 use crate::{Error, schema};
 

@@ -9,14 +9,14 @@ use kernel::LanInterface;
 use ledger::Input;
 use model::{Endpoint, Lease, Network, Stage};
 
+use crate::addresses::{claims, slots};
 use crate::context::Context;
-use crate::host::{claims, guard, lan, links, netns, persist};
+use crate::host::{guard, lan, links, netns, persist};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, acquire, client, routes, subnet};
 use crate::managers::dns::link;
 use crate::managers::host_access::addressless;
 use crate::messages::events::EventKind;
-use crate::registry::slots;
 use crate::{Error, Kind, schema};
 
 impl DhcpManager {

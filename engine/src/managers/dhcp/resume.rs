@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use model::{FindingCode, Lease, Network, Problem};
 
+use crate::addresses::recall;
 use crate::context::Context;
-use crate::host::{addresses, recall};
+use crate::host::addresses;
 use crate::machine::system;
 use crate::managers::dhcp::last_lease::LastLease;
 use crate::managers::dhcp::lease::HeldLease;

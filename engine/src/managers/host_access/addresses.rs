@@ -10,13 +10,13 @@ use ledger::{Input, Keep, Reach};
 use model::{ErrorCode, HostId, Network, NetworkId};
 use store::{Entry, Txn};
 
+use crate::addresses::{choice, claims, slots};
 use crate::concurrency::locks::{Lock, LockGuard};
 use crate::context::Context;
-use crate::host::claims;
 use crate::managers::host_access;
 use crate::managers::host_access::{HostAccessManager, former, permission, uses_macvlan};
+use crate::registry::Registry;
 use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
-use crate::registry::{Registry, choice, slots};
 use crate::schema::{SNAPSHOT, access, host_addresses};
 use crate::{Error, schema};
 

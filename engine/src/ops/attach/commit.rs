@@ -7,6 +7,7 @@ use ledger::Ticket;
 use model::{Endpoint, Handoff, Stage};
 use store::Pending;
 
+use crate::addresses::slots;
 use crate::context::Context;
 use crate::host::{links, obsolete, persist};
 use crate::machine::system;
@@ -18,7 +19,6 @@ use crate::ops::endpoint;
 use crate::ops::endpoint::teardown;
 use crate::records::intent::{Intent, Subject};
 use crate::registry::phase::Phase;
-use crate::registry::slots;
 use crate::{Error, schema};
 
 /// Runs the managers, writes the endpoint's record and returns its new interface. A handoff has no interface yet.

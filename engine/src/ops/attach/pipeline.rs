@@ -7,6 +7,8 @@ use model::request::{ConnectRequest, Target};
 use model::view::EndpointView;
 use model::{EndpointId, ErrorCode, Network, Runtime};
 
+use crate::addresses::reuse;
+use crate::addresses::shortage::Shortage;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::machine::system;
@@ -16,8 +18,7 @@ use crate::messages::events::EventKind;
 use crate::ops::attach::reserve::{Attempt, Reservation};
 use crate::ops::attach::retry::{AttachFailure, Retry};
 use crate::ops::attach::{Workload, commit, prepare, reserve, retry};
-use crate::ops::endpoint::shortage::Shortage;
-use crate::ops::endpoint::{permission, sticky, target};
+use crate::ops::endpoint::{permission, target};
 use crate::ops::failed_starts::FailedStarts;
 use crate::ops::network::define;
 use crate::ops::view::objects;
@@ -94,7 +95,7 @@ pub(crate) fn attach(
     network: &str,
     workload: &Workload,
 ) -> Result<EndpointView, Error> {
-    sticky::await_replaced_replica(cx, network, &workload.request);
+    reuse::await_replaced_replica(cx, network, &workload.request);
 
     let mut priority = 0;
     let mut retries = 0;

@@ -7,16 +7,17 @@ use ledger::Holder;
 use model::{Attachment, Endpoint, EndpointId, Network};
 
 use crate::Error;
+use crate::addresses::shortage::Shortage;
+use crate::addresses::{failover, recall, reuse};
 use crate::context::Context;
-use crate::host::{links, recall};
+use crate::host::links;
 use crate::machine::this_host;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::overlay::gossip;
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint;
-use crate::ops::endpoint::shortage::Shortage;
-use crate::ops::endpoint::{detach, failover, sticky};
+use crate::ops::endpoint::detach;
 use crate::ops::network::{first_use, late_parent};
 use crate::registry::index::Key;
 use crate::registry::request::EndpointRequest;
@@ -156,7 +157,7 @@ pub(super) fn prepare(
 
     failover::release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
     recall::recall_addresses(cx, &network, &workload.addresses())?;
-    sticky::recall_previous_addresses(cx, &network, &workload.request);
+    reuse::recall_previous_addresses(cx, &network, &workload.request);
     gossip::reject_unrecorded_addresses(cx, &network, &workload.addresses())?;
 
     managers.deliver_changes(cx);
@@ -195,15 +196,15 @@ pub(super) fn acquire_addresses(
         let unleased = if network.settings.dhcp { None } else { assigned.addr };
         probe_for_handoff(cx, managers, network, unleased, assigned.addrv6)?;
         if assigned.addresses().next().is_none() {
-            sticky::probe_sticky_addresses(cx, managers, network, &request);
+            reuse::probe_sticky_addresses(cx, managers, network, &request);
         }
     } else {
         check_address_conflicts(cx, managers, network, &request)?;
-        sticky::probe_sticky_addresses(cx, managers, network, &request);
+        reuse::probe_sticky_addresses(cx, managers, network, &request);
     }
 
     if needs_identity {
-        sticky::restore_dhcp_identity(cx, managers, network, &mut request);
+        reuse::restore_dhcp_identity(cx, managers, network, &mut request);
     }
     let lease = managers.dhcp.obtain_lease(cx, network.id.as_str(), id, &mut request, &workload.namespace, advance)?;
     Ok((request, lease))

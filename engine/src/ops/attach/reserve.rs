@@ -7,14 +7,15 @@ use ledger::{Input, Offer};
 use model::{Endpoint, EndpointId, EndpointInterface, MacAddr, MacPolicy, Network, NetworkId};
 
 use crate::Error;
+use crate::addresses::shortage::Shortage;
+use crate::addresses::{allocate, docker_assignments, previous, slots};
 use crate::context::Context;
 use crate::machine::system;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
-use crate::ops::endpoint::shortage::Shortage;
 use crate::registry::phase::Phase;
 use crate::registry::request::EndpointRequest;
-use crate::registry::{Registry, allocate, docker_assignments, request, slots, sticky};
+use crate::registry::{Registry, request};
 
 /// The number of attempts to create a link whose address is in use, possibly by a namespace that is being deleted.
 const LINK_ATTEMPTS: u32 = 100;
@@ -114,7 +115,7 @@ pub(super) fn reserve(
 
 /// Checks that `endpoint` may have its addresses, and lets each manager reserve its resources.
 fn admit(managers: &Managers, registry: &Registry, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
-    sticky::reject_foreign_addresses(registry, endpoint)?;
+    previous::reject_foreign_addresses(registry, endpoint)?;
 
     for manager in managers.iter() {
         manager.reserve(registry, network, endpoint)?;
@@ -140,7 +141,7 @@ fn allocate(
     random: [u8; 6],
 ) -> Result<(EndpointInterface, Allocation), Error> {
     let requested = request.addresses();
-    let previous = sticky::restorable_assignment(registry, network, request).cloned();
+    let previous = previous::restorable_assignment(registry, network, request).cloned();
     let interface = allocate::claim(registry, network, request, previous.as_ref(), random)?;
 
     // The container's previous namespace may still hold the addresses.
@@ -201,5 +202,5 @@ fn mac_for_assigned(
             old.addresses.first().copied() == first
         })?;
     // An earlier network of the same name may have had another `mac` option.
-    sticky::previous_mac(registry, network, previous).filter(|mac| Some(*mac) != derived)
+    previous::previous_mac(registry, network, previous).filter(|mac| Some(*mac) != derived)
 }

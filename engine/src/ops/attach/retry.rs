@@ -4,11 +4,11 @@ use std::net::IpAddr;
 
 use model::{Endpoint, ErrorCode, Network};
 
+use crate::addresses::reuse;
 use crate::context::Context;
 use crate::host::links::{ADDRESS_IN_USE, EXISTS};
 use crate::managers::probe::addresses;
 use crate::ops::attach::reserve::Reservation;
-use crate::ops::endpoint::sticky;
 use crate::registry::request::EndpointRequest;
 use crate::request::reference;
 use crate::{Error, schema};
@@ -129,7 +129,7 @@ pub(super) fn classify_failure(
         if record_mac_conflict(cx, network, endpoint, &error) {
             return AttachFailure { error, retry: Retry::AddressConflict };
         }
-        if sticky::discard_conflicting_sticky(cx, network, endpoint, &error) {
+        if reuse::discard_conflicting_sticky(cx, network, endpoint, &error) {
             return AttachFailure { error, retry: Retry::AddressConflict };
         }
     }

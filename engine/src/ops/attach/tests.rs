@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use store::Store;
 
 use crate::Error;
+use crate::addresses::shortage::Shortage;
 use crate::context::Context;
 use crate::managers::Manager;
 use crate::ops::attach::commit::roll_back;
@@ -16,7 +17,6 @@ use crate::ops::attach::reserve::{Attempt, reserve};
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::docker::endpoint::{RuntimeEndpoint, host_attachment};
 use crate::ops::docker::network::RuntimeNetwork;
-use crate::ops::endpoint::shortage::Shortage;
 use crate::ops::reconcile::check::check_host;
 use crate::registry::Registry;
 use crate::registry::request::EndpointRequest;

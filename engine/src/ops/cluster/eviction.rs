@@ -7,6 +7,7 @@ use model::view::{HostState, HostView};
 use model::{ErrorCode, HostId};
 use store::{Entry, Store, Txn};
 
+use crate::addresses::previous;
 use crate::context::Context;
 use crate::machine::system;
 use crate::managers::host_access::addresses;
@@ -20,7 +21,7 @@ use crate::records::cluster::{ClusterRecords, gossip_key, local_copies};
 use crate::registry::hosts::Eviction;
 use crate::request::reference;
 use crate::schema::{NETWORK_HOLDS, Removal, access, sticky, validate};
-use crate::{Error, ObjectKind, registry, schema};
+use crate::{Error, ObjectKind, schema};
 
 /// The shortest time that a connected daemon gets to register again.
 const MIN_REREGISTER_TIME: Duration = Duration::from_secs(3);
@@ -197,7 +198,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
         let txn = schema::delete_endpoint(network, &endpoint).absent(schema::host_key(id));
         let txn = txn.put(tombstone_key.clone(), schema::json(&removal));
         // Remember the addresses, so that containers restarted on other hosts get them again.
-        let departure = registry::sticky::departure(&cx.registry.lock(), network, &endpoint, system::now());
+        let departure = previous::departure(&cx.registry.lock(), network, &endpoint, system::now());
         let txn = sticky::add(txn, &network.id, departure.as_ref());
         commit_release(cx, id, name, txn)?;
         released.push(endpoint);

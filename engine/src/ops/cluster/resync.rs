@@ -7,13 +7,14 @@ use ledger::Input;
 use model::{EndpointId, HostId, Network};
 use store::{Entry, Txn};
 
+use crate::addresses::{claims, slots};
 use crate::context::Context;
-use crate::host::{claims, obsolete};
+use crate::host::obsolete;
 use crate::managers::set::Managers;
 use crate::ops::cluster::eviction;
 use crate::ops::endpoint::detach;
 use crate::records::cluster::{ClusterRecords, restore, snapshot};
-use crate::registry::{Registry, apply, slots};
+use crate::registry::{Registry, apply};
 use crate::schema::claim::Claim;
 use crate::schema::{epoch, network, rewrite, validate};
 use crate::{Error, schema};

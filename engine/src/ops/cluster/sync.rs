@@ -7,17 +7,18 @@ use std::time::{Duration, Instant};
 use model::Network;
 use store::{Batch, Txn, Watch};
 
+use crate::addresses::{claims, kept, slots};
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::error::outage::{Cause, Outage};
-use crate::host::{addresses, claims, obsolete};
+use crate::host::{addresses, obsolete};
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
 use crate::ops::cluster::epoch::EpochStatus;
 use crate::ops::cluster::maintenance::Periodic;
 use crate::ops::cluster::resync::POLL_INTERVAL;
 use crate::ops::cluster::{epoch, eviction, liveness, maintenance, migration, recovery, resync};
-use crate::ops::endpoint::{detach, kept};
+use crate::ops::endpoint::detach;
 use crate::ops::network::{parent, remove, rollout, teardown};
 use crate::ops::reconcile::{intents, recover, repair};
 use crate::records::cluster::reachability::WatchScope;
@@ -25,7 +26,7 @@ use crate::records::cluster::{ClusterRecords, gossip_key, locators, outage, rest
 use crate::registry::apply::SyncActions;
 use crate::registry::phase::Phase;
 use crate::registry::watch_scope::{Listed, WatchSet};
-use crate::registry::{apply, needed_networks, slots};
+use crate::registry::{apply, needed_networks};
 use crate::{Error, schema};
 
 /// Initial delay between attempts to reach the store. It doubles after each failure.

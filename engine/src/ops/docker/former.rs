@@ -10,11 +10,12 @@ use ledger::PreviousAssignment;
 use model::{Name, Network};
 use store::Txn;
 
+use crate::addresses::{docker_assignments, previous};
 use crate::context::Context;
-use crate::registry::{docker_assignments, runtime_networks};
+use crate::registry::runtime_networks;
+use crate::schema;
 use crate::schema::epoch::MAX_SHARED_OPERATIONS;
 use crate::schema::sticky;
-use crate::{registry, schema};
 
 const PREFIX: &str = "former-network/";
 /// The number of networks that a host remembers.
@@ -78,7 +79,7 @@ pub(super) fn restore_assignments(cx: &Context, network: &Network, name: &Name) 
             records.push((format!("{prefix}{key}/"), schema::json(old)));
         }
     }
-    registry::sticky::load_previous_assignments(
+    previous::load_previous_assignments(
         &mut registry,
         records.iter().map(|(key, value)| (key.as_str(), value.as_slice())),
     );

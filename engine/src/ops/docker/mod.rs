@@ -4,7 +4,6 @@
 //! link into the container itself. Other runtimes make a single call to [`crate::ops::attach`].
 
 mod accept_ra;
-mod address;
 pub(crate) mod binding;
 mod definition;
 pub(crate) mod endpoint;

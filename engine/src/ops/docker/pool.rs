@@ -11,12 +11,13 @@ use ipnet::IpNet;
 use model::{Container, ErrorCode, Name, Network};
 
 use crate::Error;
+use crate::addresses::offer;
+use crate::addresses::offer::AddressRequest;
 use crate::context::Context;
 use crate::host::addresses;
 use crate::machine::system;
 use crate::managers::set::Managers;
-use crate::ops::docker::address::AddressRequest;
-use crate::ops::docker::{address, pending_pools};
+use crate::ops::docker::pending_pools;
 use crate::ops::runtime_names;
 use crate::registry::pools::{PendingPool, PoolId};
 use crate::registry::{Registry, pools, runtime_networks};
@@ -213,7 +214,7 @@ pub(crate) fn request_container_address(
     }
 
     let request = address.map_or(AddressRequest::In(id.subnet), AddressRequest::Address);
-    address::offer(cx, managers, &network.id, request, candidates)
+    offer::offer(cx, managers, &network.id, request, candidates)
 }
 
 /// Releases an address that [`request_address`] reserved.
@@ -222,7 +223,7 @@ pub(crate) fn release_address(cx: &Context, managers: &Managers, id: &PoolId, ad
         return if runtime_networks::is_reserved(&network, address) {
             Ok(())
         } else {
-            address::withdraw(cx, managers, &network, address)
+            offer::withdraw(cx, managers, &network, address)
         };
     }
 

@@ -2,13 +2,9 @@
 
 pub(crate) mod detach;
 pub(crate) mod evicted;
-pub(crate) mod failover;
-pub(crate) mod kept;
 pub(crate) mod links;
 pub(crate) mod permission;
 pub(crate) mod readiness;
 pub(crate) mod sandbox;
-pub(crate) mod shortage;
-pub(crate) mod sticky;
 pub(crate) mod target;
 pub(crate) mod teardown;

@@ -5,8 +5,9 @@ use ledger::Holder;
 use model::{Endpoint, Network};
 
 use crate::Error;
+use crate::addresses::removal;
 use crate::context::Context;
-use crate::host::{persist, removal, sandbox};
+use crate::host::{persist, sandbox};
 use crate::managers::set::Managers;
 use crate::ops::endpoint::links;
 use crate::records::intent::Subject;

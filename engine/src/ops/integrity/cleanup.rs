@@ -9,8 +9,8 @@ use plan::{LinkTag, Op};
 use serde_json::Value;
 use store::{Change, Entry, Store, Txn};
 
+use crate::addresses::claims;
 use crate::context::Context;
-use crate::host::claims;
 use crate::managers::dhcp::keys;
 use crate::managers::set::Managers;
 use crate::ops::integrity::scan;

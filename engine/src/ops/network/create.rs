@@ -8,6 +8,7 @@ use model::view::{DryRun, NetworkCreated};
 use model::{EndpointId, ErrorCode, Network, NetworkId, NetworkSpec, Resolved};
 use plan::LinkPlan;
 
+use crate::addresses::allocate;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::host::{guard, lan};
@@ -20,9 +21,9 @@ use crate::messages::events::EventKind;
 use crate::ops::network::draft::Draft;
 use crate::ops::network::{bridge_vlan, default_subnet, draft, inspect, local_parent, parent, teardown};
 use crate::records::intent::{Intent, Subject};
+use crate::registry::Registry;
 use crate::registry::phase::Phase;
 use crate::registry::request::EndpointRequest;
-use crate::registry::{Registry, allocate};
 use crate::request::reference;
 use crate::{Error, schema};
 

@@ -3,10 +3,10 @@
 use model::{Network, ProvisionedLink};
 use plan::LinkTag;
 
+use crate::addresses::{claims, reuse};
 use crate::context::Context;
-use crate::host::{claims, links};
+use crate::host::links;
 use crate::managers::set::Managers;
-use crate::ops::endpoint::sticky;
 use crate::ops::network::{bridge_vlan, local_parent};
 use crate::records::intent::Subject;
 use crate::registry::excluded_addresses;
@@ -43,7 +43,7 @@ pub(crate) fn teardown_network(
     cx.records.delete_local_records(network, parents)?;
     local_parent::forget(cx, network)?;
     forget_network(cx, network, parents);
-    sticky::delete_sticky_records(cx, &network.id);
+    reuse::delete_sticky_records(cx, &network.id);
     release_parent(cx, managers, network);
     cx.intents.clear(Subject::Network(network.id.clone()))
 }

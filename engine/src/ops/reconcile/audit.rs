@@ -4,19 +4,20 @@ use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, LinkName, Network};
 
+use crate::Error;
+use crate::addresses::kept;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::host::{netns, obsolete};
 use crate::managers::set::Managers;
 use crate::messages::findings;
 use crate::ops::docker::{binding, lease, link, pending_pools, release, session};
-use crate::ops::endpoint::{detach, evicted, kept};
+use crate::ops::endpoint::{detach, evicted};
 use crate::ops::integrity::cleanup;
 use crate::ops::network::teardown;
 use crate::ops::reconcile::{claims, intents, repair};
 use crate::ops::{orphans, sandbox};
 use crate::registry::Registry;
-use crate::{Error, host};
 
 /// The number of healthy networks with local endpoints that one periodic audit inspects.
 const NETWORKS_PER_AUDIT: usize = 64;
@@ -52,7 +53,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
     done.extend(pending_pools::sweep(cx, dry_run)?);
     if !dry_run {
         kept::expire(cx);
-        outcome = outcome.and(obsolete::delete_all(cx)).and(host::claims::flush(cx));
+        outcome = outcome.and(obsolete::delete_all(cx)).and(crate::addresses::claims::flush(cx));
         lease::sweep_advances(cx, managers);
         evicted::sweep(cx)?;
         release::finish_removals(cx, managers);

@@ -7,13 +7,11 @@ use model::view::Finding;
 use model::{Endpoint, FindingCode, HostId, Network};
 use store::{Entry, Txn};
 
+use crate::addresses::{claims, reuse, slots};
 use crate::context::Context;
-use crate::host::claims;
 use crate::managers::set::Managers;
 use crate::messages::findings;
-use crate::ops::endpoint::sticky;
 use crate::ops::integrity::validate;
-use crate::registry::slots;
 use crate::schema::claim::Claim;
 use crate::schema::{access, host_addresses};
 use crate::{Error, schema};
@@ -216,7 +214,7 @@ pub(super) fn collect_orphans(cx: &Context, dry_run: bool) -> Result<Vec<Finding
     let (entries, _) = cx.store.list("").map_err(Error::store("list", "IP allocations"))?;
     cx.registry.lock().sweeps.set_store_bytes(entries.iter().map(|entry| entry.key.len() + entry.value.len()).sum());
     if !dry_run {
-        sticky::delete_orphaned_sticky_records(cx, &entries)?;
+        reuse::delete_orphaned_sticky_records(cx, &entries)?;
     }
 
     let mut done = Vec::new();

@@ -6,8 +6,9 @@ use kernel::Netns;
 use model::Sandbox;
 
 use crate::Error;
+use crate::addresses::claims;
 use crate::context::Context;
-use crate::host::{claims, netns, test_link};
+use crate::host::{netns, test_link};
 use crate::managers::set::Managers;
 use crate::ops::docker::pending_pools;
 use crate::ops::network::late_parent;

@@ -6,10 +6,10 @@
 use model::{Endpoint, EndpointId, ErrorCode, Name, Network};
 use store::{Entry, Txn};
 
+use crate::addresses::slots;
 use crate::messages::events::EventKind;
 use crate::records::Detach;
 use crate::records::cluster::{ClusterRecords, conflict, local_copies, outage, snapshot};
-use crate::registry::slots;
 use crate::schema::claim::Claim;
 use crate::schema::{access, ownership};
 use crate::{Error, schema};

@@ -104,7 +104,7 @@ fn is_free(registry: &Registry, last: u8) -> bool {
 
 /// Simulates a local attach that was committed at `revision`.
 fn attach_local(registry: &mut Registry, endpoint: &Endpoint, revision: u64) {
-    crate::registry::slots::load_endpoint(registry, &net(), endpoint).unwrap();
+    crate::addresses::slots::load_endpoint(registry, &net(), endpoint).unwrap();
     registry.endpoints.set_written(&endpoint.id, revision);
 }
 
@@ -174,9 +174,9 @@ fn own_record_without_an_endpoint_is_obsolete_and_outlived_by_its_claim() {
     registry.is_recovered = true;
     adopt(&mut registry, &local_host(), &full_listing(&entries, 2), false);
     assert_eq!(Vec::from_iter(registry.obsolete.keys()), [&gone.id]);
-    assert_eq!(crate::registry::slots::due(&registry).count(), 0);
+    assert_eq!(crate::addresses::slots::due(&registry).count(), 0);
     registry.obsolete.clear();
-    assert_eq!(crate::registry::slots::due(&registry).count(), 1);
+    assert_eq!(crate::addresses::slots::due(&registry).count(), 1);
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn containers_that_swapped_addresses_keep_both_records_if_they_stop_together() {
     let db = named(4, "db", 10);
     registry.add_endpoint(&web, Phase::Ready);
     let evicted =
-        |registry: &Registry| crate::registry::sticky::departure(registry, &net(), &web, then).unwrap().evicted;
+        |registry: &Registry| crate::addresses::previous::departure(registry, &net(), &web, then).unwrap().evicted;
     assert_eq!(evicted(&registry), ["192.168.0.10"]);
     registry.add_endpoint(&db, Phase::Removing);
     assert_eq!(evicted(&registry), [""; 0]);

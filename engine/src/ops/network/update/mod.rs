@@ -10,13 +10,13 @@ use model::update::{NetworkUpdate, NetworkUpdated, changes};
 use model::{ErrorCode, Name, NameKind, Network, NetworkId};
 use store::{Entry, Txn};
 
+use crate::addresses::kept;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::machine::system;
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
-use crate::ops::endpoint::kept;
 use crate::ops::network::{draft, inspect, rollout};
 use crate::registry::{learned_subnets, pools, request, runtime_networks, updates};
 use crate::schema::epoch::MAX_SHARED_OPERATIONS;

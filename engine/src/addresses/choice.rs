@@ -60,7 +60,7 @@ pub(crate) fn choose_except(
     previous: Option<&PreviousAssignment>,
     reach: Reach,
 ) -> Result<IpAddr, Error> {
-    if let Some(address) = registry.ledger.choose(&Ranges { registry, network, ranges, forbidden }, previous, reach) {
+    if let Some(address) = registry.ledger().choose(&Ranges { registry, network, ranges, forbidden }, previous, reach) {
         return Ok(address);
     }
 
@@ -78,7 +78,7 @@ pub(crate) fn may_return(
     reach: Reach,
 ) -> bool {
     registry.addresses.allocator.is_allocatable(&network.name, address)
-        && registry.ledger.may_return(&schema::claim_key(network, address), &old.holder, reach)
+        && registry.ledger().may_return(&schema::claim_key(network, address), &old.holder, reach)
 }
 
 /// Returns what stopped containers had on `network`, according to the ledger and to the hints in the store. Each comes
@@ -87,8 +87,10 @@ pub(crate) fn assignments<'a>(
     registry: &'a Registry,
     network: &NetworkId,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, Option<u64>)> + use<'a> {
-    let own =
-        registry.ledger.unattached(network).filter_map(|slot| Some((&slot.last.as_ref()?.assignment, slot.recency())));
+    let own = registry
+        .ledger()
+        .unattached(network)
+        .filter_map(|slot| Some((&slot.last.as_ref()?.assignment, slot.recency())));
     own.chain(registry.previous_assignments.on(network).map(|(_, hint)| (hint, None)))
 }
 

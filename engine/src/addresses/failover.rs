@@ -8,13 +8,14 @@ use std::net::IpAddr;
 
 use model::{Endpoint, MacAddr, Network};
 
+use crate::addresses::previous;
 use crate::context::Context;
 use crate::error::outage::Outage;
 use crate::machine::system;
 use crate::messages::events::EventKind;
 use crate::registry::{Registry, in_use, request};
 use crate::schema::{access, sticky};
-use crate::{Error, registry, schema};
+use crate::{Error, schema};
 
 /// Releases the endpoints on failed hosts that have one of `addresses` or `mac`, if `network` allows that.
 ///
@@ -69,7 +70,7 @@ fn failed_holders(registry: &Registry, network: &Network, addresses: &[IpAddr], 
 /// Deletes the record and the claims of `holder`, unless its host has registered again.
 fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Error> {
     // Remember the addresses, so that a container that specifies only some of them gets the others too.
-    let departure = registry::sticky::departure(&cx.registry.lock(), network, holder, system::now());
+    let departure = previous::departure(&cx.registry.lock(), network, holder, system::now());
     let txn = schema::delete_endpoint(network, holder).absent(schema::host_key(&holder.host));
     let txn = sticky::add(txn, &network.id, departure.as_ref());
     let failed = cx.records.failed("take over the addresses of container", holder.display_name());
@@ -86,7 +87,7 @@ fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Err
             registry.addresses.remove_remote_claim(&schema::claim_key(network, address.addr()));
         }
         if let Some(departure) = departure {
-            registry::sticky::remember(&mut registry, &network.id, departure);
+            previous::remember(&mut registry, &network.id, departure);
         }
         in_use::host_name(&registry, &holder.host).unwrap_or_default()
     };

@@ -9,7 +9,8 @@ use std::cmp::Reverse;
 use ledger::{Holder, PreviousAssignment, Reach};
 use model::{Container, Network, Runtime};
 
-use crate::registry::{Registry, choice, slots};
+use crate::addresses::{choice, slots};
+use crate::registry::Registry;
 
 /// Returns whether `container` is one of the `candidates`. Its ID identifies a container that was renamed.
 pub(crate) fn is_candidate(candidates: &[Container], container: &Container) -> bool {

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use ledger::{Keep, PreviousAssignment};
 use model::{Endpoint, MacAddr, Network, NetworkId, Runtime, Timestamp};
 
+use crate::addresses::{choice, docker_assignments, slots};
 use crate::registry::index::Key;
 use crate::registry::request::EndpointRequest;
-use crate::registry::{Registry, choice, docker_assignments, request, slots};
+use crate::registry::{Registry, request};
 use crate::schema::sticky;
 use crate::schema::sticky::Departure;
 use crate::{Error, schema};

@@ -10,13 +10,13 @@ use ledger::{Input, Offer, Place, Reach};
 use model::{Container, ErrorCode, Network, NetworkId};
 use store::Txn;
 
+use crate::addresses::shortage::Shortage;
+use crate::addresses::{allocate, choice, claims, docker_assignments, failover, recall, slots};
 use crate::context::Context;
-use crate::host::{claims, recall};
 use crate::managers::probe::addresses;
 use crate::managers::set::Managers;
-use crate::ops::endpoint::shortage::Shortage;
-use crate::ops::endpoint::{detach, failover};
-use crate::registry::{Registry, allocate, choice, docker_assignments, slots};
+use crate::ops::endpoint::detach;
+use crate::registry::Registry;
 use crate::{Error, schema};
 
 /// The maximum number of dynamic addresses to try when other hosts claim them first.
@@ -28,7 +28,7 @@ const UPDATE_DELAY: Duration = Duration::from_millis(20);
 
 /// The address that Docker requests from a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AddressRequest {
+pub(crate) enum AddressRequest {
     /// A specific address.
     Address(IpAddr),
     /// Any address in this subnet.
@@ -37,8 +37,8 @@ pub(super) enum AddressRequest {
 
 /// Sets an address aside for a future endpoint, and returns it with its subnet's prefix length.
 ///
-/// `candidates` are the containers that may be asking. See [`crate::registry::docker_assignments`].
-pub(super) fn offer(
+/// `candidates` are the containers that may be asking. See [`crate::addresses::docker_assignments`].
+pub(crate) fn offer(
     cx: &Context,
     managers: &Managers,
     network: &NetworkId,
@@ -63,7 +63,7 @@ pub(super) fn offer(
 }
 
 /// Ends the offer of `address`. What happens to an endpoint's address does not depend on this call.
-pub(super) fn withdraw(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
+pub(crate) fn withdraw(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
     // After a crash, Docker releases the address of a dead container and asks for it again at once.
     let holders = cx.registry.lock().holders(network, address);
     if !holders.is_empty() {

@@ -4,9 +4,10 @@ use ledger::{Effect, Input, Keep, Ticket};
 use model::EndpointId;
 use store::{Entry, Txn};
 
+use crate::addresses::slots;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
-use crate::registry::{Registry, slots};
+use crate::registry::Registry;
 use crate::schema::claim::Claim;
 use crate::schema::{access, claim};
 use crate::{Error, schema};

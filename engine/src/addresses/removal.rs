@@ -4,13 +4,14 @@ use ledger::{Input, Keep, PreviousAssignment, Stop};
 use model::{Endpoint, EndpointId, Network};
 use store::Pending;
 
+use crate::addresses::claims::Work;
+use crate::addresses::{choice, claims, previous, slots};
 use crate::context::Context;
-use crate::host::claims::Work;
-use crate::host::{claims, obsolete};
+use crate::host::obsolete;
 use crate::machine::system;
-use crate::registry::{Registry, choice, slots};
+use crate::registry::Registry;
 use crate::schema::{access, sticky};
-use crate::{Error, registry, schema};
+use crate::{Error, schema};
 
 /// Removes `endpoint`, whose addresses stay in use until `unlink` has deleted its interfaces. `has_run` is false after
 /// a failed attach, which must not replace what is known about the previous user of the addresses.
@@ -29,8 +30,7 @@ pub(crate) fn remove_endpoint(
 
     let is_online = cx.records.outage().is_none();
     let mut registry = cx.registry.lock();
-    let departure =
-        if has_run { registry::sticky::departure(&registry, network, endpoint, system::now()) } else { None };
+    let departure = if has_run { previous::departure(&registry, network, endpoint, system::now()) } else { None };
     let stop = has_run.then(|| describe_stop(&registry, network, endpoint));
     let mut work = stop_addresses(&mut registry, &endpoint.id, stop.as_ref(), is_online);
     drop(registry);
@@ -58,7 +58,7 @@ pub(crate) fn remove_endpoint(
     if !is_deleted {
         registry.obsolete.insert(endpoint.id.clone(), endpoint.clone());
     } else if let Some(departure) = departure {
-        registry::sticky::remember(&mut registry, &network.id, departure);
+        previous::remember(&mut registry, &network.id, departure);
     }
     drop(registry);
 

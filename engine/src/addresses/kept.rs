@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use ledger::{Input, Keep, Slot};
 use model::{Network, NetworkId, Runtime};
 
+use crate::addresses::{claims, recall, slots};
 use crate::context::Context;
-use crate::host::{claims, recall};
 use crate::machine::system;
-use crate::registry::slots;
 use crate::{Error, schema};
 
 /// Releases the addresses of the container or sandbox `id`, which was removed.

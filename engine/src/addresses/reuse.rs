@@ -8,17 +8,17 @@ use ledger::{Holder, Keep, PreviousAssignment};
 use model::{Endpoint, HostId, MacAddr, Network, NetworkId, Runtime};
 use store::{Entry, Txn};
 
+use crate::addresses::{choice, claims, previous, recall, slots};
 use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
-use crate::host::{claims, recall};
 use crate::machine::system;
 use crate::managers::set::Managers;
 use crate::registry::index::Key;
 use crate::registry::request::EndpointRequest;
-use crate::registry::{Registry, choice, request, slots};
+use crate::registry::{Registry, request};
 use crate::schema::epoch::MAX_SHARED_OPERATIONS;
 use crate::schema::sticky;
-use crate::{Error, registry, schema};
+use crate::{Error, schema};
 
 /// How long a Nomad allocation waits for the detach of the one that it may be replacing to begin, and to finish.
 const DETACH_START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,9 +57,7 @@ pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &Endp
         let registry = cx.registry.lock();
         let is_detaching = replicas.iter().any(|id| registry.endpoints.is_changing(id));
         let timeout = if is_detaching { DETACH_TIMEOUT } else { DETACH_START_TIMEOUT };
-        if started.elapsed() >= timeout
-            || registry::sticky::restorable_assignment(&registry, &network, request).is_some()
-        {
+        if started.elapsed() >= timeout || previous::restorable_assignment(&registry, &network, request).is_some() {
             return;
         }
         drop(registry);
@@ -70,11 +68,11 @@ pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &Endp
 /// Recalls the addresses that a container had on another host, unless it has previous addresses that are free.
 pub(crate) fn recall_previous_addresses(cx: &Context, network: &Network, request: &EndpointRequest) {
     let registry = cx.registry.lock();
-    let previous = registry::sticky::previous_assignment(&registry, network, request, |old| {
+    let previous = previous::previous_assignment(&registry, network, request, |old| {
         !kept_elsewhere(&registry, network, request, old).is_empty()
     });
     let Some(previous) = previous else { return };
-    if registry::sticky::restorable_assignment(&registry, network, request).is_some_and(|free| free != previous) {
+    if previous::restorable_assignment(&registry, network, request).is_some_and(|free| free != previous) {
         return;
     }
     let addresses = kept_elsewhere(&registry, network, request, previous);
@@ -98,7 +96,7 @@ fn kept_elsewhere(
 
 /// Returns the addresses of `old` that neither a static address nor a lease replaces.
 fn dynamic_addresses(network: &Network, request: &EndpointRequest, old: &PreviousAssignment) -> Vec<IpAddr> {
-    let unleased = old.addresses.iter().copied().filter(|address| !registry::sticky::is_leased(network, *address));
+    let unleased = old.addresses.iter().copied().filter(|address| !previous::is_leased(network, *address));
     unleased.filter(|address| request.has_room_for(network, *address)).collect()
 }
 
@@ -106,7 +104,7 @@ fn dynamic_addresses(network: &Network, request: &EndpointRequest, old: &Previou
 /// that restarts immediately skips the probe.
 pub(crate) fn probe_sticky_addresses(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
     let registry = cx.registry.lock();
-    let Some(previous) = registry::sticky::restorable_assignment(&registry, network, request) else { return };
+    let Some(previous) = previous::restorable_assignment(&registry, network, request) else { return };
     let mut addresses = dynamic_addresses(network, request, previous);
     addresses.retain(|address| registry.addresses.allocator.is_allocatable(&network.name, *address));
     drop(registry);
@@ -128,8 +126,7 @@ pub(crate) fn restore_dhcp_identity(
     let identities =
         DhcpIdentities { host: &cx.this_host.id, registry: &registry, network, leased: leased.into_iter().collect() };
 
-    let mut previous =
-        registry::sticky::previous_assignment(&registry, network, request, |old| identities.of(old).is_some());
+    let mut previous = previous::previous_assignment(&registry, network, request, |old| identities.of(old).is_some());
     if previous.is_none() && request.reach.is_offline && request.holder().runtime == Some(Runtime::Docker) {
         // Only the identity of another container makes the server offer an address that this host holds.
         let ranges = choice::family_ranges(&registry, network, ipam::Family::V4);
@@ -162,7 +159,7 @@ impl DhcpIdentities<'_> {
         if !self.network.settings.driver.traits().has_own_mac {
             return self.derive(&old.holder);
         }
-        self.if_free(registry::sticky::previous_mac(self.registry, self.network, old)?)
+        self.if_free(previous::previous_mac(self.registry, self.network, old)?)
     }
 
     fn derive(&self, holder: &Holder) -> Option<MacAddr> {

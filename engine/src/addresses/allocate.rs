@@ -7,10 +7,11 @@ use ipnet::{IpNet, Ipv4Net};
 use ledger::{Input, PreviousAssignment, Reach, Slot};
 use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network};
 
+use crate::addresses::{choice, previous, slots};
 use crate::error::outage::Outage;
 use crate::registry::request::EndpointRequest;
 use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
-use crate::registry::{Registry, choice, in_use, request, slots, sticky};
+use crate::registry::{Registry, in_use, request};
 use crate::{Error, schema};
 
 /// Claims a specific address. If an endpoint uses it, the error names that endpoint.
@@ -95,7 +96,7 @@ pub(crate) fn claim_runtime_addresses(
 }
 
 fn claim_runtime_address(registry: &mut Registry, network: &Network, address: IpNet) -> Result<(), Error> {
-    let is_leased = sticky::is_leased(network, address.addr());
+    let is_leased = previous::is_leased(network, address.addr());
     let subnet = network.subnet_of(address.addr());
     if !subnet.is_some_and(|subnet| subnet.prefix.prefix_len() == address.prefix_len() || is_leased) {
         let subnets: Vec<_> = network.subnets.iter().map(|s| s.prefix.to_string()).collect();
@@ -194,7 +195,7 @@ fn inherited_mac(
     if let Some(previous) = previous
         && previous.addresses.iter().all(|old| interface.addresses().any(|new| new.addr() == *old))
     {
-        return sticky::previous_mac(registry, network, previous);
+        return previous::previous_mac(registry, network, previous);
     }
     if !reach.is_offline || (network.settings.mac == MacPolicy::Ipv4 && interface.addr.is_some()) {
         return None;
@@ -202,7 +203,7 @@ fn inherited_mac(
 
     // Other hosts cannot learn a new MAC address from the store now.
     let slot = slots::find(registry, network, interface.addresses().next()?.addr())?;
-    sticky::previous_mac(registry, network, &slot.last.as_ref()?.assignment)
+    previous::previous_mac(registry, network, &slot.last.as_ref()?.assignment)
 }
 
 fn claim_each(

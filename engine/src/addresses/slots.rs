@@ -18,7 +18,7 @@ pub(crate) fn place(network: &Network, address: IpAddr) -> Place {
 
 /// Returns what the ledger knows about `address`.
 pub(crate) fn find<'a>(registry: &'a Registry, network: &Network, address: IpAddr) -> Option<&'a Slot> {
-    registry.ledger.get(&schema::claim_key(network, address))
+    registry.ledger().get(&schema::claim_key(network, address))
 }
 
 /// Adds an endpoint from the local store at startup. Fails if another one has one of its addresses.
@@ -38,7 +38,7 @@ pub(crate) fn load_endpoint(registry: &mut Registry, network: &Network, endpoint
 
 /// Returns the latest revision at which the state of the claim `key` is known.
 pub(crate) fn known_revision(registry: &Registry, key: &str) -> u64 {
-    registry.ledger.get(key).map_or(0, |slot| slot.as_of).max(registry.addresses.remote_revision(key))
+    registry.ledger().get(key).map_or(0, |slot| slot.as_of).max(registry.addresses.remote_revision(key))
 }
 
 /// Records that the claim `key` did not exist at revision `as_of`.
@@ -46,7 +46,7 @@ pub(crate) fn observe_absence(registry: &mut Registry, key: &str, as_of: u64) {
     if registry.addresses.remote_revision(key) <= as_of {
         registry.addresses.remove_remote_claim(key);
     }
-    if let Some(slot) = registry.ledger.get(key) {
+    if let Some(slot) = registry.ledger().get(key) {
         registry.update_ledger(Input::Observed { place: slot.place.clone(), claim: None, as_of });
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn observe(registry: &mut Registry, host: &HostId, entry: &Entry, as_
     let own = claim.as_ref().filter(|claim| claim.host == *host);
     let own = own.map(|claim| OwnClaim { revision: *revision, recall: claim.recall });
 
-    let (place, own) = match registry.ledger.get(key) {
+    let (place, own) = match registry.ledger().get(key) {
         Some(slot) if *revision == 0 || as_of < slot.as_of => return,
         Some(slot) => (slot.place.clone(), own),
         None => {
@@ -82,7 +82,7 @@ pub(crate) fn observe(registry: &mut Registry, host: &HostId, entry: &Entry, as_
 
 /// Compares the ledger with a listing of all claims at `revision`.
 pub(crate) fn observe_all(registry: &mut Registry, host: &HostId, entries: &[Entry], revision: u64) {
-    let mut missing: BTreeSet<String> = registry.ledger.slots().map(|slot| slot.place.key.clone()).collect();
+    let mut missing: BTreeSet<String> = registry.ledger().slots().map(|slot| slot.place.key.clone()).collect();
     for entry in entries {
         let is_known = missing.remove(&entry.key);
         if is_known || schema::claim::belongs_to(&entry.value, host) {
@@ -96,7 +96,7 @@ pub(crate) fn observe_all(registry: &mut Registry, host: &HostId, entries: &[Ent
 
 /// Extends `txn` so that it commits only if the claims `keys` are this host's afterward. Pass the tickets to [`grant`].
 pub(crate) fn prove(registry: &Registry, host: &HostId, keys: &[String], mut txn: Txn) -> (Txn, Vec<Ticket>) {
-    for slot in keys.iter().filter_map(|key| registry.ledger.get(key)) {
+    for slot in keys.iter().filter_map(|key| registry.ledger().get(key)) {
         let key = &slot.place.key;
         txn = match slot.proof() {
             Proof::Unchanged(revision) => txn.unchanged(key, revision),
@@ -111,7 +111,7 @@ pub(crate) fn prove(registry: &Registry, host: &HostId, keys: &[String], mut txn
 /// Returns the tickets for the claims that `txn` is about to write.
 pub(crate) fn tickets(registry: &Registry, txn: &Txn) -> Vec<Ticket> {
     let puts = txn.changes.iter().filter(|change| matches!(change, Change::Put { .. }));
-    puts.filter_map(|put| registry.ledger.get(put.key())).map(Slot::ticket).collect()
+    puts.filter_map(|put| registry.ledger().get(put.key())).map(Slot::ticket).collect()
 }
 
 /// Records that the claims of `tickets` were written at `revision`.
@@ -123,14 +123,14 @@ pub(crate) fn grant(registry: &mut Registry, tickets: Vec<Ticket>, revision: u64
 
 /// Returns whether a container that the registry lacks could be using the address of the claim `key`.
 pub(crate) fn may_have_unknown_user(registry: &Registry, key: &str) -> bool {
-    let is_held = registry.ledger.get(key).is_some_and(|slot| slot.is_held);
+    let is_held = registry.ledger().get(key).is_some_and(|slot| slot.is_held);
     let is_uncertain = !registry.is_recovered || registry.twin.is_some();
     (is_uncertain && !is_held) || schema::parse_claim(key).is_some_and(|address| registry.orphans.use_address(address))
 }
 
 /// Returns the addresses that are due and can be flushed now. A claim must outlive every record with its address.
 pub(crate) fn due(registry: &Registry) -> impl Iterator<Item = &Slot> {
-    registry.ledger.due().filter(|slot| can_flush(registry, &slot.place))
+    registry.ledger().due().filter(|slot| can_flush(registry, &slot.place))
 }
 
 fn can_flush(registry: &Registry, place: &Place) -> bool {
@@ -140,7 +140,7 @@ fn can_flush(registry: &Registry, place: &Place) -> bool {
 
 /// Lowers the protection of the unattached addresses that `is_selected` accepts to `keep`.
 pub(crate) fn demote(registry: &mut Registry, keep: Keep, is_selected: impl Fn(&Slot) -> bool) {
-    let selected = registry.ledger.slots().filter(|slot| slot.user.is_none() && is_selected(slot));
+    let selected = registry.ledger().slots().filter(|slot| slot.user.is_none() && is_selected(slot));
     let keys: Vec<String> = selected.map(|slot| slot.place.key.clone()).collect();
     for key in keys {
         registry.update_ledger(Input::Demote(key, keep));

@@ -7,8 +7,8 @@ use ledger::{Reach, Recall};
 use model::{AddressRange, ErrorCode, HostId, Network};
 
 use crate::Error;
+use crate::addresses::recall;
 use crate::context::Context;
-use crate::host::recall;
 use crate::managers::set::Managers;
 
 /// Maximum number of retries after store outages. A store that rejects every write looks like a series of short ones.

@@ -11,9 +11,9 @@ use ledger::{Reach, Recall};
 use model::{AddressRange, ErrorCode, HostId, Network};
 use store::Txn;
 
+use crate::addresses::{choice, claims, slots};
 use crate::context::Context;
-use crate::host::claims;
-use crate::registry::{choice, in_use, slots};
+use crate::registry::in_use;
 use crate::schema::access;
 use crate::schema::claim::Claim;
 use crate::{Error, schema};

@@ -1,0 +1,16 @@
+//! Decides which IP addresses a container gets, and keeps the ledger, the allocator and the stores in step.
+
+pub(crate) mod allocate;
+pub(crate) mod choice;
+pub(crate) mod claims;
+pub(crate) mod docker_assignments;
+pub(crate) mod failover;
+pub(crate) mod hints;
+pub(crate) mod kept;
+pub(crate) mod offer;
+pub(crate) mod previous;
+pub(crate) mod recall;
+pub(crate) mod removal;
+pub(crate) mod reuse;
+pub(crate) mod shortage;
+pub(crate) mod slots;
