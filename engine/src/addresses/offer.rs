@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use ledger::{Input, Offer, Place, Reach};
-use model::{Container, ErrorCode, Network, NetworkId};
+use model::{Container, Endpoint, ErrorCode, Network, NetworkId};
 use store::Txn;
 
 use crate::addresses::shortage::Shortage;
@@ -15,8 +15,9 @@ use crate::addresses::{allocate, choice, claims, docker_assignments, failover, r
 use crate::context::Context;
 use crate::managers::probe::addresses;
 use crate::managers::set::Managers;
-use crate::ops::endpoint::detach;
+use crate::ops::endpoint::{detach, teardown};
 use crate::registry::Registry;
+use crate::registry::index::Key;
 use crate::{Error, schema};
 
 /// The maximum number of dynamic addresses to try when other hosts claim them first.
@@ -124,6 +125,9 @@ fn prepare(
     request: AddressRequest,
     candidates: &[Container],
 ) -> Result<(), Error> {
+    let name = if let [container] = candidates { container.name.as_ref() } else { None };
+    teardown::finish_failed(cx, managers, network, name)?;
+
     let requested = if let AddressRequest::Address(address) = request { vec![address] } else { Vec::new() };
     managers.host_access.reject_own_address(network, &requested, false)?;
     failover::release_failed_holders(cx, network, &requested, None)?;
@@ -141,6 +145,7 @@ fn prepare(
             managers.probe.ensure_addresses_unused(cx, network, &requested)
         }
         AddressRequest::In(subnet) => {
+            detach::detach_stale(cx, managers, endpoints_of(cx, candidates))?;
             managers.probe.probe_next(cx, network)?;
             let likely = choose(&cx.registry.lock(), network, subnet, candidates, Reach::default());
             let unprobed = managers.probe.filter_unprobed(network, Vec::from_iter(likely));
@@ -148,6 +153,13 @@ fn prepare(
             Ok(())
         }
     }
+}
+
+/// Returns the endpoints that have the name of one of the `candidates`.
+fn endpoints_of(cx: &Context, candidates: &[Container]) -> Vec<Endpoint> {
+    let registry = cx.registry.lock();
+    let names = candidates.iter().filter_map(|candidate| candidate.name.clone());
+    names.flat_map(|name| registry.endpoints.with(Key::Identity(name))).cloned().collect()
 }
 
 fn choose(

@@ -66,6 +66,14 @@ use crate::registry::sync::SyncState;
 use crate::request::reference;
 use crate::{Error, ObjectKind, schema};
 
+/// The arguments with which to repeat the teardown of an endpoint.
+#[derive(Debug, Clone)]
+pub(crate) struct FailedTeardown {
+    pub(crate) network: Network,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) has_run: bool,
+}
+
 /// The networks, endpoints and hosts that this host knows. One lock guards them, so reservations are atomic.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Registry {
@@ -94,6 +102,8 @@ pub(crate) struct Registry {
     ledger: Ledger,
     /// This host's endpoints that no longer exist, but may still have a record in the shared store.
     pub(crate) obsolete: BTreeMap<EndpointId, Endpoint>,
+    /// The endpoints whose containers have stopped, but whose removal has failed.
+    pub(crate) failed_teardowns: BTreeMap<EndpointId, FailedTeardown>,
     /// Whether startup has found all running containers, including those whose records are lost.
     pub(crate) is_recovered: bool,
     /// Another running host that has replaced this one's registration, because it has the same ID.

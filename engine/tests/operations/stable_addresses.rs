@@ -204,6 +204,30 @@ fn lease_is_kept_if_docker_releases_it_during_the_teardown() {
     release_during_teardown(DHCP);
 }
 
+fn restart_on_a_full_disk(network: TestNetwork) {
+    let mut failures = Vec::new();
+    for case in Case::all(&[Podman, Cni, Docker26, Docker29]) {
+        let (host, mut web, before) = case.start(network);
+        host.local_writes.fail_all();
+        web.stop(&host);
+        web.start(&host).unwrap_err();
+
+        host.local_writes.resume();
+        failures.extend(restart(&host, &mut web, &before, &format!("{case:?}")));
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn address_is_kept_if_the_disk_is_full_during_a_restart() {
+    restart_on_a_full_disk(POOL);
+}
+
+#[test]
+fn lease_is_kept_if_the_disk_is_full_during_a_restart() {
+    restart_on_a_full_disk(DHCP);
+}
+
 fn run_jobs_while_stopped(network: TestNetwork) {
     let mut failures = Vec::new();
     for case in Case::all(&[Podman, Cni, Docker26, Docker29]) {

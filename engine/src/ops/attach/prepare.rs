@@ -17,7 +17,7 @@ use crate::managers::overlay::gossip;
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::endpoint;
-use crate::ops::endpoint::detach;
+use crate::ops::endpoint::{detach, teardown};
 use crate::ops::network::{first_use, late_parent};
 use crate::registry::index::Key;
 use crate::registry::request::EndpointRequest;
@@ -155,6 +155,7 @@ pub(super) fn prepare(
         }
     }
 
+    teardown::finish_failed(cx, managers, &network, workload.request.holder().container.name.as_ref())?;
     failover::release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
     recall::recall_addresses(cx, &network, &workload.addresses())?;
     reuse::recall_previous_addresses(cx, &network, &workload.request);

@@ -15,6 +15,7 @@ use crate::ops::endpoint::{permission, target, teardown};
 use crate::ops::orphans;
 use crate::ops::view::objects;
 use crate::records::intent::Intent;
+use crate::registry::FailedTeardown;
 use crate::registry::phase::Phase;
 use crate::request::caller::Caller;
 
@@ -65,7 +66,12 @@ pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
     drop(registry);
 
     if let Err(error) = cx.intents.write(&Intent::endpoint(&network, &endpoint)) {
-        cx.registry.lock().endpoints.enter(id, Phase::Ready);
+        let mut registry = cx.registry.lock();
+        registry.endpoints.enter(id, Phase::Ready);
+        // Docker has forgotten the endpoint, whatever the response.
+        if endpoint.is_docker() {
+            registry.failed_teardowns.insert(id.clone(), FailedTeardown { network, endpoint, has_run: true });
+        }
         return Err(error);
     }
 

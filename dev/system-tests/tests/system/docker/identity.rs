@@ -1,9 +1,12 @@
 //! Tests that Docker containers keep their addresses, and that Trunkline shows their names.
 
-use testkit::{DhcpServer, until};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use testkit::{DhcpServer, Dockerd, TestDaemon, until};
 
 use crate::fixtures::advice;
-use crate::fixtures::docker::{DockerHost, lan};
+use crate::fixtures::docker::{DockerHost, PLUGINS, lan};
 
 const CREATE: &str = "network create -d trunkline-macvlan -o parent=eth0";
 /// MAC addresses are random, so that a repeated one proves that it was restored.
@@ -66,6 +69,37 @@ fn container_keeps_addresses_with_dhcp() {
         DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &["--no-ping", "--dhcp-sequential-ip"]).unwrap();
     let node = DockerHost::start(&host);
     assert_keeps_addresses_in_any_order(&node, DHCP);
+}
+
+#[test]
+fn failed_write_during_a_stop_changes_no_address() {
+    let (host, _router) = lan();
+    // With this signal ignored, a write beyond the file size limit fails. The log is exempt, because it is a pipe.
+    let directory = tempfile::tempdir().unwrap();
+    let wrapper = directory.path().join("trunkline");
+    let program = testkit::program().unwrap();
+    let script = format!("#!/bin/bash\ntrap '' XFSZ\nexec {} \"$@\" 2> >(cat >&2)\n", program.display());
+    fs::write(&wrapper, script).unwrap();
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+
+    let daemon = TestDaemon::start_program_with(&host, &wrapper, &PLUGINS).unwrap();
+    let pid = daemon.pid().unwrap().to_string();
+    let dockerd = Dockerd::start_with(&host, &["--host", "unix:///run/docker.sock"]).unwrap();
+    let node = DockerHost { host: &host, daemon, dockerd };
+    node.docker(&format!("{CREATE} --ipam-driver trunkline {SUBNETS} lan"));
+    node.start_container("--net lan", "web");
+    let before = addresses(&node, "web");
+
+    // The first limit stops only the store, and the second one also the intent.
+    for limit in ["--fsize=4096:", "--fsize=0:"] {
+        until!(node.endpoints().iter().all(|endpoint| endpoint["container"]["id"].is_string()));
+        host.run("prlimit", ["--pid", &pid, limit]).unwrap();
+        node.docker("stop -t 0 web");
+        host.run("prlimit", ["--pid", &pid, "--fsize=unlimited:"]).unwrap();
+        node.docker("start web");
+        assert_eq!(addresses(&node, "web"), before, "{limit}");
+    }
+    node.check();
 }
 
 /// Docker does not serve its API until it has started its containers, so only their ports tell them apart. Version 29
