@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ use crate::ops::cluster::{eviction, registration, remains};
 use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 use crate::ops::docker::network::RuntimeNetwork;
 use crate::ops::docker::pool::{Pool, PoolRequest};
-use crate::ops::docker::{endpoint, lease, naming, network, pool, release, session};
+use crate::ops::docker::{endpoint, lease, naming, network, pool, release, session, static_address};
 use crate::ops::endpoint::{detach, readiness};
 use crate::ops::local_view::LocalView;
 use crate::ops::metrics::Gauges;
@@ -534,9 +534,23 @@ impl Engine {
         endpoint::lease_address(&self.cx, &self.managers, network, request)
     }
 
-    /// Ends a lease from [`Engine::lease_address`], unless an endpoint has used it.
+    /// Reserves a static address for the next endpoint of the runtime's DHCP `network`, and returns it with its prefix
+    /// length.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the runtime's network is not bound, or if the address is in use or not on the LAN.
+    pub fn request_static_address(&self, network: &str, address: Ipv4Addr) -> Result<IpNet, Error> {
+        static_address::offer(&self.cx, &self.managers, network, address)
+    }
+
+    /// Gives up an address from [`Engine::lease_address`] or [`Engine::request_static_address`], unless an endpoint has
+    /// used it.
     pub fn cancel_lease(&self, network: &str, address: IpAddr) {
         lease::cancel(&self.cx, &self.managers, network, address);
+        if let Err(error) = static_address::withdraw(&self.cx, &self.managers, network, address) {
+            tracing::warn!(%address, %error, "failed to release a static address");
+        }
     }
 
     /// Releases an address to its pool.

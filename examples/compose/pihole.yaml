@@ -1,4 +1,5 @@
 # Pi-hole with its own address on the LAN, so that it sees each client and the host's ports 53 and 80 stay free.
+# Create the network first: see docs/recipes/lan.md.
 services:
   pihole:
     image: pihole/pihole
@@ -15,12 +16,4 @@ volumes:
   settings:
 
 networks:
-  lan:
-    driver: trunkline-macvlan
-    driver_opts: { parent: auto, host_access: "true" }
-    ipam:
-      driver: trunkline
-      config:
-        - subnet: 192.168.1.0/24
-          gateway: 192.168.1.1
-          ip_range: 192.168.1.248/30 # Also outside the pool. The host takes one of these addresses.
+  lan: { external: true }

@@ -1,4 +1,5 @@
 # A reverse proxy with its own address on the LAN, in front of an application that only the proxy can reach.
+# Create the network first: see docs/recipes/lan.md.
 services:
   proxy:
     image: caddy
@@ -13,9 +14,6 @@ services:
     networks: [backend, default] # The default network gives the application access to the internet.
 
 networks:
-  lan:
-    driver: trunkline-macvlan
-    driver_opts: { parent: auto, dhcp: "true", host_access: "true" }
-    ipam: { driver: trunkline }
+  lan: { external: true }
   backend:
     internal: true # Keeps the proxy's default route on the LAN, so that it can answer clients beyond the router.

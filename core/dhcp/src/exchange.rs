@@ -25,6 +25,9 @@ const NAK_GRACE: Duration = Duration::from_secs(2);
 /// first. dnsmasq takes three seconds to make an offer.
 const FALLBACK_DELAY: Duration = Duration::from_secs(5);
 
+/// The number of DHCPNAKs that an exchange records. Any device can send them.
+const MAX_REFUSALS: usize = 16;
+
 /// The purpose of a DHCPv4 exchange.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
@@ -85,6 +88,17 @@ pub enum Outcome {
     TimedOut(Option<Unusable>),
 }
 
+/// A DHCPNAK.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// The server that sent it.
+    pub server: Ipv4Addr,
+    /// The address that the client had requested.
+    pub address: Ipv4Addr,
+    /// The server's error message.
+    pub reason: Option<String>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
     /// Waiting for offers (SELECTING).
@@ -116,6 +130,7 @@ pub struct Exchange {
     /// Whether a server has made a usable offer.
     has_offer: bool,
     last_nak: Option<(Ipv4Addr, Option<String>)>,
+    refusals: Vec<Refusal>,
     unusable: Option<Unusable>,
 }
 
@@ -143,6 +158,7 @@ impl Exchange {
             runner_up: None,
             has_offer: false,
             last_nak: None,
+            refusals: Vec::new(),
             unusable: None,
         }
     }
@@ -151,6 +167,11 @@ impl Exchange {
     #[must_use]
     pub fn with_policy(self, policy: Policy) -> Self {
         Self { policy, ..self }
+    }
+
+    /// Returns the DHCPNAKs received so far, without repetitions. They do not rule out a lease as the outcome.
+    pub fn refusals(&self) -> &[Refusal] {
+        &self.refusals
     }
 
     fn enter_phase(&mut self, phase: Phase, at: Duration) {
@@ -218,6 +239,13 @@ impl Exchange {
     }
 
     fn handle_nak(&mut self, now: Duration, reply: Reply) {
+        if let Some((address, _)) = self.requested {
+            let refusal = Refusal { server: reply.server, address, reason: reply.reason.clone() };
+            if self.refusals.len() < MAX_REFUSALS && !self.refusals.contains(&refusal) {
+                self.refusals.push(refusal);
+            }
+        }
+
         match (&self.phase, &self.goal) {
             (Phase::Requesting(_, None), _) => self.timeout = self.timeout.min(now + NAK_GRACE),
             // Some servers reject any request that follows no offer, so this DHCPNAK is not a refusal of the address.

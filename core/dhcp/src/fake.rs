@@ -30,6 +30,9 @@ pub struct Server {
     pub pool: Vec<Ipv4Addr>,
     /// Active leases, keyed by client identifier.
     pub leases: BTreeMap<Vec<u8>, Ipv4Addr>,
+    /// Reserved addresses, keyed by client identifier. Like dnsmasq, the server refuses to extend another address for
+    /// such a client, but grants that address if the request names the server.
+    pub reservations: BTreeMap<Vec<u8>, Ipv4Addr>,
     /// Addresses that clients have declined.
     pub declined: Vec<Ipv4Addr>,
     /// Addresses that reply to the server's ping. They are not offered to a client that has no lease.
@@ -53,6 +56,7 @@ impl Server {
             address,
             pool: pool.into_iter().collect(),
             leases: BTreeMap::new(),
+            reservations: BTreeMap::new(),
             declined: Vec::new(),
             pingable: Vec::new(),
             hostname: None,
@@ -90,13 +94,16 @@ impl Server {
             self.hostname = Some(hostname.clone());
         }
 
+        let reserved = self.reservations.get(client).copied();
         match kind {
             MessageType::Discover => {
-                let address = self.choose(client, requested, &self.pingable)?;
+                let address = reserved.or_else(|| self.choose(client, requested, &self.pingable))?;
                 Some(self.reply(&message, MessageType::Offer, address))
             }
             MessageType::Request => {
-                let assigned = if chosen.is_some() {
+                let assigned = if reserved.is_some() && (chosen.is_none() || requested == reserved) {
+                    reserved
+                } else if chosen.is_some() {
                     self.choose(client, requested, &[])
                 } else {
                     self.leases.get(client).copied()

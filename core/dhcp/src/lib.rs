@@ -19,7 +19,7 @@ mod request;
 pub mod v6;
 
 pub use client::stable_mac;
-pub use exchange::{Action, Exchange, Goal, Outcome, StateMachine};
+pub use exchange::{Action, Exchange, Goal, Outcome, Refusal, StateMachine};
 pub use offer::{Reply, ReplyKind, Unusable, is_host};
 pub use policy::Policy;
 pub use request::{decline, release};

@@ -3,7 +3,10 @@
 //! Docker forwards a query for any other name, so asking it is slow and reveals the name to an upstream server.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 
+use hickory_proto::op::Message;
+use hickory_proto::rr::RData;
 use model::dns::{DockerAttachment, DockerContainer};
 
 use crate::reverse;
@@ -91,6 +94,51 @@ impl DockerDirectory {
         if may_be_dockers { Owner::Unknown } else { Owner::NotDocker }
     }
 
+    /// Corrects Docker's `response` to a container's query for the lowercase `name`. Docker keeps answering with the
+    /// address that a container started with, even after a DHCP server has moved it.
+    pub fn correct(&self, sandbox: &str, name: &str, response: Vec<u8>) -> Vec<u8> {
+        let moves = self.moves(sandbox, name);
+        if moves.is_empty() {
+            return response;
+        }
+
+        let Ok(mut message) = Message::from_vec(&response) else { return response };
+        for record in &mut message.answers {
+            if let Some(current) = record.data.ip_addr().and_then(|old| moves.get(&old)) {
+                record.data = RData::A((*current).into());
+            }
+        }
+        message.to_vec().unwrap_or(response)
+    }
+
+    /// Returns the old and current addresses of the moved containers that have `name`. An old address alone identifies
+    /// no container, because another one may have started with it since.
+    fn moves(&self, sandbox: &str, name: &str) -> BTreeMap<IpAddr, Ipv4Addr> {
+        let mut moves = BTreeMap::new();
+        let Some(DockerContainer { networks, links, .. }) = self.container(sandbox) else { return moves };
+        let is_link = links.iter().any(|link| link.eq_ignore_ascii_case(name));
+
+        for network in networks.iter().filter(|network| network.is_trunkline) {
+            let named: Vec<&DockerContainer> = if is_link {
+                // The directory does not have the targets of links.
+                self.containers.values().collect()
+            } else {
+                let names = std::iter::once(name).chain(without_network(name, network));
+                let ids = names.filter_map(|name| self.by_name.get(&(network.id.clone(), name.to_owned()))).flatten();
+                ids.filter_map(|id| self.containers.get(id)).collect()
+            };
+
+            for other in named.iter().flat_map(|found| &found.networks).filter(|other| other.id == network.id) {
+                if let Some(current) = other.moved_to
+                    && let Some(old) = other.addresses.iter().find(|address| address.is_ipv4())
+                {
+                    moves.insert(*old, current);
+                }
+            }
+        }
+        moves
+    }
+
     fn contains(&self, network: &DockerAttachment, name: &str) -> bool {
         self.by_name.contains_key(&(network.id.clone(), name.to_owned()))
     }
@@ -118,6 +166,8 @@ mod tests {
             is_swarm: network == "swarm",
             names: vec![name.into(), format!("{name}.Example.org")],
             addresses: vec![[10, 0, 0, number].into()],
+            endpoint: String::new(),
+            moved_to: None,
         });
         let container = DockerContainer {
             sandbox: name.into(),
@@ -126,6 +176,25 @@ mod tests {
             networks: networks.collect(),
         };
         directory.set(name.into(), Some(container));
+    }
+
+    #[test]
+    fn only_the_names_of_a_moved_container_get_its_current_address() {
+        let mut directory = DockerDirectory::default();
+        for (name, number) in [("client", 1), ("web", 2), ("successor", 2)] {
+            add(&mut directory, name, number, &["app"]);
+        }
+        let mut web = directory.container("web").unwrap().clone();
+        web.networks[0].moved_to = Some([10, 0, 0, 9].into());
+        directory.set("web".into(), Some(web));
+
+        for (name, expected) in [("web", 9), ("web.app", 9), ("web.example.org", 9), ("link", 9), ("successor", 2)] {
+            let mut response = Message::query();
+            let old = RData::A(Ipv4Addr::new(10, 0, 0, 2).into());
+            response.add_answer(hickory_proto::rr::Record::from_rdata(name.parse().unwrap(), 600, old));
+            let corrected = Message::from_vec(&directory.correct("client", name, response.to_vec().unwrap())).unwrap();
+            assert_eq!(corrected.answers[0].data.ip_addr(), Some([10, 0, 0, expected].into()), "{name}");
+        }
     }
 
     #[test]

@@ -167,8 +167,13 @@ pub struct DockerAttachment {
     pub is_swarm: bool,
     /// The container's name and aliases.
     pub names: Vec<String>,
-    /// The container's IP addresses.
+    /// The container's IP addresses, according to Docker.
     pub addresses: Vec<IpAddr>,
+    /// Docker's ID of the endpoint.
+    pub endpoint: String,
+    /// The IPv4 address that a DHCP server has since assigned instead. Docker cannot be told about it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<Ipv4Addr>,
 }
 
 /// An address on which the DNS server accepts queries.

@@ -30,6 +30,8 @@ impl EventKind {
     pub(crate) const ENDPOINT_DISCONNECT: Self = Self::info("endpoint", "disconnect");
     /// The DHCP server assigned the endpoint a different address.
     pub(crate) const ENDPOINT_RENUMBER: Self = Self::info("endpoint", "renumber");
+    /// A DHCP server refused an address that was requested for the endpoint.
+    pub(crate) const ENDPOINT_REFUSED: Self = Self::warning("endpoint", "refused");
     /// Another device on the LAN uses the endpoint's address.
     pub(crate) const ENDPOINT_CONFLICT: Self = Self::warning("endpoint", "conflict");
     /// The endpoint's routes or MTU followed an update of its network.

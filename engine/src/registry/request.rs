@@ -340,7 +340,7 @@ fn check_dhcp(network: &Network, request: &EndpointRequest) -> Result<(), String
     if network.settings.dhcp {
         let other = ip.filter(|ip| request.ip.is_some_and(|primary| primary != *ip)).map(IpAddr::from);
         if let Some(second) = other.or(request.secondary.iter().copied().find(IpAddr::is_ipv4)) {
-            return Err(format!("cannot add {second} because network {name} leases one IPv4 address per interface"));
+            return Err(format!("cannot add {second} because DHCP network {name} has one IPv4 address per interface"));
         }
     } else if ip.is_some() {
         return Err(format!(

@@ -162,11 +162,14 @@ impl TestContainer {
                 request.candidates.clear();
             }
 
-            let address = if self.network.uses_dhcp() {
-                request.options.ip = wanted.map(|address| address.to_string().parse().unwrap());
-                host.engine().lease_address(&self.network.docker_id(), &request)?.into()
-            } else {
-                host.engine().request_container_address(&pool, wanted, &request.candidates)?
+            let address = match wanted {
+                Some(IpAddr::V4(wanted)) if self.network.uses_dhcp() => {
+                    host.engine().request_static_address(&self.network.docker_id(), wanted)?
+                }
+                _ if self.network.uses_dhcp() => {
+                    host.engine().lease_address(&self.network.docker_id(), &request)?.into()
+                }
+                _ => host.engine().request_container_address(&pool, wanted, &request.candidates)?,
             };
             self.addresses.push(address);
         }

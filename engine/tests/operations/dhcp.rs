@@ -148,16 +148,17 @@ fn addresses_in_use_are_declined() {
 }
 
 #[test]
-fn static_address_must_match_server_offer() {
+fn requested_address_must_match_server_offer() {
     let (fixture, server) = with_dhcp_server();
     fixture.create(&spec("macvlan", "n", &[], DHCP)).unwrap();
-    let attach_static = |name: &str, ip: &str| {
+    let request = |name: &str, ip: &str| {
         fixture.sandbox(name);
-        let requested = EndpointSpec { name: name.into(), ip: Some(ip.into()), ..EndpointSpec::default() };
+        let options = model::EndpointOptions::parse([("ip", ip)], &[]).unwrap();
+        let requested = EndpointSpec { name: name.into(), options, ..EndpointSpec::default() };
         fixture.connect("n", name, requested).map(|view| view.addresses[0].addr().to_string())
     };
-    assert_eq!(attach_static("a", "192.0.2.102").unwrap(), "192.0.2.102");
-    let error = attach_static("b", "192.0.2.7").unwrap_err();
+    assert_eq!(request("a", "192.0.2.102").unwrap(), "192.0.2.102");
+    let error = request("b", "192.0.2.7").unwrap_err();
     assert_error(&error, ErrorCode::DhcpNoLease, &["server 192.0.2.1 ", "192.0.2.100", "192.0.2.7"]);
     assert_eq!(leases(&server), 1);
     // A duplicate name is rejected before any DHCP traffic, because the server would treat both as one client.

@@ -113,6 +113,26 @@ fn endpoint_gets_its_lease_after_a_crash_between_the_requests() {
 }
 
 #[test]
+fn static_address_needs_no_server_and_survives_a_crash_between_the_requests() {
+    let (mut fixture, server) = with_dhcp_server();
+    create(&fixture.engine, "one", "macvlan", None);
+    server.lock().unwrap().silent = true;
+    let address = fixture.engine.request_static_address("one", [192, 0, 2, 100].into()).unwrap();
+    fixture.reopen();
+    let request = RuntimeEndpoint { addr: address.to_string().parse().ok(), ..named("dns") };
+    fixture.engine.create_endpoint("one", "dns", &request).unwrap();
+    let container = Container { id: Container::field("1234"), ..container("dns") };
+    fixture.engine.name_endpoint("dns", &container, &[], None).unwrap();
+    assert_eq!(fixture.engine.endpoints()[0].lease, None);
+
+    // The address is the first in the server's pool.
+    fixture.engine.delete_endpoint("dns").unwrap();
+    fixture.engine.cancel_lease("one", address.addr());
+    server.lock().unwrap().silent = false;
+    assert_eq!(start(&fixture.engine, "web").0.to_string(), "192.0.2.101/24");
+}
+
+#[test]
 fn older_docker_needs_an_address_with_a_mac_address_and_is_warned_of_swaps() {
     let (fixture, server) = with_dhcp_server();
     let engine = &fixture.engine;
@@ -123,19 +143,18 @@ fn older_docker_needs_an_address_with_a_mac_address_and_is_warned_of_swaps() {
     assert_error(&error, ErrorCode::Unsupported, &["`ipam: {driver: \"null\"}`"]);
     assert_eq!(leases(&server), 0);
 
-    let [(address, _), (_, mac)] = ["a", "b"].map(|name| start_with(engine, name, &unknown, with_mac(None)).unwrap());
+    let [_, (_, mac)] = ["a", "b"].map(|name| start_with(engine, name, &unknown, with_mac(None)).unwrap());
     let warnings = engine.warnings();
     assert_eq!(Vec::from_iter(warnings.iter().map(|warning| warning.name.as_str())), ["a", "b"]);
     let hint = warnings[1].message();
-    assert!(hint.contains(&format!("`mac_address: \"{}\"`", mac.unwrap())), "{hint}");
-    assert!(hint.contains("--ipam-driver null"), "{hint}");
-    assert!(!hint.contains("ipv4_address"), "{hint}");
+    assert!(hint.contains("ipv4_address"), "{hint}");
+    assert!(!hint.contains("--subnet"), "{hint}");
     for name in &["a", "b"] {
         engine.delete_endpoint(name).unwrap();
     }
-    let mut pinned = RuntimeEndpoint::default();
-    pinned.options.ip = Some(address.addr());
-    assert_eq!(start_with(engine, "a", &pinned, with_mac(Some(MAC))).unwrap(), (address, Some(MAC)));
+    let addr = engine.request_static_address("one", [192, 0, 2, 53].into()).unwrap().to_string().parse().ok();
+    let pinned = engine.create_endpoint("one", "a", &RuntimeEndpoint { addr, ..with_mac(Some(MAC)) }).unwrap();
+    assert_eq!((pinned.addr, pinned.mac), (addr, Some(MAC)));
     // A tool has recreated `b` with the MAC address that it had.
     assert_eq!(start_with(engine, "b", &unknown, with_mac(mac)).unwrap().1, mac);
     assert_eq!(engine.warnings(), []);

@@ -28,6 +28,7 @@ mod density;
 mod dhcp;
 mod dhcp_host_access;
 mod dhcp_restarts;
+mod dhcp_static;
 mod dhcp_trust;
 mod dns_availability;
 mod docker_leases;

@@ -8,7 +8,7 @@ use crate::error::Error;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct EndpointArgs {
-    /// Static IPv4 address, or the one to request from the DHCP server. Repeat the flag for several addresses
+    /// Static IPv4 address. Repeat the flag for several addresses
     #[arg(long, value_name = "IP")]
     ip: Vec<String>,
     /// Static IPv6 address. Repeat the flag for several addresses

@@ -155,7 +155,9 @@ impl Container {
         }
 
         let plan = Plan::new(vec![self.target(DOCKER_RESOLVER, tcp)], 1, &HostResolver::default());
-        service.forward(&plan, &self.health, query, tcp, Overrides::default()).await
+        let name = dns_core::query_name(&query).unwrap_or_default();
+        let response = service.forward(&plan, &self.health, query, tcp, Overrides::default()).await?;
+        Some(service.docker.read().correct(self.sandbox(), &name, response))
     }
 
     fn decide(&self, service: &Service, query: &[u8], tcp: bool) -> (Owner, Action) {

@@ -223,18 +223,16 @@ fn request_address(
         Vec::new()
     };
 
-    let found = match leasing {
-        Some(network) => {
-            let mut request = match &named {
+    let found = match (leasing, address) {
+        (Some(network), Some(IpAddr::V4(address))) => engine.request_static_address(&network, address)?,
+        (Some(network), _) => {
+            let request = match &named {
                 Some(named) => endpoint::configured_request(named)?,
                 None => RuntimeEndpoint::default(),
             };
-            if let Some(IpAddr::V4(address)) = address {
-                request.options.ip = Some(address);
-            }
             engine.lease_address(&network, &RuntimeEndpoint { candidates, ..request })?.into()
         }
-        None => engine.request_container_address(&pool.resolve(&networks), address, &candidates)?,
+        (None, _) => engine.request_container_address(&pool.resolve(&networks), address, &candidates)?,
     };
 
     if let Some(named) = named {

@@ -8,6 +8,7 @@ export const PHRASES: Record<string, Record<string, string | null>> = {
     reserve: null,
     connect: "attached",
     disconnect: "detached",
+    refused: "was refused an address by a DHCP server",
     renumber: "changed its address",
     conflict: "has an address conflict",
     update: "updated",

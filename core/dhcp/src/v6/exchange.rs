@@ -30,6 +30,8 @@ pub enum Goal {
 pub enum Outcome {
     /// A lease was granted. After a renewal, its address may differ from the previous one.
     Lease(Lease6),
+    /// The lease's own server revoked its address, and no other lease was granted before the timeout.
+    Revoked,
     /// No lease was granted before the timeout. Contains the last error status from a server, if any.
     TimedOut(Option<String>),
 }
@@ -51,6 +53,10 @@ pub struct Exchange {
     started_at: Timestamp,
     timeout: Duration,
     phase: Phase,
+    /// The lease that is being extended.
+    held: Option<Lease6>,
+    /// Whether the server of `held` has revoked its address.
+    is_revoked: bool,
     /// The number of times that the current message has been sent.
     attempts: u32,
     first_sent: Duration,
@@ -62,10 +68,10 @@ pub struct Exchange {
 impl Exchange {
     /// Starts an exchange. `xid` must be a random transaction ID.
     pub fn new(client: LeaseClient, goal: Goal, xid: [u8; 3], started_at: Timestamp, timeout: Duration) -> Self {
-        let phase = match goal {
-            Goal::Obtain => Phase::Soliciting,
-            Goal::Renew(lease) => Phase::Extending(lease.address, Some(lease.server.0)),
-            Goal::Rebind(lease) => Phase::Extending(lease.address, None),
+        let (phase, held) = match goal {
+            Goal::Obtain => (Phase::Soliciting, None),
+            Goal::Renew(lease) => (Phase::Extending(lease.address, Some(lease.server.0.clone())), Some(lease)),
+            Goal::Rebind(lease) => (Phase::Extending(lease.address, None), Some(lease)),
         };
 
         Self {
@@ -74,6 +80,8 @@ impl Exchange {
             started_at,
             timeout,
             phase,
+            held,
+            is_revoked: false,
             attempts: 0,
             first_sent: Duration::ZERO,
             last_sent: Duration::ZERO,
@@ -107,7 +115,8 @@ impl StateMachine for Exchange {
 
     fn poll(&mut self, now: Duration) -> Action<Outcome> {
         if !matches!(self.phase, Phase::Done(_)) && now >= self.timeout {
-            self.phase = Phase::Done(Outcome::TimedOut(self.reason.take()));
+            let outcome = if self.is_revoked { Outcome::Revoked } else { Outcome::TimedOut(self.reason.take()) };
+            self.phase = Phase::Done(outcome);
         }
         if matches!(self.phase, Phase::Requesting(..)) && now >= self.next_send && self.attempts >= MAX_REQUEST_ATTEMPTS
         {
@@ -141,6 +150,13 @@ impl StateMachine for Exchange {
 
     fn handle_frame(&mut self, now: Duration, frame: &[u8]) {
         let Some(reply) = Reply::read(frame).filter(|reply| reply.matches(&self.client, self.xid)) else { return };
+        if matches!(&self.phase, Phase::Extending(_, Some(server)) if *server != reply.server) {
+            return;
+        }
+        let is_from_own_server = self.held.as_ref().is_some_and(|held| held.server.0 == reply.server);
+        if is_from_own_server && reply.kind == Kind::Reply {
+            self.is_revoked |= self.held.as_ref().is_some_and(|held| reply.revoked.contains(&held.address));
+        }
         if reply.reason.is_some() {
             self.reason.clone_from(&reply.reason);
         }
@@ -150,6 +166,10 @@ impl StateMachine for Exchange {
                 self.enter_phase(Phase::Requesting(reply.server, address), now);
             }
             (Phase::Requesting(..) | Phase::Extending(..), Kind::Reply, Some((address, seconds))) => {
+                self.phase = Phase::Done(Outcome::Lease(self.lease(address, seconds, reply)));
+            }
+            // Another server was faster to refuse a Rebind.
+            (Phase::Soliciting, Kind::Reply, Some((address, seconds))) if is_from_own_server => {
                 self.phase = Phase::Done(Outcome::Lease(self.lease(address, seconds, reply)));
             }
             // The server has no binding or returned a zero lifetime, so start over (RFC 8415 section 18.2.10.1).

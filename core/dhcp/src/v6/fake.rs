@@ -19,7 +19,7 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 /// An in-memory DHCPv6 server.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// Addresses to lease, in allocation order.
+    /// Addresses to lease, in allocation order. A lease on any other address is revoked.
     pub pool: Vec<Ipv6Addr>,
     /// Active leases, keyed by client DUID.
     pub leases: BTreeMap<Vec<u8>, Ipv6Addr>,
@@ -48,6 +48,11 @@ impl Server {
             return None;
         }
 
+        let revoked = self.leases.get(client).copied().filter(|address| !self.pool.contains(address));
+        if revoked.is_some() {
+            self.leases.remove(client);
+        }
+
         let known = self.leases.get(client).copied();
         let (kind, address) = match request.msg_type() {
             MessageType::Solicit => (MessageType::Advertise, known.or_else(|| self.first_free())),
@@ -61,9 +66,9 @@ impl Server {
             self.leases.insert(client.clone(), address);
         }
 
-        let valid_life = self.seconds;
+        let valid_life = if address.is_some() { self.seconds } else { 0 };
         let opts = DhcpOptions::new();
-        let given = match address {
+        let given = match address.or(revoked) {
             Some(addr) => DhcpOption::IAAddr(IAAddr { addr, preferred_life: valid_life, valid_life, opts }),
             None => DhcpOption::StatusCode(StatusCode {
                 status: Status::NoBinding,

@@ -121,6 +121,8 @@ pub struct Reply {
     pub server: Vec<u8>,
     /// The assigned address and its valid lifetime in seconds.
     pub address: Option<(Ipv6Addr, u32)>,
+    /// The addresses with a valid lifetime of zero, which the client must stop using (RFC 8415 section 18.2.10.1).
+    pub revoked: Vec<Ipv6Addr>,
     /// The renewal time T1 in seconds. 0 lets the client choose.
     pub renew_after: u32,
     /// The server's status message, if it reported an error.
@@ -138,8 +140,16 @@ impl Reply {
             _ => return None,
         };
 
-        let mut reply =
-            Self { kind, xid, client: Vec::new(), server: Vec::new(), address: None, renew_after: 0, reason: None };
+        let mut reply = Self {
+            kind,
+            xid,
+            client: Vec::new(),
+            server: Vec::new(),
+            address: None,
+            revoked: Vec::new(),
+            renew_after: 0,
+            reason: None,
+        };
 
         // Parse the options manually because dhcproto subtracts from length fields without validating them.
         for (code, value) in options(body) {
@@ -173,12 +183,12 @@ impl Reply {
 
     /// Parses an IA Address option (RFC 8415 section 21.6).
     fn read_address(&mut self, value: &[u8]) {
-        if let Some(octets) = value.first_chunk::<16>()
-            && let Some(lifetime) = be32(value, IA_ADDRESS_VALID_LIFETIME)
-            && lifetime > 0
-        {
-            let address = Ipv6Addr::from(*octets);
-            self.address = is_host(address).then_some((address, lifetime));
+        let Some(octets) = value.first_chunk::<16>() else { return };
+        let address = Ipv6Addr::from(*octets);
+        match be32(value, IA_ADDRESS_VALID_LIFETIME) {
+            Some(0) => self.revoked.push(address),
+            Some(lifetime) => self.address = is_host(address).then_some((address, lifetime)),
+            None => {}
         }
     }
 

@@ -80,6 +80,9 @@ codes! {
         DhcpAddressRefused = "dhcp_address_refused",
             "The DHCP server moved a running container away from the address that it requested.",
             "Free or reserve the address on the server, and restart the container. Until then, a restart fails.";
+        DockerAddressStale = "docker_address_stale",
+            "Warning: the DHCP server moved a running container, and Docker still reports its old address.",
+            "Restart the container. Until then, programs that read addresses from Docker cannot reach it.";
         DnsNotRunning = "dns_not_running",
             "A network's containers use the DNS server, but it is not running.",
             "Start the `trunkline-dns` service.";

@@ -394,7 +394,8 @@ fn leases_renews_and_recovers(start: fn(&Host, u32) -> Result<DhcpServer, testki
     fixture.ok("exec web ping -c 1 192.168.1.1");
     fixture.ok("rm -f web");
     assert_eq!(run("web", ""), first);
-    assert_eq!(run("db", "--ip 192.168.1.150 --vendor-class camera"), json!(["192.168.1.150/24"]));
+    assert_eq!(run("dns", "--ip 192.168.1.53"), json!(["192.168.1.53/24"]));
+    run("db", "--vendor-class camera");
     let assert_renewed = || {
         for before in ["web", "db"].map(|name| endpoint(&fixture, name)) {
             let current = || endpoint(&fixture, before["name"].as_str().unwrap());
@@ -408,5 +409,5 @@ fn leases_renews_and_recovers(start: fn(&Host, u32) -> Result<DhcpServer, testki
     let _server = start(&router, 20).unwrap();
     assert_renewed();
     until!(fixture.cli("check").success());
-    fixture.ok("rm -f web db");
+    fixture.ok("rm -f web db dns");
 }

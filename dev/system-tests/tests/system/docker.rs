@@ -2,6 +2,7 @@
 
 mod health;
 mod identity;
+mod leases;
 mod mistakes;
 
 use testkit::{DhcpServer, DnsServer, until};
@@ -459,7 +460,8 @@ fn dhcp_network_leases_and_releases_address() {
         let shown = node.docker(&format!("run --rm --name job --net joined{n} busybox ip address show eth0"));
         assert!(shown.contains("inet 192.168.1.1"), "{flags}: {shown}");
     }
-    node.start_container("--net joined3 --ip 192.168.1.105 --mac-address 02:11:22:33:44:66", "pinned");
+    let request = "name=joined3,ip=192.168.1.105,driver-opt=ip=192.168.1.105";
+    node.start_container(&format!("--net {request} --mac-address 02:11:22:33:44:66"), "pinned");
     until!(server.leases().contains("02:11:22:33:44:66 192.168.1.105 "));
     node.docker("network rm joined0 joined1 joined2");
     node.start_container("--net leased --mac-address 02:11:22:33:44:55", "c0");

@@ -4,13 +4,14 @@
 //! no socket is needed inside the sandbox. IPAM treats a leased address as a static one. The lease is saved in the
 //! local store (`lease/<nid>/<eid>/`) before the address is used, and deleted when the endpoint is detached.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use dhcp::{Goal, Outcome};
 use kernel::{LanInterface, Netns};
+use ledger::Holder;
 use model::{
-    Attachment, Driver, EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Network, Parent, Resolved, VlanStep,
+    Attachment, Driver, EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Name, Network, Parent, Resolved, VlanStep,
 };
 use plan::LinkInfo;
 use store::Txn;
@@ -60,8 +61,8 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &mut Resolved) -> Result<Op
     let client = LeaseClient { vendor_class: settings.vendor_class.clone(), ..LeaseClient::new(mac, lan.mac) };
     let timeout = Duration::from_secs(settings.timeout.into()).min(DISCOVER_TIMEOUT);
     let policy = subnet::lease_policy(&resolved.settings, &[]);
-    let exchange = client::new_exchange(client, Goal::Discover, policy, timeout)?;
-    let outcome = client::run_exchange(cx, &lan, exchange, &|| false)?;
+    let mut exchange = client::new_exchange(client, Goal::Discover, policy, timeout)?;
+    let outcome = client::run_exchange(cx, &lan, &mut exchange, &|| false)?;
     if !matches!(outcome, Outcome::Lease(_)) {
         let reason = client::describe_failure(cx, &outcome, &lan, mac_filter::find_gateway(cx, &lan.parent, &[]));
         resolved.warnings.push(format!("containers cannot start yet: {reason}"));
@@ -75,15 +76,22 @@ struct Acquisition<'a> {
     network: &'a Network,
     lan: &'a LanInterface,
     client: &'a LeaseClient,
+    /// The ID and display name of the future endpoint.
+    id: &'a EndpointId,
+    name: &'a str,
     /// The namespace that is being attached.
     netns: Netns,
+    /// The container, or `None` if it requests an address, which it may then take from any stopped container.
+    holder: Option<Holder>,
 }
 
 impl Acquisition<'_> {
     fn ask(&self, goal: Goal, timeout: Duration) -> Result<Outcome, Error> {
         let policy = subnet::lease_policy(&self.network.settings, &self.network.subnets);
-        let exchange = client::new_exchange(self.client.clone(), goal, policy, timeout)?;
-        client::run_exchange(self.cx, self.lan, exchange, &|| self.is_canceled())
+        let mut exchange = client::new_exchange(self.client.clone(), goal, policy, timeout)?;
+        let outcome = client::run_exchange(self.cx, self.lan, &mut exchange, &|| self.is_canceled());
+        client::report_refusals(self.cx, self.network, self.id, self.name, &exchange);
+        outcome
     }
 
     fn is_canceled(&self) -> bool {
@@ -139,9 +147,7 @@ impl DhcpManager {
             .map_err(Error::kernel("inspect parent interface", &lan.parent))?
             .ok_or_else(|| client::no_lease(&network.name, format!("parent interface {} not found", lan.parent)))?;
 
-        // The endpoint's record keeps the requested address, however it was spelled.
-        request.ip = request.ip.or(request.options.ip);
-        request.options.ip = request.ip;
+        request.ip = request.options.ip;
         let client = lease_client(cx, &network, &parent, &name, request, attachment, advance)?;
         if let Some(address) = request.ip {
             self.release_obstacles(cx, &network, client.id, address)?;
@@ -158,7 +164,11 @@ impl DhcpManager {
             held.clone()
         } else {
             let netns = netns::netns_of(attachment);
-            self.obtain_free_lease(&Acquisition { cx, network: &network, lan: &lan, client: &client, netns }, request)?
+            let holder = request.ip.is_none().then(|| request.holder());
+            let name = request.container.name.as_ref().map_or(name.as_str(), Name::as_str);
+            let acquisition =
+                Acquisition { cx, network: &network, lan: &lan, client: &client, id, name, netns, holder };
+            self.obtain_free_lease(&acquisition, request)?
         };
         let had_foreign_routes = routes::remove_foreign_routes(cx, &network, id, attachment, &mut held.lease);
         if had_foreign_routes && routes::awaits_sandbox(cx, attachment) {
@@ -187,9 +197,10 @@ impl DhcpManager {
             last.lease.client = client.clone();
         }
 
+        let mut preferred = request.ip.or(request.previous_ip);
         let mut taken = String::new();
         for _ in 0..MAX_ATTEMPTS {
-            let lease = match self.request_lease(acquisition, request, last.take())? {
+            let lease = match self.request_lease(acquisition, preferred, last.take())? {
                 Acquired::Granted(lease) => *lease,
                 Acquired::Resumed(held) => return Ok(*held),
             };
@@ -218,10 +229,12 @@ impl DhcpManager {
                 ));
             }
 
-            match self.decline_if_in_use(cx, &network, lan, &lease)? {
+            match self.decline_if_in_use(cx, &network, lan, &lease, acquisition.holder.as_ref())? {
                 Some(reason) => taken = reason,
                 None => return Ok(HeldLease::new(lease)),
             }
+            // A server may offer a declined address again if the client asks for it.
+            preferred = request.ip;
         }
 
         let reason = format!("the DHCP server only offered addresses that are already in use: {taken}");
@@ -232,12 +245,12 @@ impl DhcpManager {
     fn request_lease(
         &self,
         acquisition: &Acquisition<'_>,
-        request: &EndpointRequest,
+        preferred: Option<Ipv4Addr>,
         last: Option<LastLease>,
     ) -> Result<Acquired, Error> {
         let Acquisition { cx, network, lan, .. } = *acquisition;
         let last_address = last.as_ref().map(|last| last.lease.address.addr());
-        let goal = Goal::Obtain(request.ip.or(request.previous_ip).or(last_address));
+        let goal = Goal::Obtain(preferred.or(last_address));
 
         // Docker attaches one container at a time, so only the first should wait long for a server that is down.
         let timeout = Duration::from_secs(network.settings.dhcp_client.timeout.into());
@@ -251,7 +264,7 @@ impl DhcpManager {
             && acquisition.is_silence(&outcome)
         {
             self.silence.lock().insert(network.id.clone(), required_silence.max(known_silence));
-            if let Some(resumed) = self.resume_lease(cx, network, last) {
+            if let Some(resumed) = self.resume_lease(cx, network, last, acquisition.holder.as_ref()) {
                 if known_silence.is_zero() {
                     self.report_silence(cx, network, lan);
                 }
@@ -301,8 +314,9 @@ impl DhcpManager {
         network: &Network,
         lan: &LanInterface,
         lease: &Lease,
+        holder: Option<&Holder>,
     ) -> Result<Option<String>, Error> {
-        let Some(taken) = self.find_conflict(cx, network, lease) else { return Ok(None) };
+        let Some(taken) = self.find_conflict(cx, network, lease, holder) else { return Ok(None) };
 
         tracing::warn!(
             network = %network.name, address = %lease.address.addr(), server = %lease.server, reason = taken,

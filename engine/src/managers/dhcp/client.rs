@@ -6,12 +6,15 @@ use std::time::{Duration, Instant};
 
 use dhcp::{Action, Exchange, Goal, Outcome, Policy, StateMachine};
 use kernel::LanInterface;
-use model::{Container, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass};
+use model::{
+    Container, EndpointId, EndpointOptions, FindingCode, LeaseClient, Network, PortProtocol, Problem, VendorClass,
+};
 
 use crate::Error;
 use crate::context::Context;
 use crate::host::mac_filter;
 use crate::machine::system;
+use crate::messages::events::EventKind;
 use crate::messages::findings;
 
 /// Interval at which a running exchange checks whether it was canceled.
@@ -62,7 +65,7 @@ pub(super) fn new_exchange(
 pub(super) fn run_exchange<C: StateMachine>(
     cx: &Context,
     lan: &LanInterface,
-    mut exchange: C,
+    exchange: &mut C,
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<C::Outcome, Error> {
     let socket = cx.kernel.open_dhcp_socket(lan).map_err(Error::kernel("send a DHCP request on", &lan.parent))?;
@@ -89,6 +92,21 @@ pub(super) fn run_exchange<C: StateMachine>(
             }
             Action::Done(outcome) => return Ok(outcome),
         }
+    }
+}
+
+/// Emits an event for each DHCPNAK that `exchange` received on behalf of the endpoint `id`.
+pub(super) fn report_refusals(cx: &Context, network: &Network, id: &EndpointId, name: &str, exchange: &Exchange) {
+    for refusal in exchange.refusals() {
+        let mut attributes = vec![
+            ("network", network.name.to_string()),
+            ("address", refusal.address.to_string()),
+            ("server", refusal.server.to_string()),
+        ];
+        if let Some(reason) = &refusal.reason {
+            attributes.push(("reason", reason.clone()));
+        }
+        cx.events.emit(EventKind::ENDPOINT_REFUSED, id.as_str(), name, &attributes);
     }
 }
 

@@ -11,12 +11,14 @@ use model::{Endpoint, EndpointId, Network, NetworkId};
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, DynamicAddresses, last_lease};
-use crate::managers::dns::Leases;
+use crate::managers::dns::{LeasedDns, Leases};
 use crate::managers::{Manager, Repair};
 
 impl Manager for DhcpManager {
     fn recover(&self, cx: &Context) -> Result<(), Error> {
+        self.load_settings(cx)?;
         self.load_leases(cx)?;
         self.load_stopped(cx)
     }
@@ -42,6 +44,9 @@ impl Manager for DhcpManager {
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         let Some(held) = self.lease(&endpoint.id) else { return };
         self.watch_lan(cx, network);
+        if !held.is_unconfirmed() {
+            self.remember_lease_settings(cx, &network.id, &held.lease);
+        }
 
         match last_lease::last_lease(cx, &network.id, held.lease.client.id) {
             Ok(Some(last)) => {
@@ -66,6 +71,7 @@ impl Manager for DhcpManager {
 
         self.silence.lock().remove(&network.id);
         self.lans.lock().remove(&network.id);
+        self.forget_settings(cx, |id| *id == network.id)?;
         self.end_advances(cx, |_, advance| advance.network.id == network.id);
         self.release_network(cx, network);
         last_lease::forget(cx, |id| *id == network.id)?;
@@ -74,6 +80,7 @@ impl Manager for DhcpManager {
 
     fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
         if !dry_run && !cx.registry.lock().sync.first_pending() {
+            self.forget_settings(cx, |id| is_network_removed(cx, id))?;
             for client in last_lease::forget(cx, |id| is_network_removed(cx, id))? {
                 self.stopped.lock().remove(&client);
             }
@@ -141,8 +148,13 @@ impl Manager for DhcpManager {
 }
 
 impl Leases for DhcpManager {
-    fn lease_of(&self, endpoint: &EndpointId) -> Option<model::Lease> {
-        Some(self.lease(endpoint)?.lease)
+    fn dns_of(&self, endpoint: &Endpoint) -> Option<LeasedDns> {
+        if let Some(HeldLease { lease, .. }) = self.lease(&endpoint.id) {
+            return Some(LeasedDns { subnet: lease.address.trunc(), servers: lease.dns, search: lease.search });
+        }
+
+        let settings = self.settings_for(&endpoint.network, endpoint.ep_iface.addr?.addr())?;
+        Some(LeasedDns { subnet: settings.subnet, servers: settings.dns, search: settings.search })
     }
 
     fn address6_of(&self, endpoint: &EndpointId) -> Option<std::net::Ipv6Addr> {

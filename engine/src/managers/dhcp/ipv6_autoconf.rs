@@ -21,6 +21,7 @@ use crate::managers::dhcp::keys::LEASES6;
 use crate::managers::dhcp::lease::MAX_SLEEP;
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::dhcp::{DhcpManager, client, keys};
+use crate::messages::events::EventKind;
 use crate::schema::access;
 use crate::{Error, schema};
 
@@ -134,13 +135,19 @@ impl DhcpManager {
         let Some(client) = self.client6(endpoint, link) else { return Ok(true) };
 
         let [_, xid @ ..] = client::xid()?.to_be_bytes();
-        let exchange = v6::Exchange::new(client, goal, xid, system::now(), EXCHANGE_TIMEOUT);
-        match client::run_exchange(cx, &lan, exchange, &|| false)? {
+        let mut exchange = v6::Exchange::new(client, goal, xid, system::now(), EXCHANGE_TIMEOUT);
+        match client::run_exchange(cx, &lan, &mut exchange, &|| false)? {
             v6::Outcome::Lease(lease) => {
                 save_lease6(cx, endpoint, &lease)?;
                 let before = held.map(|held| held.lease.address);
                 assign_address6(cx, endpoint, link, before, &lease)?;
                 self.set_lease6(&endpoint.id, HeldLease6::new(lease));
+                Ok(true)
+            }
+            v6::Outcome::Revoked => {
+                if let Some(held) = held {
+                    self.drop_lease6(cx, network, endpoint, link, held.lease.address)?;
+                }
                 Ok(true)
             }
             v6::Outcome::TimedOut(reason) => {
@@ -153,6 +160,33 @@ impl DhcpManager {
                 Ok(reason.is_some())
             }
         }
+    }
+
+    /// Stops using an `address` that its server has revoked. A later pass asks for a new one.
+    fn drop_lease6(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        link: &ObservedLink,
+        address: Ipv6Addr,
+    ) -> Result<(), Error> {
+        let name = endpoint.display_name();
+        let assigned = IpNet::V6(Ipv6Net::from(address));
+        if link.addresses.contains(&assigned) {
+            let netns = netns::netns_of(&endpoint.attachment);
+            let failed = Error::kernel("remove an IPv6 address from container", &name);
+            cx.kernel.apply(&netns, LinkTag(link.info.group), &[Op::DelAddress(assigned)]).map_err(failed)?;
+        }
+        guard::follow_leased_address(cx, endpoint, Some(address.into()), None)?;
+
+        let txn = Txn::new().delete(keys::lease6_key(&network.id, &endpoint.id));
+        access::commit_to(&*cx.local, "delete the lease for", address, txn)?;
+        self.endpoints.lock().entry(endpoint.id.clone()).or_default().lease6 = None;
+
+        let attributes = [("network", network.name.to_string()), ("address", address.to_string())];
+        cx.events.emit(EventKind::ENDPOINT_REFUSED, endpoint.id.as_str(), &name, &attributes);
+        Ok(())
     }
 
     /// Gives a new endpoint the unexpired lease that its client had when it stopped. The address is used even if no
@@ -330,6 +364,18 @@ mod tests {
         // A new prefix on the parent may come from another router.
         host.kernel.add_host_address("eth0", "fd00:2::2/64".parse().unwrap());
         until!(server.lock().unwrap().received.contains(&MessageType::Rebind));
+
+        // The server revokes the address, and has no other one at first.
+        server.lock().unwrap().pool.clear();
+        until("the revoked address is removed", || {
+            if let Some(held) = host.engine.managers.dhcp.lease6(&endpoint.id) {
+                host.engine.managers.dhcp.set_lease6(&endpoint.id, HeldLease6 { next: system::now(), ..held });
+            }
+            host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
+            host.addresses(&endpoint) == ["10.9.0.100/24"]
+        });
+        server.lock().unwrap().pool.push("fd00:1::a".parse().unwrap());
+        until!(advertised(&host, &endpoint) == ["fd00:1::5/64", "fd00:1::a/128"]);
         host.detach(&endpoint);
         assert!(server.lock().unwrap().leases.is_empty());
     }

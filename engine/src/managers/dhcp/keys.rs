@@ -2,12 +2,18 @@
 
 use model::{EndpointId, Lease6, MacAddr, NetworkId};
 
+use crate::managers::dhcp::lan_settings::LanSettings;
 use crate::managers::dhcp::lease::LeaseRecord;
 use crate::{Error, schema};
 
 pub(super) const LAST_LEASES: &str = "last-lease/";
 pub(super) const LEASES6: &str = "lease6/";
 pub(super) const LEASES: &str = "lease/";
+pub(super) const LAN_SETTINGS: &str = "lan-settings/";
+
+pub(super) fn lan_settings_key(network: &NetworkId) -> String {
+    format!("{LAN_SETTINGS}{network}/")
+}
 
 pub(super) fn last_lease_key(network: &NetworkId, client: MacAddr) -> String {
     format!("{LAST_LEASES}{network}/{}/", client.to_string().replace(':', ""))
@@ -35,7 +41,9 @@ pub(crate) fn is_lease_key(key: &str) -> bool {
 
 /// Validates a lease record. Accepts all other keys.
 pub(crate) fn validate_lease_record(key: &str, value: &[u8]) -> Result<(), Error> {
-    if key.starts_with(LEASES6) {
+    if key.starts_with(LAN_SETTINGS) {
+        schema::read::<LanSettings>(key, value)?;
+    } else if key.starts_with(LEASES6) {
         schema::read::<Lease6>(key, value)?;
     } else if key.starts_with(LEASES) || key.starts_with(LAST_LEASES) {
         let record: LeaseRecord = schema::read(key, value)?;

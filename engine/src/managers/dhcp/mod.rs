@@ -8,20 +8,23 @@ mod confirmation;
 mod hooks;
 mod ipv6_autoconf;
 pub(crate) mod keys;
+mod lan_settings;
 mod last_lease;
 pub(crate) mod lease;
 mod lease6;
 mod release;
 mod renewal;
+mod renewal_request;
 mod renumber;
 mod resume;
 mod routes;
 pub(crate) mod server_check;
+pub(crate) mod static_address;
 pub(crate) mod subnet;
 mod unused_subnets;
 mod watched_lan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +33,7 @@ use model::{Endpoint, EndpointId, MacAddr, NetworkId, Timestamp};
 use parking_lot::Mutex;
 
 use crate::managers::alarms::AlarmManager;
+use crate::managers::dhcp::lan_settings::LanSettings;
 use crate::managers::dhcp::lease::{Advance, HeldLease};
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::dhcp::watched_lan::WatchedLan;
@@ -49,6 +53,10 @@ pub(crate) struct DhcpManager {
     silence: Mutex<BTreeMap<NetworkId, Duration>>,
     /// What each network's LAN looked like last.
     lans: Mutex<BTreeMap<NetworkId, WatchedLan>>,
+    /// The settings for each network's static addresses, or `None` if no server responded to a request for them.
+    lan_settings: Mutex<BTreeMap<NetworkId, Option<LanSettings>>>,
+    /// The networks whose settings differ from a recent lease, so that the next server check asks for an offer.
+    doubted_settings: Mutex<BTreeSet<NetworkId>>,
     /// The key of one claim in each learned subnet, which proves cheaply that the subnet is still in use.
     subnet_claims: Mutex<BTreeMap<(NetworkId, IpNet), String>>,
     /// When the DHCPv6 thread last read the interfaces of all endpoints.
@@ -85,6 +93,8 @@ impl DhcpManager {
             advances: Mutex::default(),
             silence: Mutex::default(),
             lans: Mutex::default(),
+            lan_settings: Mutex::default(),
+            doubted_settings: Mutex::default(),
             subnet_claims: Mutex::default(),
             last_full_pass6: Mutex::default(),
         }

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dhcp::{Goal, Outcome};
+use dhcp::Outcome;
 use ledger::Input;
-use model::{Endpoint, EndpointId, FindingCode, Lease, LeaseClient, Network, NetworkId, Problem, Timestamp};
+use model::{Endpoint, EndpointId, FindingCode, Lease, Network, NetworkId, Problem, Timestamp};
 use store::Txn;
 
 use crate::addresses::slots;
@@ -18,16 +18,12 @@ use crate::machine::system;
 use crate::managers::alarms::{Check, Verdict};
 use crate::managers::dhcp::keys::LEASES;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
-use crate::managers::dhcp::{DhcpManager, acquire, client, confirmation, keys, last_lease, renumber, routes, subnet};
+use crate::managers::dhcp::{DhcpManager, acquire, client, keys, last_lease, renewal_request, renumber, routes};
 use crate::messages::events::EventKind;
 use crate::registry::Registry;
 use crate::schema::access;
 use crate::{Error, schema};
 
-/// Timeout for extending a lease.
-const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for obtaining a replacement lease. dnsmasq can spend 18 seconds on the ping checks for a burst of clients.
-const RECLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of leases per network that one pass renews concurrently. A silent server delays a pass by one timeout.
 const MAX_CONCURRENT_RENEWALS: usize = 16;
 
@@ -128,7 +124,7 @@ impl DhcpManager {
         let Some((network, endpoint, held)) = self.leased_endpoint(cx, id) else { return };
         // The endpoint is not locked during the exchange, so that a slow server cannot delay a detach.
         let outcome = if held.before.is_none() {
-            Some(request_renewal(cx, &network, &endpoint, &held, &|| self.lease(id).is_none()))
+            Some(renewal_request::run(cx, &network, &endpoint, &held, &|| self.lease(id).is_none()))
         } else {
             None
         };
@@ -160,6 +156,7 @@ impl DhcpManager {
         let next = match renewed {
             Ok(next) => {
                 save_renewed_lease(cx, &network, &endpoint, &next.lease);
+                self.remember_lease_settings(cx, &network.id, &next.lease);
                 next
             }
             Err(error) => {
@@ -260,51 +257,6 @@ fn renewal_problem(held: &HeldLease, responded: bool, error: Error) -> Option<Pr
         return Some(Problem::new(FindingCode::DhcpLeaseExpired, reason));
     }
     held.problem.clone()
-}
-
-fn request_renewal(
-    cx: &Context,
-    network: &Network,
-    endpoint: &Endpoint,
-    held: &HeldLease,
-    is_canceled: &dyn Fn() -> bool,
-) -> Result<Outcome, Error> {
-    let Some(lan) = lan::lan_interface(cx, network) else { return Ok(Outcome::TimedOut(None)) };
-    // ipvlan uses the parent's MAC address, which changes if the parent is recreated.
-    let client = &held.lease.client;
-    let parent = cx.kernel.host_link(&lan.parent).ok().flatten();
-    let mac =
-        parent.and_then(|parent| acquire::mac_on_lan(&network.name, network.settings.driver, client.id, &parent).ok());
-    let client = LeaseClient {
-        hostname: held.hostname.clone(),
-        vendor_class: client::vendor_class(network, &endpoint.options),
-        mac: mac.unwrap_or(client.mac),
-        id: client.id,
-    };
-
-    let policy = || subnet::lease_policy(&network.settings, &network.subnets);
-    let address = held.lease.address.addr();
-    let must_reclaim = held.should_rebind(system::now()) || held.problem.is_some() || held.is_unconfirmed();
-    if !must_reclaim {
-        let exchange = client::new_exchange(client.clone(), Goal::Extend(address), policy(), RENEW_TIMEOUT)?;
-        let outcome = client::run_exchange(cx, &lan, exchange, is_canceled)?;
-        let is_final = match outcome {
-            // A server that lost its lease database may still grant the same address.
-            Outcome::Rejected { .. } => false,
-            // A new server may ignore a lease that it does not know (RFC 2131 section 4.3.2).
-            Outcome::TimedOut(_) if held.doubted_since.is_some() => {
-                !confirmation::may_have_moved(cx, network, &held.lease)
-            }
-            _ => true,
-        };
-        if is_final {
-            return Ok(outcome);
-        }
-    }
-
-    let goal = Goal::Reclaim { address, server: held.lease.server };
-    let exchange = client::new_exchange(client, goal, policy(), RECLAIM_TIMEOUT)?;
-    client::run_exchange(cx, &lan, exchange, is_canceled)
 }
 
 /// Reserves an endpoint's previous address at startup if its renumbering may be incomplete.

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use kernel::LanInterface;
-use ledger::Input;
+use ledger::{Holder, Input};
 use model::{Endpoint, Lease, Network, Stage};
 
 use crate::addresses::{claims, slots};
@@ -48,7 +48,7 @@ impl DhcpManager {
             }
         };
         if address_differs(before, &lease)
-            && let Some(reason) = self.decline_if_in_use(cx, network, lan, &lease)?
+            && let Some(reason) = self.decline_if_in_use(cx, network, lan, &lease, Some(&Holder::of(endpoint)))?
         {
             return Err(client::no_lease(&network.name, reason));
         }
@@ -281,12 +281,48 @@ mod tests {
         assert!(host::claims(&*host.engine.cx.store).unwrap().is_empty());
     }
 
+    /// The second age is past the time at which the client stops extending its lease, and requests it anew.
+    #[test]
+    fn endpoint_moves_to_a_new_reservation() {
+        for age in [1801, 4000] {
+            let (host, endpoint, server) = leased();
+            let client = server.lock().unwrap().leases.keys().next().unwrap().clone();
+            server.lock().unwrap().reservations.insert(client, [10, 9, 0, 101].into());
+            assert_eq!(renew_at_age(&host, &endpoint, age).1, None);
+            assert_changed(&host, &endpoint);
+            assert!(host.engine.event_counts()[&("endpoint", "refused")] > 0);
+        }
+    }
+
+    #[test]
+    fn server_that_forgot_a_lease_does_not_move_its_endpoint() {
+        let (host, endpoint, server) = leased();
+        server.lock().unwrap().leases.clear();
+        server.lock().unwrap().pingable.push([10, 9, 0, 100].into());
+        assert_eq!(renew_at_age(&host, &endpoint, 1801).1, None);
+        assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24"]);
+    }
+
+    #[test]
+    fn refusal_by_another_server_takes_nothing_away() {
+        let (host, endpoint, server) = leased();
+        let eth0 = "eth0".parse().unwrap();
+        host.kernel.add_neighbor(&eth0, [10, 9, 0, 1].into(), "02:00:00:00:00:01".parse().unwrap());
+        server.lock().unwrap().silent = true;
+        let mut stranger = Server::new("10.9.0.2/24".parse().unwrap(), [[10, 9, 0, 200].into()]);
+        host.kernel.add_machine(&eth0, move |frame| stranger.respond(frame));
+        assert_eq!(renew_at_age(&host, &endpoint, 1801).1, None);
+        assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24"]);
+        assert!(host.engine.event_counts()[&("endpoint", "refused")] > 0);
+    }
+
     #[test]
     fn loss_of_a_requested_address_is_reported() {
         let (host, first, server) = leased();
         host.detach(&first);
         let target = Target::Path(host.kernel.add_namespace("/run/netns/db".as_ref()).path);
-        let endpoint = EndpointSpec { ip: Some("10.9.0.100".into()), ..Default::default() };
+        let options = model::EndpointOptions::parse([("ip", "10.9.0.100")], &[]).unwrap();
+        let endpoint = EndpointSpec { options, ..Default::default() };
         let view = host.engine.connect("n", &ConnectRequest { target, endpoint, define: None }).unwrap();
         let endpoint = host.engine.cx.registry.lock().endpoints.get(&view.id).unwrap().clone();
         assert_eq!(host.engine.check().unwrap(), []);

@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ledger::Holder;
 use model::{FindingCode, Lease, Network, Problem};
 
 use crate::addresses::recall;
@@ -13,7 +14,7 @@ use crate::host::addresses;
 use crate::machine::system;
 use crate::managers::dhcp::last_lease::LastLease;
 use crate::managers::dhcp::lease::HeldLease;
-use crate::managers::dhcp::{DhcpManager, last_lease, subnet};
+use crate::managers::dhcp::{DhcpManager, last_lease, static_address, subnet};
 
 /// Timeout for an exchange that may fail without harm. Servers can spend three seconds checking an address.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,7 +36,13 @@ pub(super) fn silence_timeout(last: &LastLease, timeout: Duration) -> Duration {
 impl DhcpManager {
     /// Resumes a client's previous lease, unless its address is in use or the network's settings exclude it. The
     /// renewal thread confirms it as soon as a server responds.
-    pub(super) fn resume_lease(&self, cx: &Context, network: &Network, last: LastLease) -> Option<HeldLease> {
+    pub(super) fn resume_lease(
+        &self,
+        cx: &Context,
+        network: &Network,
+        last: LastLease,
+        holder: Option<&Holder>,
+    ) -> Option<HeldLease> {
         let is_valid = is_valid(&last);
         let mut lease = last.lease;
         let policy = subnet::lease_policy(&network.settings, &network.subnets);
@@ -49,7 +56,7 @@ impl DhcpManager {
 
         // A learned subnet is removed while its containers are stopped.
         let network = subnet::ensure_lease_subnet(cx, network, &lease).ok()?;
-        if self.find_conflict(cx, &network, &lease).is_some() {
+        if self.find_conflict(cx, &network, &lease, holder).is_some() {
             return None;
         }
 
@@ -67,8 +74,20 @@ impl DhcpManager {
     }
 
     /// Describes the endpoint or device that already uses the address of `lease`, if there is one.
-    pub(super) fn find_conflict(&self, cx: &Context, network: &Network, lease: &Lease) -> Option<String> {
+    ///
+    /// If the lease's `holder` is given, the static addresses of other containers also count while these are stopped.
+    pub(super) fn find_conflict(
+        &self,
+        cx: &Context,
+        network: &Network,
+        lease: &Lease,
+        holder: Option<&Holder>,
+    ) -> Option<String> {
         let address = IpAddr::from(lease.address.addr());
+        if let Some(owner) = holder.and_then(|holder| static_address::stopped_owner(cx, network, address, holder)) {
+            return Some(owner);
+        }
+
         // Another host may retain the address for a stopped container whose lease has ended.
         if let Err(error) = recall::recall_addresses(cx, network, &[address]) {
             return Some(error.to_string());

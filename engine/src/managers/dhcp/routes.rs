@@ -20,18 +20,27 @@ pub(super) fn routes(network: &Network, lease: &Lease) -> Option<Vec<EndpointRou
     }
 
     if routes.is_empty() {
-        let gateway = IpAddr::V4(lease.gateway?);
-        let known = network.subnet_of(lease.address.addr().into()).and_then(|subnet| subnet.gateway);
-        if known == Some(gateway) {
-            return None;
-        }
-        routes.push(route_via(Ipv4Net::default().into(), gateway));
+        return default_routes(network, lease.address.addr(), lease.gateway?);
+    }
+    routes.extend(ipv6_default_route(network));
+    Some(routes)
+}
+
+/// Returns the routes of an endpoint with `address` and `gateway`, or `None` if the network's routes are the same.
+pub(super) fn default_routes(network: &Network, address: Ipv4Addr, gateway: Ipv4Addr) -> Option<Vec<EndpointRoute>> {
+    let gateway = IpAddr::V4(gateway);
+    if network.subnet_of(address.into()).and_then(|subnet| subnet.gateway) == Some(gateway) {
+        return None;
     }
 
-    if let Some(gateway) = network.subnets.iter().filter(|subnet| subnet.is_ipv6()).find_map(|subnet| subnet.gateway) {
-        routes.push(route_via(Ipv6Net::default().into(), gateway));
-    }
+    let mut routes = vec![route_via(Ipv4Net::default().into(), gateway)];
+    routes.extend(ipv6_default_route(network));
     Some(routes)
+}
+
+fn ipv6_default_route(network: &Network) -> Option<EndpointRoute> {
+    let gateway = network.subnets.iter().filter(|subnet| subnet.is_ipv6()).find_map(|subnet| subnet.gateway)?;
+    Some(route_via(Ipv6Net::default().into(), gateway))
 }
 
 fn route_via(destination: IpNet, gateway: IpAddr) -> EndpointRoute {

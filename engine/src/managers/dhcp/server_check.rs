@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
-use model::{Lease, LeaseClient, Network};
+use model::{Endpoint, Lease, LeaseClient, Network};
 
 use crate::context::Context;
 use crate::host::{lan, mac_filter};
+use crate::machine::system;
 use crate::managers::alarms::Verdict;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::{DhcpManager, client, release, subnet};
@@ -34,24 +35,24 @@ impl DhcpManager {
     /// It asks to extend an existing lease, which uses no address. Only if that goes unanswered does it ask for an
     /// offer, because a server may ignore requests for leases that it has forgotten (RFC 2131 section 4.3.2).
     pub(crate) fn check_server(&self, cx: &Context, subject: &str) -> Option<Verdict> {
-        let (network, lease) = {
+        let (network, leased) = {
             let registry = cx.registry.lock();
             let network = registry.network(subject).ok().filter(|network| network.settings.dhcp)?.clone();
-            let held = registry
+            let leased = registry
                 .endpoints
                 .on(&network.id)
                 .into_iter()
                 .filter(|endpoint| !registry.endpoints.is_changing(&endpoint.id))
-                .filter_map(|endpoint| self.lease(&endpoint.id))
-                .find(|held| held.before.is_none());
-            (network, held.map(|held| held.lease))
+                .filter_map(|endpoint| Some((endpoint, self.lease(&endpoint.id)?)))
+                .find(|(_, held)| held.before.is_none());
+            (network, leased.map(|(endpoint, held)| (endpoint.clone(), held.lease)))
         };
         let lan = lan::lan_interface(cx, &network)?;
         if !lan::is_connected(cx, &lan.parent) {
             return None;
         }
 
-        let Some(responded) = self.server_responds(cx, &network, &lan, lease.as_ref()) else {
+        let Some(responded) = self.server_responds(cx, &network, &lan, leased.as_ref()) else {
             return Some(Verdict::Inconclusive);
         };
         if responded {
@@ -63,35 +64,63 @@ impl DhcpManager {
         Some(Verdict::Failed(problem.into_finding("network", &network.name)))
     }
 
-    /// Returns whether a server responds to a request for `lease` or makes an offer, or `None` if asking failed.
+    /// Returns whether a server responds to a request for an endpoint's lease or makes an offer, or `None` if asking
+    /// failed.
     fn server_responds(
         &self,
         cx: &Context,
         network: &Network,
         lan: &LanInterface,
-        lease: Option<&Lease>,
+        leased: Option<&(Endpoint, Lease)>,
     ) -> Option<bool> {
-        if let Some(lease) = lease
-            && self.responds_to_renewal(cx, network, lan, lease)?
-        {
+        let has_responded = match leased {
+            Some((endpoint, lease)) => self.responds_to_renewal(cx, network, lan, endpoint, lease)?,
+            None => false,
+        };
+        let needs_settings = self.doubted_settings.lock().remove(&network.id);
+        if has_responded && !needs_settings {
             return Some(true);
         }
-        offers(cx, network, lan)
+
+        let outcome = ask_for_offer(cx, network, lan)?;
+        if let Outcome::Lease(offer) = &outcome {
+            self.remember_offer(cx, &network.id, offer);
+        }
+        Some(has_responded || outcome != Outcome::TimedOut(None))
     }
 
-    /// Returns whether a server responds to a request for `lease`. Only a real renewal acts on the response.
-    fn responds_to_renewal(&self, cx: &Context, network: &Network, lan: &LanInterface, lease: &Lease) -> Option<bool> {
-        let responded = responds(cx, network, lan, lease.client.clone(), Goal::Extend(lease.address.addr()));
+    /// Returns whether a server responds to a request for `lease`. Only a real renewal acts on the response, but a
+    /// refusal by the lease's server brings that forward.
+    fn responds_to_renewal(
+        &self,
+        cx: &Context,
+        network: &Network,
+        lan: &LanInterface,
+        endpoint: &Endpoint,
+        lease: &Lease,
+    ) -> Option<bool> {
+        let policy = subnet::lease_policy(&network.settings, &network.subnets);
+        let goal = Goal::Extend(lease.address.addr());
+        let mut exchange = client::new_exchange(lease.client.clone(), goal, policy, REQUEST_TIMEOUT).ok()?;
+        let outcome = client::run_exchange(cx, lan, &mut exchange, &|| false).ok();
+        client::report_refusals(cx, network, &endpoint.id, &endpoint.display_name(), &exchange);
+
+        if exchange.refusals().iter().any(|refusal| refusal.server == lease.server)
+            && let Some(held) = self.endpoints.lock().get_mut(&endpoint.id).and_then(|own| own.lease.as_mut())
+        {
+            held.renew_soon(system::now());
+            cx.threads.signal.wake();
+        }
         // The request may have revived a lease that a concurrent detach released.
         if !self.client_ids().contains(&lease.client.id) {
             release::release_unless_kept(cx, network, lease).ok()?;
         }
-        responded
+        Some(outcome? != Outcome::TimedOut(None))
     }
 }
 
-/// Returns whether a server makes an offer to this host's own client identity. The offer is never accepted.
-fn offers(cx: &Context, network: &Network, lan: &LanInterface) -> Option<bool> {
+/// Asks for an offer with this host's own client identity, and never accepts it. Returns `None` if asking failed.
+pub(super) fn ask_for_offer(cx: &Context, network: &Network, lan: &LanInterface) -> Option<Outcome> {
     let mac = if lan.use_macvlan {
         lan.mac
     } else {
@@ -100,13 +129,8 @@ fn offers(cx: &Context, network: &Network, lan: &LanInterface) -> Option<bool> {
     };
 
     let vendor_class = network.settings.dhcp_client.vendor_class.clone();
-    responds(cx, network, lan, LeaseClient { vendor_class, ..LeaseClient::new(mac, lan.mac) }, Goal::Discover)
-}
-
-fn responds(cx: &Context, network: &Network, lan: &LanInterface, client: LeaseClient, goal: Goal) -> Option<bool> {
-    let timeout = if goal == Goal::Discover { DISCOVER_TIMEOUT } else { REQUEST_TIMEOUT };
+    let client = LeaseClient { vendor_class, ..LeaseClient::new(mac, lan.mac) };
     let policy = subnet::lease_policy(&network.settings, &network.subnets);
-    let exchange = client::new_exchange(client, goal, policy, timeout).ok()?;
-    let outcome = client::run_exchange(cx, lan, exchange, &|| false).ok()?;
-    Some(outcome != Outcome::TimedOut(None))
+    let mut exchange = client::new_exchange(client, Goal::Discover, policy, DISCOVER_TIMEOUT).ok()?;
+    client::run_exchange(cx, lan, &mut exchange, &|| false).ok()
 }

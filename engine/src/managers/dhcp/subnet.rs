@@ -3,7 +3,7 @@
 //! This applies to networks that learned their subnet through DHCP. The old subnet remains for existing endpoints.
 //! The server is not authenticated, so the size and number of these subnets are limited.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use dhcp::Policy;
 use ipnet::{IpNet, Ipv4Net};
@@ -23,13 +23,33 @@ const MAX_LEARNED_SUBNETS: usize = 8;
 /// The prefix length of the largest subnet that a lease can add to an existing network.
 const MIN_ADDED_PREFIX_LENGTH: u8 = 16;
 
+/// An address on a LAN, from which the LAN's subnet can be learned.
+pub(super) struct LanAddress {
+    /// The address, with the LAN's prefix length.
+    pub(super) address: Ipv4Net,
+    pub(super) gateway: Option<Ipv4Addr>,
+    /// The DHCP server that named the prefix and the gateway, or `None` if they are this host's.
+    pub(super) server: Option<Ipv4Addr>,
+}
+
+impl From<&Lease> for LanAddress {
+    fn from(lease: &Lease) -> Self {
+        Self { address: lease.address, gateway: lease.default_gateway(), server: Some(lease.server) }
+    }
+}
+
 /// Returns the current network, first adding the lease's subnet if no existing subnet contains the address.
 pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<Network, Error> {
+    ensure_subnet(cx, network, &lease.into())
+}
+
+/// Returns the current network, first adding the subnet of `lan` if no existing subnet contains the address.
+pub(super) fn ensure_subnet(cx: &Context, network: &Network, lan: &LanAddress) -> Result<Network, Error> {
     let failed = Error::store("record the new subnet of network", &network.name);
     let key = schema::network_key(&network.id);
     for _ in 0..MAX_ATTEMPTS {
         let mut changed = cx.registry.lock().network(network.id.as_str())?.clone();
-        if changed.subnet_of(lease.address.addr().into()).is_some() {
+        if changed.subnet_of(lan.address.addr().into()).is_some() {
             return Ok(changed);
         }
 
@@ -41,7 +61,7 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
             continue;
         }
 
-        let subnet = place_subnet(cx, &changed, lease)?;
+        let subnet = place_subnet(cx, &changed, lan)?;
         // Insert at the front, because the last subnet is the original one.
         changed.subnets.insert(0, subnet);
         let record = rewrite::rewritten(&stored.value, &changed);
@@ -54,11 +74,9 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
                 return Err(failed(error));
             }
             Ok(_) => {
-                let server = lease.server;
-                let subnet = lease.address.trunc();
                 tracing::warn!(
-                    network = %network.name, %server, %subnet,
-                    "DHCP server is using a new subnet; adding it to the network"
+                    network = %network.name, server = lan.server.map(tracing::field::display),
+                    subnet = %lan.address.trunc(), "the LAN has a new subnet; adding it to the network"
                 );
                 let mut registry = cx.registry.lock();
                 learned_subnets::sync(&mut registry, &changed);
@@ -73,9 +91,9 @@ pub(super) fn ensure_lease_subnet(cx: &Context, network: &Network, lease: &Lease
     ))
 }
 
-/// Builds the subnet to add for `lease` and chooses its address space. Fails if it conflicts with another network.
-fn place_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<Subnet, Error> {
-    let mut subnet = additional_subnet(cx, network, lease)?;
+/// Builds the subnet to add for `lan` and chooses its address space. Fails if it conflicts with another network.
+fn place_subnet(cx: &Context, network: &Network, lan: &LanAddress) -> Result<Subnet, Error> {
+    let mut subnet = additional_subnet(cx, network, lan)?;
     let placement = NetworkPlacement::from(network);
     address_space::choose(&cx.registry.lock(), cx.records.origin(), &placement, std::slice::from_mut(&mut subnet))?;
 
@@ -103,29 +121,34 @@ fn reload_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds the subnet to add for `lease`. Fails if the network has too many, or if it overlaps an overlay.
-fn additional_subnet(cx: &Context, network: &Network, lease: &Lease) -> Result<Subnet, Error> {
-    let prefix = IpNet::V4(non_overlapping_prefix(network, lease));
+/// Builds the subnet to add for `lan`. Fails if the network has too many, or if it overlaps an overlay.
+fn additional_subnet(cx: &Context, network: &Network, lan: &LanAddress) -> Result<Subnet, Error> {
+    let prefix = IpNet::V4(non_overlapping_prefix(network, lan));
     if network.subnets.iter().filter(|subnet| subnet.learned).count() >= MAX_LEARNED_SUBNETS {
         let reason = format!("the network has already learned {MAX_LEARNED_SUBNETS} other subnets");
-        return Err(rejected_offer(network, lease, &reason));
+        return Err(rejected_subnet(network, lan, &reason));
     }
 
     let registry = cx.registry.lock();
     let mut overlays = registry.networks.values().filter(|other| other.settings.driver.is_overlay());
     if let Some(overlay) = overlays.find(|overlay| overlaps(overlay, prefix)) {
         let reason = format!("that subnet overlaps overlay network {}", overlay.name);
-        return Err(rejected_offer(network, lease, &reason));
+        return Err(rejected_subnet(network, lan, &reason));
     }
 
-    let mut subnet = Subnet { prefix, ..subnet_from_offer(&registry, lease) };
+    let mut subnet = Subnet { prefix, ..learned_subnet(&registry, lan) };
     // Only a lease may name an off-subnet gateway, because a lease's routes are checked for each container.
     subnet.gateway = subnet.gateway.filter(|gateway| prefix.contains(gateway));
     Ok(subnet)
 }
 
-fn rejected_offer(network: &Network, lease: &Lease, reason: &str) -> Error {
-    let reason = format!("DHCP server {} offered {}, but {reason}", lease.server, lease.address);
+fn rejected_subnet(network: &Network, lan: &LanAddress, reason: &str) -> Error {
+    let address = lan.address;
+    let Some(server) = lan.server else {
+        let message = format!("network {}: address {address} is in a new subnet, but {reason}", network.name);
+        return Error::Invalid(ErrorCode::AddressOutOfRange, message);
+    };
+    let reason = format!("DHCP server {server} offered {address}, but {reason}");
     Error::NoLease { network: network.name.to_string(), reason }
 }
 
@@ -133,41 +156,45 @@ fn overlaps(network: &Network, prefix: IpNet) -> bool {
     network.subnets.iter().any(|subnet| subnet.prefix.contains(&prefix) || prefix.contains(&subnet.prefix))
 }
 
-/// Returns the largest allowed part of the lease's subnet that contains its address and overlaps no existing subnet.
+/// Returns the largest allowed part of the LAN's subnet that contains its address and overlaps no existing subnet.
 ///
 /// This matters when the LAN's subnet was enlarged and now contains the old one.
-fn non_overlapping_prefix(network: &Network, lease: &Lease) -> Ipv4Net {
-    let lengths = lan_prefix(lease).prefix_len().max(MIN_ADDED_PREFIX_LENGTH)..=32;
-    let parts = lengths.filter_map(|length| Ipv4Net::new(lease.address.addr(), length).ok());
-    parts.map(|part| part.trunc()).find(|part| !overlaps(network, (*part).into())).unwrap_or(lease.address.trunc())
+fn non_overlapping_prefix(network: &Network, lan: &LanAddress) -> Ipv4Net {
+    let lengths = lan_prefix(lan.address, lan.gateway).prefix_len().max(MIN_ADDED_PREFIX_LENGTH)..=32;
+    let parts = lengths.filter_map(|length| Ipv4Net::new(lan.address.addr(), length).ok());
+    parts.map(|part| part.trunc()).find(|part| !overlaps(network, (*part).into())).unwrap_or(lan.address.trunc())
 }
 
 /// Returns the subnet from which the server leases addresses.
 ///
 /// A /32 does not reveal it, so the estimate is the smallest /24 to /16 that includes the router, or else the /24.
-fn lan_prefix(lease: &Lease) -> Ipv4Net {
-    if lease.address.prefix_len() != 32 {
-        return lease.address.trunc();
+pub(super) fn lan_prefix(address: Ipv4Net, router: Option<Ipv4Addr>) -> Ipv4Net {
+    if address.prefix_len() != 32 {
+        return address.trunc();
     }
 
     let candidates: Vec<Ipv4Net> = (MIN_ADDED_PREFIX_LENGTH..=24)
         .rev()
-        .filter_map(|length| Ipv4Net::new(lease.address.addr(), length).ok())
+        .filter_map(|length| Ipv4Net::new(address.addr(), length).ok())
         .filter(|candidate| dhcp::is_host(*candidate))
         .collect();
-    if let Some(router) = lease.default_gateway()
+    if let Some(router) = router
         && let Some(prefix) = candidates.iter().find(|candidate| candidate.contains(&router))
     {
         return prefix.trunc();
     }
-    candidates.first().unwrap_or(&lease.address).trunc()
+    candidates.first().unwrap_or(&address).trunc()
 }
 
 /// Builds a learned subnet from the prefix and gateway in a DHCP offer.
 pub(crate) fn subnet_from_offer(registry: &Registry, offer: &Lease) -> Subnet {
-    let mut subnet = Subnet::bare(lan_prefix(offer).into());
+    learned_subnet(registry, &offer.into())
+}
+
+fn learned_subnet(registry: &Registry, lan: &LanAddress) -> Subnet {
+    let mut subnet = Subnet::bare(lan_prefix(lan.address, lan.gateway).into());
     // The network cannot reserve the address of a gateway that is an endpoint. Each lease supplies that one instead.
-    subnet.gateway = offer.default_gateway().map(IpAddr::V4).filter(|gateway| !is_endpoint_address(registry, *gateway));
+    subnet.gateway = lan.gateway.map(IpAddr::V4).filter(|gateway| !is_endpoint_address(registry, *gateway));
     subnet.learned = true;
     subnet
 }

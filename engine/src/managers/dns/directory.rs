@@ -1,12 +1,18 @@
-//! Passes Docker's own names on to the DNS server.
+//! Passes Docker's own names on to the DNS server, and notices the addresses that Docker has wrong.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 
-use model::dns::{DnsUpdate, DockerContainer};
+use model::dns::{DnsUpdate, DockerAttachment, DockerContainer};
+use model::view::Finding;
+use model::{Endpoint, EndpointId, FindingCode};
 
 use crate::context::Context;
 use crate::managers::dns::DnsManager;
+use crate::messages::findings;
+use crate::registry::Registry;
 use crate::registry::change::Change;
+use crate::registry::index::Key;
 
 impl DnsManager {
     /// Adds, replaces or removes Docker's containers, by ID.
@@ -34,13 +40,63 @@ impl DnsManager {
         self.directory.lock().values().find(|container| container.sandbox == sandbox).cloned()
     }
 
-    pub(super) fn directory_update(&self, id: String) -> DnsUpdate {
-        let container = self.directory.lock().get(&id).cloned();
+    /// Returns the ID of the container that has the local endpoint `id`, if a DHCP server can move it.
+    pub(super) fn leased_container(&self, registry: &Registry, id: &EndpointId) -> Option<String> {
+        let endpoint = registry.endpoints.get(id)?;
+        let container = endpoint.container.id.as_ref()?.to_string();
+        let is_leased = registry.networks.get(&endpoint.network)?.settings.dhcp;
+        (is_leased && self.directory.lock().contains_key(&container)).then_some(container)
+    }
+
+    pub(super) fn directory_update(&self, registry: &Registry, id: String) -> DnsUpdate {
+        let mut container = self.directory.lock().get(&id).cloned();
+        for attachment in container.iter_mut().flat_map(|container| &mut container.networks) {
+            attachment.moved_to = moved_endpoint(registry, attachment).map(|(_, _, current)| current);
+        }
         DnsUpdate::DockerContainer(id, container)
     }
 
-    pub(super) fn directory_snapshot(&self) -> Vec<DnsUpdate> {
-        let directory = self.directory.lock().clone();
-        directory.into_iter().map(|(id, container)| DnsUpdate::DockerContainer(id, Some(container))).collect()
+    pub(super) fn directory_snapshot(&self, registry: &Registry) -> Vec<DnsUpdate> {
+        let ids: Vec<String> = self.directory.lock().keys().cloned().collect();
+        ids.into_iter().map(|id| self.directory_update(registry, id)).collect()
     }
+
+    /// Reports the containers for which Docker still has the address from before a DHCP server moved them.
+    pub(crate) fn stale_docker_addresses(&self, cx: &Context) -> Vec<Finding> {
+        let containers: Vec<DockerContainer> = self.directory.lock().values().cloned().collect();
+        let consequence = if self.is_stopped() {
+            "its neighbors cannot reach it by name"
+        } else {
+            "programs that read addresses from Docker, such as Traefik, cannot reach it"
+        };
+
+        let registry = cx.registry.lock();
+        let mut found = Vec::new();
+        for attachment in containers.iter().flat_map(|container| &container.networks) {
+            let Some((endpoint, old, current)) = moved_endpoint(&registry, attachment) else { continue };
+            // The container would not start without the address that it requests, which has its own finding.
+            if endpoint.options.ip.is_some() {
+                continue;
+            }
+            let Some(name) = &endpoint.container.name else { continue };
+
+            let problem = format!(
+                "the DHCP server moved the container to {current}, but Docker still reports {old}, so {consequence}; \
+                 hint: run `docker restart {name}`"
+            );
+            found.push(findings::endpoint_finding(FindingCode::DockerAddressStale, endpoint, problem));
+        }
+        found
+    }
+}
+
+/// Returns the endpoint of `attachment` with Docker's IPv4 address for it and its actual one, if the two differ.
+fn moved_endpoint<'a>(
+    registry: &'a Registry,
+    attachment: &DockerAttachment,
+) -> Option<(&'a Endpoint, IpAddr, Ipv4Addr)> {
+    let endpoint = registry.endpoints.with(Key::Owner(attachment.endpoint.clone())).next()?;
+    let current = endpoint.ep_iface.addr?.addr();
+    let old = attachment.addresses.iter().copied().find(IpAddr::is_ipv4)?;
+    (old != current).then_some((endpoint, old, current))
 }

@@ -96,7 +96,7 @@ mod tests {
     struct NoLeases;
 
     impl crate::managers::dns::Leases for NoLeases {
-        fn lease_of(&self, _endpoint: &EndpointId) -> Option<model::Lease> {
+        fn dns_of(&self, _endpoint: &Endpoint) -> Option<crate::managers::dns::LeasedDns> {
             None
         }
 

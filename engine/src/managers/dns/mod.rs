@@ -13,13 +13,14 @@ mod resolver;
 pub(crate) mod subscriber;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ipnet::Ipv4Net;
 use model::dns::DockerContainer;
-use model::{EndpointId, HostId, Lease, Network};
+use model::{Endpoint, EndpointId, HostId, Network};
 use parking_lot::{Condvar, Mutex};
 
 /// The longest time for which an attach waits for the DNS server.
@@ -31,9 +32,17 @@ const RECONNECT_TIME: Duration = Duration::from_millis(500);
 /// How long the DNS server may take to start or reconnect before it counts as not running.
 const STARTUP_GRACE: Duration = Duration::from_secs(10);
 
+/// The DNS settings that a DHCP server gives to the devices in `subnet`.
+pub(crate) struct LeasedDns {
+    pub(crate) subnet: Ipv4Net,
+    pub(crate) servers: Vec<Ipv4Addr>,
+    pub(crate) search: Vec<String>,
+}
+
 /// Provides the DHCP leases of local endpoints. The methods are called under the registry lock.
 pub(crate) trait Leases: Send + Sync {
-    fn lease_of(&self, endpoint: &EndpointId) -> Option<Lease>;
+    /// Returns the DNS settings in the endpoint's lease or, if it has a static address, in the LAN's latest one.
+    fn dns_of(&self, endpoint: &Endpoint) -> Option<LeasedDns>;
 
     /// Returns the address from the endpoint's DHCPv6 lease.
     fn address6_of(&self, endpoint: &EndpointId) -> Option<Ipv6Addr>;

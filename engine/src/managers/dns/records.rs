@@ -89,7 +89,7 @@ impl DnsManager {
             sources,
             verified: network.settings.driver.has_stored_peers() && network.settings.routers.is_empty(),
             isolated: plan::dns::on_lan(network).is_some() && !network.settings.host_access,
-            lease: self.leases.lease_of(&endpoint.id).as_ref().map(resolver::lease_settings).unwrap_or_default(),
+            lease: self.leases.dns_of(endpoint).as_ref().map(resolver::lease_settings).unwrap_or_default(),
             redirect: self.redirect_of(registry, &endpoint.id).unwrap_or_default(),
             upstreams: self.upstreams.lock().get(&endpoint.id).cloned(),
         }

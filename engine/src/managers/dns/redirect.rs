@@ -173,7 +173,9 @@ impl DnsManager {
     pub(super) fn sync_redirect(&self, cx: &Context, id: &EndpointId) -> bool {
         let has_server = self.subscribers.lock().is_expected;
         let redirect = self.redirect_of(&cx.registry.lock(), id).unwrap_or_default();
-        let is_needed = redirect.all || (has_server && (redirect.names || redirect.lease));
+        // Docker's answers need correcting once a DHCP server moves a container.
+        let has_leases = cx.registry.lock().endpoint_with_network(id).is_some_and(|(network, _)| network.settings.dhcp);
+        let is_needed = redirect.all || (has_server && (redirect.names || has_leases));
         let path = if is_needed { joined_path(cx, id) } else { None };
         let sandbox = match &path {
             Some(path) => sandbox_at(cx, path.clone()),

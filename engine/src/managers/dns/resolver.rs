@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use model::{Endpoint, Lease, Network, Resolver};
+use model::{Endpoint, Network, Resolver};
 
-use crate::managers::dns::{DnsManager, is_internal};
+use crate::managers::dns::{DnsManager, LeasedDns, is_internal};
 use crate::registry::Registry;
 
 /// The number of servers that glibc and musl use (`MAXNS` in resolv.conf(5)).
@@ -35,7 +35,7 @@ impl DnsManager {
         for (network, endpoint) in &attached {
             // Trunkline's server refuses external names on an internal network, so resolvers go on to the gateway.
             extend_unique(&mut resolver.servers, network.settings.via_used_by(&endpoint.ep_iface));
-            let Some(lease) = self.leases.lease_of(&endpoint.id) else { continue };
+            let Some(lease) = self.leases.dns_of(endpoint) else { continue };
             let leased = lease_settings(&lease);
             extend_unique(&mut resolver.search, leased.search);
             // musl queries all servers at once and takes the first response, so list more only if they may be needed.
@@ -51,9 +51,9 @@ impl DnsManager {
 
 /// Returns the usable DNS settings in a lease. The host forwards queries to these servers, so a DHCP server must not
 /// be able to direct them to the host's loopback interface.
-pub(super) fn lease_settings(lease: &Lease) -> Resolver {
+pub(super) fn lease_settings(lease: &LeasedDns) -> Resolver {
     let servers = lease
-        .dns
+        .servers
         .iter()
         .filter(|ip| !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast()))
         .take(MAX_SERVERS)
@@ -82,9 +82,9 @@ fn own_servers(registry: &Registry, network: &Network, endpoint: &Endpoint) -> V
 }
 
 /// Returns whether the host is in the lease's subnet. If it is not, it may be unable to reach the leased servers.
-fn host_shares_subnet(registry: &Registry, network: &Network, lease: &Lease) -> bool {
+fn host_shares_subnet(registry: &Registry, network: &Network, lease: &LeasedDns) -> bool {
     let excluded = &registry.addresses.excluded;
-    network.parent.as_ref().is_some_and(|parent| excluded.has_local_in(parent, lease.address.into()))
+    network.parent.as_ref().is_some_and(|parent| excluded.has_local_in(parent, lease.subnet.into()))
 }
 
 fn extend_unique<T: PartialEq>(list: &mut Vec<T>, items: Vec<T>) {

@@ -95,6 +95,7 @@ impl DnsSubscriber {
         let registry = self.cx.registry.lock();
         let mut affected = BTreeSet::new();
         for id in &changed {
+            containers.extend(self.manager.leased_container(&registry, id));
             if let Some(network) = self.networks.remove(id) {
                 affected.insert(network);
             }
@@ -106,7 +107,7 @@ impl DnsSubscriber {
         self.affected = if is_poll_due { None } else { Some(affected) };
 
         let endpoints = changed.into_iter().map(|id| self.update_for(&registry, id));
-        Some(endpoints.chain(containers.into_iter().map(|id| self.manager.directory_update(id))).collect())
+        Some(endpoints.chain(containers.into_iter().map(|id| self.manager.directory_update(&registry, id))).collect())
     }
 
     /// Returns the records of all endpoints, and starts following the change feed.
@@ -119,7 +120,11 @@ impl DnsSubscriber {
             registry.endpoints.keys().filter_map(|id| Some((id.clone(), local_network(&registry, id)?))).collect();
 
         let records = names::ready_endpoints(&registry).filter_map(|endpoint| self.record(&registry, endpoint));
-        records.map(DnsUpdate::Endpoint).chain(self.manager.directory_snapshot()).chain([DnsUpdate::Complete]).collect()
+        records
+            .map(DnsUpdate::Endpoint)
+            .chain(self.manager.directory_snapshot(&registry))
+            .chain([DnsUpdate::Complete])
+            .collect()
     }
 
     fn update_for(&self, registry: &Registry, id: EndpointId) -> DnsUpdate {

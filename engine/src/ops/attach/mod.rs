@@ -65,6 +65,8 @@ impl Workload {
         if let Some(handoff) = &self.handoff {
             addresses.extend(handoff.assigned.addresses().map(|address| address.addr()));
         }
+        // A static address on a DHCP network is both.
+        addresses.dedup();
         addresses
     }
 }

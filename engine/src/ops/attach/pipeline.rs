@@ -13,6 +13,7 @@ use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::machine::system;
 use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::static_address;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
 use crate::ops::attach::reserve::{Attempt, Reservation};
@@ -72,8 +73,13 @@ fn connect(
 
     let attachment = target::locate(cx, &request.target)?;
     permission::authorize_target(cx, caller, &attachment)?;
+    let attach_to = |network: &str| {
+        let mut workload = Workload::direct(cx, &request.endpoint, attachment.clone())?;
+        static_address::keep_lease_on_reload(cx, network, &mut workload.request);
+        attach(cx, managers, network, &workload)
+    };
     let Some(definition) = &request.define else {
-        return attach(cx, managers, network, &Workload::direct(cx, &request.endpoint, attachment)?);
+        return attach_to(network);
     };
 
     let definition = define::labeled(definition, request.endpoint.owner.as_ref().map(|owner| owner.runtime));
@@ -81,7 +87,7 @@ fn connect(
     loop {
         // Attach by ID, because another definition can replace the network as long as it has no endpoints.
         let id = define::ensure_network(cx, managers, network, &definition)?.id;
-        match attach(cx, managers, id.as_str(), &Workload::direct(cx, &request.endpoint, attachment.clone())?) {
+        match attach_to(id.as_str()) {
             Err(Error::NotFound { object: ObjectKind::Network, .. }) if retries < MAX_RETRIES => retries += 1,
             result => return result,
         }

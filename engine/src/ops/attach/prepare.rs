@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::host::links;
 use crate::machine::this_host;
 use crate::managers::dhcp::lease::HeldLease;
+use crate::managers::dhcp::static_address;
 use crate::managers::overlay::gossip;
 use crate::managers::set::Managers;
 use crate::ops::attach::{HandoffRequest, Workload};
@@ -144,7 +145,10 @@ pub(super) fn prepare(
 ) -> Result<Network, Error> {
     this_host::require_membership(&cx.config)?;
     let network = cx.registry.lock().network(reference)?.clone();
-    let network = late_parent::await_parent(cx, network)?;
+    let mut network = late_parent::await_parent(cx, network)?;
+    if let Some(address) = static_address::requested(&network, &workload.request) {
+        network = managers.dhcp.prepare_static(cx, &network, address)?;
+    }
 
     cx.records.watch_network(&network)?;
     if workload.request.mac.is_some() {
@@ -191,10 +195,12 @@ pub(super) fn acquire_addresses(
     }
 
     let advance = workload.handoff.as_ref().and_then(|handoff| handoff.lease.as_ref());
-    let needs_identity = network.settings.dhcp && request.mac.is_none() && advance.is_none();
+    let static_ip = static_address::requested(network, &request);
+    let is_leased = network.settings.dhcp && static_ip.is_none();
+    let needs_identity = is_leased && request.mac.is_none() && advance.is_none();
     if let Some(HandoffRequest { assigned, .. }) = &workload.handoff {
         // The DHCP manager probes leased addresses.
-        let unleased = if network.settings.dhcp { None } else { assigned.addr };
+        let unleased = if is_leased { None } else { assigned.addr };
         probe_for_handoff(cx, managers, network, unleased, assigned.addrv6)?;
         if assigned.addresses().next().is_none() {
             reuse::probe_sticky_addresses(cx, managers, network, &request);
@@ -204,6 +210,10 @@ pub(super) fn acquire_addresses(
         reuse::probe_sticky_addresses(cx, managers, network, &request);
     }
 
+    if let Some(address) = static_ip {
+        managers.dhcp.route_static(cx, network, address, &mut request)?;
+        return Ok((request, None));
+    }
     if needs_identity {
         reuse::restore_dhcp_identity(cx, managers, network, &mut request);
     }

@@ -11,6 +11,7 @@ use crate::addresses::shortage::Shortage;
 use crate::addresses::{allocate, docker_assignments, previous, slots};
 use crate::context::Context;
 use crate::machine::system;
+use crate::managers::dhcp::static_address;
 use crate::managers::set::Managers;
 use crate::ops::attach::Workload;
 use crate::registry::phase::Phase;
@@ -96,7 +97,8 @@ pub(super) fn reserve(
         request.into_endpoint(id.clone(), name, &network, &cx.this_host, ep_iface, workload.namespace.clone());
     // With ipvlan, nothing else keeps an unidentified container from inheriting a requested address.
     let is_pinned = workload.handoff.is_some() && endpoint.options.ip.is_some() && endpoint.ep_iface.mac.is_none();
-    endpoint.fixed = allocation.is_static || is_pinned;
+    let is_static = allocation.is_static || static_address::requested(&network, &workload.request).is_some();
+    endpoint.fixed = is_static || is_pinned;
     endpoint.static_mac = workload.request.mac.is_some() || endpoint.options.ip.is_some();
     if let Err(error) = admit(managers, &registry, &network, &mut endpoint) {
         allocate::unclaim(&mut registry, &network, endpoint.ep_iface.addresses());

@@ -2,7 +2,7 @@
 //!
 //! Docker asks for an address before it creates the endpoint, and accepts no other address afterward. The lease is
 //! therefore obtained in *advance*, for the container that Docker named or that is most likely starting. The endpoint
-//! then takes it over. An address that the user chose needs no such guess, so it is leased with the endpoint.
+//! then takes it over. An address from the `ip` option needs no such guess, so it is leased with the endpoint.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -17,6 +17,7 @@ use crate::managers::dhcp::advance;
 use crate::managers::dhcp::lease::Advance;
 use crate::managers::set::Managers;
 use crate::ops::attach::{Workload, pipeline};
+use crate::ops::docker::static_address;
 
 /// Returns the address for `workload`, which will be the next endpoint of Docker's network `id`.
 pub(super) fn advance_address(
@@ -28,6 +29,7 @@ pub(super) fn advance_address(
 ) -> Result<Ipv4Net, Error> {
     let _guard = cx.locks.take(workload.request.owner.clone().map(Lock::Owner));
     managers.dhcp.end_advances(cx, |other, _| other == id);
+    static_address::forget(cx, id)?;
 
     let requested = workload.request.options.ip;
     let in_subnet = requested.and_then(|ip| Ipv4Net::new(ip, network.subnet_of(ip.into())?.prefix.prefix_len()).ok());
@@ -60,8 +62,8 @@ pub(crate) fn sweep_advances(cx: &Context, managers: &Managers) {
     managers.dhcp.end_advances(cx, |_, advance| advance.since.elapsed() > cx.config.runtime_grace_period);
 }
 
-/// Makes `workload` lease the address that Docker has for it, if any. Fails if its settings ask for another lease, and
-/// would do so again at every start.
+/// Makes `workload` use the address that Docker has for it, if any, as a lease or a static address. Fails if its
+/// settings ask for another lease, and would do so again at every start.
 pub(super) fn take_over_advance(
     cx: &Context,
     managers: &Managers,
@@ -74,6 +76,15 @@ pub(super) fn take_over_advance(
     let Some(handoff) = &mut workload.handoff else { return Ok(()) };
     let Some(address) = handoff.assigned.addr.map(|assigned| assigned.addr()) else { return Ok(()) };
     let request = &mut workload.request;
+
+    if static_address::is_offered(cx, &handoff.network, address.into()) {
+        request.ip = Some(address);
+        // Before version 29, Docker can use the `ip` option only together with the same static address.
+        if request.options.ip.is_some() {
+            static_address::withdraw(cx, managers, &handoff.network, address.into())?;
+        }
+        return Ok(());
+    }
 
     let advance = managers.dhcp.advance(&handoff.network).filter(|advance| advance.address == address);
     let (is_requested, lease) = match advance {
@@ -121,7 +132,8 @@ pub(super) fn explain(workload: &Workload, error: Error) -> Error {
 fn too_late(setting: &str) -> Error {
     let message = format!(
         "Docker asked for an IP address without revealing {setting}, which the DHCP request needs; hint: give the \
-         network `ipam: {{driver: \"null\"}}` (--ipam-driver null)"
+         container a static address (ipv4_address or --ip), or give the network `ipam: {{driver: \"null\"}}` \
+         (--ipam-driver null)"
     );
     Error::Invalid(ErrorCode::Unsupported, message)
 }

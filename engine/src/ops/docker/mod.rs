@@ -19,4 +19,5 @@ pub(crate) mod ports;
 pub(crate) mod release;
 pub(crate) mod restore;
 pub(crate) mod session;
+pub(crate) mod static_address;
 pub(crate) mod swaps;

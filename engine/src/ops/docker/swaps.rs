@@ -1,7 +1,9 @@
 //! Warns about the containers on a LAN that Docker may start together without saying which is which.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network};
 
@@ -48,30 +50,36 @@ fn pinning_line(network: &Network, docker: &BoundNetwork, endpoint: &Endpoint, i
     if !network.settings.dhcp {
         return (is_from_ipam && !endpoint.fixed).then_some(by_address);
     }
-    if endpoint.options.ip.is_some() {
+    if endpoint.fixed || endpoint.options.ip.is_some() {
         return None;
     }
+    if let Some(pool) = docker.dhcp_pool {
+        return Some(static_address_hint(network, pool.subnet, address.addr().into()));
+    }
 
-    let is_null_ipam = docker.dhcp_pool.is_none();
-    let setting = match endpoint.ep_iface.mac {
-        Some(_) if is_null_ipam && endpoint.static_mac => return None,
+    // The null IPAM driver has no static addresses, but reveals the MAC address and the options in time.
+    match endpoint.ep_iface.mac {
+        Some(_) if endpoint.static_mac => None,
         // A container that requires an address from the server's pool would not start once another device has it.
-        Some(mac) => setting_hint("mac_address", &format!("\"{mac}\""), "use --mac-address"),
+        Some(mac) => Some(setting_hint("mac_address", &format!("\"{mac}\""), "use --mac-address")),
         // ipvlan containers have no MAC address of their own.
         None => {
             let request =
                 setting_hint("driver_opts", &format!("{{ip: {}}}", address.addr()), "use the driver option ip");
-            format!("{request}, and reserve that address for it on the DHCP server")
+            Some(format!("{request}, and reserve that address for it on the DHCP server"))
         }
-    };
-    if is_null_ipam {
-        return Some(setting);
     }
+}
 
-    Some(format!(
-        "{setting}; Docker before 29 also needs the network recreated with `ipam: {{driver: \"null\"}}`, or with \
-         --ipam-driver null"
-    ))
+/// Describes how to replace the `leased` address with a static one, on a network for which Docker has `pool`.
+fn static_address_hint(network: &Network, pool: IpNet, leased: IpAddr) -> String {
+    let hint = "give it a static address outside the DHCP server's pool, with ipv4_address in Compose or with --ip";
+    match network.subnet_of(leased) {
+        Some(subnet) if !pool.contains(&leased) => {
+            format!("{hint}; Docker before 29 also needs the network recreated with --subnet {}", subnet.prefix)
+        }
+        _ => hint.to_owned(),
+    }
 }
 
 fn setting_hint(key: &str, value: &str, alternative: &str) -> String {

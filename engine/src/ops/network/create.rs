@@ -104,6 +104,9 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
     cx.events.emit(EventKind::NETWORK_CREATE, network.id.as_str(), network.name.as_str(), &attributes);
 
     managers.probe.schedule_probes(cx, network);
+    if let Some(Outcome::Lease(offer)) = &discovered {
+        managers.dhcp.remember_offer(cx, &network.id, offer);
+    }
     if let Some(Outcome::TimedOut(None)) = discovered
         && let Some(lan) = lan::lan_interface(cx, network)
     {

@@ -36,6 +36,7 @@ pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, E
 /// Reports risks that do not affect traffic yet. Their codes are [warnings](FindingCode::is_warning).
 pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
     let others = swaps::check(cx).into_iter().chain(managers.policy.warnings(cx)).chain(managers.dns.warnings(cx));
+    let others = others.chain(managers.dns.stale_docker_addresses(cx));
 
     let mut found = Vec::new();
     for network in &repair::ready_networks(cx) {

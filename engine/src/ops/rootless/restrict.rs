@@ -82,8 +82,10 @@ fn forbidden_action(network: &Network, given: &EndpointSpec) -> Option<&'static 
         Some("choose a MAC address")
     } else if !given.secondary_ips.is_empty() || !given.range_sets.is_empty() {
         Some("have several addresses in one IP family")
-    } else if ip.is_some() || (network.settings.dhcp && given.ip.is_some()) {
+    } else if ip.is_some() {
         Some("request an address from a DHCP server")
+    } else if network.settings.dhcp && given.ip.is_some() {
+        Some("have a static address on a DHCP network")
     } else if vendor_class.is_some() {
         Some("choose a DHCP vendor class")
     } else if labels.keys().any(|key| Labels::check_key(key).is_ok()) {

@@ -101,6 +101,8 @@ fn describe(details: &ContainerDetails, endpoints: &BTreeMap<String, BoundContai
             is_swarm: settings.network.len() == SWARM_ID_LENGTH,
             names: names.into_iter().collect(),
             addresses: [&settings.ipv4, &settings.ipv6].into_iter().filter_map(|text| text.parse().ok()).collect(),
+            endpoint: settings.endpoint.clone(),
+            moved_to: None,
         });
     }
     if networks.is_empty() {

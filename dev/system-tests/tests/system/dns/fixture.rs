@@ -11,7 +11,7 @@ use testkit::Host;
 
 /// How an upstream server behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Behavior {
+pub(crate) enum Behavior {
     Normal,
     /// Drops every query.
     Silent,
@@ -33,7 +33,7 @@ pub(super) const REFUSED: Behavior = Behavior::Code(5);
 const ZONE: [&str; 5] = ["www.example.test", "nas.home.test", "nas.internal", "tv.lan.internal", "db.corp.internal"];
 
 /// An upstream server whose names resolve to 203.0.113.N and 2001:db8::N. It stops when dropped.
-pub(super) struct Upstream(Arc<State>);
+pub(crate) struct Upstream(Arc<State>);
 
 struct State {
     number: u8,
@@ -43,7 +43,7 @@ struct State {
 
 impl Upstream {
     /// Starts a server on port 53 of `address`, which can have a numeric zone ID.
-    pub(super) fn start(host: &Host, address: &str, number: u8, behavior: Behavior) -> Self {
+    pub(crate) fn start(host: &Host, address: &str, number: u8, behavior: Behavior) -> Self {
         let at = if address.contains(':') { format!("[{address}]:53") } else { format!("{address}:53") };
         let at: SocketAddr = at.parse().unwrap();
         let (udp, tcp) = host.enter(|| (UdpSocket::bind(at).unwrap(), TcpListener::bind(at).unwrap())).unwrap();

@@ -2,7 +2,7 @@
 
 mod attacks;
 mod docker;
-mod fixture;
+pub(crate) mod fixture;
 mod resolv_conf;
 mod upstreams;
 

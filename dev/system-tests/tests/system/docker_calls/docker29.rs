@@ -61,13 +61,13 @@ fn containers_get_their_own_leases_in_any_order() {
     let root = tempfile::tempdir().unwrap();
     fs::write(plugins.daemon.state_dir().join("docker-root"), root.path().to_str().unwrap()).unwrap();
     let pool = create_network(&mut plugins);
-    let mut containers = [("pinned", "192.168.1.150", ""), ("reserved", "", MAC), ("web", "", ""), ("db", "", "")];
+    let mut containers = [("static", "192.168.1.53", ""), ("reserved", "", MAC), ("web", "", ""), ("db", "", "")];
     // The files are not a stable interface, so `db` has none.
     for (name, _, mac) in &containers[..3] {
         save_container(root.path(), name, mac);
     }
     let mut before = containers.map(|container| start(&mut plugins, &pool, container));
-    assert_eq!([&before[0].0, &before[1].0], ["192.168.1.150/24", "192.168.1.77/24"]);
+    assert_eq!([&before[0].0, &before[1].0], ["192.168.1.53/24", "192.168.1.77/24"]);
     until!(server.leases().contains(" web-host ") && server.leases().contains(" db "));
 
     for ((name, ..), (address, _)) in containers.iter().zip(&before) {
@@ -80,7 +80,7 @@ fn containers_get_their_own_leases_in_any_order() {
     containers.reverse();
     before.reverse();
     assert_eq!(containers.map(|container| start(&mut plugins, &pool, container)), before);
-    until!(server.leases().lines().count() == containers.len());
+    until!(server.leases().lines().count() == containers.len() - 1);
     let report = plugins.daemon.ok(["check"]).unwrap();
     assert!(report.starts_with("No problems found on this host"), "{report}");
     assert!(report.lines().nth(1).unwrap().starts_with("Tested: "), "{report}");

@@ -45,9 +45,17 @@ fn compose_up(node: &Node<'_>, project: &str, file: &str) {
     node.ok(&format!("docker compose -p {project} -f {project}.yaml up -d"));
 }
 
+/// Creates the network that the recipes share, as its page describes for the node's version of Docker.
+fn create_lan(node: &Node<'_>) {
+    let page = read("docs/recipes/lan.md");
+    let command = page.split("```").nth(1).unwrap().trim_start_matches("sh").trim();
+    let version = node.ok("docker version -f '{{.Server.Version}}'");
+    let major: u32 = version.split('.').next().unwrap().parse().unwrap();
+    node.ok(&format!("{command} {}", if major < 29 { "--subnet 192.168.1.0/24" } else { "" }));
+}
+
 fn lan_address(node: &Node<'_>, project: &str, service: &str) -> String {
-    let format = format!("{{{{.NetworkSettings.Networks.{project}_lan.IPAddress}}}}");
-    node.ok(&format!("docker inspect -f '{format}' {project}-{service}-1"))
+    node.ok(&format!("docker inspect -f '{{{{.NetworkSettings.Networks.lan.IPAddress}}}}' {project}-{service}-1"))
 }
 
 fn fetch(client: &Host, source: &str, address: &str) -> String {
@@ -66,6 +74,7 @@ fn home_server_recipes_work_together() {
     stand_in(&host, "ghcr.io/matter-js/python-matter-server:stable", &[], &serve(5580, "matter"));
     stand_in(&host, "caddy", &[], "nc -ll -p 80 -e nc app 80");
     stand_in(&host, "traefik/whoami", &[], &serve(80, "app"));
+    create_lan(&host);
     compose_up(&host, "dns", "examples/compose/pihole.yaml");
     compose_up(&host, "home", "examples/compose/home-assistant.yaml");
     compose_up(&host, "web", "examples/compose/reverse-proxy.yaml");

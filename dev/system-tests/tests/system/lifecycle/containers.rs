@@ -130,9 +130,6 @@ impl Container {
         let docker = |flags: &str| format!("docker {run} {flags} busybox {command}");
         match (self.runtime, self.network) {
             (Runtime::Docker, _) => docker(""),
-            (Runtime::DockerFixed, Network::Dhcp) => {
-                docker(&format!("--ip 192.168.1.150 --mac-address 02:00:00:00:00:{number:02x}"))
-            }
             (Runtime::DockerFixed, _) => docker(&format!("--ip {}{}", self.network.prefix(), 50 + number)),
             (Runtime::Podman, _) => format!("podman {run} busybox {command}"),
             (Runtime::Quadlet, _) => format!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use testkit::{DhcpServer, Host, Port, Switch, SwitchPort};
 
-use super::containers::{Container, Network, Runtime};
+use super::containers::{Container, Network};
 use super::node::{CLOCK_FILE, Node, STORE_HOLD_FILE};
 use super::plan::{Fault, Plan, Power, Step};
 use super::verify::{self, Baseline, Expected};
@@ -85,13 +85,8 @@ impl<'h> Site<'h> {
                 node.run(&network.create_command(self.plan)).map(drop)?;
             }
         }
-        // The DHCP server could give a requested address to another container first.
-        let is_first = |it: &&Container| it.network == Network::Dhcp && it.runtime == Runtime::DockerFixed;
-        for container in self.containers.iter().filter(is_first) {
-            self.nodes[container.host].run(&container.create_command())?;
-        }
         in_parallel(self.nodes.iter().enumerate(), |(host, node)| {
-            let mut local = self.containers.iter().filter(|container| container.host == host && !is_first(container));
+            let mut local = self.containers.iter().filter(|container| container.host == host);
             local.try_for_each(|container| node.run(&container.create_command()).map(drop))
         })
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::containers::{Container, GATEWAY, Network};
+use super::containers::{Container, GATEWAY, Network, Runtime};
 use super::node::Node;
 use super::plan::{Fault, Plan};
 use super::site::Lans;
@@ -278,7 +278,8 @@ impl<'a> Expected<'a> {
     /// Compares the records, interfaces and leases with the containers, if the site is whole.
     fn check_leaks(&self, attached: &[Attached<'_>], baseline: &mut Baseline) -> Result<(), String> {
         let leases = self.lans.dhcp.leases();
-        for container in self.containers.iter().filter(|container| container.network == Network::Dhcp) {
+        let is_leased = |it: &&Container| it.network == Network::Dhcp && it.runtime != Runtime::DockerFixed;
+        for container in self.containers.iter().filter(is_leased) {
             if let Some(address) = baseline.0.get(&format!("the address of {}", container.name)) {
                 require(leases.contains(&format!(" {address} ")), || format!("{} lost its lease", container.name))?;
             }

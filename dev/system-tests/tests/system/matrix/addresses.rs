@@ -126,36 +126,47 @@ pub(super) fn dhcp(scene: &Scene<'_>) -> Outcome {
 }
 
 /// A second server, on its own link, chooses the MTU by vendor class.
-pub(super) fn dhcp_request(scene: &Scene<'_>) -> Outcome {
+pub(super) fn dhcp_vendor_class(scene: &Scene<'_>) -> Outcome {
     let server = Host::new("server").unwrap();
     scene.host.wire("eth4", &server, "eth0").unwrap();
     server.add_address("eth0", "192.168.5.1/24").unwrap();
     let options = "--no-ping -U set:a,camera -U set:b,sensor -O tag:a,option:mtu,1400 -O tag:b,option:mtu,1300";
     let _dhcp =
         DhcpServer::dnsmasq(&server, "192.168.5.100,192.168.5.199,1h", &Vec::from_iter(options.split(' '))).unwrap();
-    // Docker before 29 accepts an address only with a subnet.
-    let subnet = if scene.kind == Runtime::Docker { "--subnet=192.168.5.0/24" } else { "" };
+    let subnet = docker_subnet(scene, "192.168.5.0/24");
     scene.network(
         "lan",
         "macvlan",
         &format!("--opt=parent=eth4 --opt=dhcp=true --opt=vendor_class=sensor {subnet}"),
     )?;
-    let flags = |ip: &str| match scene.kind {
-        Runtime::Docker => format!("--network=name=lan,ip={ip},driver-opt=vendor_class=camera"),
-        Runtime::Podman | Runtime::Rootless => format!("--network=lan:ip={ip},vendor_class=camera"),
-        Runtime::Cni | Runtime::Run => format!("--ip={ip} --vendor-class=camera"),
+    let flags = match scene.kind {
+        // Docker before 29 reveals the class in time only if the container also requests an address.
+        Runtime::Docker => {
+            "--network=name=lan,ip=192.168.5.150,driver-opt=ip=192.168.5.150,driver-opt=vendor_class=camera"
+        }
+        Runtime::Podman | Runtime::Rootless => "--network=lan:vendor_class=camera",
+        Runtime::Cni | Runtime::Run => "--vendor-class=camera",
     };
-    let web = scene.start("web", "lan", &flags("192.168.5.150"))?;
+    let web = scene.start("web", "lan", flags)?;
     let db = scene.start("db", "lan", "")?;
-    ensure!(addresses(&web) == ["192.168.5.150/24"], "addresses are {:?}", addresses(&web));
     let mtus = [web, db].map(|container| container.interface().details["mtu"].clone());
     ensure!(mtus == [1400, 1300], "MTUs are {mtus:?}");
-    let outside = scene.start("other", "lan", &flags("192.168.5.50")).map(drop);
-    let is_refused = matches!(&outside, Err(Failure::Rejected(e)) if e.contains("instead of the requested"));
-    ensure!(is_refused, "requesting an address outside the pool gave {outside:?}");
     scene.check()?;
     scene.reset();
     Ok(())
+}
+
+pub(super) fn dhcp_static_ip(scene: &Scene<'_>) -> Outcome {
+    let web = scene.start_on_lan(&format!("{DHCP} {}", docker_subnet(scene, "192.168.1.0/24")), "--ip=192.168.1.77")?;
+    ensure!(addresses(&web) == ["192.168.1.77/24"], "addresses are {:?}", addresses(&web));
+    ensure!(!scene.dhcp.leases().contains(" 192.168.1.77 "), "the address was leased");
+    web.assert_reaches(INTERNET[0]);
+    scene.check()
+}
+
+/// Returns the flag without which Docker before 29 accepts no address.
+fn docker_subnet(scene: &Scene<'_>, subnet: &str) -> String {
+    if scene.kind == Runtime::Docker { format!("--subnet={subnet}") } else { String::new() }
 }
 
 /// The router answers from 192.168.1.1, so its offers must be ignored.

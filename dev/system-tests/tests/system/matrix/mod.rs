@@ -70,9 +70,11 @@ const FEATURES: &[Feature] = &[
     feature("Same addresses after a restart", addresses::survive_restart),
     feature("Same addresses after recreation", addresses::survive_recreation),
     feature("DHCP", addresses::dhcp).options(&["dhcp"]),
-    feature("Requested DHCP address and vendor class", addresses::dhcp_request)
+    feature("Static address on a DHCP network", addresses::dhcp_static_ip)
+        .except(&[(Rootless, Rejected("cannot have a static address"))]),
+    feature("DHCP vendor class", addresses::dhcp_vendor_class)
         .options(&["vendor_class"])
-        .except(&[(Rootless, Rejected("cannot request an address"))]),
+        .except(&[(Rootless, Rejected("cannot choose a DHCP vendor class"))]),
     feature("Trusted DHCP servers and timeout", addresses::dhcp_servers).options(&["dhcp_servers", "dhcp_timeout"]),
     feature("Routes from the DHCP lease", routing::lease_routes).options(&["dhcp_routes"]),
     feature("Hostname in the DHCP lease", names::dhcp_hostname),

@@ -1,0 +1,172 @@
+//! Supports static IPv4 addresses on DHCP networks.
+//!
+//! Such an address is probed and claimed like one on any other network, and needs no server. This module supplies what
+//! a lease otherwise would, the subnet and the gateway, and keeps leases away from the address.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use dhcp::Outcome;
+use ipnet::{IpNet, Ipv4Net};
+use ledger::{Holder, Keep};
+use model::{ErrorCode, Network};
+
+use crate::addresses::{choice, slots};
+use crate::context::Context;
+use crate::host::lan;
+use crate::managers::dhcp::subnet::LanAddress;
+use crate::managers::dhcp::{DhcpManager, routes, server_check, subnet};
+use crate::registry::request::EndpointRequest;
+use crate::{Error, schema};
+
+/// Returns the static IPv4 address of `request`, or `None` if the endpoint gets a lease or `network` has no DHCP.
+pub(crate) fn requested(network: &Network, request: &EndpointRequest) -> Option<Ipv4Addr> {
+    request.ip.filter(|_| network.settings.dhcp && request.options.ip.is_none())
+}
+
+/// Turns `request` into one for a lease if it only repeats the addresses that the same container had leased.
+///
+/// `podman network reload` passes the current IP and MAC addresses as static ones. Without its lease, the container
+/// would keep an address that the server can give to another device.
+pub(crate) fn keep_lease_on_reload(cx: &Context, network: &str, request: &mut EndpointRequest) {
+    let registry = cx.registry.lock();
+    let Ok(network) = registry.network(network) else { return };
+    let Some(address) = requested(network, request) else { return };
+    if request.mac.is_none() || request.container.id.is_none() {
+        return;
+    }
+
+    let own = choice::assignments(&registry, &network.id)
+        .map(|(old, _)| old)
+        .filter(|old| old.holder.container.id == request.container.id);
+    let latest = own.max_by_key(|old| old.released);
+    if latest.is_some_and(|old| !old.fixed && old.addresses.contains(&address.into())) {
+        request.options.ip = Some(address);
+    }
+}
+
+/// Describes the stopped container whose static address is `address`, unless there is none or it is `claimant`.
+pub(super) fn stopped_owner(cx: &Context, network: &Network, address: IpAddr, claimant: &Holder) -> Option<String> {
+    let registry = cx.registry.lock();
+    let owner = if registry.addresses.is_remote_claim(&schema::claim_key(network, address)) {
+        let hints = registry.previous_assignments.on(&network.id).map(|(_, hint)| hint);
+        hints.filter(|hint| hint.addresses.contains(&address)).max_by_key(|hint| hint.released)?
+    } else {
+        let slot = slots::find(&registry, network, address).filter(|slot| slot.is_idle() && slot.keep() != Keep::No)?;
+        &slot.last.as_ref()?.assignment
+    };
+    if !owner.fixed || owner.holder.is_same(claimant) {
+        return None;
+    }
+
+    Some(match &owner.holder.container.name {
+        Some(name) => format!("address {address} is the static address of container {name}"),
+        None => format!("address {address} is the static address of a stopped container"),
+    })
+}
+
+impl DhcpManager {
+    /// Returns `network` with a subnet that contains the static `address`, which it learns first if necessary.
+    ///
+    /// Waits briefly for an offer if this host has never seen the network's server, but only once.
+    pub(crate) fn prepare_static(&self, cx: &Context, network: &Network, address: Ipv4Addr) -> Result<Network, Error> {
+        let parent = parent_lan(cx, network, address)?;
+        self.ask_for_settings(cx, network);
+        if network.subnet_of(address.into()).is_some() {
+            return Ok(network.clone());
+        }
+
+        let offered = self.settings_for(&network.id, address).map(|settings| LanAddress {
+            address: Ipv4Net::new_assert(address, settings.subnet.prefix_len()),
+            gateway: settings.gateway,
+            server: Some(settings.server),
+        });
+        let may_learn = !network.ipv4() || network.subnets.iter().any(|subnet| subnet.learned);
+        match offered.or(parent) {
+            Some(lan) if may_learn => subnet::ensure_subnet(cx, network, &lan),
+            _ => Err(outside_subnets(network, address)),
+        }
+    }
+
+    /// Gives `request` the LAN's default gateway, if the subnet of its static `address` has another one or none.
+    pub(crate) fn route_static(
+        &self,
+        cx: &Context,
+        network: &Network,
+        address: Ipv4Addr,
+        request: &mut EndpointRequest,
+    ) -> Result<(), Error> {
+        if request.routes.is_some() || network.settings.internal {
+            return Ok(());
+        }
+
+        let mut gateway = self.settings_for(&network.id, address).and_then(|settings| settings.gateway);
+        if gateway.is_none() && network.subnet_of(address.into()).is_some_and(|subnet| subnet.gateway.is_none()) {
+            gateway = parent_lan(cx, network, address)?.and_then(|lan| lan.gateway);
+        }
+        if let Some(gateway) = gateway.filter(|gateway| *gateway != address) {
+            request.routes = routes::default_routes(network, address, gateway);
+        }
+        Ok(())
+    }
+
+    fn ask_for_settings(&self, cx: &Context, network: &Network) {
+        if self.lan_settings.lock().contains_key(&network.id) {
+            return;
+        }
+        let Some(lan) = lan::lan_interface(cx, network).filter(|lan| lan::is_connected(cx, &lan.parent)) else {
+            return;
+        };
+
+        if let Some(Outcome::Lease(offer)) = server_check::ask_for_offer(cx, network, &lan) {
+            self.remember_offer(cx, &network.id, &offer);
+        }
+        self.lan_settings.lock().entry(network.id.clone()).or_default();
+    }
+}
+
+/// Returns the prefix and gateway that this host uses in the subnet of `address`. Fails if that is the host's address.
+fn parent_lan(cx: &Context, network: &Network, address: Ipv4Addr) -> Result<Option<LanAddress>, Error> {
+    let Some(parent) = &network.parent else { return Ok(None) };
+    let failed = Error::kernel("inspect parent interface", parent);
+    let Some(link) = cx.kernel.host_link(parent).map_err(&failed)? else { return Ok(None) };
+
+    let mut subnet = None;
+    for own in cx.kernel.host_addresses(Some(link.index)).map_err(&failed)? {
+        let IpNet::V4(own) = own.address else { continue };
+        if own.addr() == address {
+            let name = &network.name;
+            let message = format!(
+                "network {name}: address {address} is already in use by this host on {parent}; hint: choose another \
+                 address"
+            );
+            return Err(Error::Conflict(ErrorCode::AddressInUse, message));
+        }
+        if own.contains(&address) {
+            subnet = Some(own);
+        }
+    }
+    let Some(subnet) = subnet else { return Ok(None) };
+
+    let routes = cx.kernel.host_routes(Some(link.index)).map_err(&failed)?;
+    let default_routes = routes.iter().filter(|found| found.route.destination.prefix_len() == 0);
+    let gateway = default_routes.filter_map(|found| found.route.via).find_map(|via| match via {
+        IpAddr::V4(via) if subnet.contains(&via) => Some(via),
+        _ => None,
+    });
+    Ok(Some(LanAddress { address: Ipv4Net::new_assert(address, subnet.prefix_len()), gateway, server: None }))
+}
+
+fn outside_subnets(network: &Network, address: Ipv4Addr) -> Error {
+    let name = &network.name;
+    let subnets: Vec<String> =
+        network.subnets.iter().filter(|subnet| !subnet.is_ipv6()).map(|subnet| subnet.prefix.to_string()).collect();
+    let message = if subnets.is_empty() {
+        format!(
+            "network {name}: the subnet of address {address} is unknown, because neither a DHCP server nor this host \
+             uses it; hint: check the address, or create the network with --subnet and --gateway"
+        )
+    } else {
+        format!("network {name}: address {address} is outside its subnets ({})", subnets.join(", "))
+    };
+    Error::Invalid(ErrorCode::AddressOutOfRange, message)
+}
