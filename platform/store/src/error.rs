@@ -63,7 +63,7 @@ pub enum Error {
         /// Path of the locked file.
         path: PathBuf,
     },
-    /// The file is not a Trunkline store or journal.
+    /// The file is not a Trunkline store.
     #[error(
         "failed to open store {}: {reason}; hint: check the path, or restore a backup; the file was not modified",
         .path.display()
@@ -84,33 +84,6 @@ pub enum Error {
         /// Path of the corrupt file.
         path: PathBuf,
         /// A description of the corruption.
-        reason: String,
-    },
-    /// The store file is missing or empty, but its journal shows that a store existed.
-    #[error(
-        "failed to open store {}: file is {found}, but its journal exists; hint: restore the file from a backup, or \
-         remove {} to start with an empty store that has no record of running containers",
-        .path.display(), .journal.display()
-    )]
-    Lost {
-        /// Path of the store file.
-        path: PathBuf,
-        /// The state of the file: `"missing"` or `"empty"`.
-        found: &'static str,
-        /// Path of the remaining journal.
-        journal: PathBuf,
-    },
-    /// The journal is needed for crash recovery but is missing or unusable.
-    #[error(
-        "failed to recover recent commits from store journal {}: {reason}; hint: restore the journal from a backup, \
-         or discard those commits with: echo lost > {}",
-        .path.display(),
-        .path.display()
-    )]
-    Journal {
-        /// Path of the journal.
-        path: PathBuf,
-        /// The reason the journal cannot be used.
         reason: String,
     },
     /// A store or file is in another [format](crate::FORMAT) than this version reads.

@@ -546,17 +546,6 @@ pub(super) const CONSUL: &[&[u8]] = &[
     b"null",
 ];
 
-/// Fragments of journal records.
-pub(super) const JOURNAL: &[&[u8]] = &[
-    b"\x00\x01\x03\x00a/b\x02\x00\x00\x00xy",
-    b"\x00\x02\x01\x00a\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00",
-    b"\x00\x03\x01\x00a",
-    b"\xff\xff",
-    b"\xff\xff\xff\xff",
-    b"\xc3\xbc",
-    b"\x00\x00\x00\x00",
-];
-
 /// Fragments of a store export file.
 pub(super) const IMPORT: &[&[u8]] = &[
     b"{\"trunkline_store\":3}\n",

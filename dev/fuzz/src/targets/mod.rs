@@ -84,7 +84,6 @@ pub const ALL: &[Target] = &[
     target("store-address", store::address, dictionary::ADDRESSES),
     target("store-etcd", store::etcd, dictionary::ETCD),
     target("store-consul", store::consul, dictionary::CONSUL),
-    target("store-journal", store::journal, dictionary::JOURNAL),
     target("store-import", store::import, dictionary::IMPORT),
     target("cluster-request", cluster::request, cluster::DICTIONARY),
     target("cluster-query", cluster::query, cluster::DICTIONARY),

@@ -1,4 +1,4 @@
-//! Fuzzes store URLs, etcd and Consul responses, the journal and imports.
+//! Fuzzes store URLs, etcd and Consul responses and imports.
 
 use ::store::transfer::{self, ImportMode};
 use ::store::{Address, Redb, Store, fuzzing};
@@ -35,10 +35,6 @@ pub(super) fn etcd(input: &[u8]) {
 
 pub(super) fn consul(input: &[u8]) {
     fuzzing::consul(input);
-}
-
-pub(super) fn journal(input: &[u8]) {
-    fuzzing::journal(input);
 }
 
 /// Checks that all imported records are exported, and that importing the export changes nothing.

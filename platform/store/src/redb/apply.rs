@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use ::redb::{Error as DbError, ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 
-use super::journal::{Body, Record};
 use super::writer::Work;
 use crate::lease::Leases;
 use crate::{Batch, Change, Commit, Entry, Error, Event, EventKind, LeaseId, Txn};
@@ -13,7 +12,7 @@ use crate::{Batch, Change, Commit, Entry, Error, Event, EventKind, LeaseId, Txn}
 const ENTRIES: TableDefinition<'_, &str, (u64, &[u8])> = TableDefinition::new("entries");
 /// Maps each leased key to its lease ID.
 const LEASED: TableDefinition<'_, &str, u128> = TableDefinition::new("leased");
-/// Store metadata: the schema version, the current revision, and the journal's ID and epoch.
+/// Store metadata: the format and the current revision.
 pub(super) const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
 pub(super) const SCHEMA: &str = "schema";
 const REVISION: &str = "revision";
@@ -52,12 +51,8 @@ pub(super) struct Applied {
     pub(super) results: Vec<Result<Commit, Error>>,
     /// Watch events, with one batch for each transaction that changed something.
     pub(super) batches: Vec<Batch>,
-    /// The store's revision before the batch.
-    pub(super) base: u64,
     /// The store's revision after the batch.
     pub(super) revision: u64,
-    /// The changes, encoded for the journal.
-    pub(super) body: Body,
 }
 
 /// Applies the work items in order, so that each sees the effects of earlier ones. An error is a database failure,
@@ -94,11 +89,11 @@ pub(super) fn apply(txn: &WriteTransaction, works: Vec<Work>, leases: &Leases) -
     if tables.revision != base {
         tables.meta.insert(REVISION, tables.revision)?;
     }
-    Ok(Applied { results, batches, base, revision: tables.revision, body: tables.body })
+    Ok(Applied { results, batches, revision: tables.revision })
 }
 
-/// Deletes all leased keys left by a previous process. Returns the new revision and the deletions as a journal body.
-pub(super) fn drop_leased(txn: &WriteTransaction) -> Result<(u64, Body), DbError> {
+/// Deletes all leased keys left by a previous process. Returns the new revision.
+pub(super) fn drop_leased(txn: &WriteTransaction) -> Result<u64, DbError> {
     let mut tables = Tables::open(txn)?;
     let mut changes = Vec::new();
     for item in tables.leased.iter()? {
@@ -108,37 +103,7 @@ pub(super) fn drop_leased(txn: &WriteTransaction) -> Result<(u64, Body), DbError
 
     tables.change(Txn { conditions: Vec::new(), changes })?;
     tables.meta.insert(REVISION, tables.revision)?;
-    Ok((tables.revision, tables.body))
-}
-
-/// Replays journal records. Records that the tables already contain are skipped, because redb can persist non-durable
-/// commits, for example on close.
-///
-/// The inner result is the new revision, or an error message if the records do not match the tables.
-pub(super) fn replay(txn: &WriteTransaction, records: Vec<Record>) -> Result<Result<u64, String>, DbError> {
-    let mut tables = Tables::open(txn)?;
-    for Record { base, transactions } in records {
-        let end = base.saturating_add(transactions.len() as u64);
-        if end <= tables.revision {
-            continue;
-        }
-        if base != tables.revision {
-            return Ok(Err(format!(
-                "journal record follows revision {base}, but the store is at revision {}",
-                tables.revision
-            )));
-        }
-
-        for changes in transactions {
-            tables.change(Txn { conditions: Vec::new(), changes })?;
-        }
-        if tables.revision != end {
-            return Ok(Err(format!("journal record ends at revision {}, expected {end}", tables.revision)));
-        }
-    }
-
-    tables.meta.insert(REVISION, tables.revision)?;
-    Ok(Ok(tables.revision))
+    Ok(tables.revision)
 }
 
 struct Tables<'t> {
@@ -146,8 +111,6 @@ struct Tables<'t> {
     leased: Table<'t, &'static str, u128>,
     meta: Table<'t, &'static str, u64>,
     revision: u64,
-    /// The changes made so far, encoded for the journal.
-    body: Body,
 }
 
 impl<'t> Tables<'t> {
@@ -156,7 +119,7 @@ impl<'t> Tables<'t> {
         let revision = meta.get(REVISION)?.map_or(0, |guard| guard.value());
         let entries = txn.open_table(ENTRIES)?;
         let leased = txn.open_table(LEASED)?;
-        Ok(Tables { entries, leased, meta, revision, body: Body::default() })
+        Ok(Tables { entries, leased, meta, revision })
     }
 
     /// Returns the error with which to reject `txn` if a condition fails or one of its leases has expired.
@@ -176,7 +139,6 @@ impl<'t> Tables<'t> {
     fn change(&mut self, txn: Txn) -> Result<Vec<Event>, DbError> {
         let revision = self.revision + 1;
         let mut events = Vec::with_capacity(txn.changes.len());
-        let begin = self.body.begin();
 
         for change in txn.changes {
             match change {
@@ -186,23 +148,19 @@ impl<'t> Tables<'t> {
                         Some(lease) => self.leased.insert(key.as_str(), lease.0)?,
                         None => self.leased.remove(key.as_str())?,
                     };
-                    self.body.put(&key, &value, lease);
                     events.push(Event { key, kind: EventKind::Put(value), revision });
                 }
                 Change::Delete(key) => {
                     let existed = self.entries.remove(key.as_str())?.is_some();
                     if existed {
                         self.leased.remove(key.as_str())?;
-                        self.body.delete(&key);
                         events.push(Event { key, kind: EventKind::Delete, revision });
                     }
                 }
             }
         }
 
-        if events.is_empty() {
-            self.body.truncate(begin);
-        } else {
+        if !events.is_empty() {
             self.revision = revision;
         }
         Ok(events)

@@ -7,72 +7,87 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use ::redb::backends::{FileBackend, InMemoryBackend};
+use ::redb::backends::InMemoryBackend;
 use ::redb::{
-    Builder, Database, DatabaseError, Durability, Error as DbError, ReadableDatabase, StorageBackend, StorageError,
+    Builder, Database, DatabaseError, Error as DbError, ReadableDatabase, StorageBackend, StorageError,
     TableError, TableHandle,
 };
 
+use rustix::io::Errno;
+
 use super::apply;
-use super::checkpoint::{self, LeasedKeys};
-use super::journal::{self, Journal};
+use super::backend::{self, Preallocated, RESERVED_BYTES};
 use crate::{Error, FORMAT, check_format};
 
-/// Schema version of a store file that is complete without its journal.
-pub(super) const VERSION: u64 = JOURNALED - 1;
-/// Schema version of a store file whose journal must be replayed. Each [`FORMAT`] has two versions.
-pub(super) const JOURNALED: u64 = 2 * FORMAT;
+/// The schema version of a store file in the current [`FORMAT`]. Each format has two version numbers.
+pub(super) const VERSION: u64 = 2 * FORMAT - 1;
 /// Size of redb's page cache. The default of 1 GiB is far more than these small records need.
 const CACHE_BYTES: usize = 16 << 20;
 /// Suffix of a file that is still being created. The process ID is appended to it.
 const TEMP_SUFFIX: &str = ".new-";
-/// The permissions of the store file and its journal.
+/// The permissions of the store file.
 pub(super) const OWNER_ONLY: u32 = 0o600;
-pub(super) const GROUP_AND_OTHERS: u32 = 0o077;
+const GROUP_AND_OTHERS: u32 = 0o077;
 
-/// An initialized database with its current revision and its journal.
+/// An initialized database with its current revision.
 pub(super) struct Opened {
     pub(super) database: Database,
     pub(super) revision: u64,
-    pub(super) journal: Journal,
 }
 
-/// Reopens the database after an I/O error. The argument is passed to [`checkpoint::load`].
-pub(super) type Opener = Box<dyn Fn(Durability) -> Result<Opened, Error> + Send>;
+/// How to open the store again after an I/O error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    ReadWrite,
+    /// Read the file into memory, and leave it unmodified.
+    Copy,
+}
+
+/// Reopens the database after an I/O error.
+pub(super) type Opener = Box<dyn Fn(Access) -> Result<Opened, Error> + Send>;
 
 pub(super) fn open(path: &Path) -> Result<Opened, Error> {
     match fs::symlink_metadata(path) {
-        Ok(metadata) if metadata.is_file() && metadata.len() == 0 => reject_orphaned_journal(path, "empty")?,
-        Ok(_) if path.is_file() => check_format_of_copy(path)?,
+        Ok(_) if path.is_file() => check_copy(path)?,
         Ok(_) => {}
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            reject_orphaned_journal(path, "missing")?;
-            create(path)?;
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => create(path)?,
         Err(error) => return Err(open_error(path, &error)),
     }
 
-    let opened = checkpoint::load_with_fallback(|durability| {
-        let backend = existing(path)?;
-        let database = database(path, backend)?;
-        prepare(&database, path)?;
-        restrict_permissions(path)?;
-        // Leases do not survive a restart.
-        checkpoint::load(database, path, LeasedKeys::Delete, durability)
-    })?;
-
+    let file = existing(path)?;
+    let Opened { database, revision } = load(path, preallocated(path, &file)?)?;
+    restrict_permissions(path)?;
     remove_temp_files(path);
-    let journal_path = checkpoint::journal_path(path)?;
-    remove_temp_files(&journal_path);
-    Ok(opened)
+    backend::reserve(&file, RESERVED_BYTES).map_err(|error| open_error(path, &error))?;
+
+    let revision = drop_leased(&database, revision).map_err(|error| db_error(path, error))?;
+    Ok(Opened { database, revision })
 }
 
-/// Rejects a store in another format without opening its file, which redb would modify. Other errors are left to the
-/// real attempt.
-fn check_format_of_copy(path: &Path) -> Result<(), Error> {
-    let Ok(copy) = copy_to_memory(path) else { return Ok(()) };
-    let Ok(database) = database(path, copy) else { return Ok(()) };
-    match prepare(&database, path) {
+/// Deletes the leased keys, because leases do not survive a restart. Returns the revision that follows `revision`.
+fn drop_leased(database: &Database, revision: u64) -> Result<u64, DbError> {
+    let txn = database.begin_write()?;
+    let next = apply::drop_leased(&txn)?;
+    if next == revision {
+        txn.abort()?;
+    } else {
+        txn.commit()?;
+    }
+    Ok(next)
+}
+
+/// Rejects a store that has another format or unreadable blocks, without opening its file, which redb would modify.
+/// Other errors are left to the real attempt, because another process may be writing to the file.
+fn check_copy(path: &Path) -> Result<(), Error> {
+    let copy = match copy_to_memory(path) {
+        Ok(copy) => copy,
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
+            return Err(Error::Corrupt { path: path.to_owned(), reason: error.to_string() });
+        }
+        Err(_) => return Ok(()),
+    };
+
+    match load(path, copy) {
         Err(error @ Error::Format(_)) => Err(error),
         _ => Ok(()),
     }
@@ -86,11 +101,9 @@ fn copy_to_memory(path: &Path) -> io::Result<InMemoryBackend> {
     Ok(copy)
 }
 
-/// Fails if a used journal exists for a missing or empty store file. The journal is always created after the store
-/// file, so the store must have been lost.
-fn reject_orphaned_journal(path: &Path, found: &'static str) -> Result<(), Error> {
-    let journal = checkpoint::with_journal_suffix(path);
-    if journal::has_records(&journal) { Err(Error::Lost { path: path.to_owned(), found, journal }) } else { Ok(()) }
+/// Returns whether `path` is an empty file, in which redb would create a new database.
+pub(super) fn is_empty(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.len() == 0)
 }
 
 /// Restricts the file to mode 0600. Call this only after verifying that the file is a store.
@@ -104,18 +117,19 @@ fn restrict_permissions(path: &Path) -> Result<(), Error> {
 }
 
 /// Reopens the store within the same process, keeping leased keys.
-pub(super) fn reopen(path: &Path, durability: Durability) -> Result<Opened, Error> {
-    let backend = existing(path)?;
-    let database = database(path, backend)?;
-    prepare(&database, path)?;
-    checkpoint::load(database, path, LeasedKeys::Keep, durability)
+pub(super) fn reopen(path: &Path, access: Access) -> Result<Opened, Error> {
+    if is_empty(path) {
+        return Err(Error::Corrupt { path: path.to_owned(), reason: "it is empty".to_owned() });
+    }
+
+    match access {
+        Access::ReadWrite => load(path, preallocated(path, &existing(path)?)?),
+        Access::Copy => load(path, copy_to_memory(path).map_err(|error| open_error(path, &error))?),
+    }
 }
 
 pub(super) fn in_memory() -> Result<Opened, Error> {
-    let name = Path::new("in memory");
-    let database = database(name, InMemoryBackend::new())?;
-    let revision = prepare(&database, name)?;
-    Ok(Opened { database, revision, journal: Journal::none() })
+    load(Path::new("in memory"), InMemoryBackend::new())
 }
 
 /// Creates an empty store in a temporary file and hard-links it to `path`.
@@ -128,22 +142,23 @@ fn create(path: &Path) -> Result<(), Error> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(true).mode(OWNER_ONLY);
     let file = options.open(&temp_path).map_err(failed)?;
-    let backend = FileBackend::new(file).map_err(|error| database_error(path, error))?;
+    let backend = preallocated(path, &file)?;
 
     let linked = initialize_and_link(backend, &temp_path, path);
     // If this fails, the next startup removes the file.
     let _ = fs::remove_file(&temp_path);
     linked?;
 
-    // Sync the directory entry, or a power failure could lose the file along with its commits.
-    let parent = File::open(directory(path)).map_err(failed)?;
-    parent.sync_all().map_err(failed)
+    sync_directory(path).map_err(failed)
 }
 
-fn initialize_and_link(backend: FileBackend, temp_path: &Path, path: &Path) -> Result<(), Error> {
-    let database = database(path, backend)?;
-    prepare(&database, path)?;
-    drop(database);
+/// Syncs the directory entry of `path`, which a power failure could otherwise lose along with the file's contents.
+pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(directory(path))?.sync_all()
+}
+
+fn initialize_and_link(backend: Preallocated, temp_path: &Path, path: &Path) -> Result<(), Error> {
+    drop(load(path, backend)?);
 
     match fs::hard_link(temp_path, path) {
         // Another process won the race and may have removed our temporary file. Use its store.
@@ -191,28 +206,39 @@ pub(super) fn directory(path: &Path) -> &Path {
     }
 }
 
-fn existing(path: &Path) -> Result<FileBackend, Error> {
+fn existing(path: &Path) -> Result<File, Error> {
     let file = OpenOptions::new().read(true).write(true).open(path).map_err(|error| open_error(path, &error))?;
     let kind = file.metadata().map_err(|error| open_error(path, &error))?.file_type();
     if !kind.is_file() {
         return Err(Error::Open { path: path.to_owned(), reason: "not a regular file".to_owned() });
     }
-    FileBackend::new(file).map_err(|error| database_error(path, error))
+    Ok(file)
 }
 
-/// Opens redb on `backend` and verifies every page to detect corruption early. redb panics on some kinds of corruption,
-/// so a panic is also reported as [`Error::Corrupt`].
-pub(super) fn database(path: &Path, backend: impl StorageBackend) -> Result<Database, Error> {
+fn preallocated(path: &Path, file: &File) -> Result<Preallocated, Error> {
+    Preallocated::new(file).map_err(|error| database_error(path, error))
+}
+
+/// Opens redb on `backend` and verifies every page to detect corruption early.
+pub(super) fn load(path: &Path, backend: impl StorageBackend) -> Result<Opened, Error> {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-    match catch_unwind(AssertUnwindSafe(|| builder.create_with_backend(backend))) {
-        Ok(opened) => opened.map_err(|error| database_error(path, error)),
-        Err(panic) => Err(Error::Corrupt { path: path.to_owned(), reason: panic_text(&*panic) }),
-    }
+
+    let loaded = catch_panic(|| {
+        let database = builder.create_with_backend(backend).map_err(|error| database_error(path, error))?;
+        let revision = prepare(&database, path)?;
+        Ok(Opened { database, revision })
+    });
+    loaded.map_err(|reason| Error::Corrupt { path: path.to_owned(), reason })?
+}
+
+/// Runs `operation`, and returns the message if it panics, as redb does on some kinds of corruption.
+pub(super) fn catch_panic<T>(operation: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(operation)).map_err(|panic| panic_text(&*panic))
 }
 
 /// Validates the schema, or creates the tables if the database is empty. Returns the store's revision.
-pub(super) fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
+fn prepare(database: &Database, path: &Path) -> Result<u64, Error> {
     let foreign = |reason: String| Error::Foreign { path: path.to_owned(), reason };
     match schema(database) {
         Ok(Some(0)) => return Err(foreign("invalid schema version 0".into())),
@@ -256,7 +282,7 @@ pub(super) fn open_error(path: &Path, error: &io::Error) -> Error {
     Error::Open { path: path.to_owned(), reason: error.to_string() }
 }
 
-pub(super) fn db_error(path: &Path, error: DbError) -> Error {
+fn db_error(path: &Path, error: DbError) -> Error {
     match error {
         DbError::Io(error) => open_error(path, &error),
         DbError::Corrupted(reason) => Error::Corrupt { path: path.to_owned(), reason },

@@ -1,15 +1,14 @@
 //! The embedded single-host backend, built on redb.
 //!
-//! Reads use redb's read transactions. Writes are group-committed (`writer`) to a write-ahead log (`journal`) and later
-//! persisted in the redb file (`checkpoint`). Watches and leases are implemented in memory because redb has neither.
+//! Reads use redb's read transactions, and writes are group-committed (`writer`). Watches and leases are implemented in
+//! memory because redb has neither.
 //! Only one process can have the file open.
 
 mod apply;
-mod checkpoint;
+mod backend;
 mod file;
-mod journal;
 mod queue;
-mod recover;
+mod reopen;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -19,23 +18,20 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ::redb::{Database, ReadTransaction, ReadableDatabase};
+use ::redb::{ReadTransaction, ReadableDatabase};
 use file::{Opened, Opener};
-#[cfg(feature = "fuzzing")]
-pub(crate) use journal::fuzz_body;
-#[cfg(feature = "fuzzing")]
-pub(crate) use journal::fuzz_records;
 use parking_lot::{Mutex, RwLock};
+use reopen::Handle;
 use writer::{Job, Work, WriteQueue};
 
 use crate::history::History;
 use crate::lease::Leases;
 use crate::{Capabilities, Entry, Error, Health, LeaseId, Pending, Store, Txn, Watch};
 
-/// An embedded store, backed by a file and its journal or by memory.
+/// An embedded store, backed by a file or by memory.
 ///
-/// Dropping it commits pending transactions, takes a checkpoint and closes the file. Leases are not persisted: their
-/// keys are deleted the next time the file is opened.
+/// Dropping it commits pending transactions and closes the file. Leases are not persisted: their keys are deleted the
+/// next time the file is opened.
 #[derive(Debug)]
 pub struct Redb {
     shared: Arc<Shared>,
@@ -47,8 +43,7 @@ pub struct Redb {
 struct Shared {
     /// The file path or "in memory", for logs and errors.
     name: String,
-    /// The open database, or the error that closed it. redb must be reopened after an I/O error.
-    database: RwLock<Result<Database, String>>,
+    database: RwLock<Handle>,
     history: Arc<History>,
     leases: Leases,
     stats: Mutex<Stats>,
@@ -59,7 +54,7 @@ struct Shared {
 /// Commit statistics since the store was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Number of durable writes, to the journal or the redb file, that contained transactions.
+    /// Number of durable writes that contained transactions.
     pub commits: u64,
     /// Number of transactions that changed the store, including lease expirations.
     pub transactions: u64,
@@ -71,13 +66,12 @@ impl Redb {
     /// Opens the store at `path` and verifies the whole file. Creates the file with mode 0600 if it does not exist; the
     /// directory must exist.
     ///
-    /// A 1 MiB journal is kept at `PATH.journal`. It is needed to open the store after a crash, but not after a clean
-    /// shutdown. If there is no disk space for it, the store runs without one.
+    /// The file takes at least 4 MiB of disk space, so that commits succeed on a full disk.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Locked`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::Lost`], [`Error::Journal`],
-    /// [`Error::Format`] or [`Error::Open`]. A file that is not a store is left unmodified.
+    /// Returns [`Error::Locked`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::Format`] or [`Error::Open`]. A file
+    /// that is not a store is left unmodified.
     pub fn open(path: impl AsRef<Path>) -> Result<Redb, Error> {
         let path = path.as_ref();
         // The working directory may change before the file is reopened.
@@ -85,7 +79,7 @@ impl Redb {
             .map_err(|error| Error::Open { path: path.to_owned(), reason: error.to_string() })?;
         let opened = file::open(&path)?;
         let name = path.display().to_string();
-        Redb::start(name, opened, Box::new(move |durability| file::reopen(&path, durability)))
+        Redb::start(name, opened, Box::new(move |access| file::reopen(&path, access)))
     }
 
     /// Creates an empty in-memory store.
@@ -103,7 +97,7 @@ impl Redb {
     fn start(name: String, opened: Opened, reopen: Opener) -> Result<Redb, Error> {
         let shared = Arc::new(Shared {
             name: name.clone(),
-            database: RwLock::new(Ok(opened.database)),
+            database: RwLock::new(Handle::Open(opened.database)),
             history: Arc::new(History::new(opened.revision)),
             leases: Leases::default(),
             stats: Mutex::default(),
@@ -116,7 +110,7 @@ impl Redb {
             }),
         });
 
-        let writes = Arc::new(WriteQueue::new(Arc::clone(&shared), opened.journal, reopen));
+        let writes = Arc::new(WriteQueue::new(Arc::clone(&shared), reopen));
         let thread = std::thread::Builder::new().name("store-writer".to_owned());
         let worker = Arc::clone(&writes);
         let writer = thread.spawn(move || worker.run()).map_err(|error| Error::Unavailable {
@@ -143,10 +137,10 @@ impl Redb {
         f: impl FnOnce(&ReadTransaction) -> Result<T, ::redb::Error>,
     ) -> Result<T, Error> {
         let unavailable = |reason: String| Error::Unavailable { operation, object: object.to_owned(), reason };
-        let guard = self.shared.database.read();
-        let database = guard.as_ref().map_err(|reason| unavailable(reason.clone()))?;
-        let txn = database.begin_read().map_err(|error| unavailable(::redb::Error::from(error).to_string()))?;
-        f(&txn).map_err(|error| unavailable(error.to_string()))
+        let handle = self.shared.database.read();
+        let database = handle.readable().map_err(unavailable)?;
+        let result = file::catch_panic(|| f(&database.begin_read()?)).map_err(unavailable)?;
+        result.map_err(|error| unavailable(error.to_string()))
     }
 }
 
@@ -191,7 +185,7 @@ impl Store for Redb {
     fn health(&self) -> Health {
         let mut health = self.shared.health.lock();
         let error = match self.shared.database.try_read() {
-            Some(database) => database.as_ref().err().cloned(),
+            Some(handle) => handle.writable().err(),
             // The write lock is held while reopening after an error, which can be slow.
             None => Some("the store file is being reopened".to_owned()),
         };

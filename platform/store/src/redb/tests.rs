@@ -3,8 +3,6 @@
 mod crash;
 mod disk;
 mod files;
-mod journal;
-mod journal_file;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +13,6 @@ use ::redb::StorageBackend;
 use ::redb::backends::InMemoryBackend;
 use parking_lot::Mutex;
 
-use super::journal::Journal;
 use super::{Redb, file};
 use crate::{Error, EventKind, Store, Txn};
 
@@ -72,9 +69,8 @@ fn file_store_passes_conformance_suite() {
 fn transactions_submitted_during_commit_are_batched() {
     let gated = Arc::new(Gated { memory: InMemoryBackend::new(), gate: Mutex::new(None) });
     let name = Path::new("gated");
-    let database = file::database(name, Gate(Arc::clone(&gated))).unwrap();
-    let revision = file::prepare(&database, name).unwrap();
-    let opened = file::Opened { database, revision, journal: Journal::none() };
+    let opened = file::load(name, Gate(Arc::clone(&gated))).unwrap();
+    let revision = opened.revision;
     let store = Redb::start("gated".into(), opened, Box::new(|_| Err(Error::Closed))).unwrap();
 
     let (started_tx, started_rx) = channel();

@@ -3,24 +3,21 @@
 //! Each durable commit costs a disk flush regardless of its size, so transactions that arrive during one commit are
 //! batched into the next. They are evaluated in order, with the same result as separate commits.
 //!
-//! A batch is first written durably to the journal and then committed to redb in memory, so readers never see data that
-//! a crash could lose.
-//!
 //! A dedicated thread lets the commit overlap the submitter's own work. Waking an idle CPU takes 100-500 us in a VM, so
 //! a caller that starts waiting before that thread has begun performs the commit itself.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::redb::{Database, Durability, WriteTransaction};
-use parking_lot::{Mutex, MutexGuard};
+use ::redb::Database;
+use parking_lot::Mutex;
 
 use super::apply::{self, Applied};
-use super::file::Opener;
-use super::journal::Journal;
+use super::file::{self, Opener};
 use super::queue::{Queue, Wakeup};
-use super::{Shared, checkpoint};
-use crate::{Error, LeaseId, Responder, Txn};
+use super::Shared;
+use super::reopen::Handle;
+use crate::{LeaseId, Responder, Txn};
 
 /// Delay before another attempt to reopen a failed store or to delete the keys of an expired lease.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -49,9 +46,6 @@ pub(super) struct WriteQueue {
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) reopen: Opener,
-    pub(super) journal: Journal,
-    /// Time of the last commit, from which the idle checkpoint is scheduled.
-    pub(super) last_commit: Instant,
 }
 
 /// A failed attempt to commit a batch.
@@ -62,21 +56,17 @@ pub(super) struct Failure {
 }
 
 impl WriteQueue {
-    pub(super) fn new(shared: Arc<Shared>, journal: Journal, reopen: Opener) -> WriteQueue {
-        let writer = Writer { shared, reopen, journal, last_commit: Instant::now() };
+    pub(super) fn new(shared: Arc<Shared>, reopen: Opener) -> WriteQueue {
+        let writer = Writer { shared, reopen };
         WriteQueue { queue: Queue::default(), writer: Mutex::new(writer) }
-    }
-
-    pub(super) fn writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock()
     }
 
     /// Runs the writer thread until the queue is closed and drained.
     pub(super) fn run(&self) {
         loop {
-            let timeout = self.writer().sleep_timeout();
+            let timeout = self.writer.lock().sleep_timeout();
             let wakeup = self.queue.sleep(timeout);
-            let mut writer = self.writer();
+            let mut writer = self.writer.lock();
             if wakeup == Wakeup::Shutdown {
                 return writer.close();
             }
@@ -87,7 +77,6 @@ impl WriteQueue {
             jobs.extend(self.queue.take());
             if jobs.is_empty() {
                 writer.reopen_if_closed();
-                writer.checkpoint_if_idle();
             } else {
                 writer.commit(jobs);
             }
@@ -105,12 +94,10 @@ impl WriteQueue {
             return;
         }
 
-        let was_empty = writer.journal.is_empty();
         let committed = writer.commit(jobs);
-        let needs_wakeup = !committed || (was_empty && !writer.journal.is_empty());
         drop(writer);
-        if needs_wakeup {
-            // The writer thread now has a new deadline: a retry after the failure, or an idle checkpoint.
+        if !committed {
+            // The writer thread must schedule a retry.
             self.queue.nudge();
         }
     }
@@ -119,12 +106,10 @@ impl WriteQueue {
 impl Writer {
     fn close(&self) {
         self.shared.history.close();
-        let closed = Err("the store is closed".to_owned());
-        let mut database = self.shared.database.write();
-        let Ok(database) = std::mem::replace(&mut *database, closed) else { return };
+        let handle = std::mem::replace(&mut *self.shared.database.write(), Handle::failed("the store is closed"));
+        let Handle::Open(database) = handle else { return };
 
-        // Take a final checkpoint so that the redb file no longer needs the journal.
-        if let Err(error) = checkpoint_and_close(database) {
+        if let Err(error) = database.close() {
             // No data is lost, because every commit was already durable.
             tracing::warn!(store = self.shared.name, %error, "failed to close the store");
         }
@@ -132,11 +117,9 @@ impl Writer {
 
     fn sleep_timeout(&self) -> Duration {
         const MAX_SLEEP: Duration = Duration::from_secs(3600);
-        let guard = self.shared.database.read();
-        let checkpoint_at = if guard.is_ok() { self.checkpoint_deadline() } else { None };
-        let next = [self.shared.leases.next_deadline(), checkpoint_at].into_iter().flatten().min();
+        let next = self.shared.leases.next_deadline();
         let until = next.map_or(MAX_SLEEP, |at| at.saturating_duration_since(Instant::now()));
-        if guard.is_err() { until.min(RETRY_DELAY) } else { until }
+        if self.shared.database.read().writable().is_ok() { until } else { until.min(RETRY_DELAY) }
     }
 
     /// Commits a batch and sends each job its result. Returns `false` if the commit failed.
@@ -177,16 +160,16 @@ impl Writer {
         }
     }
 
-    fn write(&mut self, works: Vec<Work>) -> Result<Applied, Failure> {
-        let shared = Arc::clone(&self.shared);
-        let guard = shared.database.read();
-        let database = guard.as_ref().map_err(|reason| Failure { reason: reason.clone(), uncertain: None })?;
-        self.write_to(database, works)
+    fn write(&self, works: Vec<Work>) -> Result<Applied, Failure> {
+        let failure = |reason| Failure { reason, uncertain: None };
+        let handle = self.shared.database.read();
+        let database = handle.writable().map_err(failure)?;
+        file::catch_panic(|| self.write_to(database, works)).map_err(failure)?
     }
 
-    fn write_to(&mut self, database: &Database, works: Vec<Work>) -> Result<Applied, Failure> {
+    fn write_to(&self, database: &Database, works: Vec<Work>) -> Result<Applied, Failure> {
         let not_applied = |error: ::redb::Error| Failure { reason: error.to_string(), uncertain: None };
-        let mut txn = database.begin_write().map_err(|error| not_applied(error.into()))?;
+        let txn = database.begin_write().map_err(|error| not_applied(error.into()))?;
         let applied = apply::apply(&txn, works, &self.shared.leases).map_err(not_applied)?;
         if applied.batches.is_empty() {
             // Every transaction was rejected or changed nothing, so there is nothing to persist.
@@ -194,50 +177,12 @@ impl Writer {
             return Ok(applied);
         }
 
-        let epoch = match self.persist(&mut txn, &applied) {
-            Ok(epoch) => epoch,
-            Err(reason) => return Err(Failure { reason, uncertain: Some(applied) }),
-        };
         if let Err(error) = txn.commit() {
             return Err(Failure { reason: error.to_string(), uncertain: Some(applied) });
         }
 
-        if self.journal.has_failed() {
-            self.disable_journal();
-        } else if let Some(epoch) = epoch {
-            self.journal.restart(epoch);
-        }
-        self.last_commit = Instant::now();
         self.count(&applied);
         Ok(applied)
-    }
-
-    /// Appends the batch to the journal and returns `None`. If the journal is full or the write fails, turns `txn` into
-    /// a checkpoint and returns the new epoch.
-    ///
-    /// This fallback is safe even if the journal has become unreadable, because the in-memory tables hold every
-    /// acknowledged commit. The checkpoint supersedes the whole journal, including a partial record. Until it is
-    /// durable, the previous checkpoint and the journal remain valid. If it also fails, `recover` uses what is on disk.
-    fn persist(&mut self, txn: &mut WriteTransaction, applied: &Applied) -> Result<Option<u64>, String> {
-        if self.journal.fits(&applied.body) {
-            txn.set_durability(Durability::None).map_err(|error| error.to_string())?;
-            match self.journal.append(applied.base, &applied.body) {
-                Ok(()) => return Ok(None),
-                Err(error) => tracing::warn!(store = self.shared.name, %error, "failed to write to the store journal"),
-            }
-        }
-        txn.set_durability(Durability::Immediate).map_err(|error| error.to_string())?;
-        checkpoint::stamp(txn, &self.journal).map(Some).map_err(|error| error.to_string())
-    }
-
-    /// Stops using a failed journal, so that commits do not keep retrying it. Its contents must already be
-    /// checkpointed.
-    pub(super) fn disable_journal(&mut self) {
-        self.journal = Journal::none();
-        tracing::warn!(
-            store = self.shared.name,
-            "store journal is disabled until the daemon restarts; commits will be slower"
-        );
     }
 
     pub(super) fn count(&self, applied: &Applied) {
@@ -246,18 +191,5 @@ impl Writer {
         stats.commits += 1;
         stats.transactions += carried;
         stats.largest = stats.largest.max(carried);
-    }
-}
-
-fn checkpoint_and_close(database: Database) -> Result<(), ::redb::Error> {
-    checkpoint::checkpoint(&database, &Journal::none())?;
-    database.close()?;
-    Ok(())
-}
-
-impl Failure {
-    /// Converts the failure into the error for a batch that is known not to have been committed.
-    pub(super) fn unavailable(self, name: &str) -> Error {
-        Error::Unavailable { operation: "commit to store", object: name.to_owned(), reason: self.reason }
     }
 }

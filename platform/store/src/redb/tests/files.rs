@@ -1,13 +1,14 @@
 //! Tests of `Redb::open` with missing, locked, foreign and corrupt files.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use ::redb::{Database, TableDefinition};
 
 use crate::redb::apply;
-use crate::redb::file::JOURNALED;
+use crate::redb::backend::RESERVED_BYTES;
+use crate::redb::file::VERSION;
 use crate::{Error, Redb, Store, Txn};
 
 fn mode(path: &Path) -> u32 {
@@ -35,7 +36,24 @@ fn reopen_keeps_data_restores_mode_and_removes_temp_files() {
     let store = Redb::open(&path).unwrap();
     assert_eq!(mode(&path), 0o600);
     assert_eq!(store.get("a").unwrap().map(|entry| entry.revision), Some(commit.revision));
-    assert_eq!(names(directory.path()), ["store.redb", "store.redb.journal"]);
+    assert_eq!(names(directory.path()), ["store.redb"]);
+}
+
+#[test]
+fn file_keeps_its_disk_space_while_in_use_and_after_closing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("store");
+    let allocated = || fs::metadata(&path).unwrap().blocks() * 512;
+    for _ in 0..2 {
+        let store = Redb::open(&path).unwrap();
+        for i in 0..20 {
+            store.commit(Txn::new().put("k", vec![i; 5000])).unwrap();
+        }
+        assert!(allocated() >= RESERVED_BYTES);
+        drop(store);
+        assert!(allocated() >= RESERVED_BYTES);
+        assert_eq!(fs::metadata(&path).unwrap().len(), RESERVED_BYTES);
+    }
 }
 
 #[test]
@@ -108,7 +126,7 @@ fn open_rejects_foreign_files_without_modifying_them() {
 
 #[test]
 fn open_rejects_other_formats() {
-    for (version, expected) in [(1, "an older format"), (2, "an older format"), (JOURNALED + 1, "a newer format")] {
+    for (version, expected) in [(1, "an older format"), (2, "an older format"), (VERSION + 2, "a newer format")] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
         drop(Redb::open(&path).unwrap());
@@ -137,18 +155,16 @@ fn open_never_returns_partial_data_from_corrupt_file() {
     let (entries, _) = store.list("").unwrap();
     drop(store);
     let intact = fs::read(&path).unwrap();
-    let mut corruptions: Vec<Vec<u8>> =
-        [1, 100, 400, 4096, intact.len() / 2, intact.len() - 1].map(|length| intact[..length].to_vec()).into();
+    let truncated = [1, 100, 400, 4096, intact.len() / 2, intact.len() - 1].map(|length| intact[..length].to_vec());
     let page = |at: usize, fill: u8| {
         let mut damaged = intact.clone();
         damaged[at..at + 512].fill(fill);
         damaged
     };
-    // Corrupt the header after the magic number, then individual pages. Sample the sparsely used tail.
-    corruptions.push(page(9, 0xff));
-    let pages = (0..intact.len()).step_by(4096).enumerate();
-    let chosen = pages.filter(|(n, _)| *n < 48 || n % 16 == 0);
-    corruptions.extend(chosen.map(|(_, at)| page(at + 64, 0x5a)));
+    // Corrupt the header after the magic number, then a sample of the pages that were ever written.
+    let is_written = |at: &usize| intact[*at..*at + 64] != [0; 64];
+    let pages = (0..intact.len()).step_by(4096).filter(is_written).step_by(2).map(|at| at + 64);
+    let corruptions = truncated.into_iter().chain([page(9, 0xff)]).chain(pages.map(|at| page(at, 0x5a)));
     let mut rejected = 0;
     for damaged in corruptions {
         fs::write(&path, damaged).unwrap();
@@ -157,6 +173,7 @@ fn open_never_returns_partial_data_from_corrupt_file() {
             Ok(store) => assert_eq!(store.list("").unwrap().0, entries),
             Err(error) => {
                 rejected += 1;
+                assert!(matches!(error, Error::Corrupt { .. } | Error::Foreign { .. }), "{error}");
                 assert!(
                     error.to_string().starts_with(&format!("failed to open store {}: ", path.display())),
                     "{error}"
