@@ -34,12 +34,12 @@ use crate::managers::stats::Traffic;
 use crate::managers::wireguard::handle::Encryption;
 use crate::messages::events::EventSubscriber;
 use crate::messages::gossip::{Gossip, GossipKey};
-use crate::ops::attach::pipeline;
+use crate::ops::attach::{peers, pipeline};
 use crate::ops::cluster::{eviction, registration, remains};
 use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
 use crate::ops::docker::network::RuntimeNetwork;
 use crate::ops::docker::pool::{Pool, PoolRequest};
-use crate::ops::docker::{endpoint, lease, naming, network, pool, release, session, static_address};
+use crate::ops::docker::{binding, endpoint, lease, naming, network, pool, release, session, static_address};
 use crate::ops::endpoint::{detach, readiness};
 use crate::ops::local_view::LocalView;
 use crate::ops::metrics::Gauges;
@@ -448,6 +448,11 @@ impl Engine {
         runtime_names::bound_networks(&self.cx)
     }
 
+    /// Returns whether the runtime's network `id` is known to have no Trunkline network.
+    pub fn lacks_runtime_network(&self, id: &str) -> bool {
+        binding::is_unbound(&self.cx, id)
+    }
+
     /// Records the name of a runtime's network. A Trunkline network with a generated name and no endpoints takes it,
     /// or gives way to the network that has it.
     ///
@@ -793,6 +798,11 @@ impl Engine {
     /// Builds the response to a `peerlookup` query. Returns `None` if this host does not know the address.
     pub fn answer_peer_lookup(&self, payload: &[u8]) -> Option<Vec<u8>> {
         gossip::answer_peer_lookup(&self.cx, payload)
+    }
+
+    /// Builds the response to an [`ADDRESS_QUERY`](crate::ADDRESS_QUERY), or `None` if this host has no objection.
+    pub fn answer_address_query(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        peers::answer_address_query(&self.cx, payload)
     }
 
     /// Returns a handle to the encryption settings and this host's WireGuard key.

@@ -20,8 +20,8 @@ use crate::messages::gossip::GossipSlot;
 use crate::nftables::Nftables;
 use crate::ops::cluster::{liveness, maintenance, registration, sync};
 use crate::ops::integrity::{guard, scan};
-use crate::ops::load;
 use crate::ops::reconcile::{recover, repair, watch};
+use crate::ops::{load, restored};
 use crate::records::Records;
 use crate::records::cluster::epoch::EpochState;
 use crate::records::cluster::reachability::Reachability;
@@ -160,6 +160,9 @@ pub(crate) fn wire(
 /// Loads the registry and brings the kernel in line with it.
 fn load_and_recover(cx: &Context, managers: &Managers, cluster: Option<&ClusterRecords>) -> Result<(), Error> {
     addresses::refresh_host_addresses(cx)?;
+    if cluster.is_none() {
+        restored::adopt_running_endpoints(cx)?;
+    }
     scan::quarantine_invalid(cx)?;
     load::load_host_records(cx)?;
     for manager in managers.iter() {

@@ -12,7 +12,7 @@
 use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use model::{Endpoint, EndpointId, MacAddr, NetworkId};
 
@@ -20,6 +20,9 @@ use crate::machine::system;
 
 /// Name of the gossip query that resolves an overlay address to its VTEP.
 pub const PEER_LOOKUP: &str = "peerlookup";
+/// Name of the gossip query `<host> <network> <ip>...`, which asks whether another host uses one of the addresses. Only
+/// such a host responds, with `<host> <ip>`.
+pub const ADDRESS_QUERY: &str = "addressuser";
 
 /// The gossip transport. Implementations deliver only messages signed with the cluster's key. Only [`Gossip::query`]
 /// may block.
@@ -38,6 +41,7 @@ pub trait Gossip: Send + Sync + std::fmt::Debug {
 #[derive(Debug, Default)]
 pub(crate) struct GossipSlot {
     gossip: OnceLock<Box<dyn Gossip>>,
+    attached_at: OnceLock<Instant>,
     last: AtomicU64,
 }
 
@@ -50,8 +54,14 @@ impl GossipSlot {
         self.gossip.get().is_some()
     }
 
+    /// Returns how long the transport has been attached.
+    pub(crate) fn age(&self) -> Duration {
+        self.attached_at.get().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
     /// Sets the transport. Later calls log an error and have no effect.
     pub(crate) fn set(&self, gossip: Box<dyn Gossip>) {
+        self.attached_at.get_or_init(Instant::now);
         if self.gossip.set(gossip).is_err() {
             tracing::error!("gossip is already initialized");
         }

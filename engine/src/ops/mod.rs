@@ -14,6 +14,7 @@ pub(crate) mod monitor;
 pub(crate) mod network;
 mod orphans;
 pub(crate) mod reconcile;
+pub(crate) mod restored;
 pub(crate) mod rootless;
 pub(crate) mod runtime_names;
 pub(crate) mod sandbox;

@@ -153,6 +153,14 @@ pub(super) fn refresh_unknown_links(cx: &Context) {
     registry.refresh_exclusions();
 }
 
+/// Frees the addresses and deletes the interfaces that Docker has taken back from containers without a record.
+pub(super) fn release_returned_links(cx: &Context) {
+    if let Err(error) = collect_orphaned_links(cx, false) {
+        tracing::warn!(%error, "failed to remove an orphaned interface; will retry");
+    }
+    refresh_unknown_links(cx);
+}
+
 fn is_deleted(cx: &Context, link: &OrphanedLink) -> bool {
     match cx.kernel.observe(&Netns::Sandbox(link.sandbox.clone()), Some(&[link.tag])) {
         Ok(observed) => observed.is_empty(),

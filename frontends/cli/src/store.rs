@@ -133,7 +133,7 @@ fn import(args: &ImportArgs) -> Result<u8, Error> {
         ImportMode::Empty
     };
 
-    let store = config.open()?;
+    let store = config.open_or_recover()?;
     ::daemon::check_store_format(store.as_ref())?;
     if args.replace {
         let is_in_use = ::daemon::is_in_use(store.as_ref()).map_err(|error| rejected(&error.to_string()))?;

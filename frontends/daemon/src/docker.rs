@@ -94,6 +94,18 @@ fn handle(
     }
 }
 
+/// Returns the names of Docker's networks that use a Trunkline driver, by ID. Returns none if Docker does not respond.
+pub(crate) fn plugin_networks(socket: &Path) -> BTreeMap<String, String> {
+    // dockerd keeps `docker.pid` next to its socket while it runs. Connecting would start a Docker that is stopped.
+    if !socket.with_extension("pid").exists() {
+        return BTreeMap::new();
+    }
+
+    let mut networks = client::Client::new(socket.to_owned()).networks().unwrap_or_default();
+    networks.retain(|network| network.scope == "local" && network.driver.starts_with("trunkline-"));
+    networks.into_iter().map(|network| (network.id, network.name)).collect()
+}
+
 /// Starts looking up names through Docker's API `socket`. The lookups stop when the [`watch::Watcher`] is dropped.
 pub(crate) fn start_names(
     engine: Arc<Engine>,

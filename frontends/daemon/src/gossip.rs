@@ -269,6 +269,7 @@ impl EventLoop {
         let response = match query.name.as_str() {
             // Peer lookups need no signature, because the same information is broadcast to all members.
             PEER_LOOKUP => self.engine.answer_peer_lookup(&request.text),
+            engine::ADDRESS_QUERY if request.is_signed => self.engine.answer_address_query(&request.text),
             // Underlay tests open sockets, so they require a signed query.
             underlay_check::QUERY if request.is_signed => {
                 let open = peer_checks::tunnel_opener(&self.engine);

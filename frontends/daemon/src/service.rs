@@ -14,7 +14,7 @@ use kernel::Rtnl;
 use model::ResolvConf;
 use rustix::process::{Resource, Rlimit};
 use sd_notify::NotifyState;
-use store::{Redb, Store};
+use store::{Redb, Snapshots, Store};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, watch};
@@ -54,7 +54,7 @@ pub fn run(config: &Config) -> Result<(), Error> {
     ensure_directory(&config.state_dir, 0o700)?;
     // Other users can reach the sockets but cannot list the directory.
     ensure_directory(&config.run_dir, 0o711)?;
-    let local = await_release(|| Ok(Redb::open(&config.local)?))?;
+    let local = await_release(|| Ok(store::open_or_recover(&config.local)?))?;
 
     let (listeners, dns_feed, files) = bind_sockets(config, inherited, metrics)?;
     let resources = Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, address, gossip: None };
@@ -320,7 +320,10 @@ fn serve(
     let metrics = Arc::new(Metrics { max_endpoints: config.metrics_endpoints, ..Metrics::default() });
     let kernel: Arc<dyn kernel::Kernel> = resources.kernel.clone();
     let address = resources.address.clone();
+    let local = Arc::clone(&resources.local);
     let engine = open_engine(settings, resources, &metrics)?;
+    // The engine has read the previous copy in the runtime directory, so it can now be replaced.
+    let _snapshots = stop_on_error(&engine, start_snapshots(config, local))?;
 
     let (stop, stopping) = watch::channel(false);
     let source = dns_feed::Source {
@@ -370,6 +373,12 @@ fn serve(
         join_thread(thread);
     }
     outcome
+}
+
+fn start_snapshots(config: &Config, local: Arc<Redb>) -> Result<Snapshots, Error> {
+    let is_included: fn(&str) -> bool = if config.is_shared() { engine::is_in_cluster_snapshot } else { |_| true };
+    Snapshots::start(local, &config.local, config.run_dir.join(engine::STORE_COPY), is_included)
+        .map_err(server_error("start the snapshot thread"))
 }
 
 fn start_cluster(managed: &Managed, app: &App) -> Result<(), Error> {

@@ -238,8 +238,8 @@ fn commit_changes(
     Ok(last_revision)
 }
 
-/// Parses and validates an export file.
-fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+/// Parses and validates an export file, and returns its keys and values.
+pub fn read(mut from: impl BufRead) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut entries = BTreeMap::new();
     let mut text = String::new();
     for number in 1.. {

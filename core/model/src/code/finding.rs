@@ -51,6 +51,9 @@ codes! {
         DockerPluginDisabled = "docker_plugin_disabled",
             "Docker uses the network, but the daemon is not serving the Docker plugin API.",
             "Run `trunkline install --docker`, or remove the Docker network.";
+        UnknownDockerNetwork = "unknown_docker_network",
+            "Docker has a network with a Trunkline driver that is not in the store, so its containers cannot start.",
+            "Remove the Docker network and its containers, and create them again.";
 
         // Addresses and DNS
         PoolExhausted = "pool_exhausted",
@@ -266,6 +269,9 @@ codes! {
         StoreDiskFull = "store_disk_full",
             "The disk on which a voter or learner keeps the managed store is full.",
             "Free some space. etcd then continues by itself.";
+        StoreUnwritable = "store_unwritable",
+            "The daemon cannot write to its embedded store, so containers cannot start.",
+            "Make the disk writable. If the file is damaged or missing, restart the daemon, which recovers it.";
         StoreFull = "store_full",
             "etcd has reached its space quota and rejects all changes.",
             "Compact and defragment etcd, then clear its alarm. The hint in the message has the commands.";
@@ -333,6 +339,12 @@ codes! {
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
 
         // Warnings, which `is_warning` recognizes by the first word of the summary
+        StoreDiskLow = "store_disk_low",
+            "Warning: the disk that has the embedded store is nearly full.",
+            "Free some space.";
+        StoreRecovered = "store_recovered",
+            "Warning: the embedded store was damaged or missing, and the daemon recovered it from a snapshot.",
+            "Check the disk for errors, then delete the damaged file that the hint names.";
         StoreDiskSlow = "store_disk_slow",
             "Warning: a voter or learner needs seconds to write to its disk, which delays new containers.",
             "Reduce the load on that disk, or move the state directory to a faster one.";

@@ -24,6 +24,8 @@ fn snapshot(fixture: &TestHost) -> Vec<String> {
     observed.push(mask_link_state(&ip(fixture.host, "address")));
     let mut files = Vec::new();
     list_files(&fixture.daemon.run_dir(), &mut files);
+    // The copy of the store is replaced in the background.
+    files.retain(|file| !file.contains("/store-copy."));
     files.sort();
     observed.push(files.join("\n"));
     // Count pending intents instead of listing their files, which remain after completion.

@@ -1,5 +1,6 @@
 //! Tests of the Docker plugin with macvlan networks on a single host.
 
+mod bad_disk;
 mod health;
 mod identity;
 mod leases;

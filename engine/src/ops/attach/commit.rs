@@ -14,7 +14,7 @@ use crate::machine::system;
 use crate::managers::probe::addresses;
 use crate::managers::set::Managers;
 use crate::ops::attach::reserve::Reservation;
-use crate::ops::attach::{HandoffRequest, Workload};
+use crate::ops::attach::{HandoffRequest, Workload, peers};
 use crate::ops::endpoint;
 use crate::ops::endpoint::teardown;
 use crate::records::intent::{Intent, Subject};
@@ -29,6 +29,10 @@ pub(super) fn commit_reservation(
     reservation: &Reservation,
 ) -> Result<Option<LinkRef>, Error> {
     let Reservation { network, endpoint, .. } = reservation;
+
+    if reservation.allocation.is_offline {
+        peers::reject_addresses_in_use(cx, network, endpoint)?;
+    }
 
     // Record the operation before changing anything else, so that recovery can undo it after a crash.
     match &workload.handoff {

@@ -37,6 +37,12 @@ pub(super) fn bound_network(cx: &Context, id: &str) -> Result<Network, Error> {
     found.cloned().ok_or_else(|| Error::NotFound { object: ObjectKind::Network, name: id.to_owned(), hint })
 }
 
+/// Returns whether the runtime's network `id` is known to have no Trunkline network.
+pub(crate) fn is_unbound(cx: &Context, id: &str) -> bool {
+    let is_pending = cx.registry.lock().sync.first_pending();
+    !is_pending && cx.records.outage().is_none() && bound_network(cx, id).is_err()
+}
+
 /// Saves `binding` in the local store and the registry.
 pub(super) fn write(cx: &Context, binding: Binding) -> Result<(), Error> {
     let txn = Txn::new().put(key(&binding.id), schema::json(&binding));

@@ -25,6 +25,7 @@ use crate::ops::attach::{HandoffRequest, Workload, pipeline};
 use crate::ops::docker::{lease, link, naming, restore};
 use crate::ops::endpoint::{detach, links};
 use crate::ops::network::parent;
+use crate::ops::orphans;
 use crate::registry::request::EndpointRequest;
 use crate::{Error, ObjectKind};
 
@@ -259,11 +260,14 @@ pub(crate) fn leave_endpoint(cx: &Context, endpoint: &str) -> Result<(), Error> 
     Ok(())
 }
 
-/// Deletes a runtime's endpoint and its link, in whichever namespace the link is. Ignores unknown endpoints.
+/// Deletes a runtime's endpoint and its link, in whichever namespace the link is, even if it has no record.
 pub(crate) fn delete_endpoint(cx: &Context, managers: &Managers, endpoint: &str) -> Result<(), Error> {
     let owner = owner(endpoint);
     let _owner_guard = cx.locks.take([Lock::Owner(owner.clone())]);
-    let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else { return Ok(()) };
+    let Some(id) = find_by_owner(cx, &owner).map(|e| e.id) else {
+        orphans::release_returned_links(cx);
+        return Ok(());
+    };
     let _guard = cx.locks.endpoint(&id);
 
     let shared = persist::find_handoff(cx, &id)

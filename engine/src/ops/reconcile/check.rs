@@ -99,6 +99,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
             ClaimSource::Watch => found.extend(monitor.local_findings()),
         }
     }
+    found.extend(check_store::check_writable(cx));
     found.extend(check_store::check_late_hosts(cx));
     found.extend(duplicates::duplicate_findings(&cx.registry.lock(), None));
 

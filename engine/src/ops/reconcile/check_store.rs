@@ -1,4 +1,4 @@
-//! Reports a shared store that is full, will fill up, or lacks the records of some hosts.
+//! Reports a store that is unwritable or full, will fill up, or lacks the records of some hosts.
 
 use model::view::Finding;
 use model::{FindingCode, HostId};
@@ -8,6 +8,17 @@ use crate::registry::in_use;
 
 /// Length of history at which a warning is due. Trunkline fills a quarter of etcd's default quota with this many.
 const MAX_REVISIONS: u64 = 400_000;
+
+/// Reports an embedded store whose file could not be opened again after a failed write.
+pub(super) fn check_writable(cx: &Context) -> Option<Finding> {
+    let health = cx.raw_local.health();
+    let problem = format!(
+        "the store cannot be written, so containers cannot start: {}; hint: make the disk writable, and the daemon \
+         continues by itself; if the file is damaged or missing, restart the daemon to recover it",
+        health.error?
+    );
+    Some(Finding::new(FindingCode::StoreUnwritable, "store", health.endpoint, problem))
+}
 
 /// Queries the store's servers. A full store starts an outage, which the other checks report.
 pub(super) fn check_space(cx: &Context) -> Option<Finding> {

@@ -13,7 +13,7 @@ use crate::managers::set::Managers;
 use crate::ops::docker::pending_pools;
 use crate::ops::network::late_parent;
 use crate::ops::reconcile::{audit, intents, repair};
-use crate::ops::{orphans, sandbox};
+use crate::ops::{orphans, restored, sandbox};
 
 pub(crate) fn recover(cx: &Context, managers: &Managers) -> Result<(), Error> {
     let registry = cx.registry.lock();
@@ -48,6 +48,7 @@ pub(crate) fn recover(cx: &Context, managers: &Managers) -> Result<(), Error> {
     reap_sandboxes(cx, managers);
 
     orphans::find_unknown_links(cx)?;
+    restored::detach_imported_endpoints(cx, managers)?;
     cx.registry.lock().is_recovered = true;
     claims::flush_or_defer(cx);
     repair::reconcile_all(cx, managers);

@@ -8,6 +8,7 @@ mod coverage;
 mod diagnose;
 mod dns;
 mod gateway;
+mod host;
 mod parallel;
 mod reach;
 mod sample;
@@ -68,6 +69,7 @@ fn run(app: &App) -> Result<CheckReport, ApiError> {
         Err(_) => coverage.skip("containers", "this host has not registered yet"),
     }
 
+    findings.extend(host::findings(app, &findings));
     findings.extend(app.engine.warnings());
     Ok(coverage.into_report(findings))
 }

@@ -67,6 +67,14 @@ impl StoreConfig {
     pub fn open(&self) -> Result<Arc<dyn Store>, Error> {
         Ok(store::open(&self.address, &self.options)?)
     }
+
+    /// Opens the store like [`Self::open`], but first recovers a damaged embedded store, which has the host's ID.
+    pub fn open_or_recover(&self) -> Result<Arc<dyn Store>, Error> {
+        if let Some(path) = self.path() {
+            drop(store::open_or_recover(path)?);
+        }
+        self.open()
+    }
 }
 
 fn parse_address(layers: &Layers) -> Result<Option<Setting<Address>>, Error> {

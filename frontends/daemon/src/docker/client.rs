@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use crate::docker::objects::{ContainerDetails, ContainerSummary, Event, ImageDetails, Info, NetworkDetails};
+use crate::docker::objects::{
+    ContainerDetails, ContainerSummary, Event, ImageDetails, Info, NetworkDetails, NetworkSummary,
+};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long after a ping Docker counts as booting. It accepts connections, but does not respond, until it has started
@@ -106,6 +108,10 @@ impl Client {
     /// Inspects a network. An endpoint is listed as soon as its driver has created it.
     pub(super) fn network(&self, id: &str) -> io::Result<NetworkDetails> {
         self.track(self.get(&format!("/networks/{id}")))
+    }
+
+    pub(super) fn networks(&self) -> io::Result<Vec<NetworkSummary>> {
+        self.get("/networks")
     }
 
     pub(super) fn info(&self) -> io::Result<Info> {

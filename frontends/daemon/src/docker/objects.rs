@@ -197,6 +197,15 @@ pub(super) struct NetworkDetails {
 }
 
 #[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct NetworkSummary {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) driver: String,
+    pub(super) scope: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct NetworkEndpoint {
     /// The container's name.

@@ -3,16 +3,16 @@
 use std::any::Any;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
+use std::ops::Bound;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use ::redb::backends::InMemoryBackend;
 use ::redb::{
-    Builder, Database, DatabaseError, Error as DbError, ReadableDatabase, StorageBackend, StorageError,
-    TableError, TableHandle,
+    Builder, Database, DatabaseError, Error as DbError, ReadableDatabase, StorageBackend, StorageError, TableError,
+    TableHandle,
 };
-
 use rustix::io::Errno;
 
 use super::apply;
@@ -76,20 +76,26 @@ fn drop_leased(database: &Database, revision: u64) -> Result<u64, DbError> {
     Ok(next)
 }
 
-/// Rejects a store that has another format or unreadable blocks, without opening its file, which redb would modify.
-/// Other errors are left to the real attempt, because another process may be writing to the file.
+/// Rejects a store that is corrupt or has another format, without opening its file, which redb would modify. Other
+/// errors are left to the real attempt.
 fn check_copy(path: &Path) -> Result<(), Error> {
-    let copy = match copy_to_memory(path) {
-        Ok(copy) => copy,
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
-            return Err(Error::Corrupt { path: path.to_owned(), reason: error.to_string() });
-        }
-        Err(_) => return Ok(()),
-    };
+    // Without the lock, a copy of a file that another process is writing could look corrupt.
+    let backend = preallocated(path, &existing(path)?)?;
+    if !matches!(backend.try_lock_range(Bound::Unbounded, Bound::Unbounded), Ok(true)) {
+        return Ok(());
+    }
+    let copy = copy_to_memory(path);
+    backend.close().map_err(|error| open_error(path, &error))?;
 
-    match load(path, copy) {
-        Err(error @ Error::Format(_)) => Err(error),
-        _ => Ok(()),
+    match copy {
+        Ok(copy) => match load(path, copy) {
+            Err(error @ (Error::Format(_) | Error::Corrupt { .. })) => Err(error),
+            _ => Ok(()),
+        },
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
+            Err(Error::Corrupt { path: path.to_owned(), reason: error.to_string() })
+        }
+        Err(_) => Ok(()),
     }
 }
 
@@ -178,24 +184,33 @@ fn creation_error(path: &Path, error: &io::Error) -> Error {
 
 /// Returns the temporary path under which this process creates `path`.
 pub(super) fn temp_path(path: &Path) -> PathBuf {
-    let mut temp_path = path.as_os_str().to_owned();
-    temp_path.push(format!("{TEMP_SUFFIX}{}", std::process::id()));
-    temp_path.into()
+    with_suffix(path, &format!("{TEMP_SUFFIX}{}", std::process::id()))
+}
+
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Lists the files whose path starts with that of the store, followed by `suffix`.
+pub(super) fn siblings(path: &Path, suffix: &str) -> Vec<PathBuf> {
+    let Ok(path) = fs::canonicalize(path) else { return Vec::new() };
+    let Ok(entries) = fs::read_dir(directory(&path)) else { return Vec::new() };
+    let prefix = with_suffix(&path, suffix);
+
+    let mut found: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    found.retain(|other| other.as_os_str().as_encoded_bytes().starts_with(prefix.as_os_str().as_encoded_bytes()));
+    found.sort();
+    found
 }
 
 /// Removes temporary files left by crashed processes. The caller must hold the store's lock, which guarantees that none
 /// of them can still become the store.
 fn remove_temp_files(path: &Path) {
-    let Some(name) = path.file_name() else { return };
-    let mut prefix = name.to_owned();
-    prefix.push(TEMP_SUFFIX);
-
-    let Ok(entries) = fs::read_dir(directory(path)) else { return };
-    for entry in entries.flatten() {
-        if entry.file_name().as_encoded_bytes().starts_with(prefix.as_encoded_bytes()) {
-            // A leftover file is harmless, and the next startup tries again.
-            let _ = fs::remove_file(entry.path());
-        }
+    for temp_path in siblings(path, TEMP_SUFFIX) {
+        // A leftover file is harmless, and the next startup tries again.
+        let _ = fs::remove_file(temp_path);
     }
 }
 

@@ -9,6 +9,7 @@ mod backend;
 mod file;
 mod queue;
 mod reopen;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -22,6 +23,7 @@ use ::redb::{ReadTransaction, ReadableDatabase};
 use file::{Opened, Opener};
 use parking_lot::{Mutex, RwLock};
 use reopen::Handle;
+pub use snapshots::{Snapshots, damaged_files, open_or_recover};
 use writer::{Job, Work, WriteQueue};
 
 use crate::history::History;

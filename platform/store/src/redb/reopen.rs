@@ -14,7 +14,10 @@ use crate::Error;
 pub(super) enum Handle {
     Open(Database),
     /// The file is not open. The copy is `None` unless the file is still readable.
-    Failed { reason: String, copy: Option<Database> },
+    Failed {
+        reason: String,
+        copy: Option<Database>,
+    },
 }
 
 impl Handle {

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use ::redb::Database;
 use parking_lot::Mutex;
 
+use super::Shared;
 use super::apply::{self, Applied};
 use super::file::{self, Opener};
 use super::queue::{Queue, Wakeup};
-use super::Shared;
 use super::reopen::Handle;
 use crate::{LeaseId, Responder, Txn};
 

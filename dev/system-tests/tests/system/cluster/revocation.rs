@@ -140,9 +140,10 @@ fn removal_spares_a_silent_host_that_runs_under_a_new_id() {
     managed::join(&cluster, 1);
     cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
     cluster.ok(0, "network create -d overlay --internal --subnet 10.9.0.0/24 net");
-    // h1 loses its embedded store, and with it its ID, but keeps its certificate.
+    // h1 loses its embedded store and its snapshots, and with them its ID, but keeps its certificate.
     cluster.daemons[1].stop().unwrap();
-    let forget = format!("find {} -maxdepth 1 -type f -delete", cluster.daemons[1].state_dir().display());
+    let state = cluster.daemons[1].state_dir().display().to_string();
+    let forget = format!("find {state} -maxdepth 1 -type f -delete && rm -r {state}/trunkline.snapshots");
     underlay.hosts[1].run("sh", ["-c", &forget]).unwrap();
     cluster.daemons[1].launch().unwrap();
     until!(cluster.cli(1, "run -d --net net --ip 10.9.0.11 --name c1 sleep 3600").success());

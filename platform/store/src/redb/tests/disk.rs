@@ -119,9 +119,7 @@ fn fixture() -> Fixture {
     let opened = open(&path, &state, Access::ReadWrite).unwrap();
     let reopen_path = path.clone();
     let disk = Arc::clone(&state);
-    let store =
-        Redb::start("store".into(), opened, Box::new(move |access| open(&reopen_path, &disk, access)))
-            .unwrap();
+    let store = Redb::start("store".into(), opened, Box::new(move |access| open(&reopen_path, &disk, access))).unwrap();
     store.commit(Txn::new().put("before", "1")).unwrap();
     Fixture { store, state, path, _directory: directory }
 }

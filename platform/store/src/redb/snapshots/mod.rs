@@ -1,0 +1,177 @@
+//! Automatic snapshots of the embedded store, and recovery from them.
+//!
+//! The snapshots of `NAME.redb` are in the directory `NAME.snapshots`, in the format of [`crate::transfer`]. They do
+//! not depend on redb, so whatever damages its file does not carry over to them.
+
+mod recover;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+pub use recover::{damaged_files, open_or_recover};
+
+use super::file::{self, OWNER_ONLY};
+use crate::{Error, Store, Watch, transfer};
+
+/// The file names of the snapshots.
+const LATEST: &str = "latest.jsonl";
+const PREVIOUS: &str = "previous.jsonl";
+/// How long the store must be unchanged before a snapshot is taken.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// The longest time that continuous changes can delay a snapshot.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+/// Delay before a snapshot that failed is tried again.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+fn directory(store: &Path) -> PathBuf {
+    store.with_extension("snapshots")
+}
+
+/// Takes a snapshot at the start, shortly after each change, and when it is dropped. Writes nothing while the store is
+/// unchanged.
+pub struct Snapshots {
+    /// `None` after the drop, which tells the thread to end.
+    saver: Arc<Mutex<Option<Saver>>>,
+}
+
+impl Snapshots {
+    /// Starts taking snapshots of the keys that `is_included` accepts. `path` is the file of `store`.
+    ///
+    /// Each snapshot is also written to the file `volatile`, which is not synced and should be on a tmpfs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the thread cannot be started. A snapshot that cannot be written is logged and tried again.
+    pub fn start(
+        store: Arc<dyn Store>,
+        path: &Path,
+        volatile: PathBuf,
+        is_included: fn(&str) -> bool,
+    ) -> io::Result<Snapshots> {
+        let saver = Saver { store, directory: directory(path), volatile, is_included, has_failed: false };
+        let saver = Arc::new(Mutex::new(Some(saver)));
+
+        let shared = Arc::clone(&saver);
+        // The thread is not joined, because it sleeps until the store changes or closes. It does not keep it open.
+        std::thread::Builder::new().name("store-snapshots".into()).spawn(move || run(&shared, is_included))?;
+        Ok(Snapshots { saver })
+    }
+}
+
+impl Drop for Snapshots {
+    fn drop(&mut self) {
+        let mut guard = self.saver.lock();
+        if let Some(mut saver) = guard.take() {
+            saver.save();
+        }
+    }
+}
+
+impl std::fmt::Debug for Snapshots {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Snapshots").finish_non_exhaustive()
+    }
+}
+
+fn run(shared: &Mutex<Option<Saver>>, is_included: fn(&str) -> bool) {
+    loop {
+        let mut guard = shared.lock();
+        let Some(saver) = &mut *guard else { return };
+        // The watch starts first, so that it has every change that the snapshot lacks.
+        let watch = saver.store.watch("", None);
+        saver.save();
+        let has_failed = saver.has_failed;
+        drop(guard);
+
+        match watch {
+            // After an error, the watch has missed changes or the store is closed. The next round handles both.
+            Ok(mut watch) => drop(await_changes(&mut watch, is_included, has_failed)),
+            Err(_) => std::thread::sleep(RETRY_DELAY),
+        }
+    }
+}
+
+/// Blocks until the next snapshot is due.
+fn await_changes(watch: &mut Watch, is_included: fn(&str) -> bool, has_failed: bool) -> Result<(), Error> {
+    if has_failed {
+        watch.recv_timeout(RETRY_DELAY)?;
+    } else {
+        while !watch.recv()?.events.iter().any(|event| is_included(&event.key)) {}
+    }
+
+    let first_change = Instant::now();
+    while first_change.elapsed() < MAX_DELAY && watch.recv_timeout(QUIET_PERIOD)?.is_some() {}
+    Ok(())
+}
+
+struct Saver {
+    store: Arc<dyn Store>,
+    directory: PathBuf,
+    volatile: PathBuf,
+    is_included: fn(&str) -> bool,
+    /// Whether the last attempt failed, which is logged only once.
+    has_failed: bool,
+}
+
+impl Saver {
+    fn save(&mut self) {
+        let result = self.try_save();
+        if let Err(error) = &result
+            && !self.has_failed
+        {
+            let directory = self.directory.display();
+            tracing::warn!(%directory, %error, "failed to save a snapshot of the store; will retry");
+        }
+        self.has_failed = result.is_err();
+    }
+
+    fn try_save(&self) -> io::Result<()> {
+        let mut contents = Vec::new();
+        transfer::export(&*self.store, "", |key| !(self.is_included)(key), &mut contents).map_err(io::Error::other)?;
+
+        // The files are on different file systems, so one can be written when the other cannot.
+        let volatile = save_volatile(&self.volatile, &contents);
+        save_durable(&self.directory, &contents).and(volatile)
+    }
+}
+
+fn save_volatile(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    write_private(&temporary, contents)?;
+    fs::rename(temporary, path)
+}
+
+/// Makes `contents` the latest snapshot, unless it is already. A crash at any point leaves a complete snapshot.
+fn save_durable(directory: &Path, contents: &[u8]) -> io::Result<()> {
+    let latest = directory.join(LATEST);
+    if fs::read(&latest).is_ok_and(|saved| saved == contents) {
+        return Ok(());
+    }
+    if !directory.is_dir() {
+        DirBuilder::new().mode(0o700).create(directory)?;
+        file::sync_directory(directory)?;
+    }
+
+    let temporary = latest.with_extension("new");
+    write_private(&temporary, contents)?.sync_data()?;
+    if let Err(error) = fs::rename(&latest, directory.join(PREVIOUS))
+        && error.kind() != ErrorKind::NotFound
+    {
+        return Err(error);
+    }
+    fs::rename(temporary, &latest)?;
+    file::sync_directory(&latest)
+}
+
+fn write_private(path: &Path, contents: &[u8]) -> io::Result<File> {
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(OWNER_ONLY).open(path)?;
+    file.write_all(contents)?;
+    Ok(file)
+}

@@ -1,0 +1,128 @@
+//! Replaces a damaged store with the contents of its latest usable snapshot.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use super::{LATEST, PREVIOUS};
+use crate::redb::file;
+use crate::{Error, Pending, Redb, Store, Txn, transfer};
+
+/// Suffix of a damaged file that was set aside. A number is appended to it.
+const DAMAGED_SUFFIX: &str = ".damaged-";
+
+type Entries = BTreeMap<String, Vec<u8>>;
+
+/// Opens the store at `path` like [`Redb::open`], but recovers it if its file is corrupt, empty or missing.
+///
+/// The damaged file is kept (see [`damaged_files`]). If all snapshots are damaged too, the new store is empty. Without
+/// a snapshot directory, nothing proves that there has been a store at `path`, so nothing is recovered.
+///
+/// # Errors
+///
+/// Returns the errors of [`Redb::open`], also if the new store cannot be written.
+pub fn open_or_recover(path: &Path) -> Result<Redb, Error> {
+    if !super::directory(path).is_dir() {
+        return Redb::open(path);
+    }
+
+    let damage = if is_missing(path) {
+        "it is missing".to_owned()
+    } else if file::is_empty(path) {
+        "it is empty".to_owned()
+    } else {
+        match Redb::open(path) {
+            Err(Error::Corrupt { reason, .. } | Error::Foreign { reason, .. }) => reason,
+            result => return result,
+        }
+    };
+    tracing::error!(store = %path.display(), reason = damage, "the store is damaged");
+
+    let snapshot = read_snapshot(path);
+    let kept = replace(path, snapshot.as_ref().map(|(_, entries)| entries))?;
+    let kept = kept.display();
+    match snapshot {
+        Some((snapshot, _)) => {
+            tracing::warn!(snapshot = %snapshot.display(), damaged_file = %kept, "recovered the store from a snapshot");
+        }
+        None => tracing::error!(damaged_file = %kept, "no snapshot is usable; starting with an empty store"),
+    }
+    Redb::open(path)
+}
+
+/// Returns the files that recoveries of the store at `path` have set aside. An empty one may stand for a missing file.
+pub fn damaged_files(path: &Path) -> Vec<PathBuf> {
+    file::siblings(path, DAMAGED_SUFFIX)
+}
+
+fn is_missing(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
+}
+
+/// Returns the path and the entries of the latest usable snapshot.
+fn read_snapshot(store: &Path) -> Option<(PathBuf, Entries)> {
+    for name in [LATEST, PREVIOUS] {
+        let path = super::directory(store).join(name);
+        let file = File::open(&path).map_err(|error| file::open_error(&path, &error));
+        match file.and_then(|file| transfer::read(BufReader::new(file))) {
+            Ok(entries) => return Some((path, entries)),
+            Err(error) => tracing::warn!(snapshot = %path.display(), %error, "skipping an unusable snapshot"),
+        }
+    }
+    None
+}
+
+/// Puts a new store with `entries` at `path`, and returns where the damaged file is now.
+///
+/// The new store is complete before it gets its name, so the next start repeats an interrupted recovery.
+fn replace(path: &Path, entries: Option<&Entries>) -> Result<PathBuf, Error> {
+    let failed = |error: io::Error| file::open_error(path, &error);
+    // A symbolic link keeps pointing to the store.
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let temporary = file::temp_path(&target);
+
+    // An earlier process with the same ID may have left this file.
+    let _ = fs::remove_file(&temporary);
+    if let Err(error) = create(&temporary, entries) {
+        let _ = fs::remove_file(&temporary);
+        return Err(error);
+    }
+
+    let kept = set_aside(&target).map_err(failed)?;
+    fs::rename(&temporary, &target).map_err(failed)?;
+    file::sync_directory(&target).map_err(failed)?;
+    Ok(kept)
+}
+
+fn create(path: &Path, entries: Option<&Entries>) -> Result<(), Error> {
+    let store = Redb::open(path)?;
+    // Submitting all transactions before waiting lets them share commits.
+    let mut writes: Vec<Pending> = Vec::new();
+    for (key, value) in entries.into_iter().flatten() {
+        writes.push(store.submit(Txn::new().put(key, value.clone())));
+    }
+    for write in writes {
+        write.wait()?;
+    }
+    Ok(())
+}
+
+/// Renames the damaged file, or creates an empty one to show that it was missing. Returns the new path.
+fn set_aside(path: &Path) -> io::Result<PathBuf> {
+    let mut number = 1;
+    let kept = loop {
+        let candidate = file::with_suffix(path, &format!("{DAMAGED_SUFFIX}{number}"));
+        if !candidate.exists() {
+            break candidate;
+        }
+        number += 1;
+    };
+
+    if is_missing(path) {
+        super::write_private(&kept, &[])?;
+    } else {
+        fs::rename(path, &kept)?;
+    }
+    Ok(kept)
+}

@@ -1,0 +1,94 @@
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{LATEST, PREVIOUS, Snapshots, damaged_files, directory, open_or_recover};
+use crate::{Error, Redb, Store, Txn};
+
+fn start(path: &Path) -> (Arc<Redb>, Snapshots) {
+    let store = Arc::new(open_or_recover(path).unwrap());
+    let volatile = path.with_file_name("volatile");
+    let snapshots = Snapshots::start(store.clone(), path, volatile, |key| key != "excluded").unwrap();
+    (store, snapshots)
+}
+
+/// Creates a store whose previous snapshot has the key `a`, and whose latest one also has `b`.
+fn store_with_snapshots(parent: &Path) -> PathBuf {
+    let path = parent.join("store.redb");
+    for key in ["a", "b"] {
+        let store = Arc::new(Redb::open(&path).unwrap());
+        store.commit(Txn::new().put(key, "the value").put("excluded", "")).unwrap();
+        drop(Snapshots::start(store, &path, parent.join("volatile"), |key| key != "excluded").unwrap());
+    }
+    path
+}
+
+fn keys(store: &Redb) -> Vec<String> {
+    store.list("").unwrap().0.into_iter().map(|entry| entry.key).collect()
+}
+
+#[test]
+fn store_is_recovered_from_each_kind_of_damage() {
+    let damages: [fn(&mut Vec<u8>); 4] =
+        [|bytes| bytes.truncate(5000), |bytes| bytes[4096..].fill(0x5a), |bytes| bytes[..512].fill(0), Vec::clear];
+    let parent = tempfile::tempdir().unwrap();
+    let path = store_with_snapshots(parent.path());
+    for (number, damage) in damages.into_iter().enumerate() {
+        let mut bytes = fs::read(&path).unwrap();
+        damage(&mut bytes);
+        fs::write(&path, &bytes).unwrap();
+
+        assert_eq!(keys(&open_or_recover(&path).unwrap()), ["a", "b"], "damage {number}");
+        assert!(fs::read(&damaged_files(&path)[number]).unwrap() == bytes, "damage {number} was not kept");
+    }
+
+    fs::remove_file(&path).unwrap();
+    assert_eq!(keys(&open_or_recover(&path).unwrap()), ["a", "b"]);
+    assert_eq!(damaged_files(&path).len(), 5);
+}
+
+#[test]
+fn damaged_snapshots_are_skipped() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = store_with_snapshots(parent.path());
+    for (snapshot, expected) in [(LATEST, &["a"][..]), (PREVIOUS, &[])] {
+        fs::write(directory(&path).join(snapshot), "{").unwrap();
+        fs::write(&path, "").unwrap();
+        assert_eq!(keys(&open_or_recover(&path).unwrap()), expected);
+    }
+}
+
+#[test]
+fn only_a_damaged_store_is_replaced() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = store_with_snapshots(parent.path());
+    let store = open_or_recover(&path).unwrap();
+    assert_eq!(keys(&store), ["a", "b", "excluded"]);
+    assert!(matches!(open_or_recover(&path), Err(Error::Locked { .. })));
+    assert!(damaged_files(&path).is_empty());
+
+    let other = parent.path().join("notes.txt");
+    fs::write(&other, "not a store").unwrap();
+    assert!(matches!(open_or_recover(&other), Err(Error::Foreign { .. })));
+}
+
+#[test]
+fn snapshot_follows_changes_and_is_not_rewritten_without_one() {
+    let parent = tempfile::tempdir().unwrap();
+    let path = store_with_snapshots(parent.path());
+    let latest = directory(&path).join(LATEST);
+    let (store, snapshots) = start(&path);
+    for key in ["first", "second"] {
+        store.commit(Txn::new().put(key, "")).unwrap();
+        while !fs::read_to_string(&latest).is_ok_and(|saved| saved.contains(key)) {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    let inode = fs::metadata(&latest).unwrap().ino();
+    store.commit(Txn::new().put("excluded", "changed")).unwrap();
+    drop(snapshots);
+    assert_eq!(fs::metadata(&latest).unwrap().ino(), inode);
+}
