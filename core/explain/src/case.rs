@@ -93,6 +93,12 @@ impl<'a> Case<'a> {
         Some(route)
     }
 
+    /// Returns the priority of the routing rule that sends `flow` to `table`, or that rejects it.
+    pub(crate) fn rule(&self, site: &Site, flow: Flow, table: Option<u32>) -> Option<u32> {
+        let Answer::Rule(priority) = self.act_once(site, Action::Rule { flow, table })? else { return None };
+        priority
+    }
+
     /// Looks up the route for a local packet of any protocol.
     pub(crate) fn route_to(&self, site: &Site, address: IpAddr) -> Option<Route> {
         let flow = Flow { protocol: Protocol::Icmp, source: None, mark: 0, destination: (address, 0).into() };

@@ -153,7 +153,11 @@ impl<'a> Path<'a> {
         let to = &self.source;
         let reply = Leg { direction: Direction::Reply, from, to, origin, flow, trail: &trail, ..*request };
         let found = if matches!(outcome, Outcome::Completed | Outcome::Stalled) || is_sent {
-            asymmetry::warning(&reply).into_iter().chain(narrate::narrate(case, round, &trail)).collect()
+            // A detour can pass the handshake and still break the connection, for example through NAT.
+            match diagnose::host_access::return_path_bypassed(request) {
+                Some(step) => vec![step],
+                None => asymmetry::warning(&reply).into_iter().chain(narrate::narrate(case, round, &trail)).collect(),
+            }
         } else {
             lost(&reply)
         };

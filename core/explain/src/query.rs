@@ -93,6 +93,13 @@ pub enum Action {
         /// The index of the interface on which a forwarded packet arrives.
         input: Option<u32>,
     },
+    /// Finds the routing rule that sends a packet to `table`, or that rejects it if that is `None`. Answer: `Rule`.
+    Rule {
+        /// The packet's addresses.
+        flow: Flow,
+        /// The table that the route lookup has used.
+        table: Option<u32>,
+    },
     /// Lists the neighbor entries for an address. Answer: `Entries`.
     Neighbors(IpAddr),
     /// Lists the forwarding database entries for a MAC address, and the default ones. Answer: `Entries`.
@@ -157,6 +164,8 @@ pub enum Answer {
     },
     /// The route.
     Route(Route),
+    /// The rule's priority, by which `ip rule` lists it.
+    Rule(Option<u32>),
     /// The table entries.
     Entries(Vec<Entry>),
     /// The addresses that were answered, each with the MAC address that answered.

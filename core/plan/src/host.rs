@@ -64,71 +64,83 @@ pub fn host_tags(network: &NetworkId) -> Vec<LinkTag> {
     (8..network.as_str().len()).step_by(8).map(|start| LinkTag::of(&network.as_str()[start..])).collect()
 }
 
-/// Plans the host-access interface: a macvlan with a host route to each address in `endpoints`.
+/// Returns the alias of a LAN network's host-access interface.
+pub fn host_access_alias(network: &Network) -> String {
+    format!("trunkline host access to network {}", network.name)
+}
+
+/// An address that the host reaches through its host-access interface on a LAN.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Destination {
+    /// The container's address.
+    pub address: IpAddr,
+    /// The host's address from which it is reached.
+    pub source: IpAddr,
+    /// The container's MAC address. `None` for a floating IP, whose `source` must be on the interface itself.
+    pub mac: Option<MacAddr>,
+}
+
+/// Plans the host-access interface of a LAN network: a macvlan with a route and a neighbor entry for each destination.
+/// It has the addresses `own`, which are usually none, and has IPv6 only if `has_ipv6` is set.
 ///
 /// The kernel blocks traffic between a parent and its macvlans but allows it between sibling macvlans
-/// (drivers/net/macvlan.c). The interface uses ARP only for its own addresses, and answers only the endpoints.
-pub fn host_access_link(network: &Network, host: &HostId, local: &[IpAddr], endpoints: &[IpAddr]) -> Option<LinkPlan> {
+/// (drivers/net/macvlan.c). The interface never uses ARP for the parent's addresses, which would make the LAN send the
+/// host's traffic to it instead of to the parent.
+pub fn host_access_link(
+    network: &Network,
+    host: &HostId,
+    own: &[IpAddr],
+    has_ipv6: bool,
+    destinations: &[Destination],
+) -> Option<LinkPlan> {
     let name: LinkName = host_access_name(&network.id).parse().ok()?;
-    let addresses: Vec<IpNet> = local.iter().map(|a| IpNet::from(*a)).collect();
-
-    let mut routes = Vec::new();
-    for &destination in endpoints {
-        let source = local.iter().copied().find(|own| own.is_ipv6() == destination.is_ipv6());
-        routes.push(Route { source, ..Route::new(destination.into(), None) });
-    }
-    routes.sort();
-
-    let alias = format!("trunkline host access to network {}", network.name);
-    let name = LinkNameSpec::Exact(name);
+    let kind = LinkKind::Macvlan(MacvlanMode::Bridge);
     let link = Link {
         lower: network.parent.clone(),
         mac: Some(lan_access_mac(&network.id, host)),
         mtu: network.settings.mtu,
-        ..Link::new(name, LinkKind::Macvlan(MacvlanMode::Bridge), host_access_tag(&network.id), alias)
+        ..Link::new(LinkNameSpec::Exact(name), kind, host_access_tag(&network.id), host_access_alias(network))
     };
 
-    let mut sysctls =
-        vec![Sysctl::ipv4("arp_filter", "1"), Sysctl::ipv4("arp_ignore", "1"), Sysctl::ipv4("arp_announce", "2")];
-    let has_ipv6 = local.iter().any(IpAddr::is_ipv6);
-    sysctls.extend(crate::endpoint::ipv6_sysctls(has_ipv6, false));
-    if has_ipv6 {
-        sysctls.push(keep_dormant_routes());
+    let mut routes = Vec::new();
+    let mut neighbors = Vec::new();
+    for &Destination { address, source, mac } in destinations {
+        routes.push(Route { source: Some(source), ..Route::new(address.into(), None) });
+        neighbors.extend(mac.map(|mac| Neighbor { address, mac }));
     }
 
     Some(LinkPlan {
-        sysctls,
+        sysctls: lan_access_sysctls(own.iter().any(IpAddr::is_ipv4), has_ipv6),
         concealment: Some(Concealment::Lan),
-        addresses,
+        addresses: own.iter().copied().map(IpNet::from).collect(),
+        neighbors,
         routes,
         exclusive: true,
         ..LinkPlan::new(link)
     })
 }
 
-/// Plans a host-access interface without an address. `reached` pairs each endpoint with the address of the parent
-/// interface from which the host reaches it.
-///
-/// The interface must never send an ARP request, which would make the LAN send the host's traffic to it instead of to
-/// the parent. It therefore has a neighbor entry for each route, and does not look for a neighbor whose entry is lost.
-pub fn addressless_link(network: &Network, host: &HostId, reached: &[(Neighbor, IpAddr)]) -> Option<LinkPlan> {
-    let base = host_access_link(network, host, &[], &[])?;
-    let routes = reached
-        .iter()
-        .map(|(neighbor, source)| Route { source: Some(*source), ..Route::new(neighbor.address.into(), None) })
-        .collect();
-
-    Some(LinkPlan {
-        sysctls: vec![
-            // Answer no ARP requests.
+fn lan_access_sysctls(has_own_ipv4: bool, has_ipv6: bool) -> Vec<Sysctl> {
+    let mut sysctls = if has_own_ipv4 {
+        // Use ARP only for the interface's own address, and answer only the containers.
+        vec![Sysctl::ipv4("arp_filter", "1"), Sysctl::ipv4("arp_ignore", "1"), Sysctl::ipv4("arp_announce", "2")]
+    } else {
+        vec![
+            // Answer no ARP requests, and do not look for a neighbor whose entry is lost.
             Sysctl::ipv4("arp_ignore", "8"),
+            Sysctl::ipv4("mcast_solicit", "0"),
             // Without an address, this drops all other senders (`__fib_validate_source` in net/ipv4/fib_frontend.c).
             Sysctl::ipv4("rp_filter", "2"),
-            Sysctl::ipv4("mcast_solicit", "0"),
-            Sysctl::ipv6("disable_ipv6", "1"),
-        ],
-        neighbors: reached.iter().map(|(neighbor, _)| *neighbor).collect(),
-        routes,
-        ..base
-    })
+        ]
+    };
+
+    // IPv6 can be enabled later, when the parent gets an address. Neighbor discovery needs no settings, because the
+    // kernel uses only the addresses of the interface itself (`ndisc_solicit` and `ndisc_recv_ns` in net/ipv6/ndisc.c).
+    sysctls.extend([
+        Sysctl::ipv6("accept_ra", "0"),
+        Sysctl::ipv6("autoconf", "0"),
+        keep_dormant_routes(),
+        Sysctl::ipv6("disable_ipv6", if has_ipv6 { "0" } else { "1" }),
+    ]);
+    sysctls
 }

@@ -33,8 +33,8 @@ pub use delta::{delta, is_unfinished, restore};
 pub use endpoint::{ADVERTISED_PREFIX_LEN, endpoint, has_default_route, needs_route_priority, routes};
 pub use error::Error;
 pub use host::{
-    addressless_link, host_access_link, host_access_mac, host_access_name, host_access_tag, host_tags, lan_access_mac,
-    provisioned,
+    Destination, host_access_alias, host_access_link, host_access_mac, host_access_name, host_access_tag, host_tags,
+    lan_access_mac, provisioned,
 };
 pub use object::{
     Concealment, Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Op, Port, Route, Sysctl, SysctlFamily,

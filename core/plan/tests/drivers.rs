@@ -332,17 +332,13 @@ fn stale_host_access_routes_are_deleted() {
     let network =
         network("macvlan", "eth0", &[("192.168.1.0/24", None)], &[("host_access", "true"), ("parent", "eth0")], false);
     let e = endpoint(&network, Some("192.168.1.20/24"), None);
-    let desired = plan::host_access_link(
-        &network,
-        &e.host,
-        &["192.168.1.250".parse().unwrap()],
-        &e.ep_iface.addresses().map(|a| a.addr()).collect::<Vec<_>>(),
-    )
-    .unwrap();
+    let source = "192.168.1.250".parse().unwrap();
+    let destination = plan::Destination { address: "192.168.1.20".parse().unwrap(), source, mac: None };
+    let desired = plan::host_access_link(&network, &e.host, &[source], false, &[destination]).unwrap();
     assert_eq!(desired.routes[0].destination.to_string(), "192.168.1.20/32");
-    assert_eq!(desired.routes[0].source, Some("192.168.1.250".parse().unwrap()));
+    assert_eq!(desired.routes[0].source, Some(source));
     let current = observed(&desired, ObservedKind::Macvlan(model::MacvlanMode::Bridge));
-    let without = plan::host_access_link(&network, &e.host, &["192.168.1.250".parse().unwrap()], &[]).unwrap();
+    let without = plan::host_access_link(&network, &e.host, &[source], false, &[]).unwrap();
     assert_eq!(plan::delta(&without, Some(&current)), [Op::DelRoute(desired.routes[0].clone())]);
 }
 

@@ -129,7 +129,7 @@ fn prepare(
     teardown::finish_failed(cx, managers, network, name)?;
 
     let requested = if let AddressRequest::Address(address) = request { vec![address] } else { Vec::new() };
-    managers.host_access.reject_own_address(network, &requested, false)?;
+    managers.host_access.make_way(cx, network, &requested)?;
     failover::release_failed_holders(cx, network, &requested, None)?;
     cx.records.watch_network(network)?;
     if cx.records.outage().is_some() {

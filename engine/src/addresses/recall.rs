@@ -128,7 +128,9 @@ fn ask(cx: &Context, network: &Network, key: &str, recall: Recall) -> Result<Ans
     while let Some(entry) = claims::refresh(cx, key)? {
         let Some(claim) = Claim::read(&entry.value) else { return Ok(Answer::Refused) };
         let host = claim.host.clone();
-        if claim.host_access.is_some() || host == cx.this_host.id || (claim.recall.is_none() && asked.is_some()) {
+        // A host moves out of the way on a LAN, but not on an overlay.
+        let is_fixed = claim.host_access.is_some() && network.settings.driver.is_overlay();
+        if is_fixed || host == cx.this_host.id || (claim.recall.is_none() && asked.is_some()) {
             return Ok(Answer::Refused);
         }
 
@@ -138,7 +140,7 @@ fn ask(cx: &Context, network: &Network, key: &str, recall: Recall) -> Result<Ans
         let is_over = started.elapsed() >= ANSWER_TIMEOUT;
         let txn = Txn::new().unchanged(key, entry.revision);
 
-        if network.settings.failover && has_failed && !is_registered && !is_over {
+        if network.settings.failover && claim.host_access.is_none() && has_failed && !is_registered && !is_over {
             commit(cx, txn.absent(registration).delete(key))?;
         } else if is_over || !is_registered {
             // A host that is down would find the mark at boot, before its container has started.

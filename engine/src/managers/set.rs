@@ -58,11 +58,11 @@ impl Managers {
     pub(crate) fn new(extra: Vec<Arc<dyn Manager>>) -> Self {
         let probe = Arc::new(ProbeManager::default());
         let alarms = Arc::new(AlarmManager::default());
-        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&alarms)));
+        let host_access = Arc::new(HostAccessManager::new(Arc::clone(&probe)));
+        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&alarms), Arc::clone(&host_access)));
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
         let floating = Arc::new(FloatingManager::default());
         let guard = Arc::new(GuardManager::new(dhcp.clone()));
-        let host_access = Arc::new(HostAccessManager::new(Arc::clone(&probe)));
         let egress = Arc::new(EgressManager::default());
         let wireguard = Arc::new(WireguardManager::default());
         let overlay = Arc::new(OverlayManager::new(Box::new(WireguardUnderlay), Arc::clone(&egress)));

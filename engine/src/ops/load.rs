@@ -11,6 +11,7 @@ use crate::managers::set::Managers;
 use crate::ops::cluster::migration;
 use crate::ops::docker::binding;
 use crate::ops::network::{local_parent, rollout};
+use crate::records::cluster::local_copies::COMPLETE;
 use crate::registry::phase::Phase;
 use crate::registry::{Registry, network_record};
 use crate::schema::claim::Claim;
@@ -128,7 +129,12 @@ fn has_lower_cycle(link: &ProvisionedLink, all: &[ProvisionedLink]) -> bool {
 
 /// Loads the records of a host that is the only writer of its store.
 pub(crate) fn load_standalone(cx: &Context, managers: &Managers) -> Result<(), Error> {
+    let was_in_cluster = cx.local.get(COMPLETE).map_err(Error::store("read", COMPLETE))?.is_some();
     load_networks_and_endpoints(cx)?;
     managers.host_access.load_records(cx)?;
+    // In a cluster, a host also lacks addresses on the networks that it does not use.
+    if !was_in_cluster {
+        managers.host_access.expect_usual_addresses(cx);
+    }
     load_claims(cx)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use model::request::{ConnectRequest, EndpointSpec, Target};
 use model::view::HostState;
 use testkit::until;
 
@@ -13,9 +14,9 @@ const SUBNETS: [&str; 2] = ["192.168.9.0/24", "fd09::/64"];
 
 fn with_access(hosts: u8) -> Cluster {
     let cluster = Cluster::new(hosts);
-    // Hosts other than the network's creator need an address on the LAN to be allowed host access.
+    // Hosts other than the network's creator need a prefix that covers the subnets to be allowed host access.
     for (host, n) in cluster.hosts.iter().zip(200..).skip(1) {
-        for address in [format!("192.168.9.{n}/24"), format!("fd09::{n}/64")] {
+        for address in [format!("192.168.8.{n}/23"), format!("fd09:0:0:1::{n}/48")] {
             host.kernel.add_host_address("eth0", address.parse().unwrap());
         }
     }
@@ -77,7 +78,7 @@ fn each_host_gets_distinct_addresses() {
     assert_consistent(&cluster);
     for host in [a, b, c] {
         for endpoint in host.local_endpoints() {
-            host.engine().disconnect("lan", &model::request::Target::Sandbox(endpoint.name)).unwrap();
+            host.engine().disconnect("lan", &Target::Sandbox(endpoint.name)).unwrap();
         }
     }
     until("all hosts observe the removal", || c.engine().endpoints().is_empty());
@@ -86,26 +87,44 @@ fn each_host_gets_distinct_addresses() {
 }
 
 #[test]
-fn hosts_get_their_addresses_back_on_a_recreated_network() {
+fn hosts_take_the_addresses_that_are_named_for_them() {
+    let cluster = with_access(3);
+    let [a, b, c] = &cluster.hosts[..] else { unreachable!() };
+    let named =
+        [("host".into(), "192.168.9.7"), (format!("host-{}", b.name), "192.168.9.8"), ("host-v6".into(), "fd09::7")];
+    let aux_addresses = named.map(|(name, address)| (name, address.into())).into();
+    let update = model::update::NetworkUpdate { aux_addresses, ..Default::default() };
+    a.engine().update_network("lan", &update, false).unwrap();
+    until!(cluster.hosts.iter().all(|host| host.engine().network("lan").unwrap().subnets[0].subnet.aux.len() == 2));
+
+    for host in [a, b, c] {
+        host.attach("lan", &host.name).unwrap();
+    }
+    let text = |host| host_addresses(host).iter().map(ToString::to_string).collect::<Vec<_>>();
+    assert_eq!(text(a), ["192.168.9.7", "fd09::7"]);
+    assert_eq!(text(b)[0], "192.168.9.8");
+    let all: BTreeSet<IpAddr> = cluster.hosts.iter().flat_map(host_addresses).collect();
+    assert_eq!(all.len(), 6);
+    assert_consistent(&cluster);
+}
+
+#[test]
+fn host_gives_its_address_to_a_container_on_any_host() {
     let cluster = with_access(2);
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    for name in ["c0", "c1", "c2"] {
-        a.attach("lan", name).unwrap();
-    }
+    a.attach("lan", "c0").unwrap();
     b.attach("lan", "d0").unwrap();
-    let before = host_addresses(b);
 
-    b.detach("lan", "d0").unwrap();
-    for name in ["c0", "c1", "c2"] {
-        a.detach("lan", name).unwrap();
+    for (host, name) in [(a, "local"), (b, "remote")] {
+        let before = host_addresses(a);
+        let endpoint = EndpointSpec { name: name.into(), ip: Some(before[0].to_string()), ..EndpointSpec::default() };
+        let request = ConnectRequest { target: Target::Path(host.sandbox(name).path), endpoint, define: None };
+        assert_eq!(host.engine().connect("lan", &request).unwrap().addresses[0].addr(), before[0]);
+        until!(host_addresses(a).len() == 2 && has_link(a));
+        assert_ne!(host_addresses(a)[0], before[0]);
+        assert_eq!(host_addresses(a)[1], before[1]);
     }
-    until!(a.engine().endpoints().is_empty());
-    a.engine().remove_network("lan").unwrap();
-    until!(b.engine().networks().is_empty());
-
-    create_lan(&cluster);
-    b.attach("lan", "d0").unwrap();
-    assert_eq!(host_addresses(b), before);
+    assert_consistent(&cluster);
 }
 
 #[test]

@@ -232,12 +232,7 @@ fn forged_network_cannot_redirect_host_traffic() {
         lan["subnets"] = json!([{"prefix": "192.168.56.0/28", "aux": {"a": "192.168.56.2", "b": "192.168.56.3"}}]);
     });
     let endpoint = a.attach("lan", "y").unwrap();
-    let taken = [endpoint.addresses[0].addr(), a.engine().network("lan").unwrap().host_addresses[0]];
-    assert_eq!(
-        taken.map(|a| a.to_string()),
-        ["192.168.56.5", "192.168.56.6"],
-        "the router uses .1 and the neighbor .4"
-    );
+    assert_eq!(endpoint.addresses[0].addr().to_string(), "192.168.56.5", "the router uses .1 and the neighbor .4");
 }
 
 #[test]

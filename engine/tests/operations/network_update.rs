@@ -278,7 +278,7 @@ fn docker_pool_outlives_a_range_update() {
 
     request.spec.labels.insert(DOCKER_IPAM_LABEL.into(), "default".into());
     fixture.engine.bind_network(&request).unwrap();
-    for request in ["range:10.1.0.64/26", "gateway:10.1.0.254", "aux:nas=10.1.0.5", "opt:host_access=true"] {
+    for request in ["range:10.1.0.64/26", "gateway:10.1.0.254", "aux:nas=10.1.0.5"] {
         assert_error(&update(&fixture.engine, request).unwrap_err(), ErrorCode::UpdateRejected, &["--ipam-driver"]);
     }
     let floating = update(&fixture.engine, "opt:floating_ips=10.1.0.5");

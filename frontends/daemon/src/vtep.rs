@@ -311,7 +311,8 @@ mod tests {
             ("10.0.0.1/8", false, true),
             ("fd00::1/64", false, true),
         ] {
-            let found = HostAddress { link: 1, address: address.parse().unwrap(), leased: false, temporary };
+            let found =
+                HostAddress { link: 1, address: address.parse().unwrap(), leased: false, temporary, tentative: false };
             assert_eq!(is_usable(&found), expected, "{address}");
         }
     }

@@ -26,6 +26,9 @@ pub enum KernelEvent {
         /// The deleted link's name.
         name: String,
     },
+    /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), or an IPv6 address was added, renewed or
+    /// removed. Link-local addresses are ignored.
+    SandboxChanged(NamespaceId),
     /// A watched sandbox's namespace was destroyed (RTM_DELNSID).
     NamespaceGone(NamespaceId),
     /// A program such as `nft` changed the host's nftables rules (NFT_MSG_NEWGEN). Reported at most twice per second.

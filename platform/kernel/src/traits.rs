@@ -49,6 +49,8 @@ pub struct HostAddress {
     pub leased: bool,
     /// Whether it is a temporary IPv6 address (RFC 8981), which is replaced daily and at each boot.
     pub temporary: bool,
+    /// Whether it is an IPv6 address that has not passed duplicate address detection, and cannot be used yet.
+    pub tentative: bool,
 }
 
 /// The link that [`Kernel::apply`] created or modified.

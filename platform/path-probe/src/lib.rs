@@ -13,6 +13,7 @@ mod probe;
 mod processes;
 mod procfs;
 mod resolver;
+mod rules;
 mod simulate;
 mod solicit;
 mod tables;
@@ -50,6 +51,7 @@ pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
             Ok(Answer::Echoes { mtu, answered })
         }
         Action::Route { flow, input } => tables::route(flow, *input).map(Answer::Route),
+        Action::Rule { flow, table } => rules::find(flow, *table).map(Answer::Rule),
         Action::Neighbors(address) => tables::neighbors(*address).map(Answer::Entries),
         Action::Fdb(mac) => tables::fdb(*mac).map(Answer::Entries),
         Action::Solicit { link, targets } => solicit::owners(*link, capped(targets)).map(Answer::Owners),

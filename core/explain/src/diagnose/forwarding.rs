@@ -134,37 +134,6 @@ pub(super) fn strayed(leg: &Leg<'_>) -> Option<Step> {
     routing::off_subnet(leg, bridge, &taken)
 }
 
-/// Reports a host whose route to a container does not use host access, for example because of a VPN's routing table.
-pub(super) fn bypasses_host_access(leg: &Leg<'_>) -> Option<Step> {
-    let case = leg.case;
-    let site = leg.origin.filter(|site| site.space == Space::Host)?;
-    let destination = leg.flow.destination.ip();
-    let endpoint = leg.to.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == destination))?;
-    if endpoint.host != site.host && !case.inventory.is_overlay(&endpoint.network_id) {
-        return None;
-    }
-
-    let link = plan::host_access_name(&endpoint.network_id);
-    let access = leg.round.interfaces_in(site).find(|at| at.link.name == link && at.link.up)?;
-    let taken = Handoff::predict(case, leg.round, site, leg.flow, None)?;
-    // The parent's own route applies if host access does not cover the address, which has another diagnosis.
-    let is_uncovered = taken.table.is_none() && leg.round.lower(access).is_some_and(|parent| parent.is(taken.at));
-    if taken.at.is(access) || is_uncovered {
-        return None;
-    }
-
-    let summary = format!(
-        "{} routes {destination} through {} instead of its host-access interface {link}",
-        case.name(site),
-        taken.at.link.name
-    );
-    let table = taken.table.map(|table| format!(" table {table}")).unwrap_or_default();
-    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary)
-        .note(format!("The route is {}", narrate::route_text(&taken)))
-        .with_fix(case.run_at(access, &format!("ip route replace {destination} dev {link}{table}")));
-    Some(step)
-}
-
 /// Warns if a NAT rule delivers a request for a machine outside the cluster to the sender's own host.
 pub(crate) fn intercepted(leg: &Leg<'_>) -> Option<Step> {
     let case = leg.case;

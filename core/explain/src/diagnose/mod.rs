@@ -9,6 +9,7 @@ mod control;
 mod firewall;
 mod forwarding;
 mod host;
+pub(crate) mod host_access;
 mod interface;
 mod neighbor;
 mod routing;
@@ -58,6 +59,9 @@ impl Leg<'_> {
         if let Some(step) = forwarding::stale_translation(self) {
             return Loss::AfterTrail(step.with_direction(self.direction));
         }
+        if let Some(step) = host_access::return_path_bypassed(self) {
+            return Loss::AfterTrail(step.with_direction(self.direction));
+        }
         if !arrived && let Some(step) = self.wrong_route() {
             return Loss::AfterTrail(step.with_direction(self.direction));
         }
@@ -85,7 +89,7 @@ impl Leg<'_> {
     fn sender_fault(&self) -> Option<Step> {
         interface::of_sender(self)
             .or_else(|| routing::detour(self))
-            .or_else(|| forwarding::bypasses_host_access(self))
+            .or_else(|| host_access::bypassed(self))
             .or_else(|| routing::missing_gateway(self))
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Leg, bridge, control, firewall, routing, switch};
+use super::{Leg, bridge, control, firewall, host_access, routing, switch};
 use crate::inventory::Site;
 use crate::observation::{Class, Mac, Route, Space, Traced};
 use crate::query::{Action, Outcome};
@@ -50,7 +50,9 @@ fn check_mac(leg: &Leg<'_>, index: usize, handoff: Handoff<'_>) -> Option<Step> 
     let next_hop = handoff.next_hop();
     let at = handoff.at;
     let is_accepted = leg.trail[index..].iter().any(|hop| !hop.seen.outgoing && hop.at.link.mac == Some(used));
-    let known = owner(leg, &handoff).and_then(|at| at.link.mac);
+    let owner = owner(leg, &handoff);
+    let planned = owner.and_then(|owner| host_access::planned_mac(leg, at, owner));
+    let known = planned.or(owner.and_then(|at| at.link.mac));
     if known == Some(used) || (is_accepted && known.is_none()) {
         return None;
     }
@@ -78,7 +80,13 @@ fn check_mac(leg: &Leg<'_>, index: usize, handoff: Handoff<'_>) -> Option<Step> 
     }
 
     let note = if is_permanent { "The neighbor entry is permanent" } else { "The neighbor entry is out of date" };
-    Some(step.note(note).with_fix(case.run_at(at, &format!("ip neigh del {next_hop} dev {}", at.link.name))))
+    let link = &at.link.name;
+    let command = match planned {
+        // Nothing would resolve the address again.
+        Some(mac) => format!("ip neigh replace {next_hop} lladdr {mac} dev {link} nud permanent"),
+        None => format!("ip neigh del {next_hop} dev {link}"),
+    };
+    Some(step.note(note).with_fix(case.run_at(at, &command)))
 }
 
 /// Reports that the neighbor to which the packet was last sent no longer answers.

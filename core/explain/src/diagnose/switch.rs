@@ -192,8 +192,10 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     let parent_name = leg.case.name_of(parent);
     let summary = format!("The {} driver isolates {name} from its own host", child.link.kind);
     let fix = match leg.case.inventory.networks.iter().find(|view| view.name == network) {
-        Some(view) if view.settings.host_access && next_hop.is_ipv4() => "Run `trunkline check`".into(),
-        Some(view) if view.settings.host_access => "Use IPv4, or an address in `trunkline address ls`".into(),
+        Some(view) if view.settings.host_access && plan::is_link_local(&next_hop.into()) => {
+            "Use an address that is not link-local".into()
+        }
+        Some(view) if view.settings.host_access => "Run `trunkline check`".into(),
         Some(view) if view.driver == DriverKind::Ipvlan => "Use a macvlan network with host_access=true".into(),
         _ => leg.case.set_option(&network, "host_access", "true"),
     };

@@ -59,8 +59,8 @@ options! {
     /// Policies and bandwidth limits then hold against `CAP_NET_RAW`, and `CAP_NET_ADMIN` in a user namespace
     GUARD = declaration::option("guard", MACVLAN, Boolean, Offline);
 
-    /// Allow traffic between hosts and containers. Each host takes an IP address from the network or, with `dhcp`,
-    /// uses the IPv4 address of its parent interface. On macvlan, it requires a parent and `macvlan_mode=bridge`
+    /// Allow traffic between hosts and containers. A host without an IP address in the subnet takes one, which
+    /// `--aux-address host=IP` can name. On macvlan, it requires a parent and `macvlan_mode=bridge`
     HOST_ACCESS = declaration::option("host_access", &["macvlan", "overlay"], Boolean, Live);
 
     /// Packets are switched (`l2`), routed (`l3`) or routed through the host's netfilter hooks (`l3s`)

@@ -585,7 +585,13 @@ fn host_link_changes_are_reported() {
         let index = kernel.host_link(&"eth9".parse().unwrap()).unwrap().unwrap().index;
         ip("address add 198.51.100.1/24 valid_lft 600 preferred_lft 600 dev eth9");
         for (address, leased) in [("192.0.2.1/24", false), ("198.51.100.1/24", true)] {
-            let there = HostAddress { link: index, address: address.parse().unwrap(), leased, temporary: false };
+            let there = HostAddress {
+                link: index,
+                address: address.parse().unwrap(),
+                leased,
+                temporary: false,
+                tentative: false,
+            };
             assert!(kernel.host_addresses(None).unwrap().contains(&there));
         }
         let routes = kernel.host_routes(None).unwrap();

@@ -2,6 +2,7 @@
 
 mod bad_disk;
 mod health;
+mod host_access;
 mod identity;
 mod leases;
 mod mistakes;

@@ -131,16 +131,16 @@ fn overlay_container_cannot_give_the_host_a_lease() {
 
 #[test]
 fn forwarded_traffic_has_a_return_path() {
-    for (kind, source) in KINDS.into_iter().zip(["192.168.1.2", HOST]) {
+    for kind in KINDS {
         with_network(kind, |Lab { fixture, host, router, container, .. }| {
             let client = client_behind(host);
-            assert_eq!(source_seen(&client, container, CONTAINER), source);
+            assert_eq!(source_seen(&client, container, CONTAINER), HOST);
             if kind.0 == STATIC {
                 assert_eq!(source_seen(&client, container, "fd00:1::100"), "fd00:1::2");
             }
 
             host.run("iptables", "-t nat -A POSTROUTING -s 10.6.0.0/24 -j MASQUERADE".split(' ')).unwrap();
-            assert_eq!(source_seen(&client, container, CONTAINER), source);
+            assert_eq!(source_seen(&client, container, CONTAINER), HOST);
 
             // A device on the LAN must not be able to pose as the host.
             router.add_route("192.168.1.100/32", HOST).unwrap();
@@ -154,7 +154,9 @@ fn forwarded_traffic_has_a_return_path() {
 
 #[test]
 fn lan_device_cannot_pose_as_the_host_through_another_interface() {
-    with_network(KINDS[0], |Lab { host, router, container, link, .. }| {
+    // A floating IP gives the host-access interface an address, without which it accepts only the containers.
+    let network = format!("{STATIC} -o floating_ips=192.168.1.200");
+    with_network((&network, KINDS[0].1), |Lab { host, router, container, link, .. }| {
         host.forward().unwrap();
         host.run("sysctl", ["-w", "net.ipv4.conf.all.rp_filter=2"]).unwrap();
         host.add_route("0.0.0.0/0", "192.168.1.1").unwrap();
@@ -177,20 +179,4 @@ fn host_that_is_the_gateway_keeps_the_addresses_of_its_clients() {
     with_network(("--subnet 192.168.1.0/24 --gateway 192.168.1.5", "--ip 192.168.1.100"), |lab| {
         assert_eq!(source_seen(&client_behind(lab.host), &lab.container, CONTAINER), "10.6.0.2");
     });
-}
-
-#[test]
-fn host_keeps_its_address_on_a_recreated_network() {
-    let switch = Switch::plain().unwrap();
-    let host = Host::joined("host", &switch, "192.168.1.5/24").unwrap();
-    let fixture = TestHost::start(&host);
-    fixture.ok(&format!("network create -o parent=eth0 {STATIC} lan"));
-    let container = fixture.attach("lan", "");
-    fixture.ok("network update -o host_access=true lan");
-    let before = fixture.inspect("lan")["host_addresses"].clone();
-
-    fixture.disconnect("lan", &container);
-    fixture.remove("lan");
-    fixture.ok(&format!("network create -o parent=eth0 -o host_access=true {STATIC} lan"));
-    assert_eq!(fixture.inspect("lan")["host_addresses"], before);
 }

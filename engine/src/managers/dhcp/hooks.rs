@@ -94,6 +94,9 @@ impl Manager for DhcpManager {
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         self.follow_parents(cx, event);
+        if let KernelEvent::SandboxChanged(namespace) = event {
+            self.follow_slaac_addresses(cx, namespace);
+        }
         Vec::new()
     }
 
@@ -196,13 +199,13 @@ mod tests {
         fixture.kernel.add_machine(&"eth0".parse().unwrap(), move |frame| responder.lock().respond(frame));
         let network = fixture.add_network("macvlan", &[("parent", "eth0"), ("dhcp", "true")]);
         let endpoint = fixture.endpoint(&network, 100);
-        let manager = &DhcpManager::new(Arc::default(), Arc::default());
+        let manager = &DhcpManager::new(Arc::default(), Arc::default(), Arc::default());
         let mut request = EndpointRequest::default();
         let lease = manager.obtain_lease(cx, "n", &endpoint.id, &mut request, &endpoint.attachment, None).unwrap();
         assert_eq!(request.ip, Some([10, 9, 0, 100].into()));
         fixture.register(&endpoint);
 
-        let restarted = DhcpManager::new(Arc::default(), Arc::default());
+        let restarted = DhcpManager::new(Arc::default(), Arc::default(), Arc::default());
         restarted.recover(cx).unwrap();
         assert_eq!(restarted.lease(&endpoint.id), lease);
         fixture.unregister(&endpoint);

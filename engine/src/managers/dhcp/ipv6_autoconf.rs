@@ -10,7 +10,7 @@ use std::time::Duration;
 use dhcp::v6;
 use ipnet::{IpNet, Ipv6Net};
 use kernel::Netns;
-use model::{Endpoint, Lease6, LeaseClient, Network, NetworkId, Timestamp};
+use model::{Endpoint, Lease6, LeaseClient, NamespaceId, Network, NetworkId, Timestamp};
 use plan::{LinkTag, ObservedLink, Op};
 use store::Txn;
 
@@ -39,6 +39,18 @@ impl DhcpManager {
         }
     }
 
+    /// Refreshes the cached SLAAC addresses of the endpoints in one sandbox.
+    pub(super) fn follow_slaac_addresses(&self, cx: &Context, namespace: &NamespaceId) {
+        let registry = cx.registry.lock();
+        let mut endpoints: Vec<Endpoint> = registry.endpoints.inside(namespace).into_iter().cloned().collect();
+        endpoints.retain(|endpoint| registry.networks.get(&endpoint.network).is_some_and(|on| on.settings.accept_ra));
+        drop(registry);
+
+        for endpoint in &endpoints {
+            self.observe_link(cx, endpoint);
+        }
+    }
+
     /// Reads an endpoint's interface and caches its SLAAC addresses. Returns `None` if the interface cannot be read.
     fn observe_link(&self, cx: &Context, endpoint: &Endpoint) -> Option<ObservedLink> {
         // Ignore errors, because deleted sandboxes are detected elsewhere.
@@ -52,7 +64,11 @@ impl DhcpManager {
         // After one timeout, skip the network's other endpoints in this pass.
         let mut silent: BTreeSet<NetworkId> = BTreeSet::new();
         for (network, endpoint) in self.start_pass6(cx) {
-            if cx.threads.is_stopping() || !network.settings.dhcp {
+            if cx.threads.is_stopping() {
+                break;
+            }
+            if !network.settings.dhcp {
+                self.observe_link(cx, &endpoint);
                 continue;
             }
             let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else { continue };
@@ -139,6 +155,7 @@ impl DhcpManager {
         match client::run_exchange(cx, &lan, &mut exchange, &|| false)? {
             v6::Outcome::Lease(lease) => {
                 save_lease6(cx, endpoint, &lease)?;
+                self.host_access.set_leased_address6(&endpoint.id, lease.address.into());
                 let before = held.map(|held| held.lease.address);
                 assign_address6(cx, endpoint, link, before, &lease)?;
                 self.set_lease6(&endpoint.id, HeldLease6::new(lease));

@@ -37,6 +37,7 @@ use crate::managers::dhcp::lan_settings::LanSettings;
 use crate::managers::dhcp::lease::{Advance, HeldLease};
 use crate::managers::dhcp::lease6::HeldLease6;
 use crate::managers::dhcp::watched_lan::WatchedLan;
+use crate::managers::host_access::HostAccessManager;
 use crate::managers::probe::ProbeManager;
 use crate::registry::Registry;
 
@@ -44,6 +45,7 @@ use crate::registry::Registry;
 pub(crate) struct DhcpManager {
     probe: Arc<ProbeManager>,
     alarms: Arc<AlarmManager>,
+    host_access: Arc<HostAccessManager>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
     /// The clients that have leases but no endpoint, by network and client identifier.
     stopped: Mutex<BTreeMap<(NetworkId, MacAddr), Stopped>>,
@@ -84,10 +86,15 @@ struct Stopped {
 }
 
 impl DhcpManager {
-    pub(crate) fn new(probe: Arc<ProbeManager>, alarms: Arc<AlarmManager>) -> Self {
+    pub(crate) fn new(
+        probe: Arc<ProbeManager>,
+        alarms: Arc<AlarmManager>,
+        host_access: Arc<HostAccessManager>,
+    ) -> Self {
         Self {
             probe,
             alarms,
+            host_access,
             endpoints: Mutex::default(),
             stopped: Mutex::default(),
             advances: Mutex::default(),
@@ -151,6 +158,7 @@ impl DhcpManager {
     }
 
     fn set_lease6(&self, id: &EndpointId, lease: HeldLease6) {
+        self.host_access.set_leased_address6(id, lease.lease.address.into());
         self.endpoints.lock().entry(id.clone()).or_default().lease6 = Some(lease);
     }
 

@@ -15,7 +15,6 @@ use crate::host::{guard, lan, links, netns, persist};
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::{DhcpManager, acquire, client, routes, subnet};
 use crate::managers::dns::link;
-use crate::managers::host_access::addressless;
 use crate::messages::events::EventKind;
 use crate::{Error, Kind, schema};
 
@@ -103,7 +102,7 @@ impl DhcpManager {
 
         change_link(cx, network, &from, &to, resumed)?;
         if address_differs(before, lease) {
-            addressless::follow_lease(cx, &network.id)?;
+            self.host_access.follow_endpoints(cx, &network.id)?;
             claims::release_address(cx, &endpoint.id, &schema::claim_key(network, before.address.addr().into()))?;
         }
         if before.address == lease.address {

@@ -14,9 +14,8 @@ use crate::addresses::{choice, claims, slots};
 use crate::concurrency::locks::{Lock, LockGuard};
 use crate::context::Context;
 use crate::managers::host_access;
-use crate::managers::host_access::{HostAccessManager, former, permission, uses_macvlan};
+use crate::managers::host_access::{HostAccessManager, link, own_address, permission, uses_macvlan};
 use crate::registry::Registry;
-use crate::registry::runtime_networks::DOCKER_IPAM_HINT;
 use crate::schema::{SNAPSHOT, access, host_addresses};
 use crate::{Error, schema};
 
@@ -64,7 +63,7 @@ fn unless_removed(cx: &Context, network: &Network) -> Result<Option<Txn>, store:
         return Ok(None);
     }
 
-    if network.settings.driver.is_overlay() || host_access::allocates_at_creation(cx, network) {
+    if network.settings.driver.is_overlay() || host_access::joins_at_creation(cx, network) {
         let key = schema::network_key(&network.id);
         let entry = cx.store.get(&key).inspect_err(|error| cx.records.report_failure(error))?;
         let Some(entry) = entry else { return Ok(None) };
@@ -79,15 +78,18 @@ fn unless_removed(cx: &Context, network: &Network) -> Result<Option<Txn>, store:
     Ok(recorded.map(|endpoint| Txn::new().exists(schema::endpoint_key(endpoint))))
 }
 
-/// Chooses one address per enabled address family and reserves it in IPAM. Prefers the `former` ones.
-pub(crate) fn choose(registry: &mut Registry, network: &Network, former: &[IpAddr]) -> Result<Vec<IpAddr>, Error> {
+/// Chooses one address in each of `families` and reserves it in IPAM. Takes the first of the `preferred` addresses that
+/// is free, and never one that is `forbidden`.
+pub(crate) fn choose(
+    registry: &mut Registry,
+    network: &Network,
+    families: &[Family],
+    preferred: &[IpAddr],
+    forbidden: &[IpAddr],
+) -> Result<Vec<IpAddr>, Error> {
     let mut chosen = Vec::new();
-    for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
-        if !enabled {
-            continue;
-        }
-
-        match next_free_address(registry, network, family, former) {
+    for &family in families {
+        match next_free_address(registry, network, family, preferred, forbidden) {
             Ok(address) => {
                 registry.addresses.add_remote_claim(&schema::claim_key(network, address), &network.name, address);
                 chosen.push(address);
@@ -101,24 +103,29 @@ pub(crate) fn choose(registry: &mut Registry, network: &Network, former: &[IpAdd
     Ok(chosen)
 }
 
-/// Returns a free `former` address or the ledger's choice. A finished job's claim must be flushed before it is used.
+/// Returns a `preferred` address or the ledger's choice. A finished job's claim must be flushed before it is used.
 fn next_free_address(
     registry: &mut Registry,
     network: &Network,
     family: Family,
-    former: &[IpAddr],
+    preferred: &[IpAddr],
+    forbidden: &[IpAddr],
 ) -> Result<IpAddr, Error> {
-    for &address in former {
-        if address.is_ipv4() == (family == Family::V4)
-            && registry.addresses.allocator.is_allocatable(&network.name, address)
+    for &address in preferred.iter().filter(|address| address.is_ipv4() == (family == Family::V4)) {
+        let is_reserved = network.subnets.iter().any(|subnet| subnet.aux.values().any(|aux| *aux == address));
+        if (is_reserved || registry.addresses.allocator.is_allocatable(&network.name, address))
+            && !forbidden.contains(&address)
+            && !registry.addresses.is_remote_claim(&schema::claim_key(network, address))
             && slots::find(registry, network, address).is_none()
         {
             return Ok(address);
         }
     }
 
-    let ranges = choice::family_ranges(registry, network, family);
-    let address = choice::choose(registry, network, &ranges, None, Reach::default())?;
+    // A DHCP server's subnet has no addresses to give.
+    let is_pooled = family == Family::V6 || !network.settings.dhcp;
+    let ranges = if is_pooled { choice::family_ranges(registry, network, family) } else { Vec::new() };
+    let address = choice::choose_except(registry, network, &ranges, forbidden, None, Reach::default())?;
     registry.update_ledger(Input::Demote(schema::claim_key(network, address), Keep::No));
     Ok(address)
 }
@@ -168,18 +175,19 @@ impl HostAccessManager {
     /// Releases the host's addresses on a network that it no longer has access to.
     pub(crate) fn release_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         delete_stale_record(cx, network, &host_addresses::key(&network.id, &cx.this_host.id))?;
-
-        // In a cluster, the store watch releases them.
-        if cx.records.is_standalone() {
-            let addresses = self.addresses(network);
-            release_chosen(&mut cx.registry.lock(), network, &addresses, None);
-        }
         self.clear_addresses(cx, network)
     }
 
-    /// Allocates this host's addresses on `network`, if it needs them and has none.
-    pub(crate) fn claim_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        if !host_access::allocates_addresses(network) {
+    /// Allocates an address for this host in each of `families`, unless it has a record on `network`. Prefers the
+    /// addresses that the user has named, and then the `previous` ones.
+    pub(crate) fn claim_addresses(
+        &self,
+        cx: &Context,
+        network: &Network,
+        families: &[Family],
+        previous: &[IpAddr],
+    ) -> Result<(), Error> {
+        if families.is_empty() {
             return Ok(());
         }
 
@@ -190,16 +198,25 @@ impl HostAccessManager {
 
             let failed = Error::store("allocate the host-access address of network", &network.name);
             let Some(txn) = unless_removed(cx, network).map_err(&failed)? else { return Ok(()) };
-            let former = former::addresses(cx, network);
             self.vet_next_addresses(cx, network)?;
-            self.probe.exclude_used_addresses(cx, network, &former);
+            let preferred = self.preferred_addresses(cx, network, families, previous)?;
+            let yielded = self.yielded_addresses(network);
 
-            let addresses = choose(&mut cx.registry.lock(), network, &former)?;
+            let addresses = choose(&mut cx.registry.lock(), network, families, &preferred, &yielded)?;
             if addresses.iter().any(|address| slots::find(&cx.registry.lock(), network, *address).is_some()) {
                 release_chosen(&mut cx.registry.lock(), network, &addresses, None);
                 claims::flush(cx)?;
                 continue;
             }
+
+            // An interface that was created without an address lacks the settings for one.
+            if uses_macvlan(network)
+                && let Err(error) = link::remove_own_link(cx, network)
+            {
+                release_chosen(&mut cx.registry.lock(), network, &addresses, None);
+                return Err(error);
+            }
+
             let committed = cx.store.commit(put(txn, network, &cx.this_host.id, &addresses));
             let Err(error) = committed else {
                 // Save the addresses before creating the interface, so that it can be found after a restart.
@@ -235,8 +252,7 @@ impl HostAccessManager {
 
     /// Probes the addresses that will be allocated next, and checks the subnets if another host may have chosen them.
     fn vet_next_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        // An update can enable host access after the checks that precede a network's first use.
-        if uses_macvlan(network) && network.history.generation > 0 && !permission::is_created_locally(cx, network)? {
+        if permission::is_enabled_elsewhere(cx, network)? {
             permission::authorize_host_access(&self.probe, cx, network)
         } else {
             self.probe.reprobe_next(cx, network)
@@ -248,8 +264,13 @@ impl HostAccessManager {
     /// The caller must have deleted the interface, because only these addresses show that this host created one.
     pub(super) fn clear_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if self.has_record(&network.id) {
-            self.remember_addresses(cx, network);
             cache_host_addresses(cx, &network.id, None)?;
+            // The pool can outlive the network, because all networks on a LAN share it. In a cluster, the store watch
+            // frees the addresses.
+            if cx.records.is_standalone() {
+                let addresses = self.addresses(network);
+                release_chosen(&mut cx.registry.lock(), network, &addresses, None);
+            }
             self.set_addresses(cx, &network.id, None);
         }
         Ok(())
@@ -293,7 +314,7 @@ impl HostAccessManager {
     /// Releases the host-access addresses of all hosts on a network that is being removed.
     pub(crate) fn release_all_hosts(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         // A host that was down when host access was disabled still has a record.
-        if !host_access::allocates_addresses(network) && network.history.generation == 0 {
+        if !network.settings.host_access && network.history.generation == 0 {
             return Ok(());
         }
 
@@ -322,28 +343,6 @@ impl HostAccessManager {
             txns.push(put(Txn::new().exists(required), network, &cx.this_host.id, addresses));
         }
         txns
-    }
-
-    /// Fails if this host's host-access interface has one of the `requested` addresses. `by_docker` is set if Docker's
-    /// own IPAM driver assigned them.
-    pub(crate) fn reject_own_address(
-        &self,
-        network: &Network,
-        requested: &[IpAddr],
-        by_docker: bool,
-    ) -> Result<(), Error> {
-        if !network.settings.host_access {
-            return Ok(());
-        }
-        let Some(address) = requested.iter().find(|address| self.addresses(network).contains(address)) else {
-            return Ok(());
-        };
-
-        let hint = if by_docker { DOCKER_IPAM_HINT } else { "choose another address" };
-        let name = &network.name;
-        let message =
-            format!("network {name}: address {address} is already in use by the host-access interface; hint: {hint}");
-        Err(Error::Conflict(ErrorCode::AddressInUse, message))
     }
 }
 

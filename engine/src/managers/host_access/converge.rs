@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::host::{drift, links};
 
 /// Deletes host-access interfaces left by a lost network of the same name, because they hold routes that `plan` needs.
-pub(super) fn remove_orphaned_links(cx: &Context, plan: &LinkPlan) -> Result<(), Error> {
+fn remove_orphaned_links(cx: &Context, plan: &LinkPlan) -> Result<(), Error> {
     let failed = Error::kernel("replace", &plan.link.alias);
     let links = cx.kernel.host_links().map_err(&failed)?;
     let known: Vec<u32> =
@@ -27,7 +27,7 @@ pub(super) fn remove_orphaned_links(cx: &Context, plan: &LinkPlan) -> Result<(),
 pub(super) fn converge(cx: &Context, network: &Network, plan: LinkPlan) -> Result<(), Error> {
     let failed = Error::kernel("set up host access to network", &network.name);
     let observed = cx.kernel.observe(&Netns::Host, Some(&[plan.link.tag])).map_err(&failed)?;
-    if observed.is_empty() && network.settings.dhcp {
+    if observed.is_empty() {
         remove_orphaned_links(cx, &plan)?;
     }
 

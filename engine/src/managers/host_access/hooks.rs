@@ -2,13 +2,13 @@
 
 use kernel::KernelEvent;
 use model::view::{Finding, NetworkView};
-use model::{Endpoint, Network};
+use model::{Endpoint, NamespaceId, Network};
 use store::EventKind;
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox::SandboxLinks;
-use crate::managers::host_access::{HostAccessManager, addresses, addressless, link, neighbors, uses_macvlan};
+use crate::host::sandbox::{self, SandboxLinks};
+use crate::managers::host_access::{HostAccessManager, addresses, destinations, link, neighbors, uses_macvlan};
 use crate::managers::{Manager, Repair, SandboxNeed, host_access};
 use crate::messages::findings;
 use crate::registry::change::Change;
@@ -39,7 +39,8 @@ impl Manager for HostAccessManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<(), Error> {
-        neighbors::converge(cx, network, endpoint, links)
+        neighbors::converge(cx, network, endpoint, links)?;
+        self.follow_interface(cx, network, endpoint, links)
     }
 
     fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
@@ -53,6 +54,7 @@ impl Manager for HostAccessManager {
         if uses_macvlan(network) {
             self.update_routes(cx, network, endpoint)?;
         }
+        self.forget_endpoint(&endpoint.id);
         Ok(())
     }
 
@@ -64,6 +66,8 @@ impl Manager for HostAccessManager {
         // The detach of the last endpoint may still be updating the interface.
         let _guard = addresses::lock_host_access(cx, &network.id);
         self.set_nat(cx, network, &[]);
+        self.forget_address_history(network);
+        self.applied.lock().remove(&network.id);
         if !self.owns_link(cx, network)? {
             return Ok(());
         }
@@ -90,12 +94,19 @@ impl Manager for HostAccessManager {
         for network in &lost {
             self.restore_access(cx, network);
         }
+        self.answer_recalls(cx);
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
         if *event == KernelEvent::AddressesChanged {
+            for network in host_access::lan_networks(cx) {
+                self.review_addresses(cx, &network);
+            }
             self.follow_host_addresses(cx);
             self.refresh_nat(cx);
+        }
+        if let KernelEvent::SandboxChanged(namespace) = event {
+            self.follow_sandbox(cx, namespace);
         }
         if !matches!(event, KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. }) {
             return Vec::new();
@@ -108,21 +119,14 @@ impl Manager for HostAccessManager {
     }
 
     fn reconcile(&self, cx: &Context) {
+        self.forget_removed_endpoints(cx);
         self.repair_links(cx);
         self.refresh_nat(cx);
         self.start_nat(cx);
     }
 
     fn reconcile_network(&self, cx: &Context, network: &Network, _parent_ready: bool) -> Result<(), Error> {
-        let lacks_record =
-            uses_macvlan(network) && host_access::allocates_addresses(network) && !self.has_record(&network.id);
-        if !lacks_record {
-            return Ok(());
-        }
-
-        if cx.records.is_standalone() || !cx.registry.lock().ready_endpoints(&network.id).is_empty() {
-            self.restore_access(cx, &network.id);
-        }
+        self.review_addresses(cx, network);
         Ok(())
     }
 
@@ -142,14 +146,38 @@ impl Manager for HostAccessManager {
         }
 
         let mut findings = neighbors::check(cx, network, endpoints);
-        if addressless::is_enabled(network) {
-            findings.extend(addressless::unreachable(cx, network, endpoints)?);
+        // The lack of the interface itself has another finding.
+        if link::has_link(cx, network)?
+            && let Some(lan) = self.read_lan(cx, network)?
+        {
+            findings.extend(destinations::unreachable(network, &lan, endpoints));
         }
         Ok(findings)
     }
 
     fn describe_network(&self, network: &Network, view: &mut NetworkView) {
         view.host_addresses.extend(self.addresses(network));
+    }
+}
+
+impl HostAccessManager {
+    /// Updates both directions for the endpoints in a sandbox whose interfaces or addresses have changed.
+    fn follow_sandbox(&self, cx: &Context, namespace: &NamespaceId) {
+        let mut affected = Vec::new();
+        let registry = cx.registry.lock();
+        for endpoint in registry.endpoints.inside(namespace) {
+            if let Some(network) = registry.networks.get(&endpoint.network).filter(|network| uses_macvlan(network)) {
+                affected.push((network.clone(), endpoint.clone()));
+            }
+        }
+        drop(registry);
+
+        for (network, endpoint) in &affected {
+            let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
+            if let Err(error) = self.configure_sandbox(cx, network, endpoint, &links) {
+                tracing::debug!(network = %network.name, %error, "failed to follow a container; the audit will retry");
+            }
+        }
     }
 }
 

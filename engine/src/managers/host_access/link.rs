@@ -1,93 +1,98 @@
-//! Creates and repairs the host-access interface of a network.
+//! Creates and updates the host-access interface of a LAN network.
 
 use std::net::IpAddr;
 
 use kernel::Netns;
-use model::view::Finding;
-use model::{Endpoint, Network, NetworkId};
-use plan::{LinkPlan, Op};
+use model::{Endpoint, ErrorCode, Network, NetworkId};
+use plan::{Destination, LinkInfo, LinkPlan};
 
 use crate::Error;
-use crate::concurrency::locks::Lock;
 use crate::context::Context;
-use crate::host::drift::Drift;
-use crate::host::{addresses, drift, links};
-use crate::managers::host_access;
-use crate::managers::host_access::addressless::Lan;
-use crate::managers::host_access::{HostAccessManager, addressless, converge, foreign_routes, uses_macvlan};
+use crate::host::links;
+use crate::managers::host_access::lan::Lan;
+use crate::managers::host_access::{
+    self, HostAccessManager, addresses, converge, own_address, permission, uses_macvlan,
+};
 use crate::registry::Registry;
-
-/// How the host-access interfaces differ from their desired state.
-#[derive(Default)]
-pub(super) struct Differences {
-    pub(super) repairable: Vec<(Network, Drift)>,
-    /// The findings about routes that other interfaces have taken.
-    pub(super) foreign: Vec<Finding>,
-}
 
 impl HostAccessManager {
     /// Creates, updates or removes the network's host-access interface to match the local endpoints.
+    ///
+    /// The lack of a free address for the host is not an error, because containers work without it.
     pub(crate) fn ensure_link(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if network.settings.driver.is_overlay() {
             return Ok(());
         }
 
-        let _guard = host_access::addresses::lock_host_access(cx, &network.id);
-        let failed = Error::kernel("set up host access to network", &network.name);
+        let _guard = addresses::lock_host_access(cx, &network.id);
         // The caller's copy may predate an update.
         let current = cx.registry.lock().networks.get(&network.id).cloned();
         let Some(network) = &current else {
             // An interrupted operation is being rolled back after its network was removed, so remove the interface too.
-            cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]).map_err(&failed)?;
-            return Ok(());
+            return remove_link(cx, network);
         };
-        if cx.registry.lock().is_being_removed(&network.id) {
-            // The removal may already have deleted the interface, and a new one would leak.
+        // The removal may already have deleted the interface, and a new one would leak.
+        if !uses_macvlan(network) || cx.registry.lock().is_being_removed(&network.id) {
             return Ok(());
         }
+        if !self.needs_link(cx, network) {
+            self.set_nat(cx, network, &[]);
+            return remove_own_link(cx, network);
+        }
 
-        self.claim_addresses(cx, network)?;
-        let Some(plan) = self.link_plan(cx, network)? else {
-            // Delete the interface only if the store is available to confirm that it has no addresses.
-            if host_access::allocates_addresses(network)
-                && !cx.registry.lock().sync.first_pending()
-                && cx.records.outage().is_none()
-            {
-                cx.kernel.apply(&Netns::Host, plan::host_access_tag(&network.id), &[Op::DelLink]).map_err(&failed)?;
+        // The interface was deleted with its parent, and is recreated when the parent returns.
+        let Some(lan) = self.read_lan(cx, network)? else { return Ok(()) };
+        check_permission(cx, network)?;
+        match self.update_addresses(cx, network, &lan) {
+            Err(error) if matches!(error.code(), ErrorCode::PoolExhausted | ErrorCode::AddressInUse) => {
+                tracing::warn!(network = %network.name, %error, "failed to allocate a host-access address; will retry");
             }
-            return Ok(());
-        };
-
-        let Some(parent) = &network.parent else { return Ok(()) };
-        if cx.kernel.host_link(parent).map_err(&failed)?.is_none() {
-            // The interface was deleted with its parent, and is recreated when the parent returns.
-            return Ok(());
+            result => result?,
         }
-        converge::converge(cx, network, plan)?;
-        self.update_nat(cx, network)
+        self.apply_plan(cx, network)
     }
 
-    /// Updates the host-access interface after `endpoint` was attached or detached, changing only its routes if
+    /// Updates the routes after the addresses of an endpoint have changed.
+    pub(crate) fn follow_endpoints(&self, cx: &Context, network: &NetworkId) -> Result<(), Error> {
+        let _guard = addresses::lock_host_access(cx, network);
+        self.update_existing_link(cx, network)
+    }
+
+    /// Updates the interface if there is one. The caller holds the host-access lock.
+    pub(super) fn update_existing_link(&self, cx: &Context, network: &NetworkId) -> Result<(), Error> {
+        let Some(network) = cx.registry.lock().networks.get(network).cloned() else { return Ok(()) };
+        if uses_macvlan(&network) && has_link(cx, &network)? {
+            self.apply_plan(cx, &network)?;
+        }
+        Ok(())
+    }
+
+    fn apply_plan(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        let Some(lan) = self.read_lan(cx, network)? else { return Ok(()) };
+        let Some(plan) = plan_link(cx, network, &lan, &self.all_destinations(cx, network, &lan)) else { return Ok(()) };
+        converge::converge(cx, network, plan)?;
+
+        self.set_nat(cx, network, &lan.sources);
+        self.applied.lock().insert(network.id.clone(), (network.name.clone(), lan.sources));
+        Ok(())
+    }
+
+    /// Updates the host-access interface after `endpoint` was attached or detached, changing only its entries if
     /// possible.
     pub(super) fn update_routes(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        let guard = host_access::addresses::lock_host_access(cx, &network.id);
+        let guard = addresses::lock_host_access(cx, &network.id);
         // The caller's copy may predate an update.
-        let current =
-            cx.registry.lock().networks.get(&network.id).filter(|current| current.settings.host_access).cloned();
-        let local = current.as_ref().map(|current| self.addresses(current)).unwrap_or_default();
-        let lan = match &current {
-            Some(current) if addressless::is_enabled(current) => Lan::read(cx, current)?,
-            _ => None,
-        };
-
+        let current = cx.registry.lock().networks.get(&network.id).cloned().filter(uses_macvlan);
         let count = cx.registry.lock().endpoints.count_on(&network.id);
-        if count > 1 && (lan.is_some() || !local.is_empty()) {
+
+        if let Some(network) = &current
+            && count > 1
+            && !self.has_learned_addresses(endpoint)
+            && let Some(lan) = self.read_lan(cx, network)?
+            && lan.has_what_it_needs()
+        {
             let ops = links::entry_ops(cx, endpoint, |endpoint| {
-                let addresses: Vec<_> = endpoint.ep_iface.addresses().map(|address| address.addr()).collect();
-                match &lan {
-                    Some(lan) => lan.plan(cx, network, plan::overlay::neighbors(endpoint)),
-                    None => plan::host_access_link(network, &cx.this_host.id, &local, &addresses),
-                }
+                plan_link(cx, network, &lan, &self.assigned_destinations(network, &lan, endpoint))
             });
             let tag = plan::host_access_tag(&network.id);
             if let Ok(Some(_)) = links::apply_skipping_existing_routes(cx, &Netns::Host, tag, ops) {
@@ -99,152 +104,93 @@ impl HostAccessManager {
         self.ensure_link(cx, network)
     }
 
-    /// Restores host access after its record disappeared from the store.
-    ///
-    /// The host keeps its addresses if they are still free and a local endpoint needs them.
-    pub(super) fn restore_access(&self, cx: &Context, network: &NetworkId) {
-        let Some(network) = cx.registry.lock().networks.get(network).cloned() else { return };
-        if cx.records.outage().is_some() {
-            // The resync after the outage detects the missing record again.
-            return;
-        }
-
-        if let Err(error) = self.try_restore_access(cx, &network) {
-            tracing::error!(network = %network.name, %error, "failed to restore host access");
-        }
-    }
-
-    fn try_restore_access(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        let guard = host_access::addresses::lock_host_access(cx, &network.id);
-        let failed = Error::store("restore the host-access address of network", &network.name);
-        let is_restored = self.restore_record(cx, network).map_err(failed)?;
-        if !is_restored && self.has_record(&network.id) {
-            remove_link(cx, network)?;
-            self.set_nat(cx, network, &[]);
-            self.clear_addresses(cx, network)?;
-        }
-        drop(guard);
-
-        self.ensure_link(cx, network)
-    }
-
-    /// Returns the desired state of the network's host-access interface, or `None` if it should not exist.
-    fn link_plan(&self, cx: &Context, network: &Network) -> Result<Option<LinkPlan>, Error> {
-        if addressless::is_enabled(network) {
-            return addressless::link_plan(cx, network);
-        }
-
-        let registry = cx.registry.lock();
-        let addresses = self.addresses(network);
-        Ok(addressed_plan(cx, &registry, network, &addresses))
-    }
-
-    /// Takes the host's addresses on a network that it has just recorded, and creates its interface on a LAN.
+    /// Sets up access to a network that a standalone host has just recorded. On an overlay, only takes the addresses.
     pub(crate) fn join_new_network(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        if !host_access::allocates_at_creation(cx, network) {
+        if !host_access::joins_at_creation(cx, network) {
             return Ok(());
         }
 
-        let _guard = host_access::addresses::lock_host_access(cx, &network.id);
-        self.claim_addresses(cx, network)?;
-        let Some(plan) = self.link_plan(cx, network)? else { return Ok(()) };
-        converge::remove_orphaned_links(cx, &plan)?;
-
-        links::apply_skipping_existing_routes(cx, &Netns::Host, plan.link.tag, plan::delta(&plan, None))
-            .map_err(Error::kernel("create the host interfaces for network", &network.name))?;
-        self.update_nat(cx, network)
-    }
-
-    /// Returns the host-access interfaces that differ from their desired state.
-    pub(super) fn link_drift(&self, cx: &Context) -> Result<Differences, Error> {
-        let networks = host_access::lan_networks(cx);
-        if networks.iter().any(addressless::is_enabled) {
-            // No notification reports a new gateway.
-            addresses::refresh_host_addresses(cx)?;
+        let _guard = addresses::lock_host_access(cx, &network.id);
+        self.claim_addresses(cx, network, &own_address::needed_families(cx, network)?, &[])?;
+        if let Some(lan) = self.read_lan(cx, network)? {
+            self.update_addresses(cx, network, &lan)?;
         }
-        self.compare_links(cx, networks)
+        self.apply_plan(cx, network)
     }
 
-    fn compare_links(&self, cx: &Context, networks: Vec<Network>) -> Result<Differences, Error> {
-        let mut plans = Vec::new();
-        for network in networks {
-            if let Some(plan) = self.link_plan(cx, &network)? {
-                plans.push((network, plan));
-            }
+    /// Returns `None` unless `network` has host access and its parent exists.
+    pub(super) fn read_lan(&self, cx: &Context, network: &Network) -> Result<Option<Lan>, Error> {
+        if uses_macvlan(network) { Lan::read(cx, network, self.addresses(network)) } else { Ok(None) }
+    }
+
+    /// Returns whether the interface should exist. A cluster's network must not affect a host that does not use it.
+    pub(super) fn needs_link(&self, cx: &Context, network: &Network) -> bool {
+        if cx.records.is_standalone() || self.has_record(&network.id) {
+            return true;
         }
+        let registry = cx.registry.lock();
+        registry.endpoints.count_on(&network.id) > 0 || registry.orphans.are_on(network.name.as_str())
+    }
 
-        let mut differences = Differences::default();
-        for (network, mut drift) in drift::host_drift(cx, plans)? {
-            differences.foreign.extend(foreign_routes::extract(cx, &network, &mut drift)?);
-            if !drift.ops.is_empty() {
-                differences.repairable.push((network, drift));
-            }
+    /// Returns the desired state of the network's host-access interface, or `None` if it cannot or need not be created.
+    pub(super) fn link_plan(&self, cx: &Context, network: &Network) -> Result<Option<LinkPlan>, Error> {
+        let is_expected = self.needs_link(cx, network) && check_permission(cx, network).is_ok();
+        if !is_expected && !has_link(cx, network)? {
+            return Ok(None);
         }
-        Ok(differences)
-    }
-
-    /// Reports the other interfaces that do the job of a host-access interface.
-    pub(crate) fn warnings(&self, cx: &Context) -> Vec<Finding> {
-        let foreign = self.link_drift(cx).unwrap_or_default().foreign;
-        foreign.into_iter().filter(|finding| finding.code.is_warning()).collect()
-    }
-
-    /// Repairs all host-access interfaces, except those of networks that are being created or removed.
-    pub(crate) fn repair_links(&self, cx: &Context) {
-        let drifted = match self.link_drift(cx) {
-            Ok(differences) => differences.repairable,
-            Err(error) => {
-                tracing::error!(%error, "failed to inspect host interfaces");
-                return;
-            }
-        };
-
-        for (network, drift) in drifted {
-            let Some(_guard) = cx.locks.try_take(Lock::Network(network.id.clone())) else { continue };
-            if !cx.registry.lock().networks.is_ready(&network.id) {
-                continue;
-            }
-
-            let is_damaged = self.is_damaged(cx, &network.id);
-            let outcome = self.ensure_link(cx, &network);
-            if is_damaged || outcome.is_err() {
-                drift::log_repair(cx, &drift, outcome);
-            }
-        }
-    }
-
-    /// Returns whether the interface differs from its plan although the daemon itself is not changing either.
-    fn is_damaged(&self, cx: &Context, id: &NetworkId) -> bool {
-        // An attach or detach that has changed the plan needs this lock to finish, so its endpoint stays locked.
-        let _guard = host_access::addresses::lock_host_access(cx, id);
-        let Some(network) = cx.registry.lock().networks.get(id).cloned() else { return false };
-        let Ok(differences) = self.compare_links(cx, vec![network]) else { return false };
-
-        let is_updating = cx.registry.lock().updates.get(id).is_some();
-        !differences.repairable.is_empty() && !is_updating && !cx.locks.is_any_endpoint_locked()
+        let Some(lan) = self.read_lan(cx, network)? else { return Ok(None) };
+        Ok(plan_link(cx, network, &lan, &self.all_destinations(cx, network, &lan)))
     }
 }
 
-/// Plans the interface of a LAN network on which the host has `addresses`.
-pub(crate) fn addressed_plan(
-    cx: &Context,
-    registry: &Registry,
-    network: &Network,
-    addresses: &[IpAddr],
-) -> Option<LinkPlan> {
-    if !uses_macvlan(network) || addresses.is_empty() {
-        return None;
+/// Fails if another host has enabled host access that this host has not set up, and must not.
+fn check_permission(cx: &Context, network: &Network) -> Result<(), Error> {
+    if permission::is_enabled_elsewhere(cx, network)? && !has_link(cx, network)? {
+        permission::check_subnets(cx, network)?;
+    }
+    Ok(())
+}
+
+fn plan_link(cx: &Context, network: &Network, lan: &Lan, destinations: &[Destination]) -> Option<LinkPlan> {
+    let has_ipv6 = lan.sources.iter().any(|(_, source)| source.is_ipv6());
+    plan::host_access_link(network, &cx.this_host.id, &lan.own, has_ipv6, destinations)
+}
+
+/// Plans the interface of a network that a standalone host is about to create, and on which it would have `own`.
+pub(crate) fn plan_new_link(cx: &Context, network: &Network, own: &[IpAddr]) -> Result<Option<LinkPlan>, Error> {
+    if !uses_macvlan(network) || !host_access::joins_at_creation(cx, network) {
+        return Ok(None);
     }
 
-    let local = registry.endpoints.on(&network.id).into_iter().flat_map(|endpoint| endpoint.ep_iface.addresses());
-    // Include running containers whose records were lost.
-    let unknown = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
-    let reached: Vec<_> = local
-        .chain(unknown.flat_map(|link| link.addresses.iter().copied()))
-        .map(|address| address.addr())
-        .chain(plan::floating::host_destinations(network))
-        .collect();
-    plan::host_access_link(network, &cx.this_host.id, addresses, &reached)
+    let Some(lan) = Lan::read(cx, network, own.to_vec())? else {
+        return Ok(plan::host_access_link(network, &cx.this_host.id, own, own.iter().any(IpAddr::is_ipv6), &[]));
+    };
+    Ok(plan_link(cx, network, &lan, &[]))
+}
+
+/// Returns whether this host has created the network's interface.
+pub(super) fn has_link(cx: &Context, network: &Network) -> Result<bool, Error> {
+    let name = plan::host_access_name(&network.id).parse()?;
+    let link = cx.kernel.host_link(&name).map_err(Error::kernel("inspect interface", &name))?;
+    Ok(link.is_some_and(|link| is_link_of(&cx.registry.lock(), network, &link)))
+}
+
+/// Returns whether `link` is the network's interface. Another host chose the network's ID, and can thereby give it the
+/// tag and the name of another network's interface.
+pub(crate) fn is_link_of(registry: &Registry, network: &Network, link: &LinkInfo) -> bool {
+    let is_foreign = |other: &Network| {
+        other.id != network.id
+            && link.has_tag(plan::host_access_tag(&other.id))
+            && link.alias == Some(plan::host_access_alias(other))
+    };
+    link.name == plan::host_access_name(&network.id)
+        && link.has_tag(plan::host_access_tag(&network.id))
+        && !registry.networks.values().any(is_foreign)
+}
+
+/// Deletes the interface if [`has_link`] finds it.
+pub(super) fn remove_own_link(cx: &Context, network: &Network) -> Result<(), Error> {
+    if has_link(cx, network)? { remove_link(cx, network) } else { Ok(()) }
 }
 
 pub(crate) fn remove_link(cx: &Context, network: &Network) -> Result<(), Error> {

@@ -1,32 +1,42 @@
-//! Gives the host its own interface and addresses on networks with `host_access`, so that it can reach containers.
+//! Connects the host to its containers on networks with `host_access`. See design/host-access.md.
 //!
-//! On overlays, this manager only provides the addresses, and [`crate::managers::overlay_access`] connects the host.
-//! On DHCP networks, the interface is [`addressless`].
+//! On a LAN, the host reaches them through a macvlan interface, from the address that it already has. It takes an
+//! [`own_address`] only if it has none. On overlays, this manager only provides the addresses, and
+//! [`crate::managers::overlay_access`] connects the host.
 
 pub(crate) mod addresses;
-pub(crate) mod addressless;
 mod converge;
+mod destinations;
 mod foreign_routes;
-pub(crate) mod former;
 mod hooks;
+pub(crate) mod lan;
 pub(crate) mod link;
 mod nat;
 mod neighbors;
+pub(crate) mod own_address;
 pub(crate) mod permission;
+mod relocate;
+mod repair;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
-use model::{Network, NetworkId};
+use ipnet::IpNet;
+use model::{EndpointId, Name, Network, NetworkId};
 use parking_lot::Mutex;
 use plan::nft::lan_access::Path;
 
 use crate::Error;
 use crate::context::Context;
+use crate::managers::host_access::destinations::Interface;
 use crate::managers::probe::ProbeManager;
+
+/// A prefix, and the address from which the host reaches the containers in it.
+type Source = (IpNet, IpAddr);
 
 /// Owns the host-access interfaces and their addresses.
 #[derive(Default)]
@@ -36,10 +46,21 @@ pub(crate) struct HostAccessManager {
     addresses: Mutex<BTreeMap<NetworkId, Vec<IpAddr>>>,
     /// The networks whose record has disappeared from the store and must be written again.
     lost: Mutex<BTreeSet<NetworkId>>,
-    /// Held while the [`former`] addresses are rewritten.
-    former: Mutex<()>,
+    /// The networks and families (`true` for IPv6) in which the host has needed no address of its own, with the time
+    /// since which it lacks its usual one.
+    shortages: Mutex<BTreeMap<(NetworkId, bool), Option<Instant>>>,
+    /// The addresses that the host has left to containers, and when.
+    yielded: Mutex<BTreeMap<NetworkId, BTreeMap<IpAddr, Instant>>>,
+    /// The revisions at which the claims of the host's addresses were last checked for another host's request.
+    claim_revisions: Mutex<BTreeMap<String, u64>>,
+    /// The containers' interfaces, as last observed.
+    interfaces: Mutex<BTreeMap<EndpointId, Interface>>,
+    /// The containers' DHCPv6 addresses.
+    leases6: Mutex<BTreeMap<EndpointId, IpAddr>>,
+    /// The network's name and the host's source addresses for which each interface was last updated.
+    applied: Mutex<BTreeMap<NetworkId, (Name, Vec<Source>)>>,
     /// The host's addresses for which each network's containers were last updated. Taken before the registry lock.
-    followed: Mutex<BTreeMap<NetworkId, BTreeSet<IpAddr>>>,
+    followed: Mutex<BTreeMap<NetworkId, Vec<IpAddr>>>,
     /// The paths that have source NAT. Held while the table is installed, and taken before the registry lock.
     nat: Mutex<BTreeMap<NetworkId, Vec<Path>>>,
     /// Whether `nat` has the networks that existed at startup.
@@ -85,20 +106,15 @@ impl HostAccessManager {
             return Ok(true);
         }
 
-        // A standalone host has no copy of its record, which an interrupted removal may already have deleted.
-        let may_lack_record = network.settings.dhcp || (cx.records.is_standalone() && uses_macvlan(network));
-        Ok(may_lack_record && addressless::has_link(cx, network)?)
+        // An update may have disabled host access.
+        let may_have_link = network.settings.host_access || network.history.generation > 0;
+        Ok(may_have_link && !network.settings.driver.is_overlay() && link::has_link(cx, network)?)
     }
 }
 
-/// Returns whether hosts take addresses of their own from `network`.
-pub(crate) fn allocates_addresses(network: &Network) -> bool {
-    network.settings.host_access && !network.settings.dhcp
-}
-
-/// Returns whether this host takes its addresses before any container can, instead of with its first endpoint.
-pub(crate) fn allocates_at_creation(cx: &Context, network: &Network) -> bool {
-    allocates_addresses(network) && cx.records.is_standalone()
+/// Returns whether this host sets up its access with the network, instead of with its first endpoint.
+pub(crate) fn joins_at_creation(cx: &Context, network: &Network) -> bool {
+    network.settings.host_access && cx.records.is_standalone()
 }
 
 /// Returns whether the host reaches `network` through a macvlan interface on its parent.

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
-use ipnet::IpNet;
 use kernel::Netns;
 use model::Network;
 use plan::nft::InterfaceName;
@@ -11,8 +10,7 @@ use plan::nft::lan_access::{self, Path};
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::host_access::addressless::Lan;
-use crate::managers::host_access::{self, HostAccessManager, addresses, neighbors};
+use crate::managers::host_access::{self, HostAccessManager, Source, addresses, lan};
 use crate::nftables::Owner;
 use crate::registry::Registry;
 
@@ -20,7 +18,7 @@ impl HostAccessManager {
     /// Sets the subnets that the host reaches on `network`, each with its source address.
     ///
     /// The host itself needs no NAT, so a failure is left to `check` and the audit.
-    pub(super) fn set_nat(&self, cx: &Context, network: &Network, sources: &[(IpNet, IpAddr)]) {
+    pub(super) fn set_nat(&self, cx: &Context, network: &Network, sources: &[Source]) {
         let mut declared = self.nat.lock();
         let paths = paths(&cx.registry.lock(), network, sources);
         let previous = declared.remove(&network.id).unwrap_or_default();
@@ -47,23 +45,6 @@ impl HostAccessManager {
         }
     }
 
-    /// Makes the NAT of a network that has an interface follow the host's addresses. The caller holds the host-access
-    /// lock.
-    pub(super) fn update_nat(&self, cx: &Context, network: &Network) -> Result<(), Error> {
-        let mut sources = Vec::new();
-        if !network.settings.dhcp {
-            for address in self.addresses(network) {
-                let subnets = network.subnets.iter().filter(|subnet| subnet.is_ipv6() == address.is_ipv6());
-                sources.extend(subnets.map(|subnet| (subnet.prefix, address)));
-            }
-        } else if let Some(lan) = Lan::read(cx, network)? {
-            sources.extend(lan.own.iter().map(|own| (own.trunc(), own.addr())));
-        }
-
-        self.set_nat(cx, network, &sources);
-        Ok(())
-    }
-
     /// Updates the NAT of all networks. Failures are logged.
     pub(super) fn refresh_nat(&self, cx: &Context) {
         for network in host_access::lan_networks(cx) {
@@ -75,11 +56,14 @@ impl HostAccessManager {
 
     fn refresh_network_nat(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         let _guard = addresses::lock_host_access(cx, &network.id);
-        if self.owns_link(cx, network)? {
-            return self.update_nat(cx, network);
+        let mut sources = Vec::new();
+        if self.owns_link(cx, network)?
+            && let Some(lan) = self.read_lan(cx, network)?
+        {
+            sources = lan.sources;
         }
 
-        self.set_nat(cx, network, &[]);
+        self.set_nat(cx, network, &sources);
         Ok(())
     }
 }
@@ -91,10 +75,10 @@ fn install<'a>(cx: &Context, paths: impl Iterator<Item = &'a Vec<Path>>) {
     }
 }
 
-fn paths(registry: &Registry, network: &Network, sources: &[(IpNet, IpAddr)]) -> Vec<Path> {
+fn paths(registry: &Registry, network: &Network, sources: &[Source]) -> Vec<Path> {
     let Some(link) = InterfaceName::new(&plan::host_access_name(&network.id)) else { return Vec::new() };
     let Some(parent) = &network.parent else { return Vec::new() };
-    let reachable = neighbors::reachable_addresses(registry, network);
+    let reachable = lan::reachable_addresses(registry, network);
 
     let mut paths = Vec::new();
     for &(subnet, source) in sources {

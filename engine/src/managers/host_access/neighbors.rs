@@ -1,4 +1,4 @@
-//! Gives each LAN container permanent neighbor entries for the host's IPv4 addresses.
+//! Gives each LAN container permanent neighbor entries for the host's addresses.
 //!
 //! The host-access interface must not answer ARP for them. Its replies would pass the parent interface, where the
 //! host's DHCP client takes them for an address conflict and gives up its lease (RFC 5227 section 2.4).
@@ -13,36 +13,27 @@ use plan::{LinkTag, Neighbor, Op};
 use crate::Error;
 use crate::context::Context;
 use crate::host::sandbox::{self, SandboxLinks};
-use crate::managers::host_access::{self, HostAccessManager};
+use crate::managers::host_access::{self, HostAccessManager, foreign_routes, lan};
 use crate::messages::findings::{self, AUTO_REPAIR_HINT};
-use crate::registry::Registry;
 
-/// Returns the addresses of the host's other interfaces that containers reach through the host-access interface.
-pub(super) fn reachable_addresses(registry: &Registry, network: &Network) -> BTreeSet<IpAddr> {
-    let own_link = plan::host_access_name(&network.id);
-    let mut reachable = BTreeSet::new();
-    for (link, address) in registry.addresses.excluded.local() {
-        let is_on_parent = network.parent.as_ref().is_some_and(|parent| parent.as_str() == link);
-        // An interface on another LAN can have the address of this LAN's router.
-        let is_neighbor = network.subnet_of(address).is_some_and(|subnet| subnet.gateway != Some(address));
-        if address.is_ipv4() && link != own_link && (is_on_parent || is_neighbor) {
-            reachable.insert(address);
-        }
-    }
-    reachable
-}
+/// The lowest MTU of an interface that has IPv6 (RFC 8200 section 5).
+const MIN_IPV6_MTU: u32 = 1280;
 
 /// Returns the changes that a container's entries need. Entries with other MAC addresses belong to the container.
-fn drift(cx: &Context, network: &Network, links: &SandboxLinks) -> Result<Vec<Op>, kernel::Error> {
+fn drift(cx: &Context, network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Result<Vec<Op>, kernel::Error> {
     let observed = cx.kernel.permanent_neighbors(&links.netns, links.link.index)?;
     let mac = plan::lan_access_mac(&network.id, &cx.this_host.id);
+    let uses_ipv4 = !foreign_routes::is_routed_through_shim(cx, endpoint)?;
 
     let registry = cx.registry.lock();
     // The caller's copy may predate an update.
-    let mut missing = match registry.networks.get(&network.id) {
-        Some(current) if current.settings.host_access => reachable_addresses(&registry, current),
-        _ => BTreeSet::new(),
-    };
+    let mut missing: BTreeSet<IpAddr> = BTreeSet::new();
+    if let Some(current) = registry.networks.get(&network.id).filter(|current| current.settings.host_access) {
+        let uses_ipv6 = endpoint.ep_iface.addrv6.is_some() || current.settings.accept_ra;
+        missing.extend(lan::reachable_addresses(&registry, current));
+        let has_ipv6 = uses_ipv6 && links.link.mtu >= MIN_IPV6_MTU;
+        missing.retain(|address| if address.is_ipv4() { uses_ipv4 } else { has_ipv6 });
+    }
 
     let mut ops = Vec::new();
     for entry in observed {
@@ -63,7 +54,7 @@ pub(super) fn converge(
     links: &SandboxLinks,
 ) -> Result<(), Error> {
     let failed = Error::kernel("set up host access in container", endpoint.display_name());
-    let ops = drift(cx, network, links).map_err(&failed)?;
+    let ops = drift(cx, network, endpoint, links).map_err(&failed)?;
     if !ops.is_empty() {
         cx.kernel.apply(&links.netns, LinkTag::of(endpoint.id.as_str()), &ops).map_err(&failed)?;
     }
@@ -89,8 +80,8 @@ pub(super) fn check(cx: &Context, network: &Network, endpoints: &[Endpoint]) -> 
     let mut found = Vec::new();
     for endpoint in endpoints {
         let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
-        let ops = drift(cx, network, &links).unwrap_or_default();
-        if links.link.up && !ops.is_empty() {
+        let ops = drift(cx, network, endpoint, &links).unwrap_or_default();
+        if links.link.up && !ops.is_empty() && !foreign_routes::has_shim(cx, network) {
             let problem = format!("{}; hint: {AUTO_REPAIR_HINT}", findings::changes(&ops));
             found.push(Finding::new(FindingCode::HostAccessUnavailable, "endpoint", endpoint.display_name(), problem));
         }
@@ -104,7 +95,7 @@ impl HostAccessManager {
         let mut followed = self.followed.lock();
         let previous = std::mem::take(&mut *followed);
         for network in host_access::lan_networks(cx) {
-            let addresses = reachable_addresses(&cx.registry.lock(), &network);
+            let addresses = lan::reachable_addresses(&cx.registry.lock(), &network);
             if previous.get(&network.id) != Some(&addresses)
                 && let Err(error) = converge_all(cx, &network)
             {

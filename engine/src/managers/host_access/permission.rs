@@ -1,11 +1,13 @@
 //! Decides whether a network from the shared store may reroute this host's traffic.
 
+use ipam::Family;
 use ipnet::IpNet;
 use model::{ErrorCode, LinkName, Network};
 
 use crate::Error;
 use crate::context::Context;
 use crate::host::addresses;
+use crate::managers::host_access::{lan, uses_macvlan};
 use crate::managers::probe::ProbeManager;
 use crate::schema::origin;
 
@@ -17,6 +19,12 @@ pub(crate) fn is_created_locally(cx: &Context, network: &Network) -> Result<bool
 
     let key = origin::origin_marker_key(&network.id);
     Ok(cx.local.get(&key).map_err(Error::store("read", &key))?.is_some())
+}
+
+/// Returns whether an update from another host may have enabled host access to a LAN, after the checks that precede a
+/// network's first use.
+pub(super) fn is_enabled_elsewhere(cx: &Context, network: &Network) -> Result<bool, Error> {
+    Ok(uses_macvlan(network) && network.history.generation > 0 && !is_created_locally(cx, network)?)
 }
 
 /// Checks the subnets of a network on which another host enabled host access, and probes its next addresses.
@@ -37,7 +45,7 @@ pub(crate) fn probe_untrusted(probe: &ProbeManager, cx: &Context, network: &Netw
 }
 
 /// Fails unless every subnet is on the parent's LAN or allowed by `--host-access`, because host access reroutes the
-/// host's traffic for these subnets.
+/// host's traffic for these subnets. Leases need no check, because they get routes only on the parent's LAN.
 pub(crate) fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error> {
     let mut allowed = match &network.parent {
         Some(parent) => prefixes_on(cx, parent)?,
@@ -45,7 +53,8 @@ pub(crate) fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error
     };
     allowed.extend(&cx.config.host_access);
 
-    let mut subnets = network.subnets.iter().map(|subnet| subnet.prefix);
+    let configured = lan::configured_subnets(network, Family::V4).chain(lan::configured_subnets(network, Family::V6));
+    let mut subnets = configured.map(|subnet| subnet.prefix);
     let Some(subnet) = subnets.find(|subnet| !allowed.iter().any(|prefix| prefix.contains(subnet))) else {
         return Ok(());
     };

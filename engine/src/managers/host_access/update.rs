@@ -5,7 +5,7 @@ use store::Txn;
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::host_access::{HostAccessManager, addresses, link, neighbors, uses_macvlan};
+use crate::managers::host_access::{HostAccessManager, addresses, link, neighbors, own_address, uses_macvlan};
 use crate::schema::{access, origin};
 
 impl HostAccessManager {
@@ -17,20 +17,23 @@ impl HostAccessManager {
             return Ok(());
         }
 
-        let is_unused = cx.registry.lock().endpoints.count_on(&network.id) == 0;
-        if self.owns_link(cx, network)? {
-            // Only a new interface inherits the parent's MTU.
-            if uses_macvlan(network) && previous.settings.mtu.is_some() && network.settings.mtu.is_none() {
-                let _guard = addresses::lock_host_access(cx, &network.id);
-                link::remove_link(cx, network)?;
-            }
-        } else if cx.records.is_standalone() {
-            let _guard = addresses::lock_host_access(cx, &network.id);
-            self.claim_addresses(cx, network)?;
-        } else if is_unused {
-            // A network that this host does not use must not affect its interfaces.
-            return Ok(());
+        let guard = addresses::lock_host_access(cx, &network.id);
+        if !previous.settings.host_access {
+            self.forget_address_history(network);
         }
+        if self.has_record(&network.id) && own_address::named(cx, previous) != own_address::named(cx, network) {
+            self.give_up_addresses(cx, network)?;
+        }
+
+        if !uses_macvlan(network) {
+            if cx.records.is_standalone() {
+                self.claim_addresses(cx, network, &own_address::needed_families(cx, network)?, &[])?;
+            }
+        } else if previous.settings.mtu.is_some() && network.settings.mtu.is_none() {
+            // Only a new interface inherits the parent's MTU.
+            link::remove_own_link(cx, network)?;
+        }
+        drop(guard);
 
         self.ensure_link(cx, network)
     }

@@ -11,7 +11,7 @@ use plan::{ObservedLink, Op, Route};
 use crate::Error;
 use crate::context::Context;
 use crate::host::drift::Drift;
-use crate::managers::host_access::{addresses, link};
+use crate::managers::host_access::{addresses, link, own_address};
 use crate::managers::overlay::OverlayNamespace;
 use crate::managers::overlay_access::{OverlayAccessManager, participation};
 use crate::registry::request;
@@ -86,7 +86,7 @@ impl OverlayAccessManager {
         participation::check_joinable(cx, network)?;
         cx.records.watch_network(network)?;
         let _guard = addresses::lock_host_access(cx, &network.id);
-        self.addresses.claim_addresses(cx, network)
+        self.addresses.claim_addresses(cx, network, &own_address::needed_families(cx, network)?, &[])
     }
 
     /// Deletes this host's interface, and then releases its addresses. Does nothing during an outage.
@@ -96,8 +96,7 @@ impl OverlayAccessManager {
         }
 
         let _guard = addresses::lock_host_access(cx, &network.id);
-        link::remove_link(cx, network)?;
-        self.addresses.release_addresses(cx, network)
+        self.addresses.give_up_addresses(cx, network)
     }
 
     fn join(&self, cx: &Context, joined: &mut BTreeSet<NetworkId>, network: &Network) -> Result<(), Error> {

@@ -210,6 +210,20 @@ impl ProbeManager {
         Ok(())
     }
 
+    /// Fails if a device on the LAN uses `address`, which the network reserves and therefore never probes in advance.
+    pub(crate) fn ensure_reserved_address_unused(
+        &self,
+        cx: &Context,
+        network: &Network,
+        address: IpAddr,
+    ) -> Result<(), Error> {
+        let Some(lan) = self.ensure_listener(cx, network) else { return Ok(()) };
+        match lan.find_owners(network, &[address], &[]).first() {
+            Some((address, mac)) => Err(in_use_error(network, &lan, *address, *mac)),
+            None => Ok(()),
+        }
+    }
+
     /// Probes the addresses of detached local endpoints, which are reused during a store outage.
     ///
     /// Excludes any that another device has taken, and fails if one of them is in `requested`.

@@ -189,7 +189,7 @@ pub(super) fn acquire_addresses(
 ) -> Result<(EndpointRequest, Option<HeldLease>), Error> {
     let mut request = workload.request.clone();
     request.reach = shortage.reach(cx.records.outage().is_some());
-    managers.host_access.reject_own_address(network, &workload.addresses(), workload.handoff.is_some())?;
+    managers.host_access.make_way(cx, network, &workload.addresses())?;
     if let Some(mac) = request.mac {
         links::reject_host_mac(cx, network, mac)?;
     }

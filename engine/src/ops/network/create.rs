@@ -15,6 +15,7 @@ use crate::host::{guard, lan};
 use crate::machine::system;
 use crate::managers::dhcp::{acquire, subnet};
 use crate::managers::host_access;
+use crate::managers::host_access::own_address;
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
@@ -140,12 +141,10 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
     let mut scratch = cx.registry.lock().clone();
     let draft = draft::build_draft(&mut scratch, &*cx.records, host, resolved, &spec)?;
     let mut own = Vec::new();
-    if host_access::allocates_at_creation(cx, &draft.network) {
-        own = host_access::addresses::choose(
-            &mut scratch,
-            &draft.network,
-            &host_access::former::addresses(cx, &draft.network),
-        )?;
+    if host_access::joins_at_creation(cx, &draft.network) {
+        let families = own_address::needed_families(cx, &draft.network)?;
+        let named = own_address::named(cx, &draft.network);
+        own = host_access::addresses::choose(&mut scratch, &draft.network, &families, &named, &[])?;
     }
 
     let mut commands = Vec::new();
@@ -153,7 +152,7 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
         commands.extend(creation_commands(&plan::provisioned(parent), None));
         commands.extend(bridge_vlan::missing_command(cx, parent)?);
     }
-    if let Some(plan) = host_access::link::addressed_plan(cx, &scratch, &draft.network, &own) {
+    if let Some(plan) = host_access::link::plan_new_link(cx, &draft.network, &own)? {
         commands.extend(creation_commands(&plan, None));
     }
     commands.extend(sample_endpoint(cx, managers, &mut scratch, &draft.network, &own, offered_ip)?);

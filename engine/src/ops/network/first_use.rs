@@ -10,8 +10,7 @@ use store::Txn;
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::host_access;
-use crate::managers::host_access::permission;
+use crate::managers::host_access::{link, permission};
 use crate::managers::set::Managers;
 use crate::ops::network::parent;
 use crate::registry::Registry;
@@ -26,13 +25,12 @@ pub(crate) fn prepare_network(cx: &Context, managers: &Managers, network: &Netwo
         return parent::ensure_parent(cx, network);
     }
 
-    check_tags(cx, managers, network)?;
+    check_tags(cx, network)?;
     let is_untrusted = origin::affects_host_networking(network) && !permission::is_created_locally(cx, network)?;
     if is_untrusted && origin::is_passthru(network) {
         check_parent_unused(cx, network)?;
     }
-    let needs_subnet_checks =
-        is_untrusted && host_access::allocates_addresses(network) && !network.settings.driver.is_overlay();
+    let needs_subnet_checks = is_untrusted && network.settings.host_access && !network.settings.driver.is_overlay();
     if needs_subnet_checks {
         permission::check_subnets(cx, network)?;
     }
@@ -63,12 +61,12 @@ pub(super) fn trust_local_definition(cx: &Context, network: &Network, definition
 
 /// Fails if an unrelated host link has one of the network's tags. Links are found by tag, so that link could be
 /// modified or deleted.
-fn check_tags(cx: &Context, managers: &Managers, network: &Network) -> Result<(), Error> {
+fn check_tags(cx: &Context, network: &Network) -> Result<(), Error> {
     let observed = cx.kernel.observe(&Netns::Host, Some(&plan::host_tags(&network.id)));
     let observed = observed.map_err(Error::kernel("list the interfaces of network", &network.name))?;
 
     let registry = cx.registry.lock();
-    match observed.iter().map(|link| &link.info).find(|link| !is_managed(&registry, managers, network, link)) {
+    match observed.iter().map(|link| &link.info).find(|link| !is_managed(&registry, network, link)) {
         None => Ok(()),
         Some(link) => Err(Error::Conflict(
             ErrorCode::InterfaceConflict,
@@ -82,10 +80,9 @@ fn check_tags(cx: &Context, managers: &Managers, network: &Network) -> Result<()
 }
 
 /// Returns whether this host created `link` for `network`.
-fn is_managed(registry: &Registry, managers: &Managers, network: &Network, link: &LinkInfo) -> bool {
+fn is_managed(registry: &Registry, network: &Network, link: &LinkInfo) -> bool {
     if link.has_tag(plan::host_access_tag(&network.id)) {
-        let is_expected = network.settings.dhcp || managers.host_access.has_record(&network.id);
-        return is_expected && link.name == plan::host_access_name(&network.id);
+        return link::is_link_of(registry, network, link);
     }
 
     // Parents that this host has already provisioned are allowed to have the tag.

@@ -12,7 +12,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::addresses;
 use crate::machine::system;
-use crate::managers::host_access::addressless;
+use crate::managers::host_access::lan;
 use crate::managers::overlay_access::participation;
 use crate::ops::network::draft::HostFacts;
 use crate::ops::network::mistakes;
@@ -79,7 +79,7 @@ pub(super) fn inspect_host(
     if resolved.settings.host_access && driver.is_overlay() {
         participation::check_routes(cx, &id, &resolved.subnets)?;
     } else if resolved.settings.host_access && resolved.settings.dhcp {
-        addressless::check_parent(cx, existing_parent)?;
+        lan::check_parent(cx, existing_parent, &resolved.subnets)?;
     } else if resolved.settings.host_access {
         check_bridge_overlap(cx, &resolved.subnets, lowest.as_ref())?;
     }
@@ -128,7 +128,7 @@ pub(super) fn inspect_update(cx: &Context, old: &Network, new: &Network) -> Resu
         if new.settings.driver.is_overlay() {
             participation::check_routes(cx, &new.id, &new.subnets)?;
         } else if new.settings.dhcp {
-            addressless::check_parent(cx, parent.as_ref())?;
+            lan::check_parent(cx, parent.as_ref(), &new.subnets)?;
         } else {
             check_bridge_overlap(cx, &new.subnets, parent.as_ref())?;
         }

@@ -248,7 +248,7 @@ fn reconcile_sandbox(cx: &Context, managers: &Managers, namespace: &model::Names
 
 /// Returns whether handling `event` can be deferred without delaying packets.
 fn can_wait(event: &KernelEvent) -> bool {
-    matches!(event, KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. })
+    matches!(event, KernelEvent::LinkChanged(_) | KernelEvent::LinkGone { .. } | KernelEvent::SandboxChanged(_))
 }
 
 /// Returns whether `event` makes `earlier` redundant.

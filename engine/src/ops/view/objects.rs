@@ -8,7 +8,7 @@ use model::{Container, Endpoint, EndpointId, EndpointRoute, Network, Problem, Re
 
 use crate::context::Context;
 use crate::host::{links, sandbox};
-use crate::managers::host_access::addressless;
+use crate::managers::host_access::lan;
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
 use crate::ops::view::kept;
@@ -197,7 +197,7 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         internal: network.settings.internal || network.has_own_dummy(),
         labels: network.labels.clone(),
         options: network.options.clone(),
-        host_addresses: addressless::host_addresses(registry, network),
+        host_addresses: lan::shared_addresses(registry, network),
         remote_host_addresses: registry.overlay_hosts.on(&network.id).map(|(id, a)| (id.clone(), a.to_vec())).collect(),
         kept_addresses: kept::kept_addresses(registry, network),
         name_servers: plan::dns::servers(network),

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use explain::Family;
 use explain::observation::Route;
+use ipnet::IpNet;
 use model::view::EndpointView;
 use model::{Driver, PeersMode};
 use policy::Direction;
@@ -15,11 +16,21 @@ use crate::check::trial::{Failure, Outcome, Promise, Trial};
 
 const FORBIDDEN: &str = "a network policy forbids the probe";
 
-/// Tests both directions in each address family, up to the first failure.
+/// Tests both directions for each address of the container, up to the first failure.
 pub(super) fn try_host_access<'a>(subject: &'a Subject<'a>) -> Vec<Trial<'a>> {
     let mut trials = Vec::new();
-    for own in &subject.endpoint.addresses {
-        let Some(&host) = subject.network.host_addresses.iter().find(|host| own.contains(*host)) else { continue };
+    let endpoint = subject.endpoint;
+    // A DHCPv6 address has no prefix of its own.
+    let learned = endpoint.advertised.iter().filter_map(|own| IpNet::new(own.addr(), plan::ADVERTISED_PREFIX_LEN).ok());
+    for own in endpoint.addresses.iter().copied().chain(learned) {
+        let Some(&host) = subject.network.host_addresses.iter().find(|host| own.contains(*host)) else {
+            if subject.network.settings.host_access && !endpoint.addresses.contains(&own) {
+                let outcome = Outcome::Untested(format!("this host has no address in {}", own.trunc()));
+                trials.push(Trial { subject, promise: Promise::HostAccess, outcome });
+            }
+            continue;
+        };
+
         let paths = [(Direction::Ingress, Sender::Host, own.addr()), (Direction::Egress, subject.container(), host)];
         for (direction, sender, to) in paths {
             let outcome = if !explain::allows_ping(subject.inventory, subject.endpoint, direction, host) {
@@ -29,7 +40,11 @@ pub(super) fn try_host_access<'a>(subject: &'a Subject<'a>) -> Vec<Trial<'a>> {
             } else if direction == Direction::Ingress {
                 try_path(sender, to, &subject.endpoint.name, Sender::reaches)
             } else {
-                try_path(sender, to, "its host", Sender::reaches)
+                let container = own.addr();
+                let link = plan::host_access_name(&subject.network.id);
+                try_path(sender, to, "its host", move |sender, to| {
+                    !is_diverted(to, container, &link) && sender.reaches(to)
+                })
             };
 
             trials.push(Trial { subject, promise: Promise::HostAccess, outcome });
@@ -39,6 +54,15 @@ pub(super) fn try_host_access<'a>(subject: &'a Subject<'a>) -> Vec<Trial<'a>> {
         }
     }
     trials
+}
+
+/// Returns whether a routing rule takes the host's replies to a container past the host-access interface `link`. A ping
+/// can survive a detour that breaks connections.
+fn is_diverted(host: IpAddr, container: IpAddr, link: &str) -> bool {
+    let Some(Route::Via { link: index, table: Some(_), .. }) = Sender::Host.route_from(Some(host), container) else {
+        return false;
+    };
+    Sender::Host.links().iter().any(|taken| taken.index == index && taken.name != link)
 }
 
 /// Tests that an overlay's container reaches the host's router, provided that the host does.
@@ -120,7 +144,7 @@ pub(super) fn try_path<'a>(
     sender: Sender<'a>,
     to: IpAddr,
     name: &str,
-    probe: fn(Sender<'a>, IpAddr) -> bool,
+    probe: impl Fn(Sender<'a>, IpAddr) -> bool + Send + Sync + 'a,
 ) -> Outcome<'a> {
     if probe(sender, to) {
         return Outcome::Passed;

@@ -60,7 +60,11 @@ impl<'a> Sender<'a> {
     }
 
     pub(super) fn route(self, to: IpAddr) -> Option<Route> {
-        let action = Action::Route { flow: flow(Protocol::Icmp, (to, 0).into()), input: None };
+        self.route_from(None, to)
+    }
+
+    pub(super) fn route_from(self, source: Option<IpAddr>, to: IpAddr) -> Option<Route> {
+        let action = Action::Route { flow: Flow { source, ..flow(Protocol::Icmp, (to, 0).into()) }, input: None };
         let Answer::Route(route) = self.act(&action)? else { return None };
         Some(route)
     }

@@ -310,7 +310,13 @@ impl Kernel for FakeKernel {
         let mut addresses = Vec::new();
         for found in state.host().filter(|found| link.is_none_or(|index| found.info.index == index)) {
             for &address in &found.addresses {
-                addresses.push(HostAddress { link: found.info.index, address, leased: false, temporary: false });
+                addresses.push(HostAddress {
+                    link: found.info.index,
+                    address,
+                    leased: false,
+                    temporary: false,
+                    tentative: false,
+                });
             }
         }
         Ok(addresses)

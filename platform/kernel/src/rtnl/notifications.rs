@@ -13,8 +13,7 @@ pub(super) fn set_buffer_size(socket: &netlink_sys::Socket, size: usize) -> Resu
     Ok(socket::set_receive_buffer(socket, size)?)
 }
 
-/// Attaches a filter that accepts only the given message types. Without it, every link change in any sandbox would wake
-/// the watcher thread.
+/// Attaches a filter that accepts only the given message types. Other messages then do not wake the watcher thread.
 pub(super) fn filter_types(socket: &netlink_sys::Socket, kinds: &[u16]) -> io::Result<()> {
     // Each notification is one message, with its type at offset 4 (linux/netlink.h). Classic BPF loads half-words in
     // network byte order (Documentation/networking/filter.rst).

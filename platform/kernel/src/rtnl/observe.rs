@@ -162,6 +162,7 @@ pub(super) fn addresses(socket: &mut Socket, link: Option<u32>) -> Result<Vec<Ho
         address: observed.address,
         leased: observed.leased,
         temporary: observed.temporary,
+        tentative: observed.tentative,
     });
     Ok(addresses.collect())
 }

@@ -44,10 +44,11 @@ const SETTINGS: [(SysctlFamily, usize, &str); 7] = [
     (SysctlFamily::Ipv6, 26, "disable_ipv6"),
 ];
 /// Likewise for a host-access interface. `rp_filter` is left out because systemd-sysctl sets it on every new link.
-const ARP_SETTINGS: [(SysctlFamily, usize, &str); 3] = [
+const ACCESS_SETTINGS: [(SysctlFamily, usize, &str); 4] = [
     (SysctlFamily::Ipv4, 12, "arp_filter"),
     (SysctlFamily::Ipv4, 17, "arp_announce"),
     (SysctlFamily::Ipv4, 18, "arp_ignore"),
+    (SysctlFamily::Ipv6, 26, "disable_ipv6"),
 ];
 
 /// Adds `link` to `bridge` and applies the port settings.
@@ -114,7 +115,7 @@ pub(super) fn read(kind: u16, payload: &[u8]) -> Option<ParsedLink> {
         match kind {
             IFLA_LINKINFO => parsed.port = read_port(value, is_running),
             IFLA_AF_SPEC if is_bridge => parsed.settings = read_settings(value, &SETTINGS),
-            IFLA_AF_SPEC if parsed.link.is_host_access() => parsed.settings = read_settings(value, &ARP_SETTINGS),
+            IFLA_AF_SPEC if parsed.link.is_host_access() => parsed.settings = read_settings(value, &ACCESS_SETTINGS),
             IFLA_AF_SPEC => parsed.managed = is_managed(value),
             _ => {}
         }

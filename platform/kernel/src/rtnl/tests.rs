@@ -43,7 +43,14 @@ fn address_messages_round_trip() {
         let read = addresses::read(addresses::RTM_NEWADDR, &body(addresses::add(7, address, false))).unwrap();
         assert_eq!(
             read,
-            addresses::ObservedAddress { link: 7, address, automatic: false, leased: false, temporary: false }
+            addresses::ObservedAddress {
+                link: 7,
+                address,
+                automatic: false,
+                leased: false,
+                temporary: false,
+                tentative: false
+            }
         );
     }
 }

@@ -1,8 +1,8 @@
 //! Watches the host, sandboxes and overlays for changes on one thread.
 //!
 //! Sockets in the host namespace receive the host's link, address and nftables notifications. Another uses
-//! NETLINK_LISTEN_ALL_NSID to receive link deletions from every namespace that has an nsid, and the removal of nsids.
-//! Unlike a descriptor, an nsid does not keep a sandbox alive. Each overlay has its own sockets
+//! NETLINK_LISTEN_ALL_NSID to receive link and IPv6 address changes from every namespace that has an nsid, and the
+//! removal of nsids. Unlike a descriptor, an nsid does not keep a sandbox alive. Each overlay has its own sockets
 //! ([`super::watch_overlay`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +39,10 @@ const HOST_GROUPS: [u32; 1] = [libc::RTNLGRP_LINK];
 /// in the meantime.
 const ADDRESS_GROUPS: [u32; 2] = [libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
 
-const SANDBOX_GROUPS: [u32; 2] = [libc::RTNLGRP_LINK, libc::RTNLGRP_NSID];
+const SANDBOX_GROUPS: [u32; 3] = [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV6_IFADDR, libc::RTNLGRP_NSID];
+
+/// The most notifications from sandboxes that are read in one turn, because a container can cause any number.
+const MAX_SANDBOX_READS: usize = 1024;
 
 /// The offset of the scope in `struct ifaddrmsg`.
 const SCOPE_OFFSET: usize = 3;
@@ -90,7 +93,7 @@ impl Watcher {
 
         // Failure is not fatal, because a kernel without nftables has no rules to watch.
         let rules = rules.inspect_err(|error| tracing::info!(%error, "failed to subscribe to nftables changes")).ok();
-        notifications::filter_types(&sandboxes, &[RTM_DELLINK, RTM_DELNSID])
+        notifications::filter_types(&sandboxes, &[RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_DELNSID])
             .map_err(|error| Error::io("filter netlink notifications", &error))?;
         sandboxes
             .set_listen_all_namespaces(true)
@@ -478,11 +481,12 @@ impl Listener {
     }
 
     fn read_sandboxes(&mut self) {
-        loop {
+        let mut changed = BTreeSet::new();
+        for _ in 0..MAX_SANDBOX_READS {
             let (length, nsid) = match notifications::receive(&self.sandboxes, &mut self.buffer) {
                 Received::Datagram { length, nsid } => (length, nsid),
                 Received::Ignored => continue,
-                Received::Empty => return,
+                Received::Empty => break,
                 Received::Overrun => {
                     self.recover();
                     continue;
@@ -505,9 +509,16 @@ impl Listener {
                             self.publish(&KernelEvent::SandboxLinkGone { namespace, name: link.name });
                         }
                     }
+                    (kind, Some(nsid)) if is_sandbox_change(kind, message.payload()) => {
+                        changed.extend(self.shared.watched.lock().owner(nsid).cloned());
+                    }
                     _ => {}
                 }
             }
+        }
+
+        for namespace in changed {
+            self.publish(&KernelEvent::SandboxChanged(namespace));
         }
     }
 
@@ -525,6 +536,10 @@ impl Listener {
         }
         self.publish(&KernelEvent::Overrun);
     }
+}
+
+fn is_sandbox_change(kind: u16, payload: &[u8]) -> bool {
+    is_address_change(kind, payload) || (kind == RTM_NEWLINK && links::read(payload).is_some_and(|link| link.up))
 }
 
 /// Returns whether a message adds or removes an address. Ignores link-local addresses, which every link has.

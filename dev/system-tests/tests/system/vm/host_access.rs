@@ -48,18 +48,14 @@ fn host_and_endpoints_connect_over_ipv4_and_ipv6() {
     let link_name = access_link(&fixture).unwrap();
     assert_eq!(link_name, format!("tl-{}", &id[..12]));
     for sandbox in [&one, &two] {
-        // The host's LAN address is reachable too, but only over IPv4: an interface answers neighbor solicitations only
-        // for its own addresses (RFC 4861, section 7.2.3).
         ping(sandbox, "192.168.1.5");
+        ping(sandbox, "2001:db8:1::5");
     }
     for last in [20, 21] {
         ping(&host, &format!("192.168.1.{last}"));
         ping(&host, &format!("2001:db8:1::{last}"));
     }
-    // The host addresses that `inspect` reports are reachable.
-    let own = fixture.inspect("n")["host_addresses"].clone();
-    ping(&one, own[0].as_str().unwrap());
-    ping(&one, own[1].as_str().unwrap());
+    assert_eq!(fixture.inspect("n")["host_addresses"], serde_json::json!(["192.168.1.5", "2001:db8:1::5"]));
     ping_both((&one, "192.168.1.20"), (&router, "192.168.1.1"));
     ping_both((&host, "192.168.1.5"), (&router, "192.168.1.1"));
     fixture.check();
@@ -96,15 +92,13 @@ fn deleted_host_access_interface_is_recreated() {
     ping_both((&host, "192.168.1.5"), (&sandbox, "192.168.1.20"));
 }
 
-/// The host-access interface must answer ARP requests for the host's addresses only from endpoints.
+/// The host-access interface must not answer ARP requests for the host's addresses.
 #[test]
 fn host_access_interface_ignores_arp_from_lan() {
     let (_switch, host, router) = lan();
     let fixture = TestHost::start(&host);
     fixture.ok(&format!("network create {NETWORK} -o host_access=true n"));
     let _sandbox = fixture.attach("n", "--ip 192.168.1.20");
-    let filter = format!("/proc/sys/net/ipv4/conf/{}/arp_filter", access_link(&fixture).unwrap());
-    assert_eq!(host.run("cat", [&filter]).unwrap().stdout.trim(), "1");
     let wire = router.capture("eth0").unwrap();
     ip(&router, "neigh flush all");
     ping(&router, "192.168.1.5");

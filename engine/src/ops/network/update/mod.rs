@@ -5,7 +5,7 @@
 
 mod safety;
 
-use ipam::{AddressSpace, Family, PoolSpec};
+use ipam::{AddressSpace, PoolSpec};
 use model::update::{NetworkUpdate, NetworkUpdated, changes};
 use model::{ErrorCode, Name, NameKind, Network, NetworkId};
 use store::{Entry, Txn};
@@ -14,6 +14,7 @@ use crate::addresses::kept;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::machine::system;
+use crate::managers::host_access::own_address;
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
@@ -153,12 +154,9 @@ fn validate_on_host(cx: &Context, old: &Network, new: &Network) -> Result<(), Er
     allocator.add_network(placeholder(&new.id)?, &placeholder_pools(old, new)).map_err(Error::ipam(&new.name))?;
     allocator.update_network(&new.name, &pools::pools(new)).map_err(Error::ipam(&new.name))?;
 
-    if new.settings.host_access && !old.settings.host_access && !new.settings.dhcp {
-        if new.ipv4() {
-            allocator.claim_dynamic(&new.name, Family::V4).map_err(Error::ipam(&new.name))?;
-        }
-        if new.ipv6() {
-            allocator.claim_dynamic(&new.name, Family::V6).map_err(Error::ipam(&new.name))?;
+    if !old.settings.host_access {
+        for family in own_address::pooled_families(cx, new)? {
+            allocator.claim_dynamic(&new.name, family).map_err(Error::ipam(&new.name))?;
         }
     }
     Ok(())

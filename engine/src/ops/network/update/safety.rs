@@ -41,8 +41,8 @@ fn reserved_addresses(network: &Network) -> BTreeSet<IpAddr> {
 
 /// Returns why Docker cannot follow the update, if it cannot.
 pub(super) fn check_docker(old: &Network, new: &Network) -> Option<String> {
-    // Docker would also give the host-access address to its next container.
-    let adds_host_address = new.settings.host_access && !old.settings.host_access;
+    // Docker would also give the host's address on an overlay to its next container.
+    let adds_host_address = new.settings.host_access && !old.settings.host_access && new.settings.driver.is_overlay();
     let changes_pools = old.subnets != new.subnets || !newly_reserved(old, new).is_empty();
     (runtime_networks::uses_docker_ipam(old) && (changes_pools || adds_host_address)).then(|| {
         "Docker's own IPAM driver assigns its addresses and cannot be given a new range, gateway, reserved address or \

@@ -1,0 +1,208 @@
+//! Tracks the IP and MAC addresses at which the host reaches each container on a LAN.
+//!
+//! The record of an endpoint has neither the addresses that it learns from a router, nor a MAC address that it sets
+//! later. Both are read from its interface whenever the kernel reports a change.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use model::view::Finding;
+use model::{Endpoint, EndpointId, FindingCode, MacAddr, Network};
+use plan::Destination;
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::addresses;
+use crate::host::sandbox::{self, SandboxLinks};
+use crate::managers::host_access::HostAccessManager;
+use crate::managers::host_access::lan::Lan;
+use crate::registry::orphans::OrphanedLink;
+
+/// The most learned addresses that are followed per endpoint. The kernel's own limit for SLAAC is 16 (`max_addresses`).
+const MAX_LEARNED: usize = 32;
+
+/// The state of a container's interface that its record does not determine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Interface {
+    mac: Option<MacAddr>,
+    /// The addresses from SLAAC and DHCPv6.
+    learned: Vec<IpAddr>,
+}
+
+impl Interface {
+    fn assigned(endpoint: &Endpoint) -> Self {
+        Self { mac: endpoint.ep_iface.mac, learned: Vec::new() }
+    }
+
+    fn observed(network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Self {
+        let mut learned = Vec::new();
+        for address in links.addresses.iter().filter(|address| !plan::is_link_local(address)) {
+            let is_assigned = endpoint.ep_iface.addresses().any(|assigned| assigned.addr() == address.addr());
+            if network.settings.accept_ra && address.addr().is_ipv6() && !is_assigned {
+                learned.push(address.addr());
+            }
+        }
+        learned.sort();
+        learned.truncate(MAX_LEARNED);
+
+        // A guard passes only the assigned MAC address.
+        let mac = if network.settings.guards(&endpoint.container) { endpoint.ep_iface.mac } else { links.link.mac };
+        Self { mac, learned }
+    }
+}
+
+impl HostAccessManager {
+    /// Records the DHCPv6 address of an endpoint, before it is assigned.
+    pub(crate) fn set_leased_address6(&self, endpoint: &EndpointId, address: IpAddr) {
+        self.leases6.lock().insert(endpoint.clone(), address);
+    }
+
+    /// Updates the host's routes if `links` show that the endpoint's addresses have changed.
+    pub(super) fn follow_interface(
+        &self,
+        cx: &Context,
+        network: &Network,
+        endpoint: &Endpoint,
+        links: &SandboxLinks,
+    ) -> Result<(), Error> {
+        let observed = Interface::observed(network, endpoint, links);
+        if *self.interfaces.lock().entry(endpoint.id.clone()).or_insert(Interface::assigned(endpoint)) == observed {
+            return Ok(());
+        }
+
+        // Read the interface again under the lock, so that an older observation cannot replace a newer one.
+        let _guard = super::addresses::lock_host_access(cx, &network.id);
+        let Some(links) = sandbox::observe_sandbox(cx, endpoint)? else { return Ok(()) };
+        self.interfaces.lock().insert(endpoint.id.clone(), Interface::observed(network, endpoint, &links));
+        self.update_existing_link(cx, &network.id)
+    }
+
+    /// Reads the interfaces that this process has not seen yet, so that a restart removes no route.
+    fn read_new_interfaces(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) {
+        for endpoint in endpoints {
+            if self.interfaces.lock().contains_key(&endpoint.id) {
+                continue;
+            }
+            // Other checks report a sandbox that cannot be inspected.
+            if let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) {
+                let observed = Interface::observed(network, endpoint, &links);
+                self.interfaces.lock().entry(endpoint.id.clone()).or_insert(observed);
+            }
+        }
+    }
+
+    pub(super) fn forget_endpoint(&self, endpoint: &EndpointId) {
+        self.interfaces.lock().remove(endpoint);
+        self.leases6.lock().remove(endpoint);
+    }
+
+    /// Discards the observations that have outlived their endpoints, because they were made without their locks.
+    pub(super) fn forget_removed_endpoints(&self, cx: &Context) {
+        let registry = cx.registry.lock();
+        self.interfaces.lock().retain(|id, _| registry.endpoints.contains_key(id));
+    }
+
+    /// Returns everything that the host reaches on `network`, with one entry per address.
+    pub(super) fn all_destinations(&self, cx: &Context, network: &Network, lan: &Lan) -> Vec<Destination> {
+        let endpoints: Vec<Endpoint> = cx.registry.lock().endpoints.on(&network.id).into_iter().cloned().collect();
+        self.read_new_interfaces(cx, network, &endpoints);
+
+        // Later entries replace earlier ones, so no container can take over an address that is assigned to another.
+        let mut all = Vec::new();
+        let needed = addresses::needed_addresses(cx);
+        for endpoint in &endpoints {
+            let learned = self.learned_destinations(network, lan, endpoint);
+            all.extend(learned.into_iter().filter(|destination| !needed.contains(&destination.address)));
+        }
+
+        // Include running containers whose records were lost.
+        let registry = cx.registry.lock();
+        let lost = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
+        for neighbor in lost.flat_map(OrphanedLink::neighbors) {
+            all.extend(assigned_destination(network, lan, neighbor.address, neighbor.mac));
+        }
+        drop(registry);
+
+        for endpoint in &endpoints {
+            all.extend(self.assigned_destinations(network, lan, endpoint));
+        }
+        for address in plan::floating::host_destinations(network) {
+            let source = lan.own.iter().find(|own| own.is_ipv6() == address.is_ipv6());
+            all.extend(source.map(|source| Destination { address, source: *source, mac: None }));
+        }
+
+        let unique: BTreeMap<IpAddr, Destination> = all.into_iter().map(|entry| (entry.address, entry)).collect();
+        unique.into_values().collect()
+    }
+
+    /// Returns the destinations in the endpoint's record.
+    pub(super) fn assigned_destinations(&self, network: &Network, lan: &Lan, endpoint: &Endpoint) -> Vec<Destination> {
+        let Some(mac) = self.interface_of(endpoint).mac else { return Vec::new() };
+        let addresses = endpoint.ep_iface.addresses();
+        addresses.filter_map(|address| assigned_destination(network, lan, address.addr(), mac)).collect()
+    }
+
+    fn learned_destinations(&self, network: &Network, lan: &Lan, endpoint: &Endpoint) -> Vec<Destination> {
+        let Interface { mac: Some(mac), learned } = self.interface_of(endpoint) else { return Vec::new() };
+        let leased = self.leases6.lock().get(&endpoint.id).copied();
+
+        let mut destinations = Vec::new();
+        for address in learned {
+            // A guarded container can add any address, but its guard passes only these.
+            let is_proven = leased == Some(address) || is_derived_from(address, mac);
+            if (is_proven || !network.settings.guards(&endpoint.container))
+                && let Ok(source) = lan.source_for(address, true)
+            {
+                destinations.push(Destination { address, source, mac: Some(mac) });
+            }
+        }
+        destinations
+    }
+
+    pub(super) fn has_learned_addresses(&self, endpoint: &Endpoint) -> bool {
+        !self.interface_of(endpoint).learned.is_empty()
+    }
+
+    fn interface_of(&self, endpoint: &Endpoint) -> Interface {
+        self.interfaces.lock().get(&endpoint.id).cloned().unwrap_or_else(|| Interface::assigned(endpoint))
+    }
+}
+
+fn is_leased(network: &Network, address: IpAddr) -> bool {
+    network.settings.dhcp && address.is_ipv4()
+}
+
+fn assigned_destination(network: &Network, lan: &Lan, address: IpAddr, mac: MacAddr) -> Option<Destination> {
+    let source = lan.source_for(address, is_leased(network, address)).ok()?;
+    Some(Destination { address, source, mac: Some(mac) })
+}
+
+/// Returns whether `address` has the EUI-64 interface identifier of `mac`.
+fn is_derived_from(address: IpAddr, mac: MacAddr) -> bool {
+    match (address, plan::overlay::link_local(mac)) {
+        (IpAddr::V6(address), IpAddr::V6(derived)) => address.segments()[4..] == derived.segments()[4..],
+        _ => false,
+    }
+}
+
+/// Reports the assigned addresses of `endpoints` to which the host has no route.
+pub(super) fn unreachable(network: &Network, lan: &Lan, endpoints: &[Endpoint]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for endpoint in endpoints {
+        for address in endpoint.ep_iface.addresses().map(|address| address.addr()) {
+            let Err(reason) = lan.source_for(address, is_leased(network, address)) else { continue };
+            // The probe manager reports an address that the host also has.
+            if lan.is_local(address) && !is_leased(network, address) {
+                continue;
+            }
+            let problem = format!("this host has no route to {address} because {reason}");
+            findings.push(Finding::new(
+                FindingCode::HostAccessUnavailable,
+                "endpoint",
+                endpoint.display_name(),
+                problem,
+            ));
+        }
+    }
+    findings
+}
