@@ -189,7 +189,7 @@ mod tests {
         directory.set("web".into(), Some(web));
 
         for (name, expected) in [("web", 9), ("web.app", 9), ("web.example.org", 9), ("link", 9), ("successor", 2)] {
-            let mut response = Message::query();
+            let mut response = Message::response(0, hickory_proto::op::OpCode::Query);
             let old = RData::A(Ipv4Addr::new(10, 0, 0, 2).into());
             response.add_answer(hickory_proto::rr::Record::from_rdata(name.parse().unwrap(), 600, old));
             let corrected = Message::from_vec(&directory.correct("client", name, response.to_vec().unwrap())).unwrap();
