@@ -16,6 +16,9 @@ jobs:
       TRUNKLINE_ARTIFACTS: target/artifacts
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      # Pinned, so that the runner's image does not choose the compiler. See packaging/RELEASING.md.
+      - run: rustup default 1.95.0
+      - run: cargo xtask audit
       - run: cargo xtask release --tag "$GITHUB_REF_NAME"
       - run: "cargo xtask test --extended artifacts::"
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2

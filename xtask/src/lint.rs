@@ -1,4 +1,4 @@
-//! `cargo xtask lint` and `cargo xtask docs`: static checks and the user guide.
+//! `cargo xtask lint`, `cargo xtask audit` and `cargo xtask docs`: static checks and the user guide.
 
 use std::time::Instant;
 
@@ -58,12 +58,21 @@ fn clippy() -> Result<(), Error> {
 
 /// Checks licenses and sources, and security advisories if the RustSec database is reachable.
 fn audit_dependencies() -> Result<(), Error> {
-    let deny = DENY.install()?;
-    let run = |arguments: &[&str]| process::run(process::command(&deny).current_dir(cargo::root()).args(arguments));
-    run(&["--locked", "check", "bans", "licenses", "sources"])?;
-    if run(&["fetch", "db"]).is_err() {
+    deny(&["--locked", "check", "bans", "licenses", "sources"])?;
+    if deny(&["fetch", "db"]).is_err() {
         eprintln!("warning: failed to fetch the RustSec database; dependencies were not checked for advisories");
         return Ok(());
     }
-    run(&["--locked", "check", "advisories"])
+    deny(&["--locked", "check", "advisories"])
+}
+
+/// Checks the crates and npm packages for security advisories. Fails if a database is unreachable.
+pub(crate) fn audit() -> Result<(), Error> {
+    deny(&["fetch", "db"])?;
+    deny(&["--locked", "check", "advisories"])?;
+    web::audit()
+}
+
+fn deny(arguments: &[&str]) -> Result<(), Error> {
+    process::run(process::command(DENY.install()?).current_dir(cargo::root()).args(arguments))
 }

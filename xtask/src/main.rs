@@ -50,6 +50,8 @@ enum Command {
     },
     /// Check formatting, clippy, TypeScript, documentation, licenses and crate layering
     Lint,
+    /// Check the crates and npm packages for security advisories
+    Audit,
     /// Format the Rust code and its imports
     Fmt,
     /// Build the user guide into target/book
@@ -84,6 +86,7 @@ fn main() -> ExitCode {
         Command::Test(args) => test::run(&args),
         Command::Upgrade { commit } => test::upgrade(&commit),
         Command::Lint => lint::run().map(|()| 0),
+        Command::Audit => lint::audit().map(|()| 0),
         Command::Fmt => lint::format(&[]).map(|()| 0),
         Command::Docs => lint::build_guide().map(|()| 0),
         Command::Bench(args) => bench::run(&args),

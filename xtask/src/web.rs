@@ -25,6 +25,12 @@ pub(crate) fn run_script(phase: &str, script: &str) -> Result<(), Error> {
     progress::phase(phase, || npm(&["run", "--silent", script]))
 }
 
+/// Checks the locked npm packages for security advisories. They all take part in building the page.
+pub(crate) fn audit() -> Result<(), Error> {
+    packages::install(&[packages::WEB])?;
+    npm(&["audit", "--package-lock-only"])
+}
+
 /// Builds the page and copies it to `binaries/web`, where the `trunkline` in `binaries` finds it.
 pub(crate) fn build_into(binaries: &Path) -> Result<PathBuf, Error> {
     let page = build()?;
