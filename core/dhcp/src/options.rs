@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
-use dhcproto::Decoder;
 use dhcproto::v4::borrowed::DhcpOptionIterator;
 use dhcproto::v4::{MAGIC, OptionCode};
+use hickory_proto::rr::Name;
+use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use ipnet::Ipv4Net;
 use model::LeaseRoute;
 
@@ -24,6 +25,13 @@ const OVERLOAD_SNAME: u8 = 2;
 
 /// The option in which Windows servers send classless static routes. It has the format of option 121.
 pub(crate) const MICROSOFT_ROUTES: u8 = 249;
+
+/// Maximum number of addresses that are read from an option. The DNS server may try each one for every query.
+const MAX_ADDRESSES: usize = 16;
+
+/// Maximum number of search domains that are read. With compression, one packet can have 900 of the longest names, and
+/// each can lead through hundreds of pointers.
+const MAX_DOMAINS: usize = 32;
 
 /// The options of one message, by code. Accessors return `None` or an empty list for a missing or malformed option.
 pub(crate) struct Options(BTreeMap<u8, Vec<u8>>);
@@ -67,7 +75,7 @@ impl Options {
     /// Returns a list of addresses without duplicates and without 0.0.0.0, which routers send for an unset field.
     pub(crate) fn addresses(&self, code: OptionCode) -> Vec<Ipv4Addr> {
         let (chunks, _) = self.bytes(code).as_chunks::<4>();
-        let all = chunks.iter().copied().map(Ipv4Addr::from);
+        let all = chunks.iter().take(MAX_ADDRESSES).copied().map(Ipv4Addr::from);
         unique(all.filter(|address| !address.is_unspecified()), |address| *address)
     }
 
@@ -80,15 +88,15 @@ impl Options {
 
     /// Returns the domains in option 119 (RFC 3397), or else those in option 15, which often lists several.
     pub(crate) fn search_domains(&self) -> Vec<String> {
-        let encoded = self.bytes(OptionCode::DomainSearch);
-        let names = Decoder::new(encoded).read_domains(encoded.len()).unwrap_or_default();
-        let search = valid_domains(names.iter().map(|name| name.to_ascii()));
+        let mut decoder = BinDecoder::new(self.bytes(OptionCode::DomainSearch));
+        let names = std::iter::from_fn(|| Name::read(&mut decoder).ok());
+        let search = valid_domains(names.map(|name| name.to_ascii()));
         if !search.is_empty() {
             return search;
         }
 
         let text = self.text(OptionCode::DomainName).unwrap_or_default();
-        valid_domains(text.split([' ', ',', '\0']).map(str::to_owned))
+        valid_domains(text.split([' ', ',', '\0']).filter(|name| !name.is_empty()).map(str::to_owned))
     }
 
     /// Returns the first route to each destination in option 121 (RFC 3442), or else in option 249.
@@ -117,7 +125,7 @@ fn take_route(bytes: &mut &[u8]) -> Option<LeaseRoute> {
 
 /// Returns the names that are safe to write to `resolv.conf`, without their trailing dots.
 fn valid_domains(names: impl Iterator<Item = String>) -> Vec<String> {
-    let names = names.map(|name| name.trim_end_matches('.').to_owned());
+    let names = names.take(MAX_DOMAINS).map(|name| name.trim_end_matches('.').to_owned());
     unique(names.filter(|name| is_valid_domain(name)), String::clone)
 }
 

@@ -46,6 +46,22 @@ fn describe_routes(lease: &Lease) -> String {
 }
 
 #[test]
+fn long_lists_are_cut_short() {
+    // Each domain is one more label in front of a pointer to the previous one.
+    let mut domains = b"\x01a\0".to_vec();
+    let mut previous = 0;
+    for _ in 0..60 {
+        let start = domains.len() as u8;
+        domains.extend([1, b'a', 0xc0, previous]);
+        previous = start;
+    }
+    let servers: Vec<u8> = (1..=60).flat_map(|last| [10, 0, 1, last]).collect();
+
+    let lease = lease(&[(119, &domains), (6, &servers)]);
+    assert_eq!((lease.search.len(), lease.dns.len()), (32, 16));
+}
+
+#[test]
 fn search_domains_are_decoded() {
     let cases: &[(Options<'_>, &[&str])] = &[
         (&[(15, b"corp.example\0")], &["corp.example"]),

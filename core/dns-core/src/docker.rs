@@ -5,11 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use hickory_proto::op::Message;
-use hickory_proto::rr::RData;
 use model::dns::{DockerAttachment, DockerContainer};
 
-use crate::reverse;
+use crate::{reverse, wire};
 
 /// Who answers a query from a Docker container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,17 +96,7 @@ impl DockerDirectory {
     /// address that a container started with, even after a DHCP server has moved it.
     pub fn correct(&self, sandbox: &str, name: &str, response: Vec<u8>) -> Vec<u8> {
         let moves = self.moves(sandbox, name);
-        if moves.is_empty() {
-            return response;
-        }
-
-        let Ok(mut message) = Message::from_vec(&response) else { return response };
-        for record in &mut message.answers {
-            if let Some(current) = record.data.ip_addr().and_then(|old| moves.get(&old)) {
-                record.data = RData::A((*current).into());
-            }
-        }
-        message.to_vec().unwrap_or(response)
+        if moves.is_empty() { response } else { wire::replace_ipv4(&response, |old| moves.get(&old.into()).copied()) }
     }
 
     /// Returns the old and current addresses of the moved containers that have `name`. An old address alone identifies
@@ -156,6 +144,9 @@ fn without_network<'n>(name: &'n str, network: &DockerAttachment) -> Option<&'n 
 
 #[cfg(test)]
 mod tests {
+    use hickory_proto::op::{Message, Query};
+    use hickory_proto::rr::{RData, RecordType};
+
     use super::*;
 
     fn add(directory: &mut DockerDirectory, name: &str, number: u8, networks: &[&str]) {
@@ -190,6 +181,7 @@ mod tests {
 
         for (name, expected) in [("web", 9), ("web.app", 9), ("web.example.org", 9), ("link", 9), ("successor", 2)] {
             let mut response = Message::response(0, hickory_proto::op::OpCode::Query);
+            response.add_query(Query::query(name.parse().unwrap(), RecordType::A));
             let old = RData::A(Ipv4Addr::new(10, 0, 0, 2).into());
             response.add_answer(hickory_proto::rr::Record::from_rdata(name.parse().unwrap(), 600, old));
             let corrected = Message::from_vec(&directory.correct("client", name, response.to_vec().unwrap())).unwrap();

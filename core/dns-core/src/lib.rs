@@ -1,22 +1,25 @@
 //! DNS resolution of endpoint names (RFC 1034 and RFC 1035).
 //!
-//! This crate performs no I/O. Given a query and its client, [`reply`] either builds a response from the [`Table`] or
-//! directs the caller to forward the query upstream. `frontends/dns` owns the sockets.
+//! This crate performs no I/O. Given a [`Query`] and its client, [`reply`] either builds a response from the [`Table`]
+//! or directs the caller to forward the query upstream. `frontends/dns` owns the sockets.
 
 #![forbid(unsafe_code)]
 
 mod docker;
 mod domain;
 mod message;
+mod query;
 mod reverse;
 mod scope;
 mod table;
+mod wire;
 
 pub use docker::{DockerDirectory, Owner};
 pub use domain::Domain;
 pub use message::{
-    Outcome, Overrides, Reply, fit_udp, is_dockers_own, is_response_to, outcome, ownership_queries, probe, query_name,
-    reply, retry_over_tcp, servfail, shuffle,
+    Outcome, Overrides, Reply, answered_addresses, is_dockers_own, is_response_to, outcome, ownership_queries, probe,
+    reply, shuffle,
 };
+pub use query::{MAX_QUERY_BYTES, Query, Rejected};
 pub use scope::Client;
 pub use table::Table;

@@ -9,7 +9,20 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
 use model::{EndpointId, NamespaceId};
 use proptest::prelude::*;
-use trunkline_dns_core::{Client, Domain, Overrides, Reply, Table, is_response_to, reply, servfail};
+use trunkline_dns_core as dns_core;
+use trunkline_dns_core::{Client, Domain, Overrides, Rejected, Reply, Table, is_response_to};
+
+/// Responds to an encoded message as the server does.
+fn reply(table: &Table, domain: &Domain, message: &[u8], client: Client<'_>, tcp: bool) -> Reply {
+    match dns_core::Query::parse(message, tcp) {
+        Ok(query) => dns_core::reply(table, domain, &query, client),
+        Err(Rejected(response)) => response.map_or(Reply::Drop, Reply::Answer),
+    }
+}
+
+fn servfail(message: &[u8]) -> Option<Vec<u8>> {
+    dns_core::Query::parse(message, false).ok()?.servfail()
+}
 
 fn endpoint(number: u8, name: &str, network: &str, addresses: &[&str]) -> DnsEndpoint {
     let addresses = addresses.iter().map(|a| a.parse().unwrap()).collect();
@@ -394,7 +407,25 @@ fn malformed_and_unsupported_messages_are_rejected() {
     many[4..6].copy_from_slice(&1000u16.to_be_bytes());
     many.extend([0xc0, 12, 0, 1, 0, 1].repeat(999));
     assert_eq!(code(&many), "FORMERR");
+    assert_eq!(code(&[&plain[..], &[0; dns_core::MAX_QUERY_BYTES]].concat()), "FORMERR");
+    // The name is a pointer to the zero at the end of the header.
+    assert_eq!(code(&[&plain[..12], &[0xc0, 11, 0, 1, 0, 1]].concat()), "FORMERR");
+    assert_eq!(code(&question("example.com", RecordType::AXFR, None)), "REFUSED");
     assert_eq!(servfail(&plain).map(|answer| code(&answer)), Some("Drop".into()));
+}
+
+/// The first record's name points to itself, so no decoder that follows pointers gets to the records after it.
+#[test]
+fn names_of_records_are_not_decoded() {
+    let plain = question("web", RecordType::A, None);
+    let record = [0xc0, plain.len() as u8, 0, 1, 0, 1, 0, 0, 2, 88, 0, 4, 192, 0, 2, 1];
+    let with_edns = question("web", RecordType::A, Some((1, 1232)));
+    let mut message = [&with_edns[..plain.len()], &record, &with_edns[plain.len()..]].concat();
+    message[7] = 1;
+
+    assert_eq!(describe(reply(&table(), &Domain::default(), &message, WEB, false)), "BADVERS");
+    assert_eq!(dns_core::answered_addresses(&message), [IpAddr::from([192, 0, 2, 1])]);
+    assert!(dns_core::is_dockers_own(&message));
 }
 
 #[test]

@@ -224,8 +224,9 @@ impl Serf {
 
         for filter in &message.filters {
             // Treat an invalid filter as a mismatch, but rebroadcast the query because other members may support it.
-            let matches = Filter::decode(filter).and_then(|filter| filter.matches(&self.swim.name, &self.config.tags));
-            if matches != Ok(true) {
+            let Ok(filter) = Filter::decode(filter) else { return Ok(true) };
+            let is_admitted = self.expressions.admit(now, &filter);
+            if !is_admitted || filter.matches(&self.swim.name, &self.config.tags) != Ok(true) {
                 return Ok(true);
             }
         }

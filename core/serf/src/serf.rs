@@ -13,6 +13,7 @@ use crate::event_buffer::EventBuffer;
 use crate::exchange::{Stream, StreamAction, StreamId};
 use crate::member::{Member, MemberState, Status};
 use crate::membership::BufferedIntent;
+use crate::message::filter::ExpressionBudget;
 use crate::message::kind;
 use crate::names::{NameMap, SeededState};
 use crate::query::{PendingQuery, QueryBuffer};
@@ -55,6 +56,7 @@ pub struct Serf {
     pub(crate) query_clock: Clock,
     pub(crate) event_buffer: EventBuffer,
     pub(crate) query_buffer: QueryBuffer,
+    pub(crate) expressions: ExpressionBudget,
     pub(crate) pending_queries: BTreeMap<u64, PendingQuery>,
     pub(crate) streams: BTreeMap<StreamId, Stream>,
     pub(crate) next_stream: u64,
@@ -94,6 +96,7 @@ impl Serf {
             query_clock: Clock::new(),
             event_buffer: EventBuffer::default(),
             query_buffer: QueryBuffer::default(),
+            expressions: ExpressionBudget::default(),
             pending_queries: BTreeMap::new(),
             streams: BTreeMap::new(),
             next_stream: 0,

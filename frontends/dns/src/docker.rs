@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use dns_core::{Client, Outcome, Overrides, Owner, Reply, outcome};
+use dns_core::{Client, Outcome, Overrides, Owner, Query, Reply, outcome};
 use model::dns::{DOCKER_RESOLVER, DnsEndpoint, DnsListener, HEARTBEAT_INTERVAL, REDIRECT_PORT, Redirect};
 use rustix::fs::{AtFlags, statat};
 use rustix::net::{SendFlags, sendto};
@@ -98,78 +98,72 @@ impl Container {
         let _ = sendto(&*self.socket, &[], SendFlags::empty(), &DOCKER_RESOLVER);
     }
 
-    /// Decides how to respond to a query.
-    pub(crate) fn respond(
-        self: &Arc<Self>,
-        service: &Arc<Service>,
-        query: &[u8],
-        from: SocketAddr,
-        tcp: bool,
-    ) -> Response {
-        // The UDP socket is also on the container's networks, and must not answer Docker or itself.
-        if !tcp && (!from.ip().is_loopback() || [DOCKER_RESOLVER.port(), REDIRECT_PORT].contains(&from.port())) {
-            return Response::Ready(None);
-        }
+    /// Returns whether to serve a UDP client. The socket is also on the container's networks, and must not answer
+    /// Docker or itself.
+    pub(crate) fn accepts_datagram(from: SocketAddr) -> bool {
+        from.ip().is_loopback() && ![DOCKER_RESOLVER.port(), REDIRECT_PORT].contains(&from.port())
+    }
 
+    /// Decides how to respond to a query.
+    pub(crate) fn respond(self: &Arc<Self>, service: &Arc<Service>, query: &Arc<Query>, from: SocketAddr) -> Response {
         if self.redirects(service, |redirect| redirect.all) {
-            return service.respond(query, &self.listener, from.ip(), tcp);
+            return service.respond(query, &self.listener, from.ip());
         }
 
         let deadline = *self.first_query.get_or_init(Instant::now) + LISTING_TIMEOUT;
-        if let (Owner::NotDocker, Action::Answer(answer)) = self.decide(service, query, tcp) {
+        if let (Owner::NotDocker, Action::Answer(answer)) = self.decide(service, query) {
             return Response::Ready(Some(service.answer(answer)));
         }
 
         let container = Arc::clone(self);
         let service = Arc::clone(service);
-        let query = Arc::<[u8]>::from(query);
+        let query = Arc::clone(query);
         Response::Pending(Box::pin(async move {
             while Instant::now() < deadline && !container.is_listed(&service) {
                 sleep(LISTING_POLL_INTERVAL).await;
             }
-            container.resolve(&service, query, from, tcp).await
+            container.resolve(&service, &query, from).await
         }))
     }
 
     /// Responds to a query that may need Docker's resolver or an upstream server.
-    async fn resolve(&self, service: &Service, query: Arc<[u8]>, from: SocketAddr, tcp: bool) -> Option<Vec<u8>> {
-        let action = match self.decide(service, &query, tcp) {
+    async fn resolve(&self, service: &Service, query: &Query, from: SocketAddr) -> Option<Vec<u8>> {
+        let tcp = query.is_tcp();
+        let action = match self.decide(service, query) {
             (Owner::Docker, _) | (_, Action::PassToDocker) => Action::PassToDocker,
-            (Owner::Unknown, _) if self.docker_has_name(&query).await => Action::PassToDocker,
+            (Owner::Unknown, _) if self.docker_has_name(query).await => Action::PassToDocker,
             (_, action) => action,
         };
 
         match action {
             Action::Answer(answer) => return Some(service.answer(answer)),
             Action::Forward(overrides) => {
-                let name = dns_core::query_name(&query).unwrap_or_default();
                 let leased = self.leased_servers(service, tcp);
                 let health = if leased.is_empty() { &service.health } else { &self.health };
-                let plan = service.plan(&name, &self.listener, from.ip(), tcp, leased);
+                let plan = service.plan(query, &self.listener, from.ip(), leased);
                 // There is no server if the container is itself the host's resolver.
                 if !plan.is_empty() {
-                    return service.forward(&plan, health, query, tcp, overrides).await;
+                    return service.forward(&plan, health, query, overrides).await;
                 }
             }
             Action::PassToDocker => {}
         }
 
         let plan = Plan::new(vec![self.target(DOCKER_RESOLVER, tcp)], 1, &HostResolver::default());
-        let name = dns_core::query_name(&query).unwrap_or_default();
-        let response = service.forward(&plan, &self.health, query, tcp, Overrides::default()).await?;
-        Some(service.docker.read().correct(self.sandbox(), &name, response))
+        let response = service.forward(&plan, &self.health, query, Overrides::default()).await?;
+        Some(service.docker.read().correct(self.sandbox(), query.name().unwrap_or_default(), response))
     }
 
-    fn decide(&self, service: &Service, query: &[u8], tcp: bool) -> (Owner, Action) {
-        let action = match self.look_up(service, query, tcp) {
+    fn decide(&self, service: &Service, query: &Query) -> (Owner, Action) {
+        let action = match self.look_up(service, query) {
             Some(Reply::Answer(answer)) => Action::Answer(answer),
             Some(Reply::Forward(overrides)) if self.forwards(service) => Action::Forward(overrides),
             None if self.forwards(service) => Action::Forward(Overrides::default()),
             _ => Action::PassToDocker,
         };
 
-        let name = dns_core::query_name(query).unwrap_or_default();
-        let owner = service.docker.read().owner(self.sandbox(), &name, matches!(action, Action::Answer(_)));
+        let name = query.name().unwrap_or_default();
+        let owner = service.docker.read().owner(self.sandbox(), name, matches!(action, Action::Answer(_)));
         (owner, action)
     }
 
@@ -195,7 +189,7 @@ impl Container {
     }
 
     /// Looks for the name in Trunkline's records. Returns `None` if none of the container's networks has DNS.
-    fn look_up(&self, service: &Service, query: &[u8], tcp: bool) -> Option<Reply> {
+    fn look_up(&self, service: &Service, query: &Query) -> Option<Reply> {
         let table = service.table();
         let DnsEndpoint { network, addresses, .. } = table
             .inside(self.listener.namespace.as_ref()?)
@@ -203,7 +197,7 @@ impl Container {
 
         // Docker decides whether a container on internal networks may resolve other names.
         let client = Client::Endpoint { network, address: *addresses.first()?, internal: false };
-        Some(dns_core::reply(&table, &service.domain, query, client, tcp))
+        Some(dns_core::reply(&table, &service.domain, query, client))
     }
 
     /// Returns the servers in the container's leases, which the host may be unable to reach.
@@ -225,7 +219,7 @@ impl Container {
         servers.map(|ip| self.target(SocketAddr::new(*ip, DOCKER_RESOLVER.port()), tcp)).collect()
     }
 
-    async fn docker_has_name(&self, query: &[u8]) -> bool {
+    async fn docker_has_name(&self, query: &Query) -> bool {
         let docker = self.target(DOCKER_RESOLVER, false);
         let is_silent = self.is_docker_silent.load(Ordering::Relaxed);
         let max_wait = if is_silent { SILENT_OWNERSHIP_TIMEOUT } else { OWNERSHIP_TIMEOUT };

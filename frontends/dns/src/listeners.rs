@@ -1,4 +1,7 @@
 //! UDP and TCP listeners for DNS queries.
+//!
+//! Clients share one thread, and are served in turn. Each UDP socket, and each client's TCP connections together,
+//! handle one query and then let all others run.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,21 +9,27 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dns_core::{MAX_QUERY_BYTES, Query, Rejected};
 use model::dns::{DnsListener, LAN_IPV4, LAN_IPV6};
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::runtime::Handle;
-use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::task::{AbortHandle, yield_now};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::backlog::{Backlog, Blocklist};
 use crate::docker::Container;
 use crate::exchange;
 use crate::fd_store::{self, Descriptors};
+use crate::quota::Permit;
 use crate::relay::Relay;
 use crate::service::{Response, Service};
 
-/// Size of the UDP receive buffer. It fits a query, and any response that a [`Relay`] expects.
-const MAX_UDP_QUERY_BYTES: usize = 4096;
+/// Maximum number of datagrams that are read from a shared socket in one turn.
+const READS_PER_TURN: usize = 64;
+
+/// The number of TCP connections that can wait to be accepted, so that one client's burst leaves room for others.
+const TCP_BACKLOG: i32 = 4096;
 
 /// Timeout for receiving a query or sending a response over TCP (RFC 7766 section 6.2.3).
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,10 +57,18 @@ struct Server {
 }
 
 impl Server {
-    fn respond(&self, query: &[u8], from: SocketAddr, tcp: bool) -> Response {
+    fn parse(&self, message: &[u8], tcp: bool) -> Result<Arc<Query>, Rejected> {
+        let query = Query::parse(message, tcp);
+        if let Err(Rejected(response)) = &query {
+            self.service.stats.count_local(response.as_deref());
+        }
+        query.map(Arc::new)
+    }
+
+    fn respond(&self, query: &Arc<Query>, from: SocketAddr) -> Response {
         match &self.container {
-            Some(container) => container.respond(&self.service, query, from, tcp),
-            None => self.service.respond(query, &self.listener, from.ip(), tcp),
+            Some(container) => container.respond(&self.service, query, from),
+            None => self.service.respond(query, &self.listener, from.ip()),
         }
     }
 }
@@ -96,8 +113,9 @@ pub(crate) fn open(
 ) -> io::Result<()> {
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
+    rustix::net::listen(&tcp, TCP_BACKLOG)?;
     let _guard = runtime.enter();
-    let udp = Arc::new(tokio::net::UdpSocket::from_std(udp)?);
+    let udp = Arc::new(UdpSocket::from_std(udp)?);
     let tcp = tokio::net::TcpListener::from_std(tcp)?;
 
     let (outgoing, directory) = sandbox.unzip();
@@ -110,57 +128,118 @@ pub(crate) fn open(
     let mut tasks = Vec::new();
     if let Some(container) = server.container.clone() {
         tasks.push(runtime.spawn(container.watch(Arc::clone(service))).abort_handle());
+        tasks.push(runtime.spawn(serve_own_udp(server.clone(), udp, Arc::clone(&relay))).abort_handle());
+    } else {
+        tasks.push(runtime.spawn(serve_shared_udp(server.clone(), udp, Arc::clone(&relay))).abort_handle());
     }
-    tasks.push(runtime.spawn(serve_udp(server.clone(), udp, Arc::clone(&relay))).abort_handle());
     tasks.push(runtime.spawn(serve_tcp(server, tcp)).abort_handle());
     active.insert(listener.clone(), Active { tasks, relay });
     Ok(())
 }
 
-async fn serve_udp(server: Server, socket: Arc<tokio::net::UdpSocket>, relay: Arc<Relay>) {
-    let Server { service, listener, .. } = &server;
-    let mut buffer = [0; MAX_UDP_QUERY_BYTES];
+/// Serves a socket in a Docker container. A flood fills only that container's own buffer.
+async fn serve_own_udp(server: Server, socket: Arc<UdpSocket>, relay: Arc<Relay>) {
+    let mut buffer = [0; MAX_QUERY_BYTES];
     loop {
-        let (query, from) = match socket.recv_from(&mut buffer).await {
-            Ok((length, from)) => (&buffer[..length], from),
-            Err(error) => {
-                tracing::debug!(address = %listener.address, %error, "failed to receive a DNS query");
-                sleep(ERROR_BACKOFF).await;
-                continue;
+        match socket.recv_from(&mut buffer).await {
+            Ok((length, from)) => {
+                let was_relayed = relay.deliver(from, &buffer[..length]);
+                if !was_relayed && Container::accepts_datagram(from) {
+                    serve_datagram(&server, &socket, &buffer[..length], from).await;
+                }
+                yield_now().await;
             }
+            Err(error) => back_off(&server, &error).await,
+        }
+    }
+}
+
+/// Serves a socket that all containers of a network share, or the devices on a LAN.
+async fn serve_shared_udp(server: Server, socket: Arc<UdpSocket>, relay: Arc<Relay>) {
+    let mut backlog = Backlog::default();
+    let mut blocked = Blocklist::new(&socket);
+    loop {
+        if backlog.is_empty() {
+            // The read reports any error.
+            match blocked.expiry {
+                Some(expiry) => drop(timeout_at(expiry, socket.readable()).await),
+                None => drop(socket.readable().await),
+            }
+        }
+        if blocked.expiry.is_some_and(|expiry| expiry <= Instant::now()) {
+            blocked.clear();
+        }
+
+        if let Err(error) = read_queries(&server, &socket, &relay, &mut backlog, &mut blocked) {
+            back_off(&server, &error).await;
+        }
+        if let Some((message, from)) = backlog.pop() {
+            serve_datagram(&server, &socket, &message, from).await;
+        }
+        yield_now().await;
+    }
+}
+
+/// Moves the datagrams that have arrived to `backlog`, and blocks the senders that have too many there.
+fn read_queries(
+    Server { service, listener, .. }: &Server,
+    socket: &UdpSocket,
+    relay: &Relay,
+    backlog: &mut Backlog,
+    blocked: &mut Blocklist<'_>,
+) -> io::Result<()> {
+    let mut buffer = [0; MAX_QUERY_BYTES];
+    for _ in 0..READS_PER_TURN {
+        let (length, from) = match socket.try_recv_from(&mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+            received => received?,
         };
-        let was_relayed = relay.deliver(from, query);
+        let was_relayed = relay.deliver(from, &buffer[..length]);
         if was_relayed || !service.accepts(listener, from.ip()) {
             continue;
         }
 
-        let tcp = false;
-        let response = match server.respond(query, from, tcp) {
-            Response::Ready(response) => response,
-            Response::Pending(forwarded) => {
-                match service.forwarded_queries.take(service.account(listener, from.ip())) {
-                    Some(permit) => {
-                        let socket = Arc::clone(&socket);
-                        tokio::spawn(async move {
-                            send_response(&socket, forwarded.await, from).await;
-                            drop(permit);
-                        });
-                        None
-                    }
-                    // Forged queries can use up an endpoint's quota, but not its TCP connections.
-                    None => {
-                        service.stats.count_throttled();
-                        dns_core::retry_over_tcp(query)
-                    }
-                }
-            }
-        };
-        send_response(&socket, response, from).await;
+        let is_queued = backlog.push(service.account(listener, from.ip()), &buffer[..length], from);
+        if !is_queued {
+            service.stats.count_throttled();
+            blocked.add(from.ip())?;
+        }
     }
+    Ok(())
+}
+
+/// Responds to a UDP message, or spawns a task that forwards it.
+async fn serve_datagram(server: &Server, socket: &Arc<UdpSocket>, message: &[u8], from: SocketAddr) {
+    let Server { service, listener, .. } = server;
+    let tcp = false;
+    let query = match server.parse(message, tcp) {
+        Ok(query) => query,
+        Err(Rejected(response)) => return send_response(socket, response, from).await,
+    };
+    let forwarded = match server.respond(&query, from) {
+        Response::Ready(response) => return send_response(socket, response, from).await,
+        Response::Pending(forwarded) => forwarded,
+    };
+
+    let Some(permit) = service.forwarded_queries.take(service.account(listener, from.ip())) else {
+        // Forged queries can use up an endpoint's quota, but not its TCP connections.
+        service.stats.count_throttled();
+        return send_response(socket, query.retry_over_tcp(), from).await;
+    };
+    let socket = Arc::clone(socket);
+    tokio::spawn(async move {
+        send_response(&socket, forwarded.await, from).await;
+        drop(permit);
+    });
+}
+
+async fn back_off(server: &Server, error: &io::Error) {
+    tracing::debug!(address = %server.listener.address, %error, "failed to receive a DNS query");
+    sleep(ERROR_BACKOFF).await;
 }
 
 /// Sends `response`, if there is one. Failures are only logged, because the client can retry.
-async fn send_response(socket: &tokio::net::UdpSocket, response: Option<Vec<u8>>, to: SocketAddr) {
+async fn send_response(socket: &UdpSocket, response: Option<Vec<u8>>, to: SocketAddr) {
     if let Some(response) = response
         && let Err(error) = socket.send_to(&response, to).await
     {
@@ -183,24 +262,30 @@ async fn serve_tcp(server: Server, socket: tokio::net::TcpListener) {
                 let server = server.clone();
                 tokio::spawn(async move {
                     // A timeout or disconnect affects only this client.
-                    let _ = serve_connection(&server, stream, from).await;
-                    drop(permit);
+                    let _ = serve_connection(&server, stream, from, &permit).await;
                 });
             }
-            Err(error) => {
-                tracing::debug!(address = %listener.address, %error, "failed to accept a connection");
-                sleep(ERROR_BACKOFF).await;
-            }
+            Err(error) => back_off(&server, &error).await,
         }
     }
 }
 
 /// Serves the queries on one TCP connection in order.
-async fn serve_connection(server: &Server, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+async fn serve_connection(server: &Server, mut stream: TcpStream, from: SocketAddr, permit: &Permit) -> io::Result<()> {
     loop {
-        let query = timeout(TCP_TIMEOUT, exchange::receive(&mut stream)).await??;
+        let message = timeout(TCP_TIMEOUT, exchange::receive(&mut stream)).await??;
+
+        // A client gets no more turns by opening more connections.
+        let turn = permit.turn.lock().await;
+        yield_now().await;
         let tcp = true;
-        let response = match server.respond(&query, from, tcp) {
+        let response = match server.parse(&message, tcp) {
+            Ok(query) => server.respond(&query, from),
+            Err(Rejected(response)) => Response::Ready(response),
+        };
+        drop((turn, message));
+
+        let response = match response {
             Response::Ready(response) => response,
             Response::Pending(forwarded) => forwarded.await,
         };

@@ -23,11 +23,12 @@ pub(crate) struct Account {
 #[derive(Debug)]
 pub(crate) struct Quota(Mutex<Usage>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Usage {
     free: usize,
     by_network: HashMap<Option<String>, usize>,
     by_account: HashMap<Account, usize>,
+    turns: HashMap<Account, Arc<tokio::sync::Mutex<()>>>,
 }
 
 /// A permit for one operation, released on drop.
@@ -35,11 +36,13 @@ struct Usage {
 pub(crate) struct Permit {
     quota: Arc<Quota>,
     account: Account,
+    /// The lock with which all operations of the account take turns.
+    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Quota {
     pub(crate) fn new(permits: usize) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Usage { free: permits, by_network: HashMap::new(), by_account: HashMap::new() })))
+        Arc::new(Self(Mutex::new(Usage { free: permits, ..Usage::default() })))
     }
 
     /// Acquires a permit. Returns `None` if `account` has used up its share.
@@ -54,7 +57,8 @@ impl Quota {
         usage.free -= 1;
         *usage.by_network.entry(account.network.clone()).or_default() += 1;
         *usage.by_account.entry(account.clone()).or_default() += 1;
-        Some(Permit { quota: Arc::clone(self), account })
+        let turn = Arc::clone(usage.turns.entry(account.clone()).or_default());
+        Some(Permit { quota: Arc::clone(self), account, turn })
     }
 }
 
@@ -64,6 +68,9 @@ impl Drop for Permit {
         usage.free += 1;
         decrement(&mut usage.by_network, &self.account.network);
         decrement(&mut usage.by_account, &self.account);
+        if !usage.by_account.contains_key(&self.account) {
+            usage.turns.remove(&self.account);
+        }
     }
 }
 
@@ -95,5 +102,6 @@ mod tests {
         drop((first, rest));
         let usage = quota.0.lock();
         assert_eq!((usage.free, usage.by_network.len(), usage.by_account.len()), (300, 0, 0));
+        assert!(usage.turns.is_empty());
     }
 }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dns_core::{Client, DockerDirectory, Domain, Overrides, Reply, Table, query_name};
+use dns_core::{Client, DockerDirectory, Domain, Overrides, Query, Reply, Table};
 use model::dns::{DnsEndpoint, DnsListener};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
@@ -93,15 +93,9 @@ impl Service {
     }
 
     /// Decides how to respond to a query received on `listener`.
-    pub(crate) fn respond(
-        self: &Arc<Self>,
-        query: &[u8],
-        listener: &Arc<DnsListener>,
-        from: IpAddr,
-        tcp: bool,
-    ) -> Response {
+    pub(crate) fn respond(self: &Arc<Self>, query: &Arc<Query>, listener: &Arc<DnsListener>, from: IpAddr) -> Response {
         let table = self.table();
-        let reply = dns_core::reply(&table, &self.domain, query, client(&table, listener, from), tcp);
+        let reply = dns_core::reply(&table, &self.domain, query, client(&table, listener, from));
         drop(table);
 
         match reply {
@@ -113,10 +107,10 @@ impl Service {
             Reply::Forward(overrides) => {
                 let service = Arc::clone(self);
                 let listener = Arc::clone(listener);
-                let query = Arc::<[u8]>::from(query);
+                let query = Arc::clone(query);
                 Response::Pending(Box::pin(async move {
-                    let plan = service.plan(&query_name(&query).unwrap_or_default(), &listener, from, tcp, Vec::new());
-                    service.forward(&plan, &service.health, query, tcp, overrides).await
+                    let plan = service.plan(&query, &listener, from, Vec::new());
+                    service.forward(&plan, &service.health, &query, overrides).await
                 }))
             }
         }
@@ -149,14 +143,13 @@ impl Service {
         &self,
         plan: &Plan,
         health: &Arc<Health>,
-        query: Arc<[u8]>,
-        tcp: bool,
+        query: &Query,
         overrides: Overrides,
     ) -> Option<Vec<u8>> {
         let start = Instant::now();
-        let response = failover::forward(plan, health, &self.stats, Arc::clone(&query)).await;
-        let response = overrides.apply(response).or_else(|| dns_core::servfail(&query));
-        let response = if tcp { response } else { response.and_then(|full| dns_core::fit_udp(full, &query)) };
+        let response = failover::forward(plan, health, &self.stats, query.bytes().into()).await;
+        let response = overrides.apply(response).or_else(|| query.servfail());
+        let response = response.and_then(|full| query.fit(full));
 
         self.stats.count_forwarded(response.as_deref(), start.elapsed());
         response
@@ -180,14 +173,8 @@ impl Service {
     }
 
     /// Selects the servers for a client's query. The `preferred` ones precede the default servers.
-    pub(crate) fn plan(
-        &self,
-        name: &str,
-        listener: &DnsListener,
-        from: IpAddr,
-        tcp: bool,
-        preferred: Vec<Target>,
-    ) -> Plan {
+    pub(crate) fn plan(&self, query: &Query, listener: &DnsListener, from: IpAddr, preferred: Vec<Target>) -> Plan {
+        let name = query.name().unwrap_or_default();
         let host = HostResolver::read();
         let table = self.table();
         let own: Vec<&DnsEndpoint> = match sender(&table, listener, from) {
@@ -201,7 +188,7 @@ impl Service {
         let mut targets: Vec<Target> = Vec::new();
         for &address in trusted.iter().chain(&fallback) {
             if may_query(&own, address.ip()) && targets.iter().all(|target| target.address != address) {
-                targets.push(self.target(&table, address, tcp || host.tcp));
+                targets.push(self.target(&table, address, query.is_tcp() || host.tcp));
             }
         }
 

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use explain::Protocol;
 use explain::observation::{Class, Flow, Link};
 use explain::query::Outcome;
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use hickory_proto::serialize::binary::BinDecodable;
 use kernel::Namespace;
 use rustix::event::PollFlags;
 
@@ -163,11 +164,12 @@ fn query(name: Name, kind: RecordType) -> Message {
     message
 }
 
-fn receive(socket: &UdpSocket, deadline: Instant) -> io::Result<Option<Message>> {
+/// Returns the header of the next response. The rest is not decoded, because a container can choose the server.
+fn receive(socket: &UdpSocket, deadline: Instant) -> io::Result<Option<Header>> {
     tap::wait(socket, PollFlags::IN, deadline);
     let mut buffer = [0; 4096];
     match socket.recv(&mut buffer) {
-        Ok(length) => Ok(Message::from_vec(&buffer[..length]).ok()),
+        Ok(length) => Ok(Header::from_bytes(&buffer[..length]).ok()),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
         Err(error) => Err(error),
     }

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use explain::Family;
 use explain::query::{DnsResponse, ResolverConfig};
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use hickory_proto::serialize::binary::BinDecodable;
 use kernel::Namespace;
 use model::ResolvConf;
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags};
@@ -131,9 +132,9 @@ pub(crate) fn query(server: IpAddr, name: &str, family: Family) -> DnsResponse {
     message.add_query(Query::query(name, if family == Family::Ipv4 { RecordType::A } else { RecordType::AAAA }));
 
     match exchange(server, &message) {
-        Ok(response) => match response.metadata.response_code {
+        Ok((header, response)) => match header.metadata.response_code {
             ResponseCode::NoError => {
-                let addresses = response.answers.iter().filter_map(|record| record.data.ip_addr());
+                let addresses = dns_core::answered_addresses(&response).into_iter();
                 DnsResponse::Addresses(
                     addresses.filter(|address| Family::of(*address) == family).take(MAX_ENTRIES).collect(),
                 )
@@ -148,7 +149,7 @@ pub(crate) fn query(server: IpAddr, name: &str, family: Family) -> DnsResponse {
     }
 }
 
-fn exchange(server: IpAddr, query: &Message) -> io::Result<Message> {
+fn exchange(server: IpAddr, query: &Message) -> io::Result<(Header, Vec<u8>)> {
     let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     let bytes = query.to_vec().map_err(|error| io::Error::other(error.to_string()))?;
@@ -160,13 +161,13 @@ fn exchange(server: IpAddr, query: &Message) -> io::Result<Message> {
 }
 
 /// Sends an encoded query once, and waits for a response, which must have `id`.
-fn attempt(socket: &UdpSocket, query: &[u8], id: u16) -> io::Result<Message> {
+fn attempt(socket: &UdpSocket, query: &[u8], id: u16) -> io::Result<(Header, Vec<u8>)> {
     socket.send(query)?;
 
     let mut buffer = [0; 4096];
     let length = socket.recv(&mut buffer)?;
-    match Message::from_vec(&buffer[..length]) {
-        Ok(response) if response.metadata.id == id => Ok(response),
+    match Header::from_bytes(&buffer[..length]) {
+        Ok(header) if header.metadata.id == id => Ok((header, buffer[..length].to_vec())),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }

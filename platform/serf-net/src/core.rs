@@ -18,6 +18,9 @@ use crate::streams::Streams;
 /// Maximum datagrams read per loop iteration, so that UDP cannot starve TCP.
 const MAX_DATAGRAMS_PER_POLL: usize = 512;
 
+/// Maximum connections accepted per loop iteration, so that TCP cannot starve UDP and the timers.
+const MAX_ACCEPTS_PER_POLL: usize = 64;
+
 /// How long to stop accepting connections after an error such as `EMFILE`.
 const ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -193,7 +196,7 @@ impl Core {
     }
 
     pub(crate) fn accept(&mut self) {
-        loop {
+        for _ in 0..MAX_ACCEPTS_PER_POLL {
             match self.sockets.tcp.accept() {
                 Ok((socket, from)) => {
                     let now = self.now();

@@ -55,8 +55,8 @@ impl Lookup<'_> {
     /// Repeats the queries of Trunkline's forwarder, and then those of Docker's, which takes over if that is down.
     fn blame_forwarding(&self, server: IpAddr, symptom: &str) -> Option<Resolution> {
         let is_docker = server == DOCKER_RESOLVER;
+        let servers = super::config(self.case, &Site::host(&self.site.host), self.name)?.servers;
         if !is_docker || !self.config.has_own_forwarders {
-            let servers = super::config(self.case, &Site::host(&self.site.host), self.name)?.servers;
             let from_host: Vec<_> = servers.iter().map(|upstream| (*upstream, true)).collect();
             if let Some(resolution) = self.blame_upstreams(server, &from_host, symptom) {
                 return Some(resolution);
@@ -66,7 +66,10 @@ impl Lookup<'_> {
             }
         }
 
-        if is_docker { self.blame_upstreams(server, &self.config.forwarders, symptom) } else { None }
+        // A container writes its own resolv.conf, so it must not choose where the host sends packets.
+        let mut forwarders = self.config.forwarders.clone();
+        forwarders.retain(|(upstream, from_host)| !from_host || servers.contains(upstream));
+        if is_docker { self.blame_upstreams(server, &forwarders, symptom) } else { None }
     }
 
     /// Queries `upstreams`, each from the host or else from the source, and reports those before the first that works.

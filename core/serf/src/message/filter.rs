@@ -1,5 +1,7 @@
 //! Query filters, which select the members that handle a query.
 
+use std::time::Duration;
+
 use regex::RegexBuilder;
 
 use crate::error;
@@ -9,6 +11,31 @@ use crate::tags::Tags;
 
 /// Memory limit in bytes for compiling an untrusted regular expression.
 const EXPRESSION_LIMIT: usize = 256 << 10;
+
+/// Maximum length of an untrusted regular expression, in bytes. Parsing it is not subject to [`EXPRESSION_LIMIT`].
+const MAX_EXPRESSION_BYTES: usize = 256;
+
+/// The number of regular expressions that a member compiles per second. Each can take milliseconds.
+const EXPRESSIONS_PER_SECOND: u32 = 16;
+
+/// Limits the rate at which received filters are compiled.
+#[derive(Debug, Default)]
+pub(crate) struct ExpressionBudget {
+    second: u64,
+    used: u32,
+}
+
+impl ExpressionBudget {
+    /// Returns whether `filter` may be evaluated at the time `now`, and counts it.
+    pub(crate) fn admit(&mut self, now: Duration, filter: &Filter) -> bool {
+        let Filter::Tag { expression, .. } = filter else { return true };
+        if self.second != now.as_secs() {
+            *self = Self { second: now.as_secs(), used: 0 };
+        }
+        self.used = self.used.saturating_add(1);
+        self.used <= EXPRESSIONS_PER_SECOND && expression.len() <= MAX_EXPRESSION_BYTES
+    }
+}
 
 /// Restricts a query to matching members. A member must match all of a query's filters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,4 +133,14 @@ fn filters_match_by_name_and_tag() {
     for filter in [tag("role", "x"), Filter::Nodes(vec!["a".into()])] {
         assert_eq!(Filter::decode(&filter.encode()), Ok(filter));
     }
+}
+
+#[test]
+fn only_a_few_short_expressions_are_compiled_per_second() {
+    let tag = |expression: &str| Filter::Tag { name: "role".into(), expression: expression.into() };
+    let mut budget = ExpressionBudget::default();
+    assert_eq!((0..1000).filter(|_| budget.admit(Duration::ZERO, &tag("a"))).count(), 16);
+    assert!(budget.admit(Duration::ZERO, &Filter::Nodes(Vec::new())));
+    assert!(budget.admit(Duration::from_secs(1), &tag("a")));
+    assert!(!budget.admit(Duration::from_secs(1), &tag(&"\\w".repeat(1000))));
 }

@@ -14,6 +14,9 @@ pub(crate) const MAX_PARTS: usize = 255;
 /// Maximum nesting depth of compound and compressed messages. Legitimate peers stay below it.
 const MAX_DEPTH: usize = 4;
 
+/// The least that a compressed part takes from a datagram's budget, in bytes. Each one needs a new decoder.
+const MIN_DECOMPRESSION_COST: usize = 4096;
+
 /// Packs up to [`MAX_PARTS`] messages into a compound message. Returns a single message unchanged.
 pub(crate) fn join(messages: &[Vec<u8>]) -> Vec<u8> {
     if let [one] = messages {
@@ -44,8 +47,13 @@ fn walk(bytes: &[u8], depth: usize, budget: &mut usize, visit: &mut dyn FnMut(&[
         Some(&kind::COMPOUND | &kind::COMPRESS) if depth == 0 => error::malformed("message: nested too deeply"),
         Some(&kind::COMPOUND) => parts(&bytes[1..], &mut |part| walk(part, depth - 1, budget, visit)),
         Some(&kind::COMPRESS) => {
-            let plain = lzw::decompress(&bytes[1..], *budget)?;
-            *budget -= plain.len();
+            // A part that fails uses up the budget, because it may have been decompressed up to the limit.
+            let limit = std::mem::take(budget);
+            if limit == 0 {
+                return error::malformed("message: too many compressed parts");
+            }
+            let plain = lzw::decompress(&bytes[1..], limit)?;
+            *budget = limit.saturating_sub(plain.len().max(MIN_DECOMPRESSION_COST));
             walk(&plain, depth - 1, budget, visit)
         }
         Some(_) => {
@@ -76,4 +84,22 @@ fn parts(body: &[u8], visit: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> 
         rest = after;
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_and_tiny_parts_count_against_the_budget() {
+        let count = |parts: &[Vec<u8>]| {
+            let mut visited = 0;
+            let _ = for_each(&join(parts), &mut |_| visited += 1);
+            visited
+        };
+        let tiny = lzw::compress(&[kind::PING]).unwrap();
+        let bomb = lzw::compress(&vec![0; MAX_DECOMPRESSED_BYTES + 1]).unwrap();
+        assert_eq!(count(&[tiny.clone(), bomb, tiny.clone()]), 1);
+        assert_eq!(count(&vec![tiny; MAX_PARTS]), 64);
+    }
 }

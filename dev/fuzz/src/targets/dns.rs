@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ::dns_core::{Client, Domain, Reply, Table, is_response_to, query_name, reply, servfail};
+use ::dns_core::{Client, Domain, Query, Reply, Table, answered_addresses, is_dockers_own, is_response_to, reply};
 use model::EndpointId;
 use model::dns::DnsEndpoint;
 
@@ -22,7 +22,12 @@ pub(super) fn query(input: &[u8]) {
     thread_local!(static TABLE: Table = table());
     let inside = Client::Endpoint { network: "lan", address: IpAddr::from([10, 0, 0, 1]), internal: false };
     for (client, stream) in [(inside, false), (inside, true), (Client::External, false)] {
-        match TABLE.with(|table| reply(table, &Domain::default(), input, client, stream)) {
+        let Ok(query) = Query::parse(input, stream) else { continue };
+        let name = query.name().unwrap_or_default();
+        assert!(name.len() <= 253, "{name:?}");
+        assert!(!name.chars().any(char::is_control), "{name:?}");
+
+        match TABLE.with(|table| reply(table, &Domain::default(), &query, client)) {
             Reply::Answer(answer) => {
                 assert_eq!(answer[..2], input[..2], "response ID does not match the query ID");
                 assert!(
@@ -31,17 +36,18 @@ pub(super) fn query(input: &[u8]) {
                     answer.len()
                 );
                 // The server must ignore responses, or two servers could reply to each other forever.
-                assert_eq!(TABLE.with(|table| reply(table, &Domain::default(), &answer, client, stream)), Reply::Drop);
+                assert!(Query::parse(&answer, stream).is_err_and(|rejected| rejected.0.is_none()));
             }
             Reply::Forward(_) => {
                 assert!(client != Client::External);
-                let answer = servfail(input).unwrap_or_default();
+                let answer = query.servfail().unwrap_or_default();
                 assert!(is_response_to(&answer, input), "response does not match the query");
             }
             Reply::Drop => {}
         }
     }
-    let name = query_name(input).unwrap_or_default();
-    assert!(name.len() <= 253, "{name:?}");
-    assert!(!name.chars().any(char::is_control), "{name:?}");
+
+    // The same bytes could come from an upstream server.
+    assert!(answered_addresses(input).len() <= input.len());
+    is_dockers_own(input);
 }

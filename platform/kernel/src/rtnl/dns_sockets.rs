@@ -17,6 +17,9 @@ pub(super) fn open(at: SocketAddr, directory: Option<&Path>) -> io::Result<Vec<O
     let udp = UdpSocket::bind(if directory.is_some() { (Ipv4Addr::UNSPECIFIED, at.port()).into() } else { at })?;
     // The default buffer holds about 250 queries.
     socket::set_receive_buffer(&udp, 1 << 20)?;
+    // Responses count against the buffer while they wait for a neighbor or in a client's queue, so with the default
+    // size, one client could stop those of all others. This fails in a user namespace.
+    let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(&udp, 4 << 20);
     let tcp = TcpListener::bind(at)?;
     let Some(directory) = directory else { return Ok(vec![udp.into(), tcp.into()]) };
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::UdpSocket;
+use std::io::{Read, Write};
+use std::net::{TcpStream, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -34,12 +35,22 @@ impl<'h> Inside<'h> {
         parse_answer(&self.run(&format!("dig +tries=1 +time=3 @127.0.0.11 {question}")))
     }
 
+    /// Runs `work` on a thread in the container's network namespace.
+    fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let namespace = File::open(format!("/proc/{}/ns/net", self.2)).unwrap();
+        std::thread::scope(|scope| {
+            let thread = scope.spawn(|| {
+                rustix::thread::move_into_link_name_space(namespace.as_fd(), None).unwrap();
+                work()
+            });
+            thread.join().unwrap()
+        })
+    }
+
     /// Looks up `name` from many sockets, as resolvers do. Returns the last address of each answer.
     fn look_up_often(&self, name: &str) -> BTreeSet<Vec<u8>> {
-        let namespace = File::open(format!("/proc/{}/ns/net", self.2)).unwrap();
         let query = fixture::query(name);
-        let client = std::thread::spawn(move || {
-            rustix::thread::move_into_link_name_space(namespace.as_fd(), None).unwrap();
+        self.enter(|| {
             let mut addresses = BTreeSet::new();
             for _ in 0..1000 {
                 let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
@@ -52,8 +63,7 @@ impl<'h> Inside<'h> {
                 addresses.insert(response[length - 4..length].to_vec());
             }
             addresses
-        });
-        client.join().unwrap()
+        })
     }
 
     fn expect(&self, name: &str, expected: &str) {
@@ -108,6 +118,9 @@ fn docker_containers_resolve_names_without_the_dns_flag() {
     let before = hosts.queries("far");
     assert_eq!([web.dig("far"), home.dig("far.wild.test")], ["10.9.0.50", "203.0.113.2"]);
     assert_eq!(hosts.queries("far"), before);
+    // A server may accept updates from the host's address.
+    assert_eq!(home.dig("+opcode=update zone.test"), "NOTIMP");
+    assert_eq!(hosts.queries("zone") + leased.queries("zone"), 0);
     leased.set(Behavior::Truncates);
     assert_eq!([home.dig(WWW), home.dig(WWW)], ["203.0.113.2"; 2]);
     node.check();
@@ -232,4 +245,78 @@ fn redirect_works_with_the_rules_for_a_user_namespace() {
     drop(server);
     until!(web.dig("-b 127.0.0.1#5300 web") == "10.9.0.51");
     node.daemon.launch().unwrap();
+}
+
+/// Builds a query of 64 kB, whose 4,000 names each lead through 8,000 compression pointers.
+fn costly_query() -> Vec<u8> {
+    let pointer = |to: u16| (0xc000 | to).to_be_bytes();
+    // The chain is the data of the first record, and ends at the question's name.
+    let chain = [12].into_iter().chain((28..16_026).step_by(2)).flat_map(pointer);
+    let record = [&pointer(16_026)[..], &[0, 1, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
+
+    let mut query = vec![0, 7, 1, 0, 0, 1, 0x0f, 0xa1, 0, 0, 0, 0, 0, 0, 1, 0, 1];
+    query.extend([0, 0, 10, 0, 1, 0, 0, 0, 0, 0x3e, 0x80]);
+    query.extend(chain.chain(record.repeat(4000)));
+    query
+}
+
+#[test]
+fn container_cannot_make_others_wait_for_the_server() {
+    let (_switch, host, _router) = lan();
+    let upstream = Upstream::start(&host, "127.0.0.1", 1, Behavior::Normal);
+    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    let node = DockerHost::start(&host);
+    let server = DnsServer::start(&node.daemon, &[]).unwrap();
+    node.docker("network create -d trunkline-overlay --ipam-driver trunkline --subnet 10.9.0.0/24 app");
+    let [evil, victim] = ["evil", "victim"].map(|name| Inside::start(&node, "--net app", name));
+    evil.expect(WWW, "203.0.113.1");
+    victim.expect(WWW, "203.0.113.1");
+
+    // All of these queries wait in the socket that the network shares, with the victim's at the end.
+    let signal = |signal| kill_process(Pid::from_raw(server.pid().unwrap() as i32).unwrap(), signal).unwrap();
+    let [flood, lookup] = [&evil, &victim].map(|inside| inside.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()));
+    for socket in [&flood, &lookup] {
+        socket.connect("10.9.0.1:53").unwrap();
+        socket.send(&fixture::query(WWW)).unwrap();
+        socket.recv(&mut [0; 512]).unwrap();
+    }
+    let before = upstream.queries("");
+    signal(Signal::STOP);
+    for _ in 0..1000 {
+        flood.send(&fixture::query("flood.dead.test")).unwrap();
+    }
+    lookup.send(&fixture::query("victim.wild.test")).unwrap();
+    signal(Signal::CONT);
+    let position = testkit::wait_for("the lookup is forwarded", || upstream.position("victim.wild.test"));
+    assert!(position - before < 100, "{position}");
+
+    let query = costly_query();
+    for address in ["127.0.0.11:53", "10.9.0.1:53"] {
+        let mut stream = evil.enter(|| TcpStream::connect(address).unwrap());
+        stream.write_all(&[&(query.len() as u16).to_be_bytes(), &query[..]].concat()).unwrap();
+        let mut start = [0; 6];
+        stream.read_exact(&mut start).unwrap();
+        assert_eq!(start[5] & 0xf, 1, "the response from {address} is not FORMERR");
+    }
+}
+
+#[test]
+fn container_cannot_make_explain_send_queries_from_the_host() {
+    let (_switch, host, router) = lan();
+    host.add_address("eth0", "192.168.1.10/24").unwrap();
+    router.add_address("eth0", "192.168.1.66/24").unwrap();
+    let accomplice = Upstream::start(&router, "192.168.1.66", 66, Behavior::Normal);
+    let _upstream = Upstream::start(&host, "127.0.0.1", 1, fixture::SERVFAIL);
+    set_resolv_conf(&host, "nameserver 127.0.0.1");
+    let node = DockerHost::start(&host);
+    let _server = DnsServer::start(&node.daemon, &[]).unwrap();
+    node.docker("network create -d trunkline-overlay --ipam-driver trunkline --internal --subnet 10.9.0.0/24 jail");
+    node.start_container("--net jail", "evil");
+
+    let forged = "nameserver 127.0.0.11\n# ExtServers: [host(192.168.1.66)]\n# Overrides: [nameservers]";
+    let write = format!("echo '{forged}' > /etc/resolv.conf");
+    assert!(node.dockerd.docker(["exec", "evil", "sh", "-c", &write]).unwrap().success());
+    let report = node.daemon.cli(["explain", "--dns", "evil", "secret.example.test"]).unwrap();
+    assert_eq!(accomplice.queries("secret"), 0);
+    assert!(report.stdout.contains("dns_upstream_failed"), "{report}");
 }

@@ -67,6 +67,11 @@ impl Upstream {
     pub(super) fn queries(&self, part: &str) -> usize {
         self.0.queried.lock().iter().filter(|name| name.contains(part)).count()
     }
+
+    /// Returns the number of queries that arrived before the first one for `name`.
+    pub(super) fn position(&self, name: &str) -> Option<usize> {
+        self.0.queried.lock().iter().position(|queried| queried == name)
+    }
 }
 
 fn serve_udp(socket: Arc<UdpSocket>, state: &Weak<State>) -> Option<()> {
