@@ -1,6 +1,7 @@
 //! Admits the hosts that present a join token. Only members can do this.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use model::ErrorCode;
 use store::Txn;
@@ -21,7 +22,7 @@ use crate::{system, tokens};
 const ATTEMPTS: usize = 100;
 
 /// Checks an application without using its token.
-pub(crate) fn preview(node: &Node, application: &Application) -> Result<Preview> {
+pub(crate) fn preview(node: &Node, application: &Application, from: IpAddr) -> Result<Preview> {
     let (invitation, _) = tokens::read(node, &application.secret)?;
     let state = node.load_roster()?;
     let host = decide(&state, &invitation, application, system::now())?;
@@ -32,10 +33,16 @@ pub(crate) fn preview(node: &Node, application: &Application) -> Result<Preview>
         networks.extend(entries);
     }
 
+    // A host behind NAT stays a client, and may share its address with strangers.
+    let needs_etcd = !host.client_only && state.directory.members.len() < VOTERS && from == application.address;
+    if needs_etcd {
+        node.admit(host.serial, from)?;
+    }
+
     Ok(Preview {
         networks: networks.into_iter().map(|entry| (entry.key, String::from_utf8_lossy(&entry.value).into())).collect(),
-        voters: state.directory.voters().map(|voter| voter.address).collect(),
-        needs_etcd: !host.client_only && state.directory.members.len() < VOTERS,
+        members: state.directory.members.iter().map(|member| member.address).collect(),
+        needs_etcd,
     })
 }
 

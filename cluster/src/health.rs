@@ -306,4 +306,10 @@ impl StoreMonitor for Node {
     fn is_removed(&self) -> bool {
         self.state().host.revoked
     }
+
+    fn is_client(&self) -> bool {
+        let state = self.state();
+        // A member stays a key holder while it is rebuilt.
+        state.joined_as_client || !state.directory.key_holders.contains(&state.host.serial)
+    }
 }

@@ -11,6 +11,7 @@
 //! | `health` | Explains why a member is down, and requests the rebuild of unusable data |
 //! | `redundancy`, `relocation`, `upgrade` | Notice too few voters, new addresses and a new version of etcd |
 //! | `node` | This host's part in the cluster, which it applies to etcd and the store client |
+//! | `firewall` | Decides who may connect to this host's etcd |
 //! | `backup`, `state`, `control` | The backup format, the state file and the protocols between hosts |
 //! | `records`, `plan` | The cluster's records in the store, and the pure membership policy |
 //! | `etcd`, `trust` | The etcd process, and certificates, signatures and join tokens |
@@ -29,6 +30,7 @@ mod commands;
 mod control;
 mod error;
 mod etcd;
+mod firewall;
 mod health;
 mod node;
 mod plan;

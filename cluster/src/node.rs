@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
-use engine::Engine;
+use engine::{Engine, StoreFirewall};
 use model::HostId;
 use parking_lot::Mutex;
 use store::gateway::Gateway;
@@ -20,8 +20,10 @@ use crate::error::{Error, Result};
 use crate::etcd::failures::Failures;
 use crate::etcd::settings::Inputs;
 use crate::etcd::{Etcd, Version};
+use crate::firewall::Firewall;
 use crate::records::{self, Directory, Enrollment, Invitation, Member};
 use crate::state::{Paths, Phase, State};
+use crate::trust::Serial;
 use crate::trust::authority::{Authority, Identity};
 use crate::trust::signed::Signed;
 
@@ -61,8 +63,9 @@ pub(crate) struct Node {
     failures: Mutex<Failures>,
     /// The version that was installed when etcd was last started or exited.
     installed: Mutex<Option<Version>>,
-    /// Lock order: `process`, then `state`.
+    /// Lock order: `process`, `firewall`, `state`.
     process: Mutex<Process>,
+    firewall: Mutex<Firewall>,
     state: Mutex<Arc<State>>,
     /// A member's certificate for the cluster port. It is issued at each start and never saved in the state file.
     server_identity: Mutex<Option<Identity>>,
@@ -84,7 +87,7 @@ pub(crate) fn store_address(endpoints: Vec<store::Endpoint>) -> Address {
 
 impl Node {
     /// Opens the store client. The store need not be reachable.
-    pub(crate) fn open(paths: Paths, mut state: State, etcd: Etcd) -> Result<Self> {
+    pub(crate) fn open(paths: Paths, mut state: State, etcd: Etcd, table: Arc<StoreFirewall>) -> Result<Self> {
         // The agent completes the removals that the previous daemon left unfinished.
         state.must_rotate |= state.removals > 0;
         state.removals = 0;
@@ -106,6 +109,7 @@ impl Node {
             failures: Mutex::default(),
             installed: Mutex::default(),
             process: Mutex::new(Process { pid: None, applied: None, checked: Instant::now(), restart_at: None }),
+            firewall: Mutex::new(Firewall::new(table)),
             state,
             server_identity: Mutex::default(),
             engine: Mutex::default(),
@@ -161,6 +165,7 @@ impl Node {
     /// Stops all further changes. etcd keeps running.
     pub(crate) fn close(&self) {
         let _process = self.process.lock();
+        let _firewall = self.firewall.lock();
         let _state = self.state.lock();
         self.closed.store(true, SeqCst);
         *self.engine.lock() = None;
@@ -328,6 +333,15 @@ impl Node {
         }
     }
 
+    /// Lets a host connect to etcd from `address` for a short time.
+    pub(crate) fn admit(&self, serial: Serial, address: IpAddr) -> Result<()> {
+        let mut firewall = self.firewall.lock();
+        self.ensure_open()?;
+        firewall.add_candidate(serial, address);
+        firewall.sync(&self.state(), self.etcd.users());
+        Ok(())
+    }
+
     /// Starts, reconfigures, restarts or retires etcd, as the state requires.
     pub(crate) fn sync_etcd(&self, restart: Restart) -> Result<()> {
         let mut process = self.process.lock();
@@ -349,6 +363,7 @@ impl Node {
             } else {
                 self.etcd.retire()?;
             }
+            self.firewall.lock().remove();
             process.applied = None;
             *self.server_identity.lock() = None;
             *self.failures.lock() = Failures::default();
@@ -360,6 +375,7 @@ impl Node {
         }
 
         let Some((member, authority)) = membership else { return Ok(()) };
+        self.firewall.lock().sync(&state, self.etcd.users());
         if process.applied.is_none() {
             self.detect_etcd_version();
         }

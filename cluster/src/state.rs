@@ -90,6 +90,12 @@ pub(crate) struct State {
     pub(crate) translated: Option<IpAddr>,
     /// The address from which the members last saw this client connect, if it is behind any other kind of NAT.
     pub(crate) nat: Option<IpAddr>,
+    /// Whether this host joined behind NAT or with a token for a client. Members cannot change this later.
+    #[serde(default)]
+    pub(crate) joined_as_client: bool,
+    /// The address from which each member or candidate last asked to be admitted to this host's etcd.
+    #[serde(default)]
+    pub(crate) sources: BTreeMap<Serial, IpAddr>,
     /// The cluster CA's certificate, in PEM format.
     pub(crate) ca: String,
     pub(crate) identity: Identity,
@@ -137,6 +143,8 @@ impl State {
             phase,
             translated: None,
             nat: None,
+            joined_as_client: false,
+            sources: BTreeMap::new(),
             ca,
             identity,
             host,
@@ -318,6 +326,9 @@ impl State {
         if self.roster.get(&host.serial).is_none_or(|known| host.revoked && !known.revoked) {
             if host.serial == self.host.serial {
                 self.host = host.clone();
+            }
+            if host.revoked {
+                self.sources.remove(&host.serial);
             }
             self.roster.insert(host.serial, host);
         }

@@ -776,6 +776,11 @@ impl Engine {
         registration::set_address(&self.cx, &self.managers, vtep, local, gossip);
     }
 
+    /// Brings all networks up to date without waiting for the next audit, after this host's role has changed.
+    pub fn reconcile(&self) {
+        repair::reconcile_all(&self.cx, &self.managers);
+    }
+
     /// Lists the DNS names of the endpoints of all hosts.
     pub fn names(&self) -> Vec<NameView> {
         names::list(&self.cx)

@@ -9,6 +9,8 @@ use ipnet::IpNet;
 use model::view::Finding;
 use store::Store;
 
+use crate::nftables::store::StoreFirewall;
+
 /// The settings passed to [`Engine::open`](crate::Engine::open).
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
@@ -31,7 +33,8 @@ pub struct EngineConfig {
     /// in them.
     pub host_access: Vec<IpNet>,
     /// Whether this host also takes part in the `host_access` of other hosts' overlays if their subnets are private.
-    pub auto_host_access: bool,
+    /// If `None`, it does unless it is a [client](StoreMonitor::is_client).
+    pub auto_host_access: Option<bool>,
     /// The cluster's shared store, or `None` on a standalone host.
     pub shared: Option<Arc<dyn Store>>,
     /// Whether the shared store is that of a managed cluster, which encrypts overlays by default.
@@ -44,6 +47,8 @@ pub struct EngineConfig {
     pub last_underlay_mtu: Option<u32>,
     /// Reports on the store's servers, if Trunkline runs them.
     pub store_monitor: Option<Arc<dyn StoreMonitor>>,
+    /// The table in front of those servers, which the engine repairs and reports.
+    pub store_firewall: Option<Arc<StoreFirewall>>,
     /// The [credential](model::Host::credential) that this host publishes in its record.
     pub credential: Option<String>,
     /// The settings for encrypted overlays.
@@ -91,13 +96,14 @@ impl EngineConfig {
             egress_pool: None,
             route_table: Self::DEFAULT_ROUTE_TABLE,
             host_access: Vec::new(),
-            auto_host_access: true,
+            auto_host_access: None,
             shared: None,
             is_managed: false,
             host: HostConfig { name: "localhost".into(), vtep: None, gossip: None },
             local_address: None,
             last_underlay_mtu: None,
             store_monitor: None,
+            store_firewall: None,
             credential: None,
             services: Vec::new(),
             rootless: Vec::new(),
@@ -129,6 +135,9 @@ pub trait StoreMonitor: std::fmt::Debug + Send + Sync {
 
     /// Returns whether this host has proof that it was removed from the cluster. It can then no longer read the store.
     fn is_removed(&self) -> bool;
+
+    /// Returns whether this host is a client, or joined as one that cannot become a member.
+    fn is_client(&self) -> bool;
 }
 
 /// The name and addresses that a host advertises to the cluster.

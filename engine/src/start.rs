@@ -138,7 +138,7 @@ pub(crate) fn wire(
     let repairs = Arc::default();
     let cx = Context {
         config: settings,
-        nftables: Nftables::new(Arc::clone(&kernel), Arc::clone(&repairs)),
+        nftables: Nftables::new(Arc::clone(&kernel), Arc::clone(&repairs), config.store_firewall.as_deref()),
         repairs,
         kernel,
         store,

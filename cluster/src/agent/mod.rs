@@ -7,6 +7,7 @@ mod follower;
 pub(crate) mod maintenance;
 mod queries;
 mod requests;
+mod sources;
 mod standby;
 mod view;
 
@@ -54,6 +55,7 @@ impl Agent {
         agent.spawn("cluster-tasks", move |shared| maintenance::run(shared, port))?;
         agent.spawn("cluster-follow", follower::run)?;
         agent.spawn("cluster-members", coordinator::run)?;
+        agent.spawn("cluster-sources", sources::run)?;
         Ok(agent)
     }
 

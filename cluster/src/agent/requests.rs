@@ -4,6 +4,7 @@
 //! matter which host of the cluster delivers it.
 
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ use crate::control::{ClusterUpdate, Request, client, server};
 use crate::error::{Error, Result};
 use crate::etcd::Version;
 use crate::node::{Node, Restart};
-use crate::records::{Directory, Enrollment};
+use crate::records::{Directory, Enrollment, Member};
 use crate::trust::authority::Authority;
 use crate::trust::signed::{Signed, Unverified};
 use crate::trust::{Serial, tls};
@@ -30,6 +31,7 @@ use crate::{PEER_PORT, STORE_PORT, admission, health, removal};
 
 /// How long a host listens on etcd's ports after a probe.
 const PORT_TEST_TIME: Duration = Duration::from_secs(10);
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The cluster port, and the connections that take its place if other hosts cannot reach it.
 pub(super) struct Port {
@@ -113,13 +115,13 @@ impl Handler for Requests {
         Ok((&self.relay, caller))
     }
 
-    fn handle(&self, caller: Option<Serial>, request: Request) -> Result<Value> {
+    fn handle(&self, caller: Option<Serial>, from: IpAddr, request: Request) -> Result<Value> {
         let node = &*self.node;
         let state = self.node.state();
         let revocation = caller.and_then(|serial| state.roster.get(&serial)).filter(|host| host.revoked);
 
         let response = match (request, caller, revocation) {
-            (Request::Preview(application), ..) => to_value(admission::preview(node, &application)?),
+            (Request::Preview(application), ..) => to_value(admission::preview(node, &application, from)?),
             (Request::Join(application), ..) => {
                 let _turn = self.admitting.lock();
                 to_value(admission::admit(node, &application)?)
@@ -148,6 +150,7 @@ impl Handler for Requests {
                 to_value(removal::remove_enrolled(node, &host)?)
             }
             (Request::Probe { directory, etcd }, ..) => to_value(self.probe(directory, etcd)?),
+            (Request::Admit, Some(serial), _) => to_value(self.admit(serial, from)?),
             (Request::PingEtcd, ..) => to_value(state.own_member().is_some_and(|own| node.etcd_responds(own))),
             (Request::Diagnose, ..) => to_value(health::diagnose(node)),
             (Request::AddMember { directory, authority }, ..) => to_value(self.add_member(directory, authority)?),
@@ -171,6 +174,34 @@ impl Requests {
         Err(Error::new(ErrorCode::ClusterUnreachable, message))
     }
 
+    /// Admits a member or a candidate to etcd, and remembers its address for as long as it is a member.
+    fn admit(&self, serial: Serial, from: IpAddr) -> Result<()> {
+        let (host, _) = self.enrollment(serial)?;
+        // A client becomes a member if it recovers the store from a backup.
+        if host.client_only && self.node.state().directory.member(serial).is_none() {
+            return Err(Error::new(ErrorCode::PermissionDenied, "a client cannot connect to etcd"));
+        }
+
+        self.node.admit(serial, from)?;
+        self.node.update(|state| {
+            state.sources.insert(serial, from);
+        })
+    }
+
+    /// Checks that this host reaches the etcd of `voter`.
+    fn probe_voter(&self, voter: &Member) -> Result<()> {
+        let is_admitted = self.node.member(voter)?.call::<()>(&Request::Admit, ADMIT_TIMEOUT).is_ok();
+        for port in [STORE_PORT, PEER_PORT] {
+            match client::try_connect(voter.address, port) {
+                Ok(_) => {}
+                // The voter's daemon may be down. Until it returns, Raft uses the connections that its etcd opens.
+                Err(error) if error.kind() == ErrorKind::ConnectionRefused && !is_admitted => {}
+                Err(error) => return Err(client::connect_error(voter.address, port, error.kind())),
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that this host can run etcd and reach the members.
     fn probe(&self, directory: Unverified, etcd: Version) -> Result<()> {
         // A host that has just lost its membership must first stop its old etcd.
@@ -189,8 +220,7 @@ impl Requests {
         }
 
         for voter in state.directory.voters() {
-            client::connect(voter.address, STORE_PORT)?;
-            client::connect(voter.address, PEER_PORT)?;
+            self.probe_voter(voter)?;
         }
         if let Some(free) = self.node.etcd_files().free_mib()
             && free < health::NEW_MEMBER_MIB
@@ -217,7 +247,8 @@ impl Requests {
         }
 
         let directory = directory.verify::<Directory>(ca)?;
-        if self.node.state().authority.is_none() {
+        let is_new = self.node.state().authority.is_none();
+        if is_new {
             // etcd must know every revocation before it accepts its first client.
             self.node.load_roster()?;
         }
@@ -227,6 +258,13 @@ impl Requests {
             state.merge_directory(directory);
             state.authority = Some(authority);
         })?;
-        self.node.sync_etcd(Restart::Staggered)
+        self.node.sync_etcd(Restart::Staggered)?;
+
+        // Unlike a client, a member joins overlays with host access.
+        if is_new {
+            let (engine, _) = self.node.engine()?;
+            engine.reconcile();
+        }
+        Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Prepares `join`: checks everything that can fail, and only then uses the token.
 
-use std::io::{self, ErrorKind};
-use std::net::{IpAddr, UdpSocket};
+use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use model::ErrorCode;
@@ -21,7 +21,6 @@ use crate::trust::token::Token;
 use crate::{CLUSTER_PORT, STORE_PORT, system};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const DISCARD_PORT: u16 = 9;
 
 pub(super) fn join(cluster: &Cluster, token: &Token, advertised: Advertised) -> Result<()> {
     let Advertised { address, local } = advertised;
@@ -43,9 +42,8 @@ pub(super) fn join(cluster: &Cluster, token: &Token, advertised: Advertised) -> 
         let preview: Preview = member.call(&Request::Preview(application.clone()), REQUEST_TIMEOUT)?;
         Ok((member, preview))
     })?;
-    // A host behind NAT stays a client, whatever its token allows.
     let nat = relay::reflect(&member)?.filter(|public| *public != address);
-    check(cluster, Preview { needs_etcd: preview.needs_etcd && nat.is_none(), ..preview })?;
+    check(cluster, preview)?;
 
     let Admission { ca, certificate, host, directory } = member.call(&Request::Join(application), REQUEST_TIMEOUT)?;
     if authority::fingerprint(&ca)? != token.ca_hash {
@@ -55,7 +53,8 @@ pub(super) fn join(cluster: &Cluster, token: &Token, advertised: Advertised) -> 
     let host = host.verify(&ca)?;
     let directory = directory.verify(&ca)?;
     let state = State::new(Phase::Joining, ca, Identity { certificate, key }, host, directory);
-    State { translated: advertised.translated(), nat, ..state }.save(&cluster.paths)
+    let joined_as_client = nat.is_some() || state.host.client_only;
+    State { translated: advertised.translated(), nat, joined_as_client, ..state }.save(&cluster.paths)
 }
 
 /// Tries all of a token's addresses at once, and returns those that accept connections on the cluster port.
@@ -94,15 +93,7 @@ fn reachable(token: &Token) -> Result<Vec<IpAddr>> {
 
 /// Returns whether the kernel routes `address` to this host.
 fn is_local(address: IpAddr) -> bool {
-    source_for(address).is_ok_and(|source| source == address)
-}
-
-/// Returns the source address of packets to `address`. Connecting a UDP socket sends no packets.
-fn source_for(address: IpAddr) -> io::Result<IpAddr> {
-    let any = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0u16; 8]) };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect((address, DISCARD_PORT))?;
-    Ok(socket.local_addr()?.ip())
+    client::source_for(address).is_ok_and(|source| source == address)
 }
 
 /// Returns the key for this host's first certificate. It is saved, so that an interrupted join can be repeated.
@@ -121,7 +112,7 @@ fn check(cluster: &Cluster, preview: Preview) -> Result<()> {
     if preview.needs_etcd {
         let alternative = "or join with a token from `trunkline cluster token --client-only`";
         Version::installed().map_err(|error| Error::new(error.code, format!("{error}, {alternative}")))?;
-        client::first_response(&preview.voters, |voter| client::connect(*voter, STORE_PORT))?;
+        client::first_response(&preview.members, |member| client::connect(*member, STORE_PORT))?;
     }
 
     let networks = preview.networks.into_iter().map(|(key, value)| Entry { key, value: value.into(), revision: 0 });

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use engine::{Engine, StoreMonitor};
+use engine::{Engine, StoreFirewall, StoreMonitor};
 use model::ErrorCode;
 use model::cluster::{ClusterView, JoinToken, Outcome, RecoverRequest, SwitchError, TokenRequest, TokenView};
 use parking_lot::Mutex;
@@ -82,6 +82,7 @@ pub struct Cluster {
     paths: Paths,
     /// The embedded store.
     local: Arc<dyn Store>,
+    firewall: Arc<StoreFirewall>,
     node: Mutex<Option<Arc<Node>>>,
     agent: Mutex<Option<Agent>>,
     queries: Mutex<Option<queries::Running>>,
@@ -97,11 +98,17 @@ impl std::fmt::Debug for Cluster {
 
 impl Cluster {
     /// Creates the handle. A command calls `request_switch` when the daemon must restart its engine.
-    pub fn new(settings: Settings, local: Arc<dyn Store>, request_switch: impl Fn() + Send + Sync + 'static) -> Self {
+    pub fn new(
+        settings: Settings,
+        local: Arc<dyn Store>,
+        firewall: StoreFirewall,
+        request_switch: impl Fn() + Send + Sync + 'static,
+    ) -> Self {
         Self {
             paths: Paths::new(&settings.state_dir),
             settings,
             local,
+            firewall: Arc::new(firewall),
             node: Mutex::default(),
             agent: Mutex::default(),
             queries: Mutex::default(),
@@ -140,6 +147,11 @@ impl Cluster {
     /// Returns the source of the next engine's findings about the store's members. Call this after [`Cluster::resume`].
     pub fn monitor(&self) -> Option<Arc<dyn StoreMonitor>> {
         self.node.lock().clone().map(|node| node as _)
+    }
+
+    /// Returns the table in front of etcd, which the engine must maintain.
+    pub fn firewall(&self) -> Arc<StoreFirewall> {
+        Arc::clone(&self.firewall)
     }
 
     /// Returns whether this host is in a managed cluster.

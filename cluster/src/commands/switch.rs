@@ -15,6 +15,7 @@ use crate::agent::maintenance;
 use crate::commands::Cluster;
 use crate::error::{Error, Result};
 use crate::etcd::Etcd;
+use crate::firewall::Firewall;
 use crate::node::{Node, Restart};
 use crate::records::{self, Member};
 use crate::state::{Phase, State};
@@ -36,13 +37,14 @@ pub(super) fn resume(cluster: &Cluster) -> Result<(Option<Arc<Node>>, Option<Err
         if let Phase::Leaving { was_last } = phase {
             engine::transfer::to_standalone(&*cluster.local, was_last)?;
             cluster.etcd().erase()?;
+            Firewall::new(cluster.firewall()).remove();
             system::ignore_missing(fs::remove_dir_all(&cluster.paths.root))
                 .map_err(Error::io("remove", &cluster.paths.root))?;
             tracing::info!("left the cluster");
             break;
         }
 
-        let node = Node::open(cluster.paths.clone(), state, cluster.etcd())?;
+        let node = Node::open(cluster.paths.clone(), state, cluster.etcd(), cluster.firewall())?;
         let outcome = match phase {
             Phase::Founding { recovering, was_standalone } if failure.is_none() => {
                 found(cluster, &node, recovering, was_standalone)
@@ -171,6 +173,7 @@ fn carry_over(cluster: &Cluster, node: &Node) -> Result<()> {
 /// The failure may be only a timeout, so etcd's data and the state file are renamed instead of deleted.
 fn roll_back(cluster: &Cluster) -> Result<()> {
     cluster.etcd().retire()?;
+    Firewall::new(cluster.firewall()).remove();
     let paths = &cluster.paths;
     system::archive(&paths.state())?;
 

@@ -1,7 +1,7 @@
 //! Sends requests to another host's cluster port.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::trust::authority::{Details, Identity, MEMBER_NAME};
 use crate::trust::{Serial, authority, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const DISCARD_PORT: u16 = 9;
 /// Large enough for the records of thousands of networks.
 const MAX_RESPONSE_BYTES: u32 = 32 << 20;
 
@@ -123,6 +124,14 @@ pub(crate) fn try_connect(address: IpAddr, port: u16) -> io::Result<TcpStream> {
     TcpStream::connect_timeout(&SocketAddr::new(address, port), CONNECT_TIMEOUT)
 }
 
+/// Returns the source address of packets to `address`. Connecting a UDP socket sends no packets.
+pub(crate) fn source_for(address: IpAddr) -> io::Result<IpAddr> {
+    let any = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0u16; 8]) };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect((address, DISCARD_PORT))?;
+    Ok(socket.local_addr()?.ip())
+}
+
 pub(crate) fn connect_error(address: IpAddr, port: u16, cause: io::ErrorKind) -> Error {
     let hint = format!("check that Trunkline is running there and that TCP port {port} is open");
     let address = SocketAddr::new(address, port);
@@ -160,7 +169,7 @@ mod tests {
             tls::server(&self.0.cluster.certificate, &self.1)
         }
 
-        fn handle(&self, _: Option<Serial>, _: Request) -> Result<serde_json::Value> {
+        fn handle(&self, _: Option<Serial>, _: IpAddr, _: Request) -> Result<serde_json::Value> {
             Ok(self.2.fetch_add(1, SeqCst).into())
         }
     }

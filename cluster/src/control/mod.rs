@@ -44,6 +44,8 @@ pub(crate) enum Request {
     /// Asks whether the host can run etcd together with the members. If so, it listens on etcd's ports for a moment,
     /// so that the caller can test them.
     Probe { directory: Unverified, etcd: Version },
+    /// Asks a member to let the caller's source address connect to its etcd. The caller must be or become a member.
+    Admit,
     /// Asks a member why its etcd is down. Returns a `Fault`, or null if it knows of none.
     Diagnose,
     /// Asks a member whether its etcd responds.
@@ -69,8 +71,8 @@ pub(crate) struct Application {
 pub(crate) struct Preview {
     /// The keys and values of the cluster's network and policy records.
     pub(crate) networks: Vec<(String, String)>,
-    /// The addresses of the voters.
-    pub(crate) voters: Vec<IpAddr>,
+    /// The addresses of the members. If `needs_etcd` is set, the one that responded admits the host to its etcd.
+    pub(crate) members: Vec<IpAddr>,
     /// Whether the cluster would make the host a member.
     pub(crate) needs_etcd: bool,
 }

@@ -53,7 +53,8 @@ pub(crate) trait Handler: Send + Sync + 'static {
     }
 
     /// Handles a request. `caller` is the serial number of the client's verified certificate, if it sent one.
-    fn handle(&self, caller: Option<Serial>, request: Request) -> Result<serde_json::Value>;
+    /// `from` is its source address.
+    fn handle(&self, caller: Option<Serial>, from: IpAddr, request: Request) -> Result<serde_json::Value>;
 }
 
 /// The listening cluster port. Dropping it closes the port, but does not wait for requests in progress.
@@ -183,6 +184,7 @@ fn serve(
     clients: &Mutex<Clients>,
     pending: Arc<TcpStream>,
 ) -> io::Result<()> {
+    let from = socket.peer_addr()?.ip().to_canonical();
     let mut config = handler.tls().map_err(io::Error::other)?;
     if handler.queries().is_some() {
         config.alpn_protocols.push(query::PROTOCOL.to_vec());
@@ -223,7 +225,7 @@ fn serve(
     drop(pending);
 
     let response = match serde_json::from_slice(&request) {
-        Ok(request) => handler.handle(caller, request),
+        Ok(request) => handler.handle(caller, from, request),
         Err(error) => Err(Error::from(error)),
     };
     stream.sock.reset(RESPONSE_TIMEOUT);

@@ -2,15 +2,12 @@
 //!
 //! Only etcd's own last words count as a verdict on its data. Anything unknown is reported, and never repaired.
 
+use crate::etcd::log::{BAD_SETTING, START};
 use crate::etcd::settings::SKIPPED_VERSION;
 
-/// etcd logs this for each of its settings whenever it starts.
-const START: &str = "recognized and used environment variable";
 /// The beginnings of the lines with which Go's runtime and etcd's logger end the process.
 const FATAL: [&str; 5] =
     ["panic: ", "fatal error: ", "unexpected fault address", r#"{"level":"panic""#, r#"{"level":"fatal""#];
-/// etcd exits after this line, although it is only a warning.
-const BAD_SETTING: &str = r#""msg":"failed to verify flags""#;
 const NO_SPACE: [&str; 2] = ["no space left on device", "disk quota exceeded"];
 /// Errors of bbolt, and of etcd's packages `wal`, `snap` and `raft`, about the contents of their files.
 const DAMAGED: [&str; 14] = [
@@ -118,8 +115,8 @@ mod tests {
             (fatal("listen tcp 10.0.0.1:7949: bind: cannot assign requested address"), Some(Other)),
             (fatal("membership: too many learner members in cluster"), Some(Incompatible)),
             (fatal(r#"version \"3.7.0\" is not supported"#), Some(Incompatible)),
-            (format!(r#"{{"level":"warn",{BAD_SETTING},"error":"{SKIPPED_VERSION}"}}"#), Some(Incompatible)),
-            (format!(r#"{{"level":"warn",{BAD_SETTING},"error":"invalid value"}}"#), Some(Other)),
+            (format!(r#"{{"level":"warn","msg":"{BAD_SETTING}","error":"{SKIPPED_VERSION}"}}"#), Some(Incompatible)),
+            (format!(r#"{{"level":"warn","msg":"{BAD_SETTING}","error":"invalid value"}}"#), Some(Other)),
             (format!("unrecognized environment variable ETCD_MAX_LEARNERS={SKIPPED_VERSION}"), None),
             (fatal("open data/member/snap/db: permission denied"), Some(Other)),
             (r#"{"level":"warn","msg":"rejected connection","server-name":"crc mismatch"}"#.into(), None),

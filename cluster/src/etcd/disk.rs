@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::Deserialize;
 
+use crate::etcd::log::SLOW_SYNC;
 use crate::system;
 
-const WARNING: &str = "slow fdatasync";
 /// The seconds for which a warning counts.
 const WINDOW: u64 = 60;
 /// The total time of the slow syncs at which the disk counts as slow. Any disk has an occasional short stall.
@@ -47,9 +47,9 @@ fn longest_in(log: &str, now: u64) -> Option<Duration> {
     let window = system::timestamp(now.saturating_sub(WINDOW)).to_string()..system::timestamp(now + 1).to_string();
     let syncs: Vec<Duration> = log
         .lines()
-        .filter(|line| line.contains(WARNING))
+        .filter(|line| line.contains(SLOW_SYNC))
         .filter_map(|line| serde_json::from_str::<Warning>(line).ok())
-        .filter(|warning| warning.msg == WARNING && window.contains(&warning.ts))
+        .filter(|warning| warning.msg == SLOW_SYNC && window.contains(&warning.ts))
         .filter_map(|warning| parse_duration(&warning.took))
         .collect();
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     fn line((time, took): &(&str, &str)) -> String {
-        format!(r#"{{"level":"warn","ts":"1970-01-01T00:{time}.123456Z","msg":"{WARNING}","took":"{took}"}}"#)
+        format!(r#"{{"level":"warn","ts":"1970-01-01T00:{time}.123456Z","msg":"{SLOW_SYNC}","took":"{took}"}}"#)
     }
 
     #[test]

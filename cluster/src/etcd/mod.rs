@@ -6,10 +6,12 @@
 pub(crate) mod crash;
 mod disk;
 pub(crate) mod failures;
+mod log;
 mod process;
 pub(crate) mod settings;
 mod tree;
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -141,6 +143,11 @@ impl Etcd {
         let path = self.directory.join("data/member/snap/db");
         let database = read_untrusted(&path).map_err(Error::io("read", &path))?;
         Ok(store::read_etcd_database(&database, store::DEFAULT_PREFIX)?)
+    }
+
+    /// Returns the IDs of the users that connect to etcd: root, the daemon's and etcd's own.
+    pub(crate) fn users(&self) -> BTreeSet<u32> {
+        [0, Account::current().uid, self.account.uid].into()
     }
 
     pub(crate) fn directory(&self) -> &Path {

@@ -1,7 +1,7 @@
 //! Starts and stops the etcd process, through systemd or directly.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command};
@@ -11,8 +11,8 @@ use model::{ErrorCode, Installation};
 use rustix::process::{Pid, Signal, getegid, geteuid, kill_process};
 
 use crate::error::{Error, Result};
-use crate::etcd::Etcd;
 use crate::etcd::crash::Crash;
+use crate::etcd::{Etcd, log};
 use crate::system;
 
 pub(super) const ENVIRONMENT_FILE: &str = "etcd.env";
@@ -20,9 +20,6 @@ pub(super) const LOG_FILE: &str = "etcd.log";
 const PID_FILE: &str = "etcd.pid";
 /// Size at which the log of a detached etcd is emptied.
 const MAX_LOG_BYTES: u64 = 8 << 20;
-/// How much of the log's end is searched for a crash, in bytes and in lines. Go prints the stacks of all goroutines.
-const LOG_TAIL_BYTES: u64 = 256 << 10;
-const LOG_TAIL_LINES: &str = "3000";
 
 const UNIT: &str = "trunkline-store.service";
 /// The symbolic link through which the unit finds the store directory.
@@ -120,16 +117,13 @@ impl Etcd {
         self.slow_syncs.longest(|| self.read_log())
     }
 
-    /// Returns the end of etcd's log, which is empty if it cannot be read.
+    /// Returns etcd's own lines at the end of its log, or none if that cannot be read.
     fn read_log(&self) -> String {
-        if self.runner == Runner::Systemd {
-            let arguments = ["--boot", "--all", "--output=cat", "--lines", LOG_TAIL_LINES, "--unit", UNIT];
-            return output("journalctl", &arguments);
-        }
-
-        let mut tail = Vec::new();
-        let _ = read_tail(&self.directory.join(LOG_FILE), &mut tail);
-        String::from_utf8_lossy(&tail).into_owned()
+        let lines = match self.runner {
+            Runner::Systemd => log::from_journal(UNIT),
+            Runner::Detached => log::from_file(&self.directory.join(LOG_FILE)),
+        };
+        lines.unwrap_or_default()
     }
 
     /// Starts etcd unless it is running. Does not wait until it serves requests.
@@ -179,15 +173,6 @@ impl Etcd {
         let pid: i32 = text.trim().parse().ok()?;
         if pid > 1 { Pid::from_raw(pid) } else { None }
     }
-}
-
-/// Appends the end of the log at `path` to `tail`.
-fn read_tail(path: &Path, tail: &mut Vec<u8>) -> io::Result<()> {
-    let mut log = File::open(path)?;
-    let start = log.metadata()?.len().saturating_sub(LOG_TAIL_BYTES);
-    log.seek(SeekFrom::Start(start))?;
-    log.take(LOG_TAIL_BYTES).read_to_end(tail)?;
-    Ok(())
 }
 
 /// Spawns etcd unless it is running.

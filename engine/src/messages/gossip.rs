@@ -35,6 +35,11 @@ pub trait Gossip: Send + Sync + std::fmt::Debug {
 
     /// Queries all members and returns the first response, or `None` on timeout.
     fn query(&self, name: &str, payload: &[u8], timeout: Duration) -> Option<Vec<u8>>;
+
+    /// Returns the reason why the transport has failed to start, with a hint.
+    fn failure(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Holds the gossip transport, which is attached after startup, and the sequence number of the last event sent.

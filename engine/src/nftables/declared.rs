@@ -1,16 +1,22 @@
 //! Keeps one table, its gate, and its accept rules in the host's other firewalls in line with its declaration.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use kernel::{Error, ForwardingStatus, Kernel, Netns};
 use model::{FindingCode, LinkName, Problem};
+use parking_lot::Mutex;
 use plan::nft::{Element, Observed, Table};
 
 use crate::messages::findings::AUTO_REPAIR_HINT;
 
 /// Maximum consecutive attempts to restore accept rules before leaving them to the next audit.
 const MAX_RESTORE_ATTEMPTS: u32 = 5;
+
+/// The state of one table, which is locked while the kernel is called. Taken after the managers' locks, and before the
+/// registry lock.
+pub(super) type Slot = Arc<Mutex<Option<Declared>>>;
 
 /// A table's desired state, and what is known about the kernel's.
 pub(super) struct Declared {

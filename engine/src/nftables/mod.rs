@@ -4,6 +4,7 @@
 //! that the kernel still has what they last sent. Audits and `check` compare the two.
 
 mod declared;
+pub(crate) mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use parking_lot::Mutex;
 use plan::nft::{Element, Table};
 
 use crate::messages::repairs::RepairLog;
-use crate::nftables::declared::Declared;
+use crate::nftables::declared::{Declared, Slot};
+use crate::nftables::store::StoreFirewall;
 
 /// The object with which a table is audited and reported.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,10 +42,6 @@ impl Owner {
     }
 }
 
-/// The state of one table, which is locked while the kernel is called. Taken after the managers' locks, and before the
-/// registry lock.
-type Slot = Arc<Mutex<Option<Declared>>>;
-
 /// The declared tables, by owner and name.
 pub(crate) struct Nftables {
     kernel: Arc<dyn Kernel>,
@@ -52,8 +50,12 @@ pub(crate) struct Nftables {
 }
 
 impl Nftables {
-    pub(crate) fn new(kernel: Arc<dyn Kernel>, repairs: Arc<RepairLog>) -> Self {
-        Self { kernel, repairs, slots: Mutex::default() }
+    pub(crate) fn new(kernel: Arc<dyn Kernel>, repairs: Arc<RepairLog>, store: Option<&StoreFirewall>) -> Self {
+        let mut slots = BTreeMap::new();
+        if let Some(store) = store {
+            slots.insert((Owner::Host, plan::nft::store::NAME.to_owned()), Arc::clone(&store.slot));
+        }
+        Self { kernel, repairs, slots: Mutex::new(slots) }
     }
 
     /// Makes the kernel's table match `table`, and keeps it that way. Runs `nft` only if the rules differ. After an

@@ -60,8 +60,9 @@ pub struct Config {
     pub keyring: Option<PathBuf>,
     /// Additional subnets in which networks created by other hosts may assign this host a host access address.
     pub host_access: Vec<IpNet>,
-    /// Whether this host joins other hosts' overlays that have host access and private subnets.
-    pub auto_host_access: bool,
+    /// Whether this host joins other hosts' overlays that have host access and private subnets. If `None`, it does
+    /// unless it is a client of a managed cluster.
+    pub auto_host_access: Option<bool>,
     /// Settings for encrypted overlays.
     pub wireguard: engine::WireguardConfig,
     /// Whether root on other hosts may capture the packets of this host's containers.
@@ -221,7 +222,7 @@ impl Config {
             dns_listen: parse_dns_listen(layers)?,
             wireguard: wireguard::load(layers, &state_dir)?,
             remote_capture: layers.parse_value("remote_capture", |l| &l.remote_capture, boolean)?.unwrap_or(false),
-            auto_host_access: layers.parse_value("auto_host_access", |l| &l.auto_host_access, boolean)?.unwrap_or(true),
+            auto_host_access: layers.parse_value("auto_host_access", |l| &l.auto_host_access, boolean)?,
             metrics_endpoints: layers.parse_value("metrics_endpoints", |l| &l.metrics_endpoints, count)?.unwrap_or(0),
             docker_plugins: layers.value(|l| &l.docker_plugins),
             docker_socket: layers.optional_socket(|l| &l.docker_socket, "/run/docker.sock".into()),

@@ -7,6 +7,7 @@ mod backoff;
 mod hosts;
 mod membership;
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -23,7 +24,7 @@ use crate::config::{Bind, Config};
 use crate::vtep::{self, Address};
 use crate::{Error, peer_checks};
 
-/// Delay before retrying a switch to a new local address.
+/// Delay before another attempt to start the transport.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum wait for a gossip event before checking for shutdown, a new signing key or a new local address.
@@ -64,12 +65,15 @@ fn is_pending(local: IpAddr) -> bool {
 }
 
 /// Verifies that the gossip address can be bound, so that startup can fail early. Returns the advertised address.
+///
+/// A port that is in use must not stop the daemon, because any local user can take it during a restart.
 pub(crate) fn check_bind_address(config: &Config, own: &Address) -> Result<SocketAddr, Error> {
     let (address, advertised) = sockets(bind_setting(config), (own.advertised, own.local));
-    let failed = |protocol, source| serf_net::Error::Bind { protocol, address, source };
-    if !is_pending(own.local) {
-        TcpListener::bind(address).map_err(|source| failed("TCP", source))?;
-        UdpSocket::bind(address).map_err(|source| failed("UDP", source))?;
+    if !is_pending(own.local)
+        && let Err(source) = TcpListener::bind(address)
+        && source.kind() != ErrorKind::AddrInUse
+    {
+        return Err(serf_net::Error::Bind { protocol: "TCP", address, source }.into());
     }
     Ok(advertised)
 }
@@ -99,16 +103,19 @@ pub(crate) fn start(
     kernel: Arc<dyn Kernel>,
 ) -> Result<GossipService, Error> {
     let key = engine.gossip_key();
-    let (bound, transport, events) = if is_pending(address.local) {
+    let membership = Arc::new(Membership::default());
+    let own = (address.advertised, address.local);
+    let mut events = None;
+    if is_pending(address.local) {
         tracing::warn!(address = %address.local, "this host's address is not assigned yet; continuing without it");
-        (None, None, None)
     } else {
-        let own = (address.advertised, address.local);
-        let (transport, events) = transport(config, own, key)?;
-        (Some(own), Some(transport), Some(events))
-    };
+        match membership.replace(|| transport(config, own, key)) {
+            Err(Error::Gossip(serf_net::Error::Bind { source, .. })) if source.kind() == ErrorKind::AddrInUse => {}
+            started => events = Some(started?),
+        }
+    }
 
-    let membership = Arc::new(Membership::new(transport));
+    let bound = events.is_some().then_some(own);
     engine.attach_gossip(Box::new(GossipAdapter(Arc::clone(&membership))));
     let mut service = GossipService { membership: Arc::clone(&membership), stop: Vec::new(), threads: Vec::new() };
 
@@ -195,9 +202,7 @@ impl EventLoop {
                 self.membership.set_key(new);
                 self.key = key;
             }
-            if let Err(error) = self.rebind() {
-                tracing::warn!(%error, "gossip: failed to switch to this host's new IP address; will retry");
-            }
+            self.rebind();
 
             let Some(events) = &self.events else {
                 if wait_for_stop(stopped, RETRY_INTERVAL) {
@@ -213,20 +218,17 @@ impl EventLoop {
         }
     }
 
-    /// Starts the transport once this host's address is usable, and restarts it when that address changes.
-    fn rebind(&mut self) -> Result<(), Error> {
-        let Some(own) = self.engine.addresses() else { return Ok(()) };
+    /// Starts the transport once this host's address and the port are usable, and restarts it on a new address.
+    fn rebind(&mut self) {
+        let Some(own) = self.engine.addresses() else { return };
         let (_, local) = own;
         if self.bound == Some(own) || is_pending(local) {
-            return Ok(());
+            return;
         }
 
         self.events = None;
-        self.bound = None;
-        let events = self.membership.replace(|| transport(&self.config, own, self.key))?;
-        self.events = Some(events);
-        self.bound = Some(own);
-        Ok(())
+        self.events = self.membership.replace(|| transport(&self.config, own, self.key)).ok();
+        self.bound = self.events.is_some().then_some(own);
     }
 
     fn handle_event(&self, event: Event) {
@@ -321,6 +323,10 @@ impl Gossip for GossipAdapter {
 
     fn query(&self, name: &str, payload: &[u8], timeout: Duration) -> Option<Vec<u8>> {
         self.0.query_all(name, payload, timeout)
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.0.failure()
     }
 }
 

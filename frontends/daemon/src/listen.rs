@@ -93,16 +93,20 @@ pub(crate) fn ensure_not_in_use(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Binds the TCP metrics listener.
-pub(crate) fn tcp(address: &Setting<SocketAddr>) -> Result<TcpListener, Error> {
-    TcpListener::bind(address.value).map_err(|error| {
-        let hint = match error.kind() {
-            std::io::ErrorKind::AddrInUse => "; hint: use a different port",
-            std::io::ErrorKind::AddrNotAvailable => "; hint: use an IP address that is assigned to this host",
-            _ => "",
-        };
-        config::setting("metrics", &address.place, format!("failed to listen on {}: {error}{hint}", address.value))
-    })
+/// Binds the TCP metrics listener. Returns `None` if the port is in use, which any local user can arrange.
+pub(crate) fn tcp(address: &Setting<SocketAddr>) -> Result<Option<TcpListener>, Error> {
+    let error = match TcpListener::bind(address.value) {
+        Ok(listener) => return Ok(Some(listener)),
+        Err(error) => error,
+    };
+    if error.kind() == std::io::ErrorKind::AddrInUse {
+        tracing::warn!(address = %address.value, %error, "failed to listen for metrics requests; will retry");
+        return Ok(None);
+    }
+
+    let is_foreign = error.kind() == std::io::ErrorKind::AddrNotAvailable;
+    let hint = if is_foreign { "; hint: use an IP address that is assigned to this host" } else { "" };
+    Err(config::setting("metrics", &address.place, format!("failed to listen on {}: {error}{hint}", address.value)))
 }
 
 /// File mode that restricts a socket to its owner and group.

@@ -14,6 +14,7 @@ mod limits;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -109,6 +110,17 @@ impl Server {
         Ok(())
     }
 
+    /// Also serves `router` on a TCP port that is in use, as soon as it is free.
+    pub(crate) fn add_tcp_once_free(&mut self, address: SocketAddr, router: Router, limits: Limits) {
+        let stopping = self.stopping.clone();
+        self.listener_tasks.push(tokio::spawn(async move {
+            tokio::select! {
+                listener = bind_once_free(address) => serve_listener(listener, router, limits, stopping).await,
+                () = shutdown_requested(stopping.clone()) => {}
+            }
+        }));
+    }
+
     fn spawn(&mut self, listener: impl Listener, router: Router, limits: Limits) {
         self.listener_tasks.push(tokio::spawn(serve_listener(listener, router, limits, self.stopping.clone())));
     }
@@ -122,6 +134,15 @@ impl Server {
             if let Err(error) = task.await {
                 tracing::error!(%error, "listener task failed");
             }
+        }
+    }
+}
+
+async fn bind_once_free(address: SocketAddr) -> TcpListener {
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => return listener,
+            Err(_) => sleep(Duration::from_secs(1)).await,
         }
     }
 }

@@ -49,7 +49,7 @@ pub fn run(config: &Config) -> Result<(), Error> {
     if inherited.api.is_none() {
         await_release(|| listen::ensure_not_in_use(&config.socket))?;
     }
-    let metrics = config.metrics.as_ref().map(listen::tcp).transpose()?;
+    let metrics = config.metrics.as_ref().map(listen::tcp).transpose()?.flatten();
     gossip_address(config, address.as_ref())?;
     ensure_directory(&config.state_dir, 0o700)?;
     // Other users can reach the sockets but cannot list the directory.
@@ -209,7 +209,9 @@ impl Process {
         };
         let switch = Arc::new(Notify::new());
         let requested = Arc::clone(&switch);
-        let cluster = cluster::Cluster::new(settings, resources.local.clone(), move || requested.notify_one());
+        let firewall = engine::StoreFirewall::new(resources.kernel.clone());
+        let cluster =
+            cluster::Cluster::new(settings, resources.local.clone(), firewall, move || requested.notify_one());
         let managed = Arc::new(Managed { cluster, config: config.clone(), kernel: resources.kernel.clone() });
         Ok(Self { runtime, signals, managed, switch })
     }
@@ -278,6 +280,7 @@ fn engine_config(config: &Config, resources: &Resources, managed: &Managed) -> R
     settings.local_address = resources.address.as_ref().map(|address| address.local);
     settings.last_underlay_mtu = resources.address.as_ref().and_then(|address| address.mtu);
     settings.store_monitor = managed.cluster.monitor();
+    settings.store_firewall = Some(managed.cluster.firewall());
     settings.credential = managed.cluster.credential()?;
     settings.services = host_dns_servers();
     settings.rootless.clone_from(&config.rootless);
@@ -467,6 +470,8 @@ async fn serve_until(
     if let Some(listener) = listeners.metrics {
         let router = public::metrics_routes(app.clone());
         connections.add_tcp(listener, router, Limits::METRICS).map_err(server_error("start the metrics server"))?;
+    } else if let Some(address) = &config.metrics {
+        connections.add_tcp_once_free(address.value, public::metrics_routes(app.clone()), Limits::METRICS);
     }
 
     tracing::info!(

@@ -51,6 +51,7 @@ const USERS: &[(Need, &[&str])] = &[
             "bandwidth::",
             "bystander::",
             "capture::local::",
+            "cluster::firewall::only_",
             "cni::runtimes::",
             "differential::",
             "dns::docker::",

@@ -42,7 +42,7 @@ impl Handler for Requests {
         Some(&self.queries)
     }
 
-    fn handle(&self, _: Option<Serial>, _: Request) -> Result<serde_json::Value> {
+    fn handle(&self, _: Option<Serial>, _: IpAddr, _: Request) -> Result<serde_json::Value> {
         Err(Error::state("the host uses an external store"))
     }
 }

@@ -242,6 +242,9 @@ codes! {
         HostHeartbeatMissing = "host_heartbeat_missing",
             "Another host is registered in the store, but no gossip is received from it.",
             "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.";
+        GossipUnavailable = "gossip_unavailable",
+            "This host cannot take part in gossip, usually because another process has the port.",
+            "Stop that process, or choose another port with the `bind` setting. The daemon keeps trying.";
         HostRemoved = "host_removed",
             "This host was removed from the cluster, which may have given its containers' IP addresses to others.",
             "Remove the containers that were moved, run `trunkline cluster leave`, and join with a new token.";
@@ -266,6 +269,9 @@ codes! {
         StoreMemberDamaged = "store_member_damaged",
             "The etcd of a voter or learner cannot start, because its data is damaged, outdated or incompatible.",
             "While the other voters have a quorum, wait for the automatic rebuild. Otherwise follow the hint.";
+        StoreUnprotected = "store_unprotected",
+            "The nftables rules that let only members connect to this host's etcd are missing or were modified.",
+            "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
         StoreDiskFull = "store_disk_full",
             "The disk on which a voter or learner keeps the managed store is full.",
             "Free some space. etcd then continues by itself.";

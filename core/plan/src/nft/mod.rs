@@ -15,6 +15,7 @@ pub mod mss_clamp;
 pub mod multicast;
 pub mod policy;
 pub mod senders;
+pub mod store;
 mod text;
 pub mod vxlan;
 

@@ -343,7 +343,6 @@ fn daemon_starts_during_store_outage() {
 fn daemon_rejects_invalid_settings() {
     let underlay = Underlay::new(1);
     let host = &underlay.hosts[0];
-    let taken = host.listen("192.168.56.11:7946".parse().unwrap()).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let program = testkit::program().unwrap().display().to_string();
@@ -357,9 +356,8 @@ fn daemon_rejects_invalid_settings() {
         ("--store etcd://192.168.56.5 --advertise 192.168.56.99", vec!["not assigned to this host"]),
         ("--store etcd://10.77.0.1", vec!["setting advertise", "set --advertise"]),
         ("--store etcd://192.168.56.5 --bind 192.168.56.11:70000", vec!["setting bind", "IP:PORT"]),
-        ("--store etcd://192.168.56.5", vec!["192.168.56.11:7946", "in use", "--bind"]),
+        ("--store etcd://192.168.56.5 --bind 192.168.56.99", vec!["192.168.56.99:7946", "--bind"]),
         ("--store etcd://192.168.56.5 --keyring /no/keys", vec!["setting keyring", "/no/keys"]),
-        ("--metrics 192.168.56.11:7946", vec!["setting metrics", "in use"]),
         ("--metrics 10.0.0.1:9100", vec!["setting metrics", "10.0.0.1:9100"]),
         ("--host-name a/b", vec!["setting host_name"]),
     ] {
@@ -379,7 +377,28 @@ fn daemon_rejects_invalid_settings() {
         assert!(!flags.contains("--metrics") || !state.exists(), "{output}");
         assert!(!directory.path().join("run/trunkline.sock").exists(), "{output}");
     }
-    drop(taken);
+}
+
+#[test]
+fn user_who_takes_its_ports_does_not_keep_the_daemon_down() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let mut cluster = Cluster::start_with(&underlay, &etcd, |_| "--metrics 127.0.0.1:9555".into());
+    let host = &underlay.hosts[0];
+    cluster.daemons[0].stop().unwrap();
+    let gossip = host.enter(|| std::net::UdpSocket::bind("192.168.56.11:7946").unwrap()).unwrap();
+    let metrics = host.enter(|| std::net::TcpListener::bind("127.0.0.1:9555").unwrap()).unwrap();
+
+    cluster.daemons[0].launch().unwrap();
+    until!(cluster.cli(0, "network create -d overlay --internal net").success());
+    cluster.ok(0, "run --rm --net net true");
+    let found = cluster.cli(0, "check --format json").stdout;
+    assert!(found.contains("gossip_unavailable"), "{found}");
+    assert!(found.contains("192.168.56.11:7946 (UDP)"), "{found}");
+
+    drop((gossip, metrics));
+    until!(cluster.cli(0, "check --peers").success());
+    until!(host.output("curl", ["-sf", "--noproxy", "*", "http://127.0.0.1:9555/metrics"]).unwrap().success());
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of the Debian package under systemd: installation, socket activation, upgrade, removal and purge.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Stdio;
 
@@ -300,6 +302,21 @@ fn startup_failure_is_reported_to_clients() {
     });
 }
 
+/// Starts a TLS handshake with etcd's peer port, which logs the server name when the connection ends.
+fn send_server_name(host: &Host, name: &str) {
+    let sized = |data: &[u8]| [&(data.len() as u16).to_be_bytes(), data].concat();
+    let names = sized(&[&[0], &sized(name.as_bytes())[..]].concat());
+    let extensions = sized(&[&[0, 0], &sized(&names)[..]].concat());
+    // TLS 1.2, no randomness, no session, one cipher suite and no compression (RFC 5246 section 7.4.1.2).
+    let hello = [&[3, 3][..], &[0; 33], &[0, 2, 0xc0, 0x2b, 1, 0], &extensions].concat();
+
+    let mut stream = host.enter(|| TcpStream::connect("192.168.1.5:7949").unwrap()).unwrap();
+    for fragment in [&[1, 0], &sized(&hello)[..]].concat().chunks(16_384) {
+        stream.write_all(&[&[22, 3, 1], &sized(fragment)[..]].concat()).unwrap();
+    }
+    let _ = stream.read(&mut [0]);
+}
+
 #[test]
 fn cluster_store_runs_as_its_own_unprivileged_unit() {
     let (_switch, host, router) = lan();
@@ -315,9 +332,23 @@ fn cluster_store_runs_as_its_own_unprivileged_unit() {
     assert_eq!(fixture.ok(&format!("stat -c %U /proc/{pid}")), "trunkline-store");
     assert!(fixture.ok(&format!("grep CapBnd /proc/{pid}/status")).ends_with("\t0000000000000000"));
     fixture.ok(&format!("test ! -e /proc/{pid}/root/var/lib/trunkline"));
+    assert_ne!(store("MemoryMax"), "infinity");
     // An upgrade restarts only the daemon.
     fixture.ok("dpkg -i /root/trunkline.deb");
     assert_eq!(store("MainPID"), pid);
+    // journald splits a long entry, and one of these has the forged verdict at the start of the second piece.
+    let forged = "panic: crc mismatch ";
+    for shift in 0..forged.len() {
+        send_server_name(&host, &("x".repeat(shift) + &forged.repeat(2500)));
+    }
+    until!(fixture.machine.ok("journalctl -a -o cat -u trunkline-store | grep -q '^panic: crc mismatch'").is_ok());
+    fixture.ok("systemctl stop trunkline-store");
+    let found = testkit::wait_for("check reports the exits", || {
+        let found = fixture.ok("trunkline check --format json || true");
+        (found.contains("keeps exiting") || found.contains("crc mismatch")).then_some(found)
+    });
+    assert!(!found.contains("crc mismatch"), "{found}");
+    fixture.ok("systemctl start trunkline-store");
     fixture.ok("systemctl kill -s KILL trunkline-store.service");
     until!(attaches());
     // At boot, the daemon starts the store.

@@ -29,7 +29,10 @@ fn untrusted_subnets(cx: &Context, network: &Network) -> Result<Vec<IpNet>, Erro
 
 /// Returns whether this host stays off `network`: by its configuration, or because it is a client's and unused here.
 pub(super) fn is_opted_out(cx: &Context, network: &Network) -> Result<bool, Error> {
-    let joins_by_itself = cx.config.auto_host_access && trust::is_accepted(&cx.registry.lock(), network);
+    // Joining opens this host's services to the overlay, and a client's owner may not control the members.
+    let is_client = cx.config.store_monitor.as_ref().is_some_and(|monitor| monitor.is_client());
+    let is_automatic = cx.config.auto_host_access.unwrap_or(!is_client);
+    let joins_by_itself = is_automatic && trust::is_accepted(&cx.registry.lock(), network);
     Ok(!joins_by_itself && !untrusted_subnets(cx, network)?.is_empty())
 }
 

@@ -87,8 +87,13 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(naming::check_conflicts(cx));
 
     let behind_nat = managers.wireguard.hosts_behind_nat(cx);
+    let gossip_failure = cx.gossip.get().and_then(|gossip| gossip.failure());
+    if let Some(failure) = &gossip_failure {
+        found.push(Finding::new(FindingCode::GossipUnavailable, "host", &cx.this_host.name, failure));
+    }
     for finding in hosts::check_hosts(cx) {
-        let is_expected = finding.code == FindingCode::HostHeartbeatMissing && behind_nat.contains(&finding.name);
+        let is_expected = finding.code == FindingCode::HostHeartbeatMissing
+            && (gossip_failure.is_some() || behind_nat.contains(&finding.name));
         if !is_expected {
             found.push(finding);
         }

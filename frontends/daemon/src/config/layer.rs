@@ -38,7 +38,8 @@ pub struct Flags {
     #[arg(long, value_name = "CIDR", num_args = 1.., value_delimiter = ',', help_heading = "Cluster options")]
     pub host_access: Option<Vec<String>>,
     /// Take an IP address on every overlay that has `-o host_access=true` and private subnets. If false, do so only on
-    /// overlays that this host created or that `--host-access` allows [env: TRUNKLINE_AUTO_HOST_ACCESS] [default: true]
+    /// overlays that this host created or that `--host-access` allows [env: TRUNKLINE_AUTO_HOST_ACCESS] [default:
+    /// false on the clients of a managed cluster, and otherwise true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(help_heading = "Cluster options")]
     pub auto_host_access: Option<String>,

@@ -14,9 +14,12 @@ use serf_net::{Filter, Purpose, Query, QueryOptions, Secret, Stats, Status, Tran
 use crate::Error;
 
 /// This host's handle to the gossip cluster.
+#[derive(Default)]
 pub(crate) struct Membership {
-    /// `None` until this host's address is assigned, and while the transport is restarting on a new one.
+    /// `None` until this host's address and the port are usable, and while the transport is restarting.
     transport: RwLock<Option<Transport>>,
+    /// The reason why the last attempt to start the transport failed.
+    failure: RwLock<Option<String>>,
 }
 
 impl std::fmt::Debug for Membership {
@@ -34,19 +37,28 @@ pub(crate) struct DecodedQuery {
 }
 
 impl Membership {
-    pub(crate) fn new(transport: Option<Transport>) -> Self {
-        Self { transport: RwLock::new(transport) }
-    }
-
-    /// Shuts down the current transport, then replaces it with the one that `start` returns.
+    /// Shuts down the current transport, then replaces it with the one that `start` returns. Logs a failure.
     pub(crate) fn replace<T>(&self, start: impl FnOnce() -> Result<(Transport, T), Error>) -> Result<T, Error> {
         // Release the lock before the old transport shuts down.
         let old = self.transport.write().take();
         drop(old);
 
-        let (transport, events) = start()?;
+        let started = start();
+        let failure = started.as_ref().err().map(Error::to_string);
+        let previous = std::mem::replace(&mut *self.failure.write(), failure.clone());
+        if failure != previous
+            && let Some(error) = failure
+        {
+            tracing::warn!(%error, "failed to start gossip");
+        }
+
+        let (transport, events) = started?;
         *self.transport.write() = Some(transport);
         Ok(events)
+    }
+
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.read().clone()
     }
 
     /// Sets the key for signing and verifying messages.

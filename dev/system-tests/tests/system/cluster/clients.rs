@@ -12,10 +12,10 @@ fn field(number: u8, data: &[u8]) -> Vec<u8> {
     [&[(number << 3) | 2, data.len() as u8], data].concat()
 }
 
-/// Calls a method of etcd on each of h0's ports, with the certificate of `host`.
+/// Calls a method of etcd on each of h0's ports, with the certificate of `host`, from an admitted address.
 fn call_etcd(cluster: &Cluster<'_>, host: usize, method: &str, message: &[u8]) {
     let daemon = &cluster.daemons[host];
-    let body = daemon.run_dir().join("request");
+    let body = cluster.daemons[0].run_dir().join("request");
     std::fs::write(&body, [&[0, 0, 0, 0, message.len() as u8], message].concat()).unwrap();
 
     for port in [7947, 7948, 7949] {
@@ -25,7 +25,7 @@ fn call_etcd(cluster: &Cluster<'_>, host: usize, method: &str, message: &[u8]) {
             daemon.state_dir().display(),
             body.display()
         );
-        daemon.shell(&line).unwrap();
+        cluster.daemons[0].shell(&line).unwrap();
     }
 }
 

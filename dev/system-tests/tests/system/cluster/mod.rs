@@ -2,6 +2,7 @@
 
 mod addresses;
 mod clients;
+mod firewall;
 mod instructions;
 mod joining;
 mod membership;
@@ -101,10 +102,10 @@ fn etcdctl_line(credentials: &Path, arguments: &str) -> String {
     )
 }
 
-/// Runs etcdctl against h0's etcd, with the certificate of `host`.
+/// Runs etcdctl against h0's etcd, with the certificate of `host`. It runs on h0, so that the firewall admits it.
 fn etcdctl(cluster: &Cluster<'_>, host: usize, arguments: &str) -> Output {
-    let daemon = &cluster.daemons[host];
-    daemon.shell(&etcdctl_line(&daemon.state_dir().join("cluster"), arguments)).unwrap()
+    let credentials = cluster.daemons[host].state_dir().join("cluster");
+    cluster.daemons[0].shell(&etcdctl_line(&credentials, arguments)).unwrap()
 }
 
 /// Adds nftables rules to the input hook of a host. They are in the table `inet test`.

@@ -102,10 +102,10 @@ fn client_cannot_forge_or_erase_the_records_that_grant_access() {
     );
     assert_eq!(roles(&cluster, 1), ["h0=voter", "h1=client"]);
 
-    // A host certificate is valid on neither of etcd's ports.
+    // A host certificate is valid on neither of etcd's ports, even from an address that the firewall admits.
     let identity = cluster.daemons[1].state_dir().join("cluster/host.pem").display().to_string();
     let curl = |url: &str, extra: &[&str]| {
-        underlay.hosts[1].output("curl", [&["-ksf", url], extra].concat()).unwrap().success()
+        underlay.hosts[0].output("curl", [&["-ksf", url], extra].concat()).unwrap().success()
     };
     let member = cluster.daemons[0].state_dir().join("cluster/host.pem").display().to_string();
     assert!(curl("https://192.168.56.11:7948/version", &["--cert", &member]));
@@ -182,6 +182,21 @@ fn unknown_hosts_and_unprivileged_users_get_nothing() {
     };
     assert_eq!(["hosts", "cluster/backup", "cluster/tokens -d {}"].map(as_user), ["200", "403", "403"]);
     assert_eq!(["cluster/tokens", "cluster/tokens/0 -X DELETE"].map(as_user), ["403", "403"]);
+}
+
+#[test]
+fn member_cannot_open_the_services_of_a_client_with_host_access() {
+    let underlay = Underlay::new(3);
+    let mut cluster = voter_and_client(&underlay, "cluster init");
+    cluster.ok(0, "network create -d overlay -o host_access=true --subnet 10.50.0.0/24 trap");
+    let has_joined = |host: usize| underlay.hosts[host].run("ip", ["address"]).unwrap().stdout.contains(" 10.50.0.");
+
+    managed::join(&cluster, 2);
+    until!(has_joined(2));
+    cluster.ok(1, "run -d --net trap --name app sleep 3600");
+    cluster.daemons[1].restart().unwrap();
+    until!(cluster.cli(1, "check").success());
+    assert!(!has_joined(1));
 }
 
 #[test]
