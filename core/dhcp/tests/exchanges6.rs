@@ -72,6 +72,19 @@ fn renewal_solicits_new_address_when_server_lost_binding() {
 }
 
 #[test]
+fn only_the_leases_own_server_can_revoke_it() {
+    for (is_own_server, expected) in [(true, Outcome::Revoked), (false, Outcome::TimedOut(None))] {
+        let mut server = server();
+        let mut lease = leased(run(&mut server, Goal::Obtain));
+        if !is_own_server {
+            lease.server.0.push(1);
+        }
+        server.pool.clear();
+        assert_eq!(run(&mut server, Goal::Renew(lease)), expected);
+    }
+}
+
+#[test]
 fn outcome_includes_server_status_when_pool_is_empty() {
     let mut server = server();
     server.pool.clear();
