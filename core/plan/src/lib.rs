@@ -24,6 +24,7 @@ pub mod parent;
 mod peer;
 mod peer_table;
 mod readdress;
+pub mod replies;
 pub mod shaping;
 mod show;
 mod test_link;

@@ -10,6 +10,8 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::replies::Rule;
+
 /// The `IFLA_GROUP` value that identifies a managed link, even after it is renamed.
 ///
 /// The tag is derived from the owning endpoint or network ID and is never 0, the default group. The group is used
@@ -431,6 +433,10 @@ pub enum Op {
     DelNamespaceRoute(NamespaceRoute),
     /// Adds or replaces a route through the link with this index in the same namespace, which may be unmanaged.
     PutRoute(u32, Route),
+    /// Adds a routing rule to the link's namespace.
+    AddRule(Rule),
+    /// Removes a routing rule from the link's namespace, even if the link no longer exists.
+    DelRule(Rule),
     /// Deletes the link along with its addresses and routes.
     DelLink,
 }

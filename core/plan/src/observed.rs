@@ -138,6 +138,9 @@ pub struct Advertised {
     pub managed: bool,
     /// Whether the link has an advertised default route.
     pub has_router: bool,
+    /// The IPv6 routes that the kernel added to the main table: to routers, on-link prefixes and advertised prefixes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<Route>,
 }
 
 /// The observed settings of a bridge port.

@@ -50,6 +50,8 @@ fn command(op: &Op, name: &str, sandbox: Option<&str>) -> String {
         Op::AddNamespaceRoute(route) => format!("{ip} route add {route}"),
         Op::DelNamespaceRoute(route) => format!("{ip} route del {route}"),
         Op::PutRoute(link, route) => format!("{ip} route replace {}", route_args(route, &format!("if{link}"))),
+        Op::AddRule(rule) => format!("{ip} rule add {rule}"),
+        Op::DelRule(rule) => format!("{ip} rule del {rule}"),
         Op::DelLink => format!("{ip} link del {name}"),
     }
 }

@@ -4,9 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::{Error, Host, until};
+
+const RESERVATIONS: &str = "reservations";
 
 /// A DHCP server on a test host. It is killed when dropped.
 pub struct DhcpServer {
@@ -42,6 +45,29 @@ impl DhcpServer {
             let fixed = "--no-resolv --no-ping --address=/example.com/192.0.2.1";
             Ok(fixed.split(' ').map(str::to_owned).chain([leases, format!("--dhcp-range={range}")]).collect())
         })
+    }
+
+    /// Starts dnsmasq as an authoritative router that advertises itself on `eth0`, and resolves its clients' names in
+    /// `home.arpa` and all names in `example.com` to 192.0.2.1. `flags` must define its ranges.
+    pub fn home_router(host: &Host, flags: &[&str]) -> Result<Self, Error> {
+        Self::start_dnsmasq(host, |directory| {
+            let reservations = directory.join(RESERVATIONS);
+            fs::write(&reservations, "").map_err(Error::io("write dnsmasq's reservations"))?;
+            let files = [
+                format!("--dhcp-leasefile={}", leases(directory).display()),
+                format!("--dhcp-hostsfile={}", reservations.display()),
+            ];
+            let fixed = "--dhcp-authoritative --no-ping --enable-ra --ra-param=eth0,10 --no-resolv --no-hosts \
+                         --domain=home.arpa --local=/#/ --address=/example.com/192.0.2.1";
+            Ok(fixed.split(' ').chain(flags.iter().copied()).map(str::to_owned).chain(files).collect())
+        })
+    }
+
+    /// Replaces the reservations of a [`Self::home_router`], which are lines of the form `MAC,ADDRESS`.
+    pub fn set_reservations(&self, lines: &str) -> Result<(), Error> {
+        fs::write(self.directory.path().join(RESERVATIONS), lines)
+            .map_err(Error::io("write dnsmasq's reservations"))?;
+        kill_process(Pid::from_child(&self.child), Signal::HUP).map_err(Error::io("reload dnsmasq"))
     }
 
     /// Starts dnsmasq as a DHCP relay (RFC 1542) from the local address `from` to the server at `to`.

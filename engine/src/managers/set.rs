@@ -88,7 +88,7 @@ impl Managers {
             egress.clone(),
             Arc::new(MssClampManager::default()),
             overlay.clone(),
-            Arc::new(RouteManager),
+            Arc::new(RouteManager::default()),
             multicast.clone(),
             overlay_access.clone(),
             floating.clone(),

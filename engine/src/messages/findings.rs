@@ -75,6 +75,8 @@ fn describe_drift(op: &plan::Op) -> String {
         plan::Op::DelRoute(route) => format!("unexpected route {}", route.destination),
         plan::Op::AddNamespaceRoute(route) => format!("route {route} is missing"),
         plan::Op::DelNamespaceRoute(route) => format!("unexpected route {route}"),
+        plan::Op::AddRule(rule) => format!("routing rule {rule} is missing"),
+        plan::Op::DelRule(rule) => format!("unexpected routing rule {rule}"),
         plan::Op::DelLink => "interface has the wrong type or settings".into(),
     }
 }

@@ -54,6 +54,8 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
         Op::AddNamespaceRoute(route) => format!("route add {route}"),
         Op::DelNamespaceRoute(route) => format!("route del {route}"),
         Op::PutRoute(link, desired) => route("replace", desired, &format!("if{link}")),
+        Op::AddRule(rule) => format!("rule add {rule}"),
+        Op::DelRule(rule) => format!("rule del {rule}"),
         Op::DelLink => format!("link del {name}"),
     }
 }

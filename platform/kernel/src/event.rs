@@ -26,7 +26,7 @@ pub enum KernelEvent {
         /// The deleted link's name.
         name: String,
     },
-    /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), or an IPv6 address was added, renewed or
+    /// In a watched sandbox, a link that is up has changed (RTM_NEWLINK), or an IP address was added, renewed or
     /// removed. Link-local addresses are ignored.
     SandboxChanged(NamespaceId),
     /// A watched sandbox's namespace was destroyed (RTM_DELNSID).

@@ -244,6 +244,11 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.permanent_neighbors(netns, link)
     }
 
+    fn routing_rules(&self, netns: &Netns) -> Result<Vec<plan::replies::Rule>, Error> {
+        self.alive()?;
+        self.inner.routing_rules(netns)
+    }
+
     fn observe(&self, netns: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
         self.alive()?;
         self.inner.observe(netns, tags)

@@ -29,6 +29,8 @@ pub(crate) fn set(sysctl: &Sysctl, name: &str, op: impl Fn() -> String) -> Resul
         }
         // A kernel without CONFIG_IPV6_ROUTE_INFO ignores advertised routes.
         Err(error) if error.kind() == io::ErrorKind::NotFound && sysctl.key.starts_with("accept_ra_rt_info") => Ok(()),
+        // Before Linux 5.12, the metric of an advertised default route is fixed.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && sysctl.key == "ra_defrtr_metric" => Ok(()),
         Err(error) => Err(Error::io(op(), &error)),
     }
 }

@@ -278,6 +278,9 @@ pub trait Kernel: Send + Sync {
     /// endpoints, because the kernel searches the entries of all namespaces.
     fn permanent_neighbors(&self, netns: &Netns, link: u32) -> Result<Vec<plan::Neighbor>, Error>;
 
+    /// Lists the routing rules that [`Op::AddRule`] has added to `netns`, also in earlier processes.
+    fn routing_rules(&self, netns: &Netns) -> Result<Vec<plan::replies::Rule>, Error>;
+
     /// Returns the bridge port that `plan` describes, with only the state that such a plan covers. Takes constant time
     /// if the port exists.
     fn observe_port(&self, netns: &Netns, plan: &LinkPlan) -> Result<Option<ObservedLink>, Error>;

@@ -1,6 +1,7 @@
 //! Tests of the Docker plugin with macvlan networks on a single host.
 
 mod bad_disk;
+mod bridges;
 mod health;
 mod host_access;
 mod identity;

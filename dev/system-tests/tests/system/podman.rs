@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 use testkit::{DhcpServer, DnsServer, EtcdServer, Host, Podman, Port, ServerLocation, Switch, TestDaemon, until};
 
 use crate::fixtures::advice;
+use crate::fixtures::dual_stack::DualStackLan;
+use crate::fixtures::two_networks::{self, Server};
 
 struct PodmanFixture<'h> {
     daemon: TestDaemon<'h>,
@@ -103,6 +105,26 @@ fn default_routes_are_stable_across_restarts() {
     fixture.ok(&format!("{create} --ipam-driver none unmanaged"));
     assert_eq!(fixture.json("network inspect unmanaged")[0]["ipam_options"], json!({"driver": "none"}));
     assert_eq!(fixture.ok("run --rm --network unmanaged busybox ip -4 -o address show eth0"), "");
+}
+
+#[test]
+fn container_on_a_lan_and_a_bridge_answers_on_every_address_and_published_port() {
+    let lan = DualStackLan::new();
+    let fixture = PodmanFixture::start(&lan.host, &[]);
+    fixture.ok("network create -d trunkline-macvlan -o parent=eth0 -o host_access=true -o accept_ra=true lan");
+    fixture.ok("network create --disable-dns --ipv6 backend");
+    fixture.run("neighbor", "--network backend");
+    let pid = |name: &str| fixture.ok(&format!("inspect -f {{{{.State.Pid}}}} {name}"));
+
+    let mut servers = Vec::new();
+    for (name, port, networks) in [("early", 8001, "backend --network lan"), ("late", 8002, "backend")] {
+        let run = format!("run -d --cap-add NET_BIND_SERVICE --name {name} -p {port}:80 --network {networks}");
+        let output = fixture.podman.podman(run.split(' ').map(str::to_owned).chain(Server::command(name))).unwrap();
+        assert!(output.success(), "{output}");
+        servers.push(Server { name: name.to_owned(), pid: pid(name), port: Some(port) });
+    }
+    fixture.ok("network connect lan late");
+    two_networks::assert_reachable(&lan, &servers, &pid("neighbor"));
 }
 
 const MCV: &str =

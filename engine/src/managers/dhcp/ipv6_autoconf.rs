@@ -359,7 +359,7 @@ mod tests {
         host.kernel.advertise(&Advertised { addresses: slaac.clone(), ..Advertised::default() });
         host.engine.managers.dhcp.renew_leases6(&host.engine.cx);
         assert!(server.lock().unwrap().received.is_empty());
-        host.kernel.advertise(&Advertised { addresses: slaac, managed: true, has_router: true });
+        host.kernel.advertise(&Advertised { addresses: slaac, managed: true, has_router: true, routes: Vec::new() });
         assert_eq!(advertised(&host, &endpoint), ["fd00:1::5/64", "fd00:1::9/128"]);
         assert_eq!(host.addresses(&endpoint), ["10.9.0.100/24", "fd00:1::9/128"]);
         assert!(host.engine.check().unwrap().is_empty());
@@ -415,7 +415,12 @@ mod tests {
         };
         let has_both = |endpoint: &Endpoint| host.addresses(endpoint) == ["10.9.0.100/24", "fd00:1::9/128"];
         let first = start();
-        host.kernel.advertise(&Advertised { addresses: Vec::new(), managed: true, has_router: true });
+        host.kernel.advertise(&Advertised {
+            addresses: Vec::new(),
+            managed: true,
+            has_router: true,
+            routes: Vec::new(),
+        });
         assert_eq!(advertised(&host, &first), ["fd00:1::9/128"]);
         host.kernel.remove_host_link("eth0");
         host.kernel.add_physical("eth0");

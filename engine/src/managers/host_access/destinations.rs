@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::host::addresses;
 use crate::host::sandbox::{self, SandboxLinks};
 use crate::managers::host_access::HostAccessManager;
-use crate::managers::host_access::lan::Lan;
+use crate::managers::host_access::lan::{self, Lan};
 use crate::registry::orphans::OrphanedLink;
 
 /// The most learned addresses that are followed per endpoint. The kernel's own limit for SLAAC is 16 (`max_addresses`).
@@ -38,7 +38,7 @@ impl Interface {
         let mut learned = Vec::new();
         for address in links.addresses.iter().filter(|address| !plan::is_link_local(address)) {
             let is_assigned = endpoint.ep_iface.addresses().any(|assigned| assigned.addr() == address.addr());
-            if network.settings.accept_ra && address.addr().is_ipv6() && !is_assigned {
+            if lan::follows_router(network) && address.addr().is_ipv6() && !is_assigned {
                 learned.push(address.addr());
             }
         }

@@ -4,11 +4,13 @@
 //! be removed separately.
 
 mod advertised;
+mod replies;
 mod via;
 
 use kernel::KernelEvent;
 use model::view::Finding;
 use model::{Endpoint, Network};
+use parking_lot::Mutex;
 use plan::{LinkTag, Op};
 
 use crate::Error;
@@ -17,7 +19,11 @@ use crate::host::netns;
 use crate::host::sandbox::SandboxLinks;
 use crate::managers::{Manager, Repair, SandboxNeed};
 
-pub(crate) struct RouteManager;
+#[derive(Default)]
+pub(crate) struct RouteManager {
+    /// Held while a sandbox's routing rules are read and changed, so that an older view cannot undo a newer one.
+    replies: Mutex<()>,
+}
 
 impl Manager for RouteManager {
     fn sandbox_need(&self, _cx: &Context, network: &Network, endpoint: &Endpoint) -> SandboxNeed {
@@ -37,24 +43,32 @@ impl Manager for RouteManager {
         routed.and(protected)
     }
 
-    fn activate(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+    fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         add(cx, endpoint)?;
+        self.try_route_replies(cx, network, endpoint);
         advertised::protect_subnets(cx, endpoint)
     }
 
     fn on_kernel_event(&self, cx: &Context, event: &KernelEvent) -> Vec<Repair> {
+        if let KernelEvent::SandboxChanged(namespace) = event {
+            self.follow_sandbox(cx, namespace);
+        }
         advertised::repairs(cx, event)
     }
 
-    fn reconcile_endpoint(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        if endpoint.is_docker() { Ok(()) } else { advertised::protect_subnets(cx, endpoint) }
+    fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        let protected = if endpoint.is_docker() { Ok(()) } else { advertised::protect_subnets(cx, endpoint) };
+        let routed = self.route_replies(cx, network, endpoint);
+        protected.and(routed)
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         Ok(via::check(cx, network, endpoints))
     }
 
-    fn teardown(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+    fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        self.try_route_replies(cx, network, endpoint);
+
         let mut ops = Vec::new();
         for route in &endpoint.namespace_routes {
             let registry = cx.registry.lock();

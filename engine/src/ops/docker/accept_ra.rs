@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kernel::Netns;
 use model::{Endpoint, Network};
-use plan::{LinkTag, Op};
+use plan::{LinkTag, Op, Sysctl, SysctlFamily};
 
 use crate::Error;
 use crate::context::Context;
@@ -21,14 +21,26 @@ pub(super) fn decides_accept_ra(network: &Network) -> bool {
     network.options.contains_key("accept_ra") || !network.settings.via.is_empty()
 }
 
-/// Writes the IPv6 sysctls of the endpoint's interface in the sandbox `at`, if the network decides them.
+/// Returns the setting that gives an advertised default route another metric than Docker's, if the endpoint can get
+/// such a route. Docker could otherwise not add its own, and would fail to connect the container to an IPv6 bridge.
+pub(super) fn router_metric(network: &Network, endpoint: &Endpoint) -> Option<Sysctl> {
+    let has_ipv6 = network.settings.accept_ra || endpoint.ep_iface.addrv6.is_some();
+    let sysctl = Sysctl { family: SysctlFamily::Ipv6, key: "ra_defrtr_metric".into(), value: "1025".into() };
+    (has_ipv6 && !network.settings.driver.is_overlay()).then_some(sysctl)
+}
+
+/// Writes the IPv6 sysctls of the endpoint's interface in the sandbox `at`, as far as the network decides them.
 pub(super) fn apply_accept_ra(cx: &Context, network: &Network, endpoint: &Endpoint, at: &Netns) -> Result<(), Error> {
-    if !decides_accept_ra(network) {
+    let mut sysctls = Vec::from_iter(router_metric(network, endpoint));
+    if decides_accept_ra(network) {
+        sysctls.extend(plan::endpoint(network, endpoint).sysctls);
+    }
+    if sysctls.is_empty() {
         return Ok(());
     }
 
     let tag = LinkTag::of(endpoint.id.as_str());
-    let ops: Vec<Op> = plan::endpoint(network, endpoint).sysctls.into_iter().map(Op::SetSysctl).collect();
+    let ops: Vec<Op> = sysctls.into_iter().map(Op::SetSysctl).collect();
     let apply = || cx.kernel.apply(at, tag, &ops).map(drop);
 
     // Docker disables IPv6 on an interface without an IPv6 address just before it brings the interface up.

@@ -94,6 +94,7 @@ pub(crate) fn lost_interface(cx: &Context, id: &EndpointId) -> Result<Option<(En
         // Docker leaves the other settings at the container's defaults.
         plan.sysctls.retain(|sysctl| sysctl.key == "disable_ipv6");
     }
+    plan.sysctls.extend(accept_ra::router_metric(&network, &endpoint));
     plan.sysctls.extend(handoff.sysctls.split(',').filter_map(parse_sysctl));
     if let Some(interface) = handoff.interface {
         plan.link.name = LinkNameSpec::Exact(interface.name);

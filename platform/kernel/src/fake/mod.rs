@@ -397,6 +397,12 @@ impl Kernel for FakeKernel {
         Ok(found.map(|observed| observed.neighbors).unwrap_or_default())
     }
 
+    fn routing_rules(&self, netns: &Netns) -> Result<Vec<plan::replies::Rule>, Error> {
+        let state = self.state();
+        let key = state.netns(netns)?;
+        Ok(state.networks.get(&key).map(|network| network.rules.iter().copied().collect()).unwrap_or_default())
+    }
+
     fn observe(&self, netns: &Netns, tags: Option<&[LinkTag]>) -> Result<Vec<ObservedLink>, Error> {
         let mut state = self.state();
         let key = state.netns(netns)?;

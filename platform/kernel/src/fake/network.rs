@@ -117,6 +117,7 @@ pub(super) struct Network {
     pub(super) links: BTreeMap<u32, FakeLink>,
     /// The permanent entries of the VXLAN devices.
     pub(super) peers: BTreeMap<PeerKey, PeerEntry>,
+    pub(super) rules: BTreeSet<plan::replies::Rule>,
     last_index: u32,
 }
 
@@ -125,7 +126,12 @@ impl Network {
     pub(super) fn fresh() -> Self {
         let mut lo = plain(1, "lo", ObservedKind::Loopback, MacAddr([0; 6]));
         lo.mtu = 65536;
-        Self { links: BTreeMap::from([(1, FakeLink::new(lo, None))]), peers: BTreeMap::new(), last_index: 1 }
+        Self {
+            links: BTreeMap::from([(1, FakeLink::new(lo, None))]),
+            peers: BTreeMap::new(),
+            rules: BTreeSet::new(),
+            last_index: 1,
+        }
     }
 
     /// Allocates a link index. Indexes are never reused within a namespace.

@@ -68,6 +68,15 @@ impl State {
         if let Op::AddLink(link) = op {
             return self.add_link(key, link, op);
         }
+        if let Op::AddRule(rule) | Op::DelRule(rule) = op
+            && let Some(network) = self.networks.get_mut(&key)
+        {
+            network.rules.remove(rule);
+            if matches!(op, Op::AddRule(_)) {
+                network.rules.insert(*rule);
+            }
+            return Ok(());
+        }
 
         let Some(link) = self.tagged(key, tag) else {
             let name = format!("group {}", tag.0);
@@ -211,7 +220,7 @@ impl State {
             // The fake keeps routes per link, and the `Kernel` trait has no way to observe other routes.
             Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) | Op::PutRoute(..) => {}
             // These operations were handled earlier.
-            Op::AddLink(_) | Op::DelLink | Op::SetPort(_) => {}
+            Op::AddLink(_) | Op::DelLink | Op::SetPort(_) | Op::AddRule(_) | Op::DelRule(_) => {}
         }
 
         self.refresh_carriers(key, index);

@@ -11,7 +11,7 @@ use plan::{Concealment, LinkInfo, LinkKind, LinkTag, Neighbor, ObservedKind, Op}
 
 use super::neighbors::Change;
 use super::socket::{NetlinkError, Socket};
-use super::{OpContext, addresses, conceal, delete, host, links, observe, peers, ports, routes, wireguard_go};
+use super::{OpContext, addresses, conceal, delete, host, links, observe, peers, ports, routes, rules, wireguard_go};
 use crate::namespace::{Namespace, NamespaceGuard};
 use crate::{Error, LinkRef, Netns, describe, sysctl};
 
@@ -110,8 +110,10 @@ impl<'a> LinkEditor<'a> {
                 self.enter()?;
                 sysctl::set(setting, &link.name, || describe::op(op, &link.name))
             }
-            Op::AddNamespaceRoute(route) => self.namespace_route(op, routes::add_unbound(route), NLM_F_CREATE),
-            Op::DelNamespaceRoute(route) => self.namespace_route(op, routes::delete_unbound(route), 0),
+            Op::AddNamespaceRoute(route) => self.change_namespace(op, routes::add_unbound(route), NLM_F_CREATE),
+            Op::DelNamespaceRoute(route) => self.change_namespace(op, routes::delete_unbound(route), 0),
+            Op::AddRule(rule) => self.change_namespace(op, rules::add(rule), NLM_F_CREATE | NLM_F_EXCL),
+            Op::DelRule(rule) => self.change_namespace(op, rules::delete(rule), 0),
             Op::DelLink => match self.find()? {
                 Some(link) => self.delete(&link),
                 None => Ok(()),
@@ -124,10 +126,10 @@ impl<'a> LinkEditor<'a> {
         }
     }
 
-    /// Adds or removes a route that belongs to no link. Succeeds if it is already present or absent.
-    fn namespace_route(&mut self, op: &Op, message: RouteNetlinkMessage, flags: u16) -> Result<(), Error> {
+    /// Adds or removes a route or rule that belongs to no link. Succeeds if it is already present or absent.
+    fn change_namespace(&mut self, op: &Op, message: RouteNetlinkMessage, flags: u16) -> Result<(), Error> {
         match self.socket()?.request(message, flags) {
-            Err(error) if ![libc::EEXIST, libc::ESRCH].contains(&error.errno) => {
+            Err(error) if ![libc::EEXIST, libc::ESRCH, libc::ENOENT].contains(&error.errno) => {
                 Err(error.with_op(describe::op(op, "")))
             }
             _ => Ok(()),
@@ -180,7 +182,13 @@ impl<'a> LinkEditor<'a> {
             Op::AddRoute(route) => (routes::add(index, route), create),
             Op::DelRoute(route) => (routes::delete(index, route), 0),
             Op::PutRoute(link, route) => (routes::add(*link, route), NLM_F_CREATE | NLM_F_REPLACE),
-            Op::AddLink(_) | Op::SetSysctl(_) | Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) | Op::DelLink => {
+            Op::AddLink(_)
+            | Op::SetSysctl(_)
+            | Op::AddNamespaceRoute(_)
+            | Op::DelNamespaceRoute(_)
+            | Op::AddRule(_)
+            | Op::DelRule(_)
+            | Op::DelLink => {
                 return Ok(());
             }
         };

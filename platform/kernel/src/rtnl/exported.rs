@@ -15,7 +15,7 @@ use super::socket::Socket;
 use crate::{Error, ExportedRoute};
 
 /// A number that linux/rtnetlink.h does not assign.
-const PROTOCOL: RouteProtocol = RouteProtocol::Other(242);
+pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(242);
 /// Above the default metrics of both families, so that an operator's route to the same address is preferred.
 const METRIC: u32 = 4242;
 

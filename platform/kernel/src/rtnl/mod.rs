@@ -36,6 +36,7 @@ mod peers;
 mod ports;
 mod reach;
 pub(crate) mod routes;
+mod rules;
 mod shaping;
 pub(crate) mod socket;
 mod supports;
@@ -324,6 +325,10 @@ impl Kernel for Rtnl {
         self.in_netns(netns, |socket| {
             ports::neighbors_of(socket, link).map_err(|error| error.with_op("list neighbors"))
         })
+    }
+
+    fn routing_rules(&self, netns: &Netns) -> Result<Vec<plan::replies::Rule>, Error> {
+        self.in_netns(netns, rules::list)
     }
 
     fn counters(&self, netns: &Netns, links: &[crate::CountedLink]) -> Result<Vec<Option<traffic::Counters>>, Error> {

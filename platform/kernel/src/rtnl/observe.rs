@@ -239,8 +239,9 @@ fn assemble(
     for observed in routes.iter().filter(|observed| observed.link == index) {
         if !observed.automatic {
             link.routes.push(observed.route.clone());
-        } else if observed.route.destination.prefix_len() == 0 {
-            link.advertised.has_router = true;
+        } else if observed.route.destination.addr().is_ipv6() {
+            link.advertised.has_router |= observed.route.destination.prefix_len() == 0;
+            link.advertised.routes.push(observed.route.clone());
         }
     }
     link

@@ -1,7 +1,7 @@
 //! Watches the host, sandboxes and overlays for changes on one thread.
 //!
 //! Sockets in the host namespace receive the host's link, address and nftables notifications. Another uses
-//! NETLINK_LISTEN_ALL_NSID to receive link and IPv6 address changes from every namespace that has an nsid, and the
+//! NETLINK_LISTEN_ALL_NSID to receive link and IP address changes from every namespace that has an nsid, and the
 //! removal of nsids. Unlike a descriptor, an nsid does not keep a sandbox alive. Each overlay has its own sockets
 //! ([`super::watch_overlay`]).
 
@@ -39,7 +39,8 @@ const HOST_GROUPS: [u32; 1] = [libc::RTNLGRP_LINK];
 /// in the meantime.
 const ADDRESS_GROUPS: [u32; 2] = [libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
 
-const SANDBOX_GROUPS: [u32; 3] = [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV6_IFADDR, libc::RTNLGRP_NSID];
+const SANDBOX_GROUPS: [u32; 4] =
+    [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR, libc::RTNLGRP_NSID];
 
 /// The most notifications from sandboxes that are read in one turn, because a container can cause any number.
 const MAX_SANDBOX_READS: usize = 1024;

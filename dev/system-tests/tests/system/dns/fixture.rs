@@ -143,7 +143,7 @@ pub(super) fn query(name: &str) -> Vec<u8> {
 }
 
 /// Replaces a test host's `/etc/resolv.conf` with rename(2), as DHCP clients do. `/etc` becomes a private overlay.
-pub(super) fn set_resolv_conf(host: &Host, text: &str) {
+pub(crate) fn set_resolv_conf(host: &Host, text: &str) {
     let script = r#"[ -d /run/etc ] || { mkdir /run/etc /run/etc-work
             mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc-work overlay /etc; }
         printf '%s\n' "$0" > /etc/resolv.new; mv /etc/resolv.new /etc/resolv.conf"#;

@@ -74,6 +74,11 @@ fn second_network_that_takes_the_default_route_is_named() {
 
     node.docker("network create backend");
     node.docker("network connect backend camera");
+    until!(is_reachable());
+
+    // A VPN client in the container adds such a rule, which comes before Trunkline's.
+    let pid = node.docker("inspect -f {{.State.Pid}} camera");
+    host.run("nsenter", format!("-t {pid} -n ip rule add priority 100 lookup main").split(' ')).unwrap();
     assert!(!is_reachable());
     advice::follow(&node.daemon, &expect(&node, "10.20.0.5 camera", "asymmetric_route"));
     until!(is_reachable());

@@ -1,0 +1,176 @@
+//! Routing rules that make a container on a LAN and another network reply through the interface that was addressed.
+//!
+//! One routing table cannot do that. The reply to a client behind the router follows the default route, which a bridge
+//! may have. The reply to a LAN client of a published port follows the LAN's subnet route, and misses the host's NAT.
+//!
+//! Each interface therefore gets a table with only its default route, and rules select it by source address. They
+//! overrule the main table as little as possible, because the container may add routes to it, such as a VPN's. The
+//! kernel also applies the rules in its reverse path check (`fib_validate_source` in net/ipv4/fib_frontend.c).
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use ipnet::IpNet;
+use model::RouteSettings;
+
+use crate::object::{Op, Route};
+use crate::observed::{ObservedLink, is_link_local};
+
+/// The ID of the main routing table (`RT_TABLE_MAIN`).
+pub const MAIN_TABLE: u32 = 254;
+/// An interface's table has this ID plus the interface's index.
+const FIRST_TABLE: u32 = 74_000;
+
+/// The priorities are just ahead of the main table's 32766, so that the container's own rules come first.
+const LAN_CLIENT_PRIORITY: u32 = 32_760;
+const MAIN_TABLE_PRIORITY: u32 = 32_761;
+const OWN_TABLE_PRIORITY: u32 = 32_762;
+
+/// The most interfaces, addresses of an interface, or LAN prefixes to plan for. A container or a router can add any
+/// number of them.
+pub const LIMIT: usize = 8;
+
+/// A routing rule for the packets that a namespace itself sends (ip-rule(8)).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub struct Rule {
+    /// The position among the rules. Lower values come first.
+    pub priority: u32,
+    /// The source addresses to match.
+    pub from: IpNet,
+    /// The destinations to match, or `None` for all.
+    pub to: Option<IpNet>,
+    /// The ID of the table in which to look for a route.
+    pub table: u32,
+    /// Whether to ignore a default route (`suppress_prefixlength 0`).
+    pub ignores_default: bool,
+    /// The group of the interfaces whose routes to ignore (`suppress_ifgroup`).
+    pub ignored_group: Option<u32>,
+}
+
+impl Rule {
+    fn new(priority: u32, from: IpNet, table: u32) -> Self {
+        Self { priority, from, to: None, table, ignores_default: false, ignored_group: None }
+    }
+}
+
+/// Formats the arguments of `ip rule add`.
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "priority {} from {}", self.priority, self.from)?;
+        if let Some(to) = self.to {
+            write!(f, " to {to}")?;
+        }
+        write!(f, " iif lo lookup {}", self.table)?;
+        if self.ignores_default {
+            f.write_str(" suppress_prefixlength 0")?;
+        }
+        if let Some(group) = self.ignored_group {
+            write!(f, " suppress_ifgroup {group}")?;
+        }
+        Ok(())
+    }
+}
+
+/// A sandbox's interface on one of its networks.
+#[derive(Debug, Clone)]
+pub struct Uplink<'a> {
+    /// The interface.
+    pub link: &'a ObservedLink,
+    /// Whether it belongs to a macvlan or ipvlan endpoint.
+    pub is_lan: bool,
+    /// The default routes that its network offers. They apply if the main table has none through the interface.
+    pub offered: Vec<Route>,
+}
+
+impl Uplink<'_> {
+    fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.link.routes.iter().chain(&self.link.advertised.routes)
+    }
+
+    fn default_route(&self, ipv6: bool) -> Option<&Route> {
+        let mut all = self.routes().chain(&self.offered);
+        all.find(|route| route.destination.prefix_len() == 0 && route.destination.addr().is_ipv6() == ipv6)
+    }
+
+    /// Returns its addresses. Whole prefixes stand for SLAAC addresses, because temporary ones come and go.
+    fn sources(&self, ipv6: bool) -> BTreeSet<IpNet> {
+        let configured = self.link.addresses.iter().map(|address| IpNet::from(address.addr()));
+        let all = configured.chain(self.link.advertised.addresses.iter().map(IpNet::trunc));
+        all.filter(|source| is_routable(source, ipv6)).take(LIMIT).collect()
+    }
+
+    /// Returns the prefixes that the main table routes through it, except the default route.
+    fn prefixes(&self, ipv6: bool) -> impl Iterator<Item = IpNet> {
+        let connected = self.link.addresses.iter().map(IpNet::trunc);
+        let all = connected.chain(self.routes().map(|route| route.destination));
+        all.filter(move |prefix| prefix.prefix_len() > 0 && is_routable(prefix, ipv6))
+    }
+}
+
+fn is_routable(prefix: &IpNet, ipv6: bool) -> bool {
+    let is_local = match prefix {
+        IpNet::V4(prefix) => prefix.addr().is_link_local(),
+        IpNet::V6(_) => is_link_local(prefix),
+    };
+    prefix.addr().is_ipv6() == ipv6 && !is_local && !prefix.addr().is_multicast()
+}
+
+/// Returns the operations that give a sandbox the rules for its `uplinks`, and remove the rest of the `observed` rules.
+///
+/// A table is written whenever a rule uses it, because only the main table is observed. It disappears with its link.
+pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
+    let mut ops = Vec::new();
+    let mut desired = BTreeSet::new();
+    for uplink in uplinks {
+        for ipv6 in [false, true] {
+            let Some(default) = uplink.default_route(ipv6) else { continue };
+            let index = uplink.link.info.index;
+            let table = FIRST_TABLE.saturating_add(index);
+            let own = rules(uplink, uplinks, table, ipv6);
+            if !own.is_empty() {
+                let settings = RouteSettings { table: Some(table), ..default.settings };
+                ops.push(Op::PutRoute(index, Route { settings, ..Route::new(default.destination, default.via) }));
+                desired.extend(own);
+            }
+        }
+    }
+
+    // In this order, an interface's table never applies without the rules that limit it.
+    ops.extend(desired.iter().filter(|rule| !observed.contains(rule)).copied().map(Op::AddRule));
+    ops.extend(observed.iter().rev().filter(|rule| !desired.contains(rule)).copied().map(Op::DelRule));
+    ops
+}
+
+/// Returns the rules for the addresses of `uplink` in one family.
+fn rules(uplink: &Uplink<'_>, all: &[Uplink<'_>], table: u32, ipv6: bool) -> Vec<Rule> {
+    // The runtime's own networks are left to compete with each other as they would without Trunkline.
+    let is_rival =
+        |other: &&Uplink<'_>| other.link.info.index != uplink.link.info.index && (uplink.is_lan || other.is_lan);
+    let rivals: Vec<&Uplink<'_>> = all.iter().filter(is_rival).collect();
+    let with_default = rivals.iter().filter(|rival| rival.default_route(ipv6).is_some());
+    let groups: BTreeSet<u32> = with_default.map(|rival| rival.link.info.group).collect();
+
+    // A container can be the router between two LANs, so one LAN's subnet is never reached through the other.
+    let overlaps_own = |prefix: &IpNet| uplink.prefixes(ipv6).any(|own| own.contains(prefix) || prefix.contains(&own));
+    let of_lans = rivals.iter().filter(|_| !uplink.is_lan).flat_map(|rival| rival.prefixes(ipv6));
+    let lan_clients: Vec<IpNet> = of_lans.take(LIMIT).filter(|prefix| !overlaps_own(prefix)).collect();
+
+    let mut rules = Vec::new();
+    for from in uplink.sources(ipv6) {
+        for clients in &lan_clients {
+            rules.push(Rule { to: Some(*clients), ..Rule::new(LAN_CLIENT_PRIORITY, from, table) });
+        }
+        if groups.is_empty() {
+            continue;
+        }
+
+        let main = Rule::new(MAIN_TABLE_PRIORITY, from, MAIN_TABLE);
+        rules.push(Rule { ignores_default: true, ..main });
+        // This keeps a default route that the container itself has set. A rule can ignore only one group.
+        if groups.len() == 1 {
+            rules.push(Rule { ignored_group: groups.first().copied(), ..main });
+        }
+        rules.push(Rule::new(OWN_TABLE_PRIORITY, from, table));
+    }
+    rules
+}

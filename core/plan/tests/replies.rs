@@ -1,0 +1,72 @@
+//! Tests of the routing rules for a container on several networks.
+
+use trunkline_plan::replies::{self, Rule, Uplink};
+use trunkline_plan::{Advertised, LinkInfo, ObservedKind, ObservedLink, Op, Route};
+
+fn link(index: u32, group: u32, address: &str) -> ObservedLink {
+    let info = LinkInfo {
+        index,
+        name: format!("eth{index}"),
+        kind: ObservedKind::Veth,
+        lower: None,
+        lower_elsewhere: true,
+        master: None,
+        mac: None,
+        mtu: 1500,
+        up: true,
+        carrier: true,
+        group,
+        alias: None,
+    };
+    ObservedLink {
+        info,
+        master: None,
+        port: None,
+        neighbors: Vec::new(),
+        sysctls: Vec::new(),
+        addresses: vec![address.parse().unwrap()],
+        routes: Vec::new(),
+        advertised: Advertised::default(),
+    }
+}
+
+fn uplink<'a>(link: &'a ObservedLink, gateway: Option<&str>) -> Uplink<'a> {
+    let route = gateway.map(|gateway| Route::new("0.0.0.0/0".parse().unwrap(), gateway.parse().ok()));
+    Uplink { link, is_lan: link.info.group != 0, offered: Vec::from_iter(route) }
+}
+
+fn added(uplinks: &[Uplink<'_>]) -> Vec<Rule> {
+    let ops = replies::delta(uplinks, &[]).into_iter();
+    ops.filter_map(|op| if let Op::AddRule(rule) = op { Some(rule) } else { None }).collect()
+}
+
+#[test]
+fn single_lan_needs_no_rules_and_loses_old_ones() {
+    let lan = link(2, 7, "192.168.1.5/24");
+    let bridge = link(3, 0, "172.18.0.2/16");
+    let both = [uplink(&lan, Some("192.168.1.1")), uplink(&bridge, Some("172.18.0.1"))];
+    assert_eq!(replies::delta(&both[..1], &[]), []);
+
+    let rules = added(&both);
+    assert_eq!(rules.len(), 7);
+    assert!(replies::delta(&both, &rules).iter().all(|op| matches!(op, Op::PutRoute(..))));
+    assert_eq!(replies::delta(&both[..1], &rules), Vec::from_iter(rules.iter().rev().copied().map(Op::DelRule)));
+}
+
+#[test]
+fn internal_lan_gets_no_way_out() {
+    let lan = link(2, 7, "192.168.1.5/24");
+    let bridge = link(3, 0, "172.18.0.2/16");
+    let rules = added(&[uplink(&lan, None), uplink(&bridge, Some("172.18.0.1"))]);
+    let rules: Vec<String> = rules.iter().map(Rule::to_string).collect();
+    assert_eq!(rules, ["priority 32760 from 172.18.0.2/32 to 192.168.1.0/24 iif lo lookup 74003"]);
+}
+
+#[test]
+fn router_between_two_lans_still_reaches_both_directly() {
+    let lan = link(2, 7, "192.168.1.5/24");
+    let vlan = link(3, 9, "192.168.30.5/24");
+    let rules = added(&[uplink(&lan, Some("192.168.1.1")), uplink(&vlan, Some("192.168.30.1"))]);
+    assert_eq!(rules.len(), 6);
+    assert!(rules.iter().all(|rule| rule.to.is_none()));
+}

@@ -1,0 +1,86 @@
+//! Containers that are on both a LAN and one of Docker's bridges.
+
+use testkit::{until, until_eq};
+
+use super::MACVLAN;
+use crate::dns::fixture::set_resolv_conf;
+use crate::fixtures::docker::DockerHost;
+use crate::fixtures::dual_stack::DualStackLan;
+use crate::fixtures::two_networks::{self, Server};
+
+/// Starts a container on the first of two `networks`, and connects the second before or after that.
+fn start(node: &DockerHost<'_>, port: u16, [first, second]: [&str; 2], is_late: bool) -> Server {
+    let name = format!("{first}-{second}");
+    let create = format!("create --name {name} --net {first} -p {port}:80");
+    node.dockerd.docker_ok(create.split(' ').map(str::to_owned).chain(Server::command(&name))).unwrap();
+
+    let connect = format!("network connect {second} {name}");
+    if !is_late {
+        node.docker(&connect);
+    }
+    node.docker(&format!("start {name}"));
+    if is_late {
+        // The router's default route must not be in the way of the bridge's.
+        until!(first != "lan" || node.inside(&name, "ip -6 route").contains("default via fe80:"));
+        node.docker(&connect);
+    }
+
+    let pid = node.docker(&format!("inspect -f {{{{.State.Pid}}}} {name}"));
+    // Docker publishes ports only if the bridge has the default route.
+    let port = [first, second].contains(&"backend").then_some(port);
+    Server { name, pid, port }
+}
+
+#[test]
+fn container_answers_on_every_address_and_published_port() {
+    let lan = DualStackLan::new();
+    set_resolv_conf(&lan.host, "nameserver 192.168.1.1");
+    let node = DockerHost::start(&lan.host);
+    node.docker(&format!(
+        "{MACVLAN} -o parent=eth0 -o host_access=true --subnet 192.168.1.0/24 --gateway 192.168.1.1 --ip-range \
+         192.168.1.208/28 --ipv6 --subnet fd00:1::/64 --gateway fd00:1::1 --ip-range fd00:1::200/120 lan"
+    ));
+    // The default route goes to the network whose name sorts first.
+    node.docker("network create --ipv6 --subnet fd00:b::/64 backend");
+    node.docker("network create --ipv6 --subnet fd00:c::/64 proxy");
+    node.start_container("--net backend", "neighbor");
+    let neighbor = node.docker("inspect -f {{.State.Pid}} neighbor");
+
+    let servers = [
+        start(&node, 8001, ["lan", "backend"], true),
+        start(&node, 8002, ["backend", "lan"], false),
+        start(&node, 8003, ["proxy", "lan"], true),
+    ];
+    assert!(!servers[0].run(&lan, "ip route show default").contains("192.168.1.1"));
+    assert!(servers[2].run(&lan, "ip route show default").contains("192.168.1.1"));
+    two_networks::assert_reachable(&lan, &servers, &neighbor);
+    node.check();
+
+    // A container's own routes stay in force, such as those to a VPN gateway.
+    let [server, ..] = &servers;
+    let address = node.docker("inspect -f {{.NetworkSettings.Networks.lan.IPAddress}} lan-backend");
+    server.run(&lan, "ip route replace default via 192.168.1.20");
+    assert!(server.run(&lan, &format!("ip route get 203.0.113.1 from {address}")).contains("via 192.168.1.20"));
+
+    for (network, server) in [("lan", &servers[1]), ("proxy", &servers[2])] {
+        node.docker(&format!("network disconnect {network} {}", server.name));
+        until_eq("IPv4 rules", &3, || server.run(&lan, "ip rule").lines().count());
+        until!(!server.run(&lan, "ip -6 rule").contains("iif lo"));
+    }
+}
+
+#[test]
+fn addresses_and_routes_from_the_router_answer_too() {
+    let lan = DualStackLan::new();
+    set_resolv_conf(&lan.host, "nameserver 192.168.1.1");
+    let node = DockerHost::start(&lan.host);
+    node.docker(&format!("{MACVLAN} -o parent=eth0 -o dhcp=true -o host_access=true -o accept_ra=true lan"));
+    node.docker("network create --ipv6 --subnet fd00:b::/64 backend");
+    node.start_container("--net backend", "neighbor");
+    let neighbor = node.docker("inspect -f {{.State.Pid}} neighbor");
+
+    let servers = [start(&node, 8001, ["backend", "lan"], true), start(&node, 8002, ["lan", "backend"], true)];
+    two_networks::assert_reachable(&lan, &servers, &neighbor);
+    let report = node.ok("check");
+    assert!(!report.contains("published_ports_ignored"), "{report}");
+}

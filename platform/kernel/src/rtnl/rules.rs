@@ -1,0 +1,86 @@
+//! Builds and parses rtnetlink messages for routing rules. Their protocol marks them as Trunkline's.
+
+use ipnet::IpNet;
+use netlink_packet_core::Parseable;
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use plan::replies::Rule;
+
+use super::exported::PROTOCOL;
+use super::socket::Socket;
+use crate::Error;
+
+/// Lists Trunkline's rules of both families.
+pub(super) fn list(socket: &mut Socket) -> Result<Vec<Rule>, Error> {
+    match socket.dump(RouteNetlinkMessage::GetRule(RuleMessage::default()), read) {
+        // The kernel was built without policy routing.
+        Err(error) if error.errno == libc::EOPNOTSUPP => Ok(Vec::new()),
+        rules => rules.map_err(|error| error.with_op("list routing rules")),
+    }
+}
+
+/// Builds an RTM_NEWRULE request.
+pub(super) fn add(rule: &Rule) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::NewRule(message(rule))
+}
+
+/// Builds an RTM_DELRULE request.
+pub(super) fn delete(rule: &Rule) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::DelRule(message(rule))
+}
+
+fn message(rule: &Rule) -> RuleMessage {
+    let mut message = RuleMessage::default();
+    message.header.family = if rule.from.addr().is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    message.header.action = RuleAction::ToTable;
+    message.header.src_len = rule.from.prefix_len();
+    message.attributes = vec![
+        RuleAttribute::Priority(rule.priority),
+        RuleAttribute::Protocol(PROTOCOL),
+        RuleAttribute::Source(rule.from.addr()),
+        // Forwarded packets do not match.
+        RuleAttribute::Iifname("lo".to_owned()),
+        RuleAttribute::Table(rule.table),
+    ];
+
+    if let Some(to) = rule.to {
+        message.header.dst_len = to.prefix_len();
+        message.attributes.push(RuleAttribute::Destination(to.addr()));
+    }
+    if rule.ignores_default {
+        message.attributes.push(RuleAttribute::SuppressPrefixLen(0));
+    }
+    if let Some(group) = rule.ignored_group {
+        message.attributes.push(RuleAttribute::SuppressIfGroup(group));
+    }
+    message
+}
+
+fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
+    if kind != libc::RTM_NEWRULE {
+        return None;
+    }
+    let message = RuleMessage::parse(payload).ok()?;
+    if !message.attributes.contains(&RuleAttribute::Protocol(PROTOCOL)) {
+        return None;
+    }
+
+    let mut priority = 0;
+    let mut from = None;
+    let mut to = None;
+    let mut table = None;
+    let mut ignores_default = false;
+    let mut ignored_group = None;
+    for attribute in &message.attributes {
+        match *attribute {
+            RuleAttribute::Priority(value) => priority = value,
+            RuleAttribute::Source(address) => from = IpNet::new(address, message.header.src_len).ok(),
+            RuleAttribute::Destination(address) => to = IpNet::new(address, message.header.dst_len).ok(),
+            RuleAttribute::Table(id) => table = Some(id),
+            RuleAttribute::SuppressPrefixLen(length) => ignores_default = length == 0,
+            RuleAttribute::SuppressIfGroup(group) => ignored_group = Some(group),
+            _ => {}
+        }
+    }
+    Some(Rule { priority, from: from?, to, table: table?, ignores_default, ignored_group })
+}
