@@ -42,6 +42,11 @@ impl Manager for DhcpManager {
     }
 
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
+        // An endpoint with a static IPv4 address needs DHCPv6 too.
+        if network.settings.dhcp && network.settings.accept_ra {
+            cx.threads.signal.wake();
+        }
+
         let Some(held) = self.lease(&endpoint.id) else { return };
         self.watch_lan(cx, network);
         if !held.is_unconfirmed() {

@@ -67,7 +67,7 @@ impl DnsManager {
         let consequence = if self.is_stopped() {
             "its neighbors cannot reach it by name"
         } else {
-            "programs that read addresses from Docker, such as Traefik, cannot reach it"
+            "programs such as Traefik cannot reach it, and its own /etc/hosts is wrong"
         };
 
         let registry = cx.registry.lock();
