@@ -113,7 +113,7 @@ impl DhcpManager {
         })
     }
 
-    /// Returns the delay until the next DHCPv6 pass, which is short while a new endpoint has no lease.
+    /// Returns the delay until the next DHCPv6 pass, which is short while an endpoint is new.
     fn next_pass6_delay(&self, cx: &Context) -> Duration {
         let now = system::now();
         let registry = cx.registry.lock();
@@ -121,7 +121,7 @@ impl DhcpManager {
             let Some(network) = registry.networks.get(&endpoint.network) else { continue };
             let uses_dhcp6 = network.settings.accept_ra && network.settings.dhcp;
             let is_new = now.0.saturating_sub(endpoint.created.0) < FAST_POLL_PERIOD_MS;
-            if uses_dhcp6 && is_new && self.lease6(&endpoint.id).is_none() {
+            if uses_dhcp6 && is_new {
                 return FAST_POLL_INTERVAL;
             }
         }
@@ -139,8 +139,12 @@ impl DhcpManager {
         link: &ObservedLink,
         held: Option<HeldLease6>,
     ) -> Result<bool, Error> {
+        let Some(client) = self.client6(endpoint, link) else { return Ok(true) };
         let goal = match &held {
-            Some(held) if !held.is_due(system::now()) => return Ok(true),
+            // Docker before 29 reveals a container's hostname only after it has started.
+            Some(held) if !held.is_due(system::now()) && held.lease.client.hostname == client.hostname => {
+                return Ok(true);
+            }
             Some(held) if held.is_doubted || held.lease.should_rebind(system::now()) => {
                 v6::Goal::Rebind(held.lease.clone())
             }
@@ -148,7 +152,6 @@ impl DhcpManager {
             None => v6::Goal::Obtain,
         };
         let Some(lan) = lan::lan_interface(cx, network) else { return Ok(true) };
-        let Some(client) = self.client6(endpoint, link) else { return Ok(true) };
 
         let [_, xid @ ..] = client::xid()?.to_be_bytes();
         let mut exchange = v6::Exchange::new(client, goal, xid, system::now(), EXCHANGE_TIMEOUT);
@@ -238,7 +241,9 @@ impl DhcpManager {
         let known = self.lease(&endpoint.id).map(|held| held.lease.client);
         // The daemon sends from this address, so a container must not get to choose it.
         let mac = endpoint.ep_iface.mac.or(link.info.mac)?;
-        Some(known.map_or(LeaseClient::new(mac, mac), |client| LeaseClient { mac, ..client }))
+        let known = known.unwrap_or_else(|| LeaseClient::new(mac, mac));
+        let hostname = client::hostname_of(&endpoint.container).or(known.hostname);
+        Some(LeaseClient { mac, hostname, ..known })
     }
 
     /// Loads the DHCPv6 leases at startup, and deletes any whose endpoint no longer exists.
