@@ -375,10 +375,11 @@ impl Engine {
 
     /// Releases the addresses that this host has kept for a stopped container, because its runtime has removed it.
     ///
-    /// If `is_automatic` is set (`--rm`), its DHCP leases are kept until new containers displace them.
+    /// If `is_automatic` is set (`--rm`), its DHCP leases are kept until new containers displace them. Otherwise, it
+    /// may be recreated, so other containers get its addresses only if there are no others.
     pub fn container_removed(&self, id: &str, is_automatic: bool) {
         self.managers.dhcp.container_removed(&self.cx, id, is_automatic);
-        kept::container_removed(&self.cx, id);
+        kept::container_removed(&self.cx, id, is_automatic);
     }
 
     /// Returns the IDs of the stopped Docker containers for which [`Self::container_removed`] is expected.

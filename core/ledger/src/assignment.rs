@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use model::{Container, Endpoint, HostId, MacAddr, Name, Owner, Runtime, Timestamp};
 use serde::{Deserialize, Serialize};
 
+/// The label and value with which Compose marks the containers of `up`, as opposed to those of `run`.
+const COMPOSE_SERVICE: (&str, &str) = ("com.docker.compose.oneoff", "False");
+
 /// The addresses that an endpoint had when it was removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousAssignment {
@@ -16,6 +19,9 @@ pub struct PreviousAssignment {
     /// Whether the endpoint requested a static address.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fixed: bool,
+    /// Whether the container is a Compose service, or has run before or through a restart of the daemon.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_service: bool,
     /// When the endpoint was removed, by its host's clock.
     pub released: Timestamp,
     /// When the endpoint was created, by its host's clock.
@@ -27,11 +33,13 @@ pub struct PreviousAssignment {
 impl PreviousAssignment {
     /// Describes `endpoint`, which is removed at `now`.
     pub fn of(endpoint: &Endpoint, now: Timestamp) -> Self {
+        let (label, value) = COMPOSE_SERVICE;
         Self {
             addresses: endpoint.ep_iface.addresses().map(|address| address.addr()).collect(),
             // Another container could inherit a static MAC address, and then prevent its owner from starting.
             mac: if endpoint.static_mac { None } else { endpoint.ep_iface.mac },
             fixed: endpoint.fixed,
+            is_service: endpoint.options.labels.get(label).is_some_and(|found| found == value),
             released: now,
             created: endpoint.created,
             holder: Holder::of(endpoint),
@@ -82,6 +90,15 @@ impl Holder {
         let b = &other.container;
         a.name.is_some()
             && (self.runtime, &a.name, &a.namespace, &a.group) == (other.runtime, &b.name, &b.namespace, &b.group)
+    }
+
+    /// Like [`Self::is_same`], but follows a renamed container, and tells apart Docker's containers on different hosts.
+    pub fn is_same_container(&self, other: &Self) -> bool {
+        if self.runtime == Some(Runtime::Docker) && self.host != other.host {
+            return false;
+        }
+        let has_same_id = self.container.id.is_some() && self.container.id == other.container.id;
+        self == other || self.is_same(other) || (has_same_id && self.runtime == other.runtime)
     }
 
     /// Returns whether the container can be recognized when it starts again. Docker's can be guessed without a name.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use model::{EndpointId, Runtime};
+use model::{EndpointId, NetworkId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Keep, Place, PreviousAssignment, Record, Tenancy};
+use crate::{Holder, Keep, Place, PreviousAssignment, Record};
 
 /// Something that happened to an address.
 #[derive(Debug, Clone)]
@@ -20,6 +20,8 @@ pub enum Input {
     Withdraw(String),
     /// An endpoint takes the address. It must satisfy [`crate::Slot::proof`] before it saves its record or sends.
     Attach(Place, EndpointId),
+    /// The endpoint was attached without the store. The pool is not really full, so even a job only lends its address.
+    Lend(String),
     /// The store has committed the write that a [`Proof::Write`] asked for, at this revision.
     Granted(Ticket, u64),
     /// The endpoint is being removed. The local effects belong in the transaction that deletes its local record.
@@ -33,8 +35,25 @@ pub enum Input {
     },
     /// The endpoint's interface and local record are gone.
     Detached(String),
-    /// The address deserves at most this protection, for example because its container was removed.
+    /// The claim deserves at most this protection, for example because the address is needed elsewhere.
     Demote(String, Keep),
+    /// A runtime has removed a container.
+    Removed {
+        /// See [`Stop::instance`].
+        instance: String,
+        /// The protection that its claims still deserve.
+        keep: Keep,
+        /// Whether the container was to be removed when it exits (`--rm`), as jobs are.
+        is_automatic: bool,
+    },
+    /// The network was removed, or no longer allows reservations. Its containers are still remembered.
+    EndReservations(NetworkId),
+    /// The store says that a container has had the address, possibly on another host.
+    Hint(Place, Box<PreviousAssignment>),
+    /// The container must not get the address back.
+    Erase(String, Box<Holder>),
+    /// The store has dropped its [`Input::Hint`] about the container.
+    EraseHint(String, Box<Holder>),
     /// The store was read, or has reported a change.
     Observed {
         /// The address.
@@ -66,22 +85,10 @@ pub struct Stop {
     pub instance: Option<String>,
     /// Whether it can start again.
     pub keep: Keep,
-    /// Whether it is known to have run before, possibly on another host.
-    pub has_returned: bool,
-}
-
-impl Stop {
-    /// Attributes the run of an unidentified Docker container to the `last` one, whose address it was given as a guess.
-    /// A container that exits while Docker boots would otherwise not be recognized at its next start.
-    pub(crate) fn assume_identity(&mut self, last: &Tenancy) {
-        let holder = &mut self.assignment.holder;
-        let is_docker = holder.runtime == Some(Runtime::Docker) && last.assignment.holder.runtime == holder.runtime;
-        if is_docker && holder.container.name.is_none() && self.keep != Keep::No {
-            holder.container.clone_from(&last.assignment.holder.container);
-            self.instance.clone_from(&last.instance);
-            self.keep = self.keep.max(last.keep);
-        }
-    }
+    /// The name by which a successor of its network is recognized. See [`crate::Ledger::predecessors`].
+    pub network_name: String,
+    /// Whether a DHCP server chose the address.
+    pub is_leased: bool,
 }
 
 /// Work for the caller. After a failure, the address stays [due](crate::Ledger::due).
@@ -89,8 +96,8 @@ impl Stop {
 pub enum Effect {
     /// Write the local record.
     Save(Box<Record>),
-    /// Delete the local record, and report [`Input::Forgotten`].
-    Forget(Ticket),
+    /// Delete the local record, or replace it with this one, which is no proof. Then report [`Input::Forgotten`].
+    Forget(Ticket, Option<Box<Record>>),
     /// Delete the claim if it is at this revision, and report what is [`Input::Observed`].
     Delete(String, u64),
     /// Clear the claim's recall if it is at this revision, and report what is [`Input::Observed`].

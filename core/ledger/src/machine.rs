@@ -4,20 +4,16 @@ use std::time::Duration;
 
 use model::{EndpointId, NetworkId};
 
-use crate::slot::Class;
 use crate::table::{self, Table};
+use crate::tenancy::Class;
 use crate::{Effect, Input, Keep, OwnClaim, Place, Record, Slot, Stop, Tenancy, Ticket};
-
-/// How many addresses a host keeps on a network beyond its peak use, for containers that may no longer exist.
-/// Jobs and services are counted separately, so that neither displaces the other.
-pub const MARGIN: usize = 4;
 
 /// The addresses of one host.
 #[derive(Debug, Clone, Default)]
 pub struct Ledger {
-    table: Table,
-    sequence: u64,
-    now: Duration,
+    pub(crate) table: Table,
+    pub(crate) sequence: u64,
+    pub(crate) now: Duration,
     effects: Vec<Effect>,
 }
 
@@ -36,6 +32,7 @@ impl Ledger {
             Input::Offer(place, offer) => self.hand_over(place, |slot| slot.offer = Some(offer)),
             Input::Withdraw(key) => self.update(&key, |_, slot| slot.offer = None),
             Input::Attach(place, endpoint) => self.attach(&place, endpoint),
+            Input::Lend(key) => self.update(&key, |_, slot| slot.lend()),
             Input::Granted(ticket, revision) => self.update(&ticket.key, |_, slot| grant(slot, &ticket, revision)),
             Input::Stopping { key, stop, is_online } => {
                 self.update(&key, |ledger, slot| ledger.stop(slot, stop, is_online))
@@ -45,7 +42,12 @@ impl Ledger {
                 slot.is_stopping = false;
                 slot.is_inherited = false;
             }),
-            Input::Demote(key, keep) => self.demote(&key, keep),
+            Input::Demote(key, keep) => self.revise(&key, |tenancy| tenancy.demote(keep)),
+            Input::Removed { instance, keep, is_automatic } => self.remove_container(&instance, keep, is_automatic),
+            Input::EndReservations(network) => self.end_reservations(&network),
+            Input::Hint(place, assignment) => self.add_hint(place, *assignment),
+            Input::Erase(key, holder) => self.erase(&key, |old| old.assignment.holder.is_same_container(&holder)),
+            Input::EraseHint(key, holder) => self.erase(&key, |old| old.is_hint && old.assignment.holder == *holder),
             Input::Observed { place, claim, as_of } => {
                 if claim.is_some() {
                     self.ensure_slot(&place);
@@ -55,17 +57,46 @@ impl Ledger {
             Input::Flush(key) => self.update(&key, Self::flush),
             Input::Forgotten(ticket) => self.update(&ticket.key, |ledger, slot| ledger.forgotten(slot, &ticket)),
             Input::StoreReplaced => self.forget_revisions(),
-            Input::Tick { retention } => self.expire_jobs(retention),
+            Input::Tick { retention } => {
+                self.expire_jobs(retention);
+                self.limit_memory();
+                self.table.forget_unused_networks();
+            }
         }
         std::mem::take(&mut self.effects)
     }
 
-    /// Returns the address whose claim has `key`.
+    /// Returns the address whose claim has `key`, unless it is only remembered.
     pub fn get(&self, key: &str) -> Option<&Slot> {
         self.table.slots.get(key).map(Box::as_ref)
     }
 
-    /// Returns all addresses.
+    /// Like [`Self::get`], but also finds an address that is only remembered.
+    pub fn history(&self, key: &str) -> Option<&Slot> {
+        self.table.slots.get(key).or_else(|| self.table.remembered.get(key)).map(Box::as_ref)
+    }
+
+    /// Returns the addresses that are only remembered.
+    pub fn remembered(&self) -> impl Iterator<Item = &Slot> {
+        self.table.remembered.values().map(Box::as_ref)
+    }
+
+    /// Returns the completed uses of addresses on `network`, which may have been removed.
+    pub fn tenancies(&self, network: &NetworkId) -> impl Iterator<Item = (&Slot, &Tenancy)> + use<'_> {
+        let found = self.table.networks.get_key_value(network);
+        found.into_iter().flat_map(move |(network, usage)| {
+            let slots = usage.used.iter().filter_map(move |key| self.history(key));
+            let all = slots.flat_map(|slot| slot.tenancies.iter().map(move |tenancy| (slot, tenancy)));
+            all.filter(move |(_, tenancy)| tenancy.network == *network)
+        })
+    }
+
+    /// Returns the networks that had `name` when a container stopped. See [`Stop::network_name`].
+    pub fn predecessors(&self, name: &str) -> impl Iterator<Item = &NetworkId> + use<'_> {
+        self.table.names.get(name).into_iter().flatten()
+    }
+
+    /// Returns all addresses that are not only remembered.
     pub fn slots(&self) -> impl Iterator<Item = &Slot> {
         self.table.slots.values().map(Box::as_ref)
     }
@@ -84,33 +115,47 @@ impl Ledger {
 
     /// Returns the addresses that wait for [`Input::Flush`].
     pub fn due(&self) -> impl Iterator<Item = &Slot> {
-        self.table.due.iter().filter_map(|key| self.get(key))
+        self.table.due.iter().filter_map(|key| self.history(key))
     }
 
-    fn ensure_slot(&mut self, place: &Place) {
-        if self.get(&place.key).is_none() {
+    /// Prepares `place` for [`Self::update`]. A remembered address moves to its network.
+    pub(crate) fn ensure_slot(&mut self, place: &Place) {
+        if let Some(slot) = self.table.remembered.get_mut(&place.key) {
+            slot.place.clone_from(place);
+        } else if self.get(&place.key).is_none() {
             self.table.put(Box::new(Slot::new(place.clone(), self.sequence, self.now)));
         }
     }
 
     /// Changes a slot if it exists, and drops it when nothing is left of it.
-    fn update(&mut self, key: &str, change: impl FnOnce(&mut Self, &mut Slot)) {
+    pub(crate) fn update(&mut self, key: &str, change: impl FnOnce(&mut Self, &mut Slot)) {
         let Some(mut slot) = self.table.take(key) else { return };
         let was_idle = slot.is_idle();
         change(self, &mut slot);
 
         let is_vacated = slot.is_idle() && !was_idle;
-        let is_gone = slot.is_idle() && !slot.is_held && !slot.may_have_record && slot.claim.is_none();
         if is_vacated {
             self.effects.push(Effect::Vacate(slot.place.clone()));
         }
-        if is_vacated || is_gone {
-            let is_expected = slot.is_static() || slot.keep() != Keep::No;
-            self.effects.push(Effect::Requeue { place: slot.place.clone(), is_expected });
+        if is_vacated || slot.is_remembered() {
+            self.effects.push(Effect::Requeue { place: slot.place.clone(), is_expected: slot.is_expected() });
         }
-        if !is_gone {
-            self.table.put(slot);
+
+        if slot.is_remembered() {
+            // No reply or revision applies to the next use.
+            slot.sequence = self.sequence;
+            slot.as_of = 0;
+            if slot.tenancies.is_empty() && !slot.is_unsaved {
+                return;
+            }
+        } else if slot.is_idle() {
+            // A borrower can be on another network of the same LAN.
+            let kept = slot.tenancies.iter().filter(|tenancy| tenancy.keep != Keep::No);
+            if let Some(owner) = kept.max_by_key(|tenancy| tenancy.right()) {
+                slot.place.network = owner.network.clone();
+            }
         }
+        self.table.put(slot);
     }
 
     /// Starts a new use of an address that has no endpoint, which invalidates its tickets.
@@ -126,15 +171,15 @@ impl Ledger {
         });
     }
 
-    fn load_record(&mut self, Record { place, last, peak }: Record) {
-        self.sequence = self.sequence.max(last.as_ref().map_or(0, |last| last.sequence));
+    fn load_record(&mut self, Record { place, is_held, tenancies, peak }: Record) {
+        self.sequence = tenancies.iter().map(|tenancy| tenancy.sequence).fold(self.sequence, u64::max);
         let known_peak = &mut self.table.usage(&place).peak[table::family(&place)];
         *known_peak = peak.max(*known_peak);
 
         self.hand_over(place, |slot| {
-            slot.last = last;
-            slot.is_held = true;
-            slot.may_have_record = true;
+            slot.tenancies = tenancies;
+            slot.is_held = is_held;
+            slot.may_have_record = is_held;
         });
     }
 
@@ -144,94 +189,29 @@ impl Ledger {
 
         // Jobs make way at a start, because at a shutdown every container must keep its address.
         if is_additional {
-            for key in self.surplus(place, Class::Job) {
-                self.demote(&key, Keep::No);
-            }
+            self.expire_surplus(place, Class::Job);
         }
-    }
-
-    /// Returns the lowest-ranked bounded addresses of one `class`, as far as they exceed the bound.
-    fn surplus(&self, place: &Place, class: Class) -> Vec<String> {
-        let Some(usage) = self.table.networks.get(&place.network) else { return Vec::new() };
-        let family = table::family(place);
-        let mut kept: Vec<&Slot> = self
-            .unattached(&place.network)
-            .filter(|slot| slot.is_idle() && slot.keep() == Keep::Bounded)
-            .filter(|slot| table::family(&slot.place) == family && slot.class() == class)
-            .collect();
-
-        let allowed = (usage.peak[family] - usage.running[family]).saturating_add(MARGIN);
-        let mut excess = kept.len().saturating_sub(allowed);
-        if excess > 0 && class != Class::Job {
-            excess = excess.saturating_sub(self.running_below(place, class));
-        }
-        if excess > 0 {
-            kept.select_nth_unstable_by_key(excess - 1, |slot| slot.merit());
-        }
-        kept.iter().take(excess).map(|slot| slot.place.key.clone()).collect()
-    }
-
-    /// Counts the running containers of a lower class, which are no sign that one of `class` was replaced.
-    fn running_below(&self, place: &Place, class: Class) -> usize {
-        self.slots()
-            .filter(|slot| slot.user.is_some() && slot.place.network == place.network)
-            .filter(|slot| table::family(&slot.place) == table::family(place) && slot.running_class(self.now) < class)
-            .count()
     }
 
     fn stop(&mut self, slot: &mut Slot, stop: Option<Box<Stop>>, is_online: bool) {
         if let Some(stop) = stop
             && !slot.is_stopping
         {
-            self.end_tenancy(slot, *stop);
+            self.end_tenancy(slot, *stop, is_online);
         }
         slot.is_stopping = true;
         slot.sequence = self.sequence;
         slot.since = self.now;
 
-        if slot.is_held && (slot.keep() != Keep::No || slot.offer.is_some() || (!is_online && slot.last.is_some())) {
+        let is_needed_offline = !is_online && !slot.tenancies.is_empty();
+        if slot.is_held && (slot.keep() != Keep::No || slot.offer.is_some() || is_needed_offline) {
             let peak = self.table.usage(&slot.place).peak[table::family(&slot.place)];
             slot.may_have_record = true;
-            self.effects.push(Effect::Save(Box::new(Record {
-                place: slot.place.clone(),
-                last: slot.last.clone(),
-                peak,
-            })));
+            slot.is_unsaved = false;
+            self.effects.push(Effect::Save(Box::new(slot.record(peak))));
         } else {
             self.release(slot);
         }
-    }
-
-    fn end_tenancy(&mut self, slot: &mut Slot, mut stop: Stop) {
-        if let Some(last) = &slot.last {
-            stop.assume_identity(last);
-        }
-
-        let others = self.unattached(&slot.place.network).filter(|other| is_superseded(other, slot, &stop));
-        let mut obsolete: Vec<String> = others.map(|other| other.place.key.clone()).collect();
-
-        let Stop { assignment, instance, keep, has_returned } = stop;
-        let was_here = slot.last.as_ref().is_some_and(|last| last.assignment.holder.is_same(&assignment.holder));
-        let has_returned = has_returned || was_here || slot.is_inherited;
-        let run_seconds = self.now.saturating_sub(slot.since).as_secs();
-        slot.last = Some(Tenancy { assignment, instance, keep, has_returned, run_seconds, sequence: self.sequence });
-        slot.offer = None;
-
-        // A container displaces only others of its own class.
-        if !slot.is_expendable() {
-            obsolete.extend(self.surplus(&slot.place, slot.class()));
-        }
-        for key in obsolete {
-            self.demote(&key, Keep::No);
-        }
-    }
-
-    fn demote(&mut self, key: &str, keep: Keep) {
-        self.update(key, |_, slot| {
-            if let Some(last) = &mut slot.last {
-                last.keep = last.keep.min(keep);
-            }
-        });
     }
 
     fn flush(&mut self, slot: &mut Slot) {
@@ -245,9 +225,14 @@ impl Ledger {
     }
 
     fn release(&mut self, slot: &mut Slot) {
-        slot.is_held = false;
+        slot.let_go();
+        slot.tenancies.retain(|tenancy| tenancy.assignment.holder.is_recognizable());
+        slot.is_unsaved = false;
         slot.sequence = self.sequence;
-        self.effects.push(Effect::Forget(slot.ticket()));
+
+        let record = slot.record(0);
+        let memory = if record.tenancies.is_empty() { None } else { Some(Box::new(record)) };
+        self.effects.push(Effect::Forget(slot.ticket(), memory));
     }
 
     fn forgotten(&mut self, slot: &mut Slot, ticket: &Ticket) {
@@ -270,18 +255,6 @@ impl Ledger {
             });
         }
     }
-
-    fn expire_jobs(&mut self, retention: Duration) {
-        let expired: Vec<String> = self
-            .slots()
-            .filter(|slot| slot.is_idle() && slot.is_expendable() && self.now.saturating_sub(slot.since) >= retention)
-            .map(|slot| slot.place.key.clone())
-            .collect();
-        for key in expired {
-            self.demote(&key, Keep::No);
-        }
-        self.table.forget_unused_networks();
-    }
 }
 
 fn observe(slot: &mut Slot, claim: Option<OwnClaim>, as_of: u64) {
@@ -290,7 +263,9 @@ fn observe(slot: &mut Slot, claim: Option<OwnClaim>, as_of: u64) {
     }
     slot.as_of = as_of;
     slot.claim = claim;
-    slot.is_held &= claim.is_some();
+    if slot.is_held && claim.is_none() {
+        slot.let_go();
+    }
 }
 
 fn grant(slot: &mut Slot, ticket: &Ticket, revision: u64) {
@@ -298,12 +273,4 @@ fn grant(slot: &mut Slot, ticket: &Ticket, revision: u64) {
         observe(slot, Some(OwnClaim { revision, recall: None }), revision);
         slot.is_held = slot.claim.is_some();
     }
-}
-
-/// Returns whether `other` is kept for the interface that has used `current` since. Replicas share their identity.
-fn is_superseded(other: &Slot, current: &Slot, stop: &Stop) -> bool {
-    let Some(last) = &other.last else { return false };
-    let old = &last.assignment.holder;
-    let new = &stop.assignment.holder;
-    old.is_same(new) && old.ifname == new.ifname && new.container.group.is_none() && last.sequence < current.sequence
 }

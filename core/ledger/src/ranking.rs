@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::{Holder, Keep, Ledger, PreviousAssignment, Slot};
+use crate::{Holder, Keep, Ledger, PreviousAssignment, Rank, Slot};
 
 /// The addresses from which a request needs one.
 pub trait Pool {
@@ -21,6 +21,9 @@ pub trait Pool {
 pub struct Reach {
     /// Whether the store is unreachable, which leaves only the addresses that this host holds.
     pub is_offline: bool,
+    /// Whether other hosts have yet to be asked for their finished jobs' addresses, which go before a removed
+    /// container's.
+    pub spares_removed: bool,
     /// Whether waiting for the store and asking other hosts have failed, so that a stopped container must give way.
     pub may_displace: bool,
 }
@@ -30,8 +33,8 @@ impl Ledger {
     ///
     /// 1. its previous address,
     /// 2. a free address,
-    /// 3. the address of a removed container or a finished job,
-    /// 4. the address of a stopped container, if `reach` allows that.
+    /// 3. the address of a finished job,
+    /// 4. the address of a removed container that may return, or else of a stopped one, if `reach` allows that.
     pub fn choose(&self, pool: &impl Pool, previous: Option<&PreviousAssignment>, reach: Reach) -> Option<IpAddr> {
         if let Some(previous) = previous {
             for &address in &previous.addresses {
@@ -42,24 +45,34 @@ impl Ledger {
         }
 
         if !reach.is_offline
-            && let Some(free) = pool.available().find(|address| self.get(&pool.key(*address)).is_none())
+            && let Some(free) = pool.available().find(|address| self.is_free(&pool.key(*address)))
         {
             return Some(free);
         }
 
         self.slots()
+            .chain(self.remembered())
             .filter(|slot| may_reassign(slot, reach))
             .filter(|slot| pool.is_available(slot.place.address) && pool.key(slot.place.address) == slot.place.key)
             .min_by_key(|slot| slot.merit())
             .map(|slot| slot.place.address)
     }
 
-    /// Returns whether `holder` may have its previous address back, which may have been kept for another since.
+    /// Returns whether no container has or is expected back at the address `key`, as far as this host knows.
+    pub fn is_free(&self, key: &str) -> bool {
+        self.history(key).is_none_or(|slot| slot.is_remembered() && slot.rank() == Rank::Gone)
+    }
+
+    /// Returns whether `holder` may have its previous address back, to which another may have a better right.
     pub fn may_return(&self, key: &str, holder: &Holder, reach: Reach) -> bool {
-        let Some(slot) = self.get(key) else { return !reach.is_offline };
-        let last = slot.last.as_ref().map(|last| &last.assignment.holder);
-        let is_own = last.is_some_and(|last| last == holder || last.is_same(holder));
-        slot.is_idle() && (slot.is_held || !reach.is_offline) && (is_own || slot.keep() == Keep::No)
+        let Some(slot) = self.history(key) else { return !reach.is_offline };
+        if !slot.is_idle() || (reach.is_offline && !slot.is_held) {
+            return false;
+        }
+
+        let Some(own) = slot.tenancy_of(holder) else { return slot.rank() == Rank::Gone };
+        // A borrower gets the address again only if it would otherwise borrow another one.
+        slot.is_owned_by(holder) || (own.keep != Keep::No && reach.may_displace && may_reassign(slot, reach))
     }
 }
 
@@ -69,7 +82,11 @@ fn may_reassign(slot: &Slot, reach: Reach) -> bool {
     }
     if reach.is_offline {
         // The pool is not really full, and the owner of a static address could not start with any other.
-        return slot.is_held && !slot.is_static() && (reach.may_displace || slot.keep() == Keep::No);
+        return slot.is_held && !slot.is_static() && (reach.may_displace || slot.rank() == Rank::Gone);
     }
-    reach.may_displace || slot.is_expendable()
+    match slot.rank() {
+        Rank::Gone | Rank::Finished => true,
+        Rank::Removed => !reach.spares_removed,
+        Rank::Stopped => reach.may_displace,
+    }
 }

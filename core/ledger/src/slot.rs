@@ -6,31 +6,11 @@ use std::time::Duration;
 use model::{EndpointId, NetworkId};
 use serde::{Deserialize, Serialize};
 
-use crate::{OwnClaim, PreviousAssignment, Proof, Recall, Ticket};
+use crate::tenancy::Class;
+use crate::{Holder, Keep, OwnClaim, Proof, Rank, Recall, Tenancy, Ticket};
 
-/// The run time below which a container counts as a job. CI jobs often take many minutes.
-const JOB_SECONDS: u64 = 3600;
-/// The run time from which a container counts as a service. Nightly jobs can take hours.
-const SERVICE_SECONDS: u64 = 24 * 3600;
-
-/// A guess at a container's purpose, from the least likely to start again to the most.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Class {
-    Job,
-    /// A long job or a new service.
-    Uncertain,
-    Service,
-}
-
-impl Class {
-    fn of_single_run(seconds: u64) -> Self {
-        match seconds {
-            0..JOB_SECONDS => Self::Job,
-            JOB_SECONDS..SERVICE_SECONDS => Self::Uncertain,
-            SERVICE_SECONDS.. => Self::Service,
-        }
-    }
-}
+/// How many containers an address remembers: enough for its owner, a borrower and a job.
+const MAX_TENANCIES: usize = 3;
 
 /// An address on a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,41 +23,33 @@ pub struct Place {
     pub address: IpAddr,
 }
 
-/// Whether an address is kept for its last container, from the weakest protection to the strongest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Keep {
-    /// The container cannot return, so the address goes back to the store.
-    No,
-    /// The container may still exist. The number of such addresses is bounded.
-    Bounded,
-    /// The container exists, and its runtime will report its removal.
-    UntilRemoved,
-}
-
-/// The last completed use of an address.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tenancy {
-    /// The container's identity and addresses.
-    pub assignment: PreviousAssignment,
-    /// The ID under which the container's removal will be reported.
-    pub instance: Option<String>,
-    pub(crate) keep: Keep,
-    /// Whether the container has run more than once, or through a restart of the daemon.
-    pub(crate) has_returned: bool,
-    pub(crate) run_seconds: u64,
-    /// Orders the stops on this host without a clock.
-    pub(crate) sequence: u64,
-}
-
-/// The local record of an address without an endpoint. It proves that the claim is this host's.
+/// The local record of an address without an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// The address.
     pub place: Place,
-    pub(crate) last: Option<Tenancy>,
+    /// Whether the record proves that the claim is this host's. Otherwise, it only remembers containers.
+    pub is_held: bool,
+    pub(crate) tenancies: Vec<Tenancy>,
     /// The most addresses of this network and family that the host has used at once.
     pub(crate) peak: usize,
+}
+
+/// A stage in the life of an address. ARCHITECTURE.md draws the transitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// An endpoint or an offer has the address, and its claim has yet to be written.
+    Acquiring,
+    /// Docker has the address, and has yet to create the endpoint.
+    Offered,
+    /// An endpoint uses the address.
+    Attached,
+    /// The claim is kept for a container that is not running.
+    Kept,
+    /// The proof is being given up, and then the claim.
+    Releasing,
+    /// The address is not this host's. Only its previous containers are known.
+    Remembered,
 }
 
 /// How Docker asked for an address.
@@ -89,7 +61,7 @@ pub enum Offer {
     Dynamic,
 }
 
-/// The state of an address that this host has, is acquiring or is giving back.
+/// An address that this host has, is acquiring, is giving back or remembers.
 #[derive(Debug, Clone)]
 pub struct Slot {
     /// The address.
@@ -98,8 +70,8 @@ pub struct Slot {
     pub user: Option<EndpointId>,
     /// The promise to Docker. It outlasts a failed attach, which may be retried.
     pub offer: Option<Offer>,
-    /// The last completed use.
-    pub last: Option<Tenancy>,
+    /// The completed uses, at most one for each container. The latest one is last.
+    pub(crate) tenancies: Vec<Tenancy>,
     /// Whether the claim is certain to be this host's, so that the address can be used without the store.
     pub is_held: bool,
     /// The latest revision of the store at which the claim's state is known.
@@ -107,7 +79,10 @@ pub struct Slot {
     /// When the address last changed hands.
     pub since: Duration,
     pub(crate) claim: Option<OwnClaim>,
+    /// Whether the local store may have a record that counts as proof.
     pub(crate) may_have_record: bool,
+    /// Whether the tenancies have changed since the last record was written.
+    pub(crate) is_unsaved: bool,
     pub(crate) is_stopping: bool,
     /// Whether the endpoint is older than this process, so that its run time is unknown.
     pub(crate) is_inherited: bool,
@@ -120,12 +95,13 @@ impl Slot {
             place,
             user: None,
             offer: None,
-            last: None,
+            tenancies: Vec::new(),
             is_held: false,
             as_of: 0,
             since: now,
             claim: None,
             may_have_record: false,
+            is_unsaved: false,
             is_stopping: false,
             is_inherited: false,
             sequence,
@@ -137,27 +113,102 @@ impl Slot {
         self.user.is_none() && self.offer.is_none()
     }
 
-    /// Returns how the address is protected while it is idle.
-    pub fn keep(&self) -> Keep {
-        match &self.last {
-            Some(last) if self.is_held => last.keep,
-            _ => Keep::No,
+    /// Returns the stage that the address is in.
+    pub fn state(&self) -> State {
+        if self.is_remembered() {
+            State::Remembered
+        } else if self.needs_release() || (self.is_stopping && !self.is_held) {
+            State::Releasing
+        } else if !self.is_held {
+            State::Acquiring
+        } else if self.user.is_some() {
+            State::Attached
+        } else if self.offer.is_some() {
+            State::Offered
+        } else {
+            State::Kept
         }
     }
 
-    /// Returns whether no container is expected back, because the last one is gone or looks like a finished job.
+    pub(crate) fn is_remembered(&self) -> bool {
+        self.is_idle() && !self.is_held && !self.may_have_record && self.claim.is_none()
+    }
+
+    /// Returns the containers that have used the address. The last user is last.
+    pub fn tenancies(&self) -> &[Tenancy] {
+        &self.tenancies
+    }
+
+    /// Returns the container with the best right to the address, which need not be its last user.
+    pub fn owner(&self) -> Option<&Tenancy> {
+        self.tenancies.iter().max_by_key(|tenancy| tenancy.right())
+    }
+
+    /// Returns whether `holder` has used the address, and no other container has a better right to it.
+    pub fn is_owned_by(&self, holder: &Holder) -> bool {
+        let Some(own) = self.tenancy_of(holder) else { return false };
+        self.tenancies.iter().all(|other| other.right() <= own.right())
+    }
+
+    /// Returns the use of the address by `holder`.
+    pub fn tenancy_of(&self, holder: &Holder) -> Option<&Tenancy> {
+        self.tenancies.iter().find(|tenancy| tenancy.assignment.holder.is_same_container(holder))
+    }
+
+    /// Returns the strongest right that any container has to the address.
+    pub fn rank(&self) -> Rank {
+        self.tenancies.iter().map(Tenancy::rank).max().unwrap_or(Rank::Gone)
+    }
+
+    /// Returns how the claim is protected while the address is idle.
+    pub fn keep(&self) -> Keep {
+        self.tenancies.iter().map(Tenancy::keep).max().filter(|_| self.is_held).unwrap_or(Keep::No)
+    }
+
+    /// Returns whether the claim is kept for no container, or only for one that looks like a finished job.
     pub fn is_expendable(&self) -> bool {
         self.class() == Class::Job
     }
 
-    /// Classifies the last container that has stopped.
+    /// Classifies the containers for which the claim is kept.
     pub(crate) fn class(&self) -> Class {
-        let Some(last) = &self.last else { return Class::Job };
-        match self.keep() {
-            Keep::No => Class::Job,
-            Keep::Bounded if !last.assignment.fixed && !last.has_returned => Class::of_single_run(last.run_seconds),
-            Keep::Bounded | Keep::UntilRemoved => Class::Service,
+        let kept = self.tenancies.iter().filter(|tenancy| tenancy.keep != Keep::No);
+        kept.map(Tenancy::class).max().unwrap_or(Class::Job)
+    }
+
+    /// Adds the latest use. It replaces an earlier one of the same container, or else the one of least merit.
+    pub(crate) fn add_tenancy(&mut self, new: Tenancy) {
+        self.tenancies.retain(|old| !old.assignment.holder.is_same_container(&new.assignment.holder));
+
+        // Among equals, the earliest stays, so that no series of jobs can erase what preceded it.
+        let weakest = self.tenancies.iter().enumerate().rev().min_by_key(|(_, old)| (old.is_lent, old.merit()));
+        if self.tenancies.len() >= MAX_TENANCIES
+            && let Some((index, _)) = weakest
+        {
+            self.tenancies.remove(index);
         }
+        self.tenancies.push(new);
+    }
+
+    /// Makes the container for which the claim is kept remain the owner, whoever uses the address now.
+    pub(crate) fn lend(&mut self) {
+        let kept = self.tenancies.iter_mut().filter(|tenancy| tenancy.keep != Keep::No);
+        if let Some(owner) = kept.max_by_key(|tenancy| tenancy.right()) {
+            owner.is_lent = true;
+        }
+    }
+
+    /// Gives up the proof, and with it all reservations.
+    pub(crate) fn let_go(&mut self) {
+        self.is_held = false;
+        for tenancy in &mut self.tenancies {
+            tenancy.demote(Keep::No);
+        }
+    }
+
+    pub(crate) fn record(&self, peak: usize) -> Record {
+        let tenancies = self.tenancies.iter().filter(|tenancy| !tenancy.is_hint).cloned().collect();
+        Record { place: self.place.clone(), is_held: self.is_held, tenancies, peak }
     }
 
     /// Classifies the running container, as far as that is possible before it stops.
@@ -166,12 +217,6 @@ impl Slot {
             return Class::Service;
         }
         Class::of_single_run(now.saturating_sub(self.since).as_secs()).max(self.class())
-    }
-
-    /// Returns a key that is greatest for the address that a container with several should get back.
-    pub fn recency(&self) -> Option<u64> {
-        let last = self.last.as_ref()?;
-        (self.keep() != Keep::No).then_some(last.sequence)
     }
 
     /// Returns what a transaction that uses the address must contain.
@@ -192,8 +237,14 @@ impl Slot {
         self.claim.is_some_and(|claim| claim.recall.is_some())
     }
 
-    pub(crate) fn is_static(&self) -> bool {
-        self.last.as_ref().is_some_and(|last| last.assignment.fixed)
+    /// Returns whether the allocator should suggest all other addresses first.
+    pub fn is_expected(&self) -> bool {
+        self.is_static() || self.rank() != Rank::Gone
+    }
+
+    /// Returns whether the owner has asked for this address.
+    pub fn is_static(&self) -> bool {
+        self.owner().is_some_and(|owner| owner.assignment.fixed)
     }
 
     /// Returns whether the address goes back to the store once it is idle.
@@ -212,6 +263,9 @@ impl Slot {
     }
 
     pub(crate) fn is_due(&self) -> bool {
+        if self.is_remembered() {
+            return self.is_unsaved;
+        }
         if self.needs_release() {
             return true;
         }
@@ -221,11 +275,6 @@ impl Slot {
 
     /// Returns a key that sorts idle addresses in the order in which they are sacrificed.
     pub(crate) fn merit(&self) -> impl Ord + use<> {
-        // Run times count by their magnitude, so that the oldest of similar jobs goes first.
-        let history = self.last.as_ref().map(|last| {
-            let seconds = if self.is_expendable() { last.run_seconds } else { SERVICE_SECONDS };
-            (seconds.checked_ilog2(), last.sequence)
-        });
-        (self.is_static(), self.keep(), self.class(), history)
+        self.tenancies.iter().map(|tenancy| (tenancy.merit(), tenancy.sequence)).max()
     }
 }

@@ -11,6 +11,8 @@ use crate::{Place, Slot};
 pub(crate) struct Usage {
     /// The addresses that have no endpoint.
     pub(crate) unattached: BTreeSet<String>,
+    /// The addresses that a container of the network has used, whatever their state.
+    pub(crate) used: BTreeSet<String>,
     /// The number of addresses that have an endpoint, by [`family`].
     pub(crate) running: [usize; 2],
     /// The highest values of `running`.
@@ -24,7 +26,12 @@ pub(crate) fn family(place: &Place) -> usize {
 /// A slot is changed by taking it out and putting it back.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
+    /// The addresses that this host has, is acquiring or is giving back.
     pub(crate) slots: BTreeMap<String, Box<Slot>>,
+    /// The addresses that it only remembers.
+    pub(crate) remembered: BTreeMap<String, Box<Slot>>,
+    /// The networks that have had each name.
+    pub(crate) names: BTreeMap<String, BTreeSet<NetworkId>>,
     pub(crate) networks: BTreeMap<NetworkId, Usage>,
     pub(crate) by_user: BTreeSet<(EndpointId, String)>,
     pub(crate) due: BTreeSet<String>,
@@ -32,8 +39,13 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn take(&mut self, key: &str) -> Option<Box<Slot>> {
-        let (key, slot) = self.slots.remove_entry(key)?;
+        let (key, slot) = self.slots.remove_entry(key).or_else(|| self.remembered.remove_entry(key))?;
         self.due.remove(&key);
+        for tenancy in &slot.tenancies {
+            if let Some(usage) = self.networks.get_mut(&tenancy.network) {
+                usage.used.remove(&key);
+            }
+        }
 
         let usage = self.usage(&slot.place);
         if let Some(user) = &slot.user {
@@ -49,6 +61,16 @@ impl Table {
         let key = slot.place.key.clone();
         if slot.is_due() {
             self.due.insert(key.clone());
+        }
+        for tenancy in &slot.tenancies {
+            self.networks.entry(tenancy.network.clone()).or_default().used.insert(key.clone());
+            if !tenancy.is_hint {
+                self.names.entry(tenancy.network_name.clone()).or_default().insert(tenancy.network.clone());
+            }
+        }
+        if slot.is_remembered() {
+            self.remembered.insert(key, slot);
+            return;
         }
 
         let usage = self.usage(&slot.place);
@@ -68,6 +90,16 @@ impl Table {
     }
 
     pub(crate) fn forget_unused_networks(&mut self) {
-        self.networks.retain(|_, usage| usage.running != [0, 0] || !usage.unattached.is_empty());
+        for usage in self.networks.values_mut() {
+            if usage.running == [0, 0] && usage.unattached.is_empty() {
+                usage.peak = [0, 0];
+            }
+        }
+        self.networks.retain(|_, usage| usage.peak != [0, 0] || !usage.unattached.is_empty() || !usage.used.is_empty());
+
+        for networks in self.names.values_mut() {
+            networks.retain(|network| self.networks.contains_key(network));
+        }
+        self.names.retain(|_, networks| !networks.is_empty());
     }
 }

@@ -77,6 +77,10 @@ pub enum Purpose {
     Stopped,
     /// Kept for a container that ran once and briefly, until another one needs it.
     Finished,
+    /// Being given back by its host.
+    Releasing,
+    /// Remembered for a removed container that may be created again.
+    Removed,
     /// A purpose from a newer version of Trunkline.
     #[serde(other)]
     Unknown,
@@ -108,11 +112,13 @@ impl Subnet {
             subnet.reserve(Reserved { host: Some(observer.clone()), ..Reserved::new(*address, Purpose::HostAccess) });
         }
 
-        for kept in &network.kept_addresses {
+        for kept in network.kept_addresses.iter().chain(&network.remembered_addresses) {
             let purpose = match kept.reason {
                 KeptFor::Starting => Purpose::Starting,
                 KeptFor::Stopped => Purpose::Stopped,
                 KeptFor::Finished => Purpose::Finished,
+                KeptFor::Releasing => Purpose::Releasing,
+                KeptFor::Removed => Purpose::Removed,
             };
             let host = kept.host.as_ref().unwrap_or(observer).clone();
             subnet.reserve(Reserved { address: kept.address, purpose, name: kept.name.clone(), host: Some(host) });

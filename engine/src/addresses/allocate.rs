@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipam::{Claim, Family};
 use ipnet::{IpNet, Ipv4Net};
-use ledger::{Input, PreviousAssignment, Reach, Slot};
+use ledger::{Input, PreviousAssignment, Slot};
 use model::{Endpoint, EndpointInterface, ErrorCode, MacAddr, MacPolicy, Network};
 
 use crate::addresses::{choice, previous, slots};
@@ -72,10 +72,10 @@ pub(crate) fn require_held(
 pub(crate) fn unclaim(registry: &mut Registry, network: &Network, addresses: impl IntoIterator<Item = IpNet>) {
     for address in addresses.into_iter().map(|address| address.addr()) {
         if slots::find(registry, network, address).is_none_or(Slot::is_idle) {
-            let is_static = choice::assignments(registry, &network.id)
-                .any(|(old, _)| old.fixed && old.addresses.contains(&address));
+            let history = registry.ledger().history(&schema::claim_key(network, address));
+            let is_expected = history.is_some_and(Slot::is_expected);
             registry.addresses.release(network, address);
-            registry.addresses.requeue(network, address, is_static);
+            registry.addresses.requeue(network, address, is_expected);
         }
     }
 }
@@ -165,7 +165,7 @@ pub(crate) fn claim(
     if network.settings.driver.traits().has_own_mac {
         let mac = request
             .mac
-            .or_else(|| inherited_mac(registry, network, &interface, previous, request.reach))
+            .or_else(|| restored_mac(registry, network, &interface, previous?))
             .or_else(|| derived_mac(registry, network, &interface));
         interface.mac = Some(mac.unwrap_or_else(|| MacAddr::from_entropy(random)));
     }
@@ -183,27 +183,17 @@ fn derived_mac(registry: &Registry, network: &Network, interface: &EndpointInter
     request::mac_holder(registry, network, mac).is_none().then_some(mac)
 }
 
-/// Returns the MAC address that was last used with the interface's IP addresses, if the new endpoint should have it.
-fn inherited_mac(
+/// Returns the container's `previous` MAC address. It may be derived from an IP address, so those must all match.
+fn restored_mac(
     registry: &Registry,
     network: &Network,
     interface: &EndpointInterface,
-    previous: Option<&PreviousAssignment>,
-    reach: Reach,
+    previous: &PreviousAssignment,
 ) -> Option<MacAddr> {
-    // The MAC address may be derived from an IP address, so restore it only if all IP addresses match.
-    if let Some(previous) = previous
-        && previous.addresses.iter().all(|old| interface.addresses().any(|new| new.addr() == *old))
-    {
-        return previous::previous_mac(registry, network, previous);
-    }
-    if !reach.is_offline || (network.settings.mac == MacPolicy::Ipv4 && interface.addr.is_some()) {
+    if !previous.addresses.iter().all(|old| interface.addresses().any(|new| new.addr() == *old)) {
         return None;
     }
-
-    // Other hosts cannot learn a new MAC address from the store now.
-    let slot = slots::find(registry, network, interface.addresses().next()?.addr())?;
-    previous::previous_mac(registry, network, &slot.last.as_ref()?.assignment)
+    previous::previous_mac(registry, network, previous)
 }
 
 fn claim_each(
@@ -219,7 +209,7 @@ fn claim_each(
 
     // A full pool would otherwise offer a rootless user the same forbidden address at every attempt.
     let forbidden = if request.reach.may_displace {
-        choice::foreign_addresses(registry, &network.id, &request.holder().container)
+        choice::foreign_addresses(registry, network, &request.holder().container)
     } else {
         Vec::new()
     };

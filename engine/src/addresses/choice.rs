@@ -1,5 +1,6 @@
 //! Presents the allocator's free addresses to the ledger's ranking.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipam::Family;
@@ -81,21 +82,33 @@ pub(crate) fn may_return(
         && registry.ledger().may_return(&schema::claim_key(network, address), &old.holder, reach)
 }
 
-/// Returns what stopped containers had on `network`, according to the ledger and to the hints in the store. Each comes
-/// with its [`ledger::Slot::recency`], which is `None` unless this host keeps the address.
+/// Returns what containers have had on `network`, and on earlier networks of the same name. Each assignment comes with
+/// its [`ledger::Tenancy::recency`], which is `None` unless this host keeps the address for it.
 pub(crate) fn assignments<'a>(
     registry: &'a Registry,
-    network: &NetworkId,
+    network: &Network,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, Option<u64>)> + use<'a> {
-    let own = registry
-        .ledger()
-        .unattached(network)
-        .filter_map(|slot| Some((&slot.last.as_ref()?.assignment, slot.recency())));
-    own.chain(registry.previous_assignments.on(network).map(|(_, hint)| (hint, None)))
+    let ledger = registry.ledger();
+    let all = lineage(registry, network).into_iter().flat_map(|network| ledger.tenancies(&network));
+    all.map(|(_, tenancy)| (&tenancy.assignment, tenancy.recency()))
+}
+
+/// Returns `network` and those that had one of its names, as before `docker compose down`.
+pub(crate) fn lineage(registry: &Registry, network: &Network) -> BTreeSet<NetworkId> {
+    let mut networks = BTreeSet::from([network.id.clone()]);
+    for name in registry.runtimes.docker_names(network).chain([network.name.as_str()]) {
+        networks.extend(registry.ledger().predecessors(&lineage_name(network, name)).cloned());
+    }
+    networks
+}
+
+/// Returns the ledger's name for a network called `name`. Leases and allocated addresses cannot replace each other.
+pub(super) fn lineage_name(network: &Network, name: &str) -> String {
+    if network.settings.dhcp { format!("{name}/dhcp") } else { name.to_owned() }
 }
 
 /// Returns the static addresses of other users' stopped containers, which a rootless `container` must not get.
-pub(crate) fn foreign_addresses(registry: &Registry, network: &NetworkId, container: &Container) -> Vec<IpAddr> {
+pub(crate) fn foreign_addresses(registry: &Registry, network: &Network, container: &Container) -> Vec<IpAddr> {
     if !container.rootless {
         return Vec::new();
     }

@@ -32,8 +32,12 @@ impl Work {
         for effect in registry.update_ledger(input) {
             match effect {
                 Effect::Save(record) => local = local.put(claim::record_key(&record.place.key), schema::json(&record)),
-                Effect::Forget(ticket) => {
-                    local = local.delete(claim::record_key(&ticket.key));
+                Effect::Forget(ticket, memory) => {
+                    let key = claim::record_key(&ticket.key);
+                    local = match memory {
+                        Some(record) => local.put(key, schema::json(&record)),
+                        None => local.delete(key),
+                    };
                     self.forgotten.push(ticket);
                 }
                 effect => self.shared.push(effect),

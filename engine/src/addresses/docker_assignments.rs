@@ -30,7 +30,7 @@ pub(crate) fn docker_assignments<'a>(
     registry: &'a Registry,
     network: &Network,
 ) -> impl Iterator<Item = (&'a PreviousAssignment, &'a Holder)> + use<'a> {
-    let all = choice::assignments(registry, &network.id).map(|(old, _)| (old, &old.holder));
+    let all = choice::assignments(registry, network).map(|(old, _)| (old, &old.holder));
     all.filter(move |(old, _)| is_local_docker(registry, old))
 }
 
@@ -73,14 +73,18 @@ fn best_assignment<'a>(
     is_match: impl Fn(&PreviousAssignment) -> bool,
 ) -> Option<&'a PreviousAssignment> {
     let all: Vec<_> =
-        choice::assignments(registry, &network.id).filter(|(old, _)| is_local_docker(registry, old)).collect();
+        choice::assignments(registry, network).filter(|(old, _)| is_local_docker(registry, old)).collect();
     let last_start = all.iter().filter(|(old, _)| !old.fixed).map(|(old, _)| old.created).max();
 
     let (best, _) = all.into_iter().filter(|(old, _)| is_match(old)).min_by_key(|&(old, recency)| {
         let has_other_fingerprint = fingerprint != 0 && old.holder.fingerprint != fingerprint;
         // At boot, Docker starts only the containers that were running last.
         let is_outdated = candidates.is_empty() && Some(old.released) < last_start;
-        let last_stop = if reach.is_offline { recency } else { None };
+        let last_stop = if candidates.len() == 1 {
+            (recency, Some(old.released))
+        } else {
+            (if reach.is_offline { recency } else { None }, None)
+        };
         let is_started = is_partly_offered(registry, network, old);
         (!is_started, has_other_fingerprint, recency.is_none(), is_outdated, Reverse(last_stop), &old.addresses)
     })?;

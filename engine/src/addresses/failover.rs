@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use model::{Endpoint, MacAddr, Network};
 
-use crate::addresses::previous;
+use crate::addresses::hints;
 use crate::context::Context;
 use crate::error::outage::Outage;
 use crate::machine::system;
@@ -70,7 +70,7 @@ fn failed_holders(registry: &Registry, network: &Network, addresses: &[IpAddr], 
 /// Deletes the record and the claims of `holder`, unless its host has registered again.
 fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Error> {
     // Remember the addresses, so that a container that specifies only some of them gets the others too.
-    let departure = previous::departure(&cx.registry.lock(), network, holder, system::now());
+    let departure = hints::departure(&cx.registry.lock(), network, holder, system::now());
     let txn = schema::delete_endpoint(network, holder).absent(schema::host_key(&holder.host));
     let txn = sticky::add(txn, &network.id, departure.as_ref());
     let failed = cx.records.failed("take over the addresses of container", holder.display_name());
@@ -87,7 +87,7 @@ fn release(cx: &Context, network: &Network, holder: &Endpoint) -> Result<(), Err
             registry.addresses.remove_remote_claim(&schema::claim_key(network, address.addr()));
         }
         if let Some(departure) = departure {
-            previous::remember(&mut registry, &network.id, departure);
+            hints::remember(&mut registry, &network.id, departure);
         }
         in_use::host_name(&registry, &holder.host).unwrap_or_default()
     };

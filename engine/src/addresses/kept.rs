@@ -6,57 +6,60 @@ use std::net::IpAddr;
 use ledger::{Input, Keep, Slot};
 use model::{Network, NetworkId, Runtime};
 
-use crate::addresses::{claims, recall, slots};
+use crate::addresses::{claims, recall};
 use crate::context::Context;
 use crate::machine::system;
+use crate::registry::Registry;
 use crate::{Error, schema};
 
-/// Releases the addresses of the container or sandbox `id`, which was removed.
-pub(crate) fn container_removed(cx: &Context, id: &str) {
-    if !cx.registry.lock().ledger().slots().any(|slot| instance(slot) == Some(id)) {
+/// Releases the claims of the container or sandbox `id`, which was removed. `is_automatic` stands for `--rm`.
+pub(crate) fn container_removed(cx: &Context, id: &str, is_automatic: bool) {
+    let registry = cx.registry.lock();
+    let slots = registry.ledger().slots().chain(registry.ledger().remembered());
+    let is_known = slots.flat_map(Slot::tenancies).any(|tenancy| tenancy.instance.as_deref() == Some(id));
+    drop(registry);
+    if !is_known {
         return;
     }
 
     // Services recreate their containers during a shutdown or a boot, and the store may not be there when they start.
     let is_final = cx.records.is_standalone() || (cx.records.outage().is_none() && system::is_fully_running());
     let keep = if is_final { Keep::No } else { Keep::Bounded };
-    slots::demote(&mut cx.registry.lock(), keep, |slot| instance(slot) == Some(id));
+    cx.registry.lock().update_ledger(Input::Removed { instance: id.to_owned(), keep, is_automatic });
     claims::flush_or_defer(cx);
+}
+
+/// Returns the IDs of the containers of `runtime` whose addresses are kept until their removal is reported.
+fn awaiting_removal(registry: &Registry, runtime: Option<Runtime>) -> BTreeSet<String> {
+    registry
+        .ledger()
+        .slots()
+        .filter(|slot| slot.is_idle())
+        .flat_map(Slot::tenancies)
+        .filter(|tenancy| tenancy.keep() == Keep::UntilRemoved && tenancy.assignment.holder.runtime == runtime)
+        .filter_map(|tenancy| tenancy.instance.clone())
+        .collect()
 }
 
 /// Returns the IDs of the stopped Docker containers whose addresses are kept until their removal is reported.
 pub(crate) fn stopped_docker_containers(cx: &Context) -> BTreeSet<String> {
-    let registry = cx.registry.lock();
-    registry
-        .ledger()
-        .slots()
-        .filter(|slot| slot.is_idle() && slot.keep() == Keep::UntilRemoved)
-        .filter_map(|slot| slot.last.as_ref())
-        .filter(|last| last.assignment.holder.runtime == Some(Runtime::Docker))
-        .filter_map(|last| last.instance.clone())
-        .collect()
+    awaiting_removal(&cx.registry.lock(), Some(Runtime::Docker))
 }
 
 /// Stops waiting for the removal of the containers `ids`, which may have happened during a shutdown.
 pub(crate) fn containers_missing(cx: &Context, ids: &BTreeSet<String>) {
-    slots::demote(&mut cx.registry.lock(), Keep::Bounded, |slot| instance(slot).is_some_and(|id| ids.contains(id)));
+    let mut registry = cx.registry.lock();
+    for id in ids {
+        registry.update_ledger(Input::Removed { instance: id.clone(), keep: Keep::Bounded, is_automatic: false });
+    }
 }
 
 /// Returns the IDs of the sandboxes that have addresses but no longer exist.
 fn missing_sandboxes(cx: &Context) -> BTreeSet<String> {
     let registry = cx.registry.lock();
-    registry
-        .ledger()
-        .slots()
-        .filter_map(|slot| slot.last.as_ref())
-        .filter(|last| last.assignment.holder.runtime.is_none())
-        .filter_map(|last| last.instance.clone())
-        .filter(|id| id.parse().is_ok_and(|id| registry.sandboxes.get(&id).is_none()))
-        .collect()
-}
-
-fn instance(slot: &Slot) -> Option<&str> {
-    slot.last.as_ref()?.instance.as_deref()
+    let mut ids = awaiting_removal(&registry, None);
+    ids.retain(|id| id.parse().is_ok_and(|id| registry.sandboxes.get(&id).is_none()));
+    ids
 }
 
 /// Ends the reservations of finished jobs, and those on networks that are gone or no longer allow them.
@@ -69,18 +72,22 @@ pub(crate) fn expire(cx: &Context) {
     let mut registry = cx.registry.lock();
     registry.update_ledger(Input::Tick { retention: cx.config.address_retention });
 
-    let mut ended: BTreeSet<NetworkId> = registry.ledger().slots().map(|slot| slot.place.network.clone()).collect();
+    let kept = registry.ledger().slots().flat_map(Slot::tenancies).filter(|tenancy| tenancy.keep() != Keep::No);
+    let mut ended: BTreeSet<NetworkId> = kept.map(|tenancy| tenancy.network.clone()).collect();
     ended.retain(|id| match registry.networks.get(id) {
         Some(network) => network.settings.failover,
         None => !registry.quarantine.mentions(id.as_str()),
     });
-    slots::demote(&mut registry, Keep::No, |slot| ended.contains(&slot.place.network));
+    for network in ended {
+        registry.update_ledger(Input::EndReservations(network));
+    }
 }
 
 /// Takes `addresses` away from the stopped containers of all hosts.
 pub(crate) fn release(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Result<(), Error> {
-    let keys: BTreeSet<String> = addresses.iter().map(|address| schema::claim_key(network, *address)).collect();
-    slots::demote(&mut cx.registry.lock(), Keep::No, |slot| keys.contains(&slot.place.key));
+    for address in addresses {
+        cx.registry.lock().update_ledger(Input::Demote(schema::claim_key(network, *address), Keep::No));
+    }
     claims::flush(cx)?;
     recall::recall_addresses(cx, network, addresses)
 }

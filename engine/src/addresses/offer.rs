@@ -3,21 +3,22 @@
 //! An offer exists only in memory. If a restart loses it, the endpoint takes its address like a static one.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use ledger::{Input, Offer, Place, Reach};
-use model::{Container, Endpoint, ErrorCode, Network, NetworkId};
+use model::{Container, Endpoint, EndpointId, ErrorCode, Network, NetworkId, Owner, Runtime};
 use store::Txn;
 
 use crate::addresses::shortage::Shortage;
-use crate::addresses::{allocate, choice, claims, docker_assignments, failover, recall, slots};
+use crate::addresses::{allocate, choice, claims, docker_assignments, failover, previous, recall, reuse, slots};
 use crate::context::Context;
 use crate::managers::probe::addresses;
 use crate::managers::set::Managers;
 use crate::ops::endpoint::{detach, teardown};
 use crate::registry::Registry;
 use crate::registry::index::Key;
+use crate::registry::request::EndpointRequest;
 use crate::{Error, schema};
 
 /// The maximum number of dynamic addresses to try when other hosts claim them first.
@@ -26,6 +27,8 @@ const MAX_ATTEMPTS: usize = 64;
 const FINAL_PROBE_TIMEOUT: Duration = Duration::from_millis(2);
 /// How long to wait for the watch to deliver a network update before the next attempt.
 const UPDATE_DELAY: Duration = Duration::from_millis(20);
+/// How long after `DeleteEndpoint` a `ReleaseAddress` is taken for the rest of that stop. It normally follows at once.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The address that Docker requests from a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +66,25 @@ pub(crate) fn offer(
     ))
 }
 
+/// Records that Docker is deleting the endpoint `id`, and will then release its addresses.
+///
+/// That request names no container, so it would end the offer of one that has been given the address in between.
+pub(crate) fn expect_release(cx: &Context, id: &EndpointId) {
+    let mut registry = cx.registry.lock();
+    let Some((network, endpoint)) = registry.endpoint_with_network(id) else { return };
+    let runtimes = &mut registry.runtimes;
+    if !runtimes.handoffs.get(id).is_some_and(|handoff| handoff.is_from_ipam) {
+        return;
+    }
+
+    runtimes.awaited_releases.retain(|_, since| since.elapsed() < RELEASE_TIMEOUT);
+    for address in endpoint.ep_iface.addresses().map(|address| address.addr()) {
+        if !previous::is_leased(&network, address) {
+            runtimes.awaited_releases.insert(schema::claim_key(&network, address), Instant::now());
+        }
+    }
+}
+
 /// Ends the offer of `address`. What happens to an endpoint's address does not depend on this call.
 pub(crate) fn withdraw(cx: &Context, managers: &Managers, network: &Network, address: IpAddr) -> Result<(), Error> {
     // After a crash, Docker releases the address of a dead container and asks for it again at once.
@@ -71,7 +93,14 @@ pub(crate) fn withdraw(cx: &Context, managers: &Managers, network: &Network, add
         detach::detach_stale(cx, managers, holders)?;
     }
 
-    cx.registry.lock().update_ledger(Input::Withdraw(schema::claim_key(network, address)));
+    let key = schema::claim_key(network, address);
+    let mut registry = cx.registry.lock();
+    let deleted = registry.runtimes.awaited_releases.remove(&key);
+    if deleted.is_none_or(|since| since.elapsed() >= RELEASE_TIMEOUT) {
+        registry.update_ledger(Input::Withdraw(key));
+    }
+    drop(registry);
+
     claims::flush_or_defer(cx);
     Ok(())
 }
@@ -146,6 +175,15 @@ fn prepare(
         }
         AddressRequest::In(subnet) => {
             detach::detach_stale(cx, managers, endpoints_of(cx, candidates))?;
+            if !candidates.is_empty() {
+                let owner = Owner { runtime: Runtime::Docker, container: String::new(), ifname: String::new() };
+                let request = EndpointRequest {
+                    owner: Some(owner),
+                    candidates: candidates.to_vec(),
+                    ..EndpointRequest::default()
+                };
+                reuse::recall_previous_addresses(cx, network, &request);
+            }
             managers.probe.probe_next(cx, network)?;
             let likely = choose(&cx.registry.lock(), network, subnet, candidates, Reach::default());
             let unprobed = managers.probe.filter_unprobed(network, Vec::from_iter(likely));

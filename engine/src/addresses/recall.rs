@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ledger::{Reach, Recall};
+use ledger::{Rank, Reach, Recall};
 use model::{AddressRange, ErrorCode, HostId, Network};
 use store::Txn;
 
@@ -32,22 +32,28 @@ enum Answer {
 /// Frees those `addresses` that another host keeps. Fails with `AddressInUse` if that host does not answer.
 pub(crate) fn recall_addresses(cx: &Context, network: &Network, addresses: &[IpAddr]) -> Result<(), Error> {
     for address in addresses {
-        let key = schema::claim_key(network, *address);
-        if !cx.registry.lock().addresses.is_remote_claim(&key) || cx.records.outage().is_some() {
-            continue;
-        }
+        recall_address(cx, network, *address, Recall::IfUnused)?;
+    }
+    Ok(())
+}
 
-        // The watch may not have reported the container's stop yet.
-        let users = remote_users(cx, network)?;
-        if let Some(record) = users.get(address)
-            && cx.store.get(record).map_err(cx.records.failed("read", record))?.is_some()
-        {
-            continue;
-        }
-        if let Answer::Silence(host) = ask(cx, network, &key, Recall::IfUnused)? {
-            let problem = format!("address {address} is reserved for a stopped container");
-            return Err(silence_error(cx, network, ErrorCode::AddressInUse, &problem, &host));
-        }
+/// Like [`recall_addresses`], but leaves it to `recall` which containers must give way.
+pub(super) fn recall_address(cx: &Context, network: &Network, address: IpAddr, recall: Recall) -> Result<(), Error> {
+    let key = schema::claim_key(network, address);
+    if !cx.registry.lock().addresses.is_remote_claim(&key) || cx.records.outage().is_some() {
+        return Ok(());
+    }
+
+    // The watch may not have reported the container's stop yet.
+    let users = remote_users(cx, network)?;
+    if let Some(record) = users.get(&address)
+        && cx.store.get(record).map_err(cx.records.failed("read", record))?.is_some()
+    {
+        return Ok(());
+    }
+    if let Answer::Silence(host) = ask(cx, network, &key, recall)? {
+        let problem = format!("address {address} is reserved for a stopped container");
+        return Err(silence_error(cx, network, ErrorCode::AddressInUse, &problem, &host));
     }
     Ok(())
 }
@@ -76,7 +82,11 @@ pub(crate) fn recall_any(
         for (address, host) in registry.addresses.remote_owners(&prefix) {
             if !used.contains_key(&address) && ranges.iter().any(|range| range.contains(&address)) {
                 let key = schema::claim_key(network, address);
-                candidates.push((slots::known_revision(&registry, &key), key, host.clone()));
+                // Asking for an address that a container is known to need would only take time.
+                let is_needed = registry.ledger().history(&key).is_some_and(|slot| slot.rank() > Rank::Finished);
+                if recall == Recall::IfUnused || !is_needed {
+                    candidates.push((slots::known_revision(&registry, &key), key, host.clone()));
+                }
             }
         }
     }
@@ -97,7 +107,8 @@ pub(crate) fn recall_any(
     }
 
     // An address may also have become free in the meantime.
-    Ok(choice::choose(&cx.registry.lock(), network, ranges, None, Reach::default()).is_ok())
+    let reach = Reach { spares_removed: true, ..Reach::default() };
+    Ok(choice::choose(&cx.registry.lock(), network, ranges, None, reach).is_ok())
 }
 
 /// Returns the keys of the records of other hosts' endpoints on the LAN of `network`, by address.

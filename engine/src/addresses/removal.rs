@@ -5,11 +5,12 @@ use model::{Endpoint, EndpointId, Network};
 use store::Pending;
 
 use crate::addresses::claims::Work;
-use crate::addresses::{choice, claims, previous, slots};
+use crate::addresses::{choice, claims, hints, previous, slots};
 use crate::context::Context;
 use crate::host::obsolete;
 use crate::machine::system;
-use crate::registry::Registry;
+use crate::registry::{Registry, runtime_networks};
+use crate::schema::sticky::Departure;
 use crate::schema::{access, sticky};
 use crate::{Error, schema};
 
@@ -30,9 +31,13 @@ pub(crate) fn remove_endpoint(
 
     let is_online = cx.records.outage().is_none();
     let mut registry = cx.registry.lock();
-    let departure = if has_run { previous::departure(&registry, network, endpoint, system::now()) } else { None };
     let stop = has_run.then(|| describe_stop(&registry, network, endpoint));
-    let mut work = stop_addresses(&mut registry, &endpoint.id, stop.as_ref(), is_online);
+    let mut departure = None;
+    if let Some(stop) = &stop {
+        let hint = hints::departure(&registry, network, endpoint, stop.assignment.released);
+        departure = hint.map(|hint| Departure { assignment: stop.assignment.clone(), ..hint });
+    }
+    let mut work = stop_addresses(&mut registry, network, &endpoint.id, stop.as_ref(), is_online);
     drop(registry);
 
     if let Some(key) = cx.records.local_copy_key(endpoint) {
@@ -58,7 +63,7 @@ pub(crate) fn remove_endpoint(
     if !is_deleted {
         registry.obsolete.insert(endpoint.id.clone(), endpoint.clone());
     } else if let Some(departure) = departure {
-        previous::remember(&mut registry, &network.id, departure);
+        hints::remember(&mut registry, &network.id, departure);
     }
     drop(registry);
 
@@ -66,13 +71,21 @@ pub(crate) fn remove_endpoint(
     Ok(())
 }
 
-fn stop_addresses(registry: &mut Registry, id: &EndpointId, stop: Option<&Stop>, is_online: bool) -> Work {
+fn stop_addresses(
+    registry: &mut Registry,
+    network: &Network,
+    id: &EndpointId,
+    stop: Option<&Stop>,
+    is_online: bool,
+) -> Work {
     let mut work = Work::default();
     for key in registry.claims_of(id) {
         // An interrupted change of a DHCP lease leaves an address that is not in the endpoint's record.
         let address = schema::parse_claim(&key);
         let stop = stop.filter(|stop| address.is_some_and(|address| stop.assignment.addresses.contains(&address)));
-        work.add(registry, Input::Stopping { key, stop: stop.cloned().map(Box::new), is_online });
+        let is_leased = address.is_some_and(|address| previous::is_leased(network, address));
+        let stop = stop.map(|stop| Box::new(Stop { is_leased, ..stop.clone() }));
+        work.add(registry, Input::Stopping { key, stop, is_online });
     }
 
     // The addresses of the job that this container displaced need no transactions of their own.
@@ -115,7 +128,7 @@ fn await_deletion(
 }
 
 fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint) -> Stop {
-    let assignment = PreviousAssignment::of(endpoint, system::now());
+    let mut assignment = PreviousAssignment::of(endpoint, system::now());
     let sandbox = endpoint.attachment.sandbox.as_ref().map(ToString::to_string);
     let is_container = endpoint.owner.is_some() || sandbox.is_some();
     let reports_removal = endpoint.is_docker() || sandbox.is_some();
@@ -129,7 +142,11 @@ fn describe_stop(registry: &Registry, network: &Network, endpoint: &Endpoint) ->
     } else {
         Keep::Bounded
     };
-    let has_returned =
-        choice::assignments(registry, &network.id).any(|(old, _)| old.holder.is_same(&assignment.holder));
-    Stop { assignment, instance, keep, has_returned }
+    assignment.is_service |= choice::assignments(registry, network)
+        .any(|(old, _)| old.holder.is_same(&assignment.holder) && old.created != endpoint.created);
+
+    let handoff = registry.runtimes.handoffs.get(&endpoint.id);
+    let name = handoff.and_then(|handoff| runtime_networks::name_in_docker(registry, &handoff.network, network));
+    let network_name = choice::lineage_name(network, name.as_ref().unwrap_or(&network.name).as_str());
+    Stop { assignment, instance, keep, network_name, is_leased: false }
 }

@@ -1,14 +1,13 @@
-//! Prepares sticky addresses for reuse, and deletes obsolete records ([`crate::schema::sticky`]).
+//! Performs the I/O that lets a container have its previous addresses and DHCP identity back.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ledger::{Holder, Keep, PreviousAssignment};
-use model::{Endpoint, HostId, MacAddr, Network, NetworkId, Runtime};
-use store::{Entry, Txn};
+use ledger::{Holder, Input, PreviousAssignment, Rank, Recall};
+use model::{Endpoint, HostId, MacAddr, Network, Runtime};
 
-use crate::addresses::{choice, claims, previous, recall, slots};
+use crate::addresses::{choice, claims, hints, previous, recall};
 use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
 use crate::machine::system;
@@ -16,8 +15,6 @@ use crate::managers::set::Managers;
 use crate::registry::index::Key;
 use crate::registry::request::EndpointRequest;
 use crate::registry::{Registry, request};
-use crate::schema::epoch::MAX_SHARED_OPERATIONS;
-use crate::schema::sticky;
 use crate::{Error, schema};
 
 /// How long a Nomad allocation waits for the detach of the one that it may be replacing to begin, and to finish.
@@ -65,8 +62,34 @@ pub(crate) fn await_replaced_replica(cx: &Context, network: &str, request: &Endp
     }
 }
 
-/// Recalls the addresses that a container had on another host, unless it has previous addresses that are free.
-pub(crate) fn recall_previous_addresses(cx: &Context, network: &Network, request: &EndpointRequest) {
+/// What a container may need back.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Needs {
+    /// Dynamic addresses, because its runtime has not assigned any.
+    pub(crate) addresses: bool,
+    /// A DHCP identity, because it has neither a MAC address nor a lease yet.
+    pub(crate) identity: bool,
+}
+
+/// Gets back from other hosts what the container of `request` had before, and probes the LAN for it.
+pub(crate) fn prepare(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    request: &mut EndpointRequest,
+    needs: Needs,
+) {
+    if needs.addresses {
+        recall_previous_addresses(cx, network, request);
+        probe_previous_addresses(cx, managers, network, request);
+    }
+    if needs.identity {
+        restore_dhcp_identity(cx, managers, network, request);
+    }
+}
+
+/// Recalls a container's previous addresses from the hosts that keep them, unless it has others that are free.
+pub(super) fn recall_previous_addresses(cx: &Context, network: &Network, request: &EndpointRequest) {
     let registry = cx.registry.lock();
     let previous = previous::previous_assignment(&registry, network, request, |old| {
         !kept_elsewhere(&registry, network, request, old).is_empty()
@@ -75,11 +98,23 @@ pub(crate) fn recall_previous_addresses(cx: &Context, network: &Network, request
     if previous::restorable_assignment(&registry, network, request).is_some_and(|free| free != previous) {
         return;
     }
-    let addresses = kept_elsewhere(&registry, network, request, previous);
+
+    let mut recalls = Vec::new();
+    for address in kept_elsewhere(&registry, network, request, previous) {
+        // The other host may keep the address for a later container, which gives way only if it is a job.
+        let last =
+            registry.ledger().history(&schema::claim_key(network, address)).and_then(|slot| slot.tenancies().last());
+        let has_moved =
+            previous.holder.runtime != Some(Runtime::Docker) && last.is_some_and(|last| last.assignment == *previous);
+        recalls.push((address, if has_moved { Recall::IfUnused } else { Recall::IfExpendable }));
+    }
     drop(registry);
 
-    if let Err(error) = recall::recall_addresses(cx, network, &addresses) {
-        tracing::info!(%error, "failed to restore the container's previous addresses");
+    for (address, recall) in recalls {
+        if let Err(error) = recall::recall_address(cx, network, address, recall) {
+            tracing::info!(%error, "failed to restore the container's previous addresses");
+            return;
+        }
     }
 }
 
@@ -102,7 +137,7 @@ fn dynamic_addresses(network: &Network, request: &EndpointRequest, old: &Previou
 
 /// Probes the LAN for an endpoint's previous addresses, and excludes those that another device now uses. A container
 /// that restarts immediately skips the probe.
-pub(crate) fn probe_sticky_addresses(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
+fn probe_previous_addresses(cx: &Context, managers: &Managers, network: &Network, request: &EndpointRequest) {
     let registry = cx.registry.lock();
     let Some(previous) = previous::restorable_assignment(&registry, network, request) else { return };
     let mut addresses = dynamic_addresses(network, request, previous);
@@ -115,34 +150,26 @@ pub(crate) fn probe_sticky_addresses(cx: &Context, managers: &Managers, network:
 /// Gives `request` the DHCP identity that its container had before, so that the server offers the same IP address.
 ///
 /// Without a record, the identity is derived from the container's name, which also survives the network's recreation.
-pub(crate) fn restore_dhcp_identity(
-    cx: &Context,
-    managers: &Managers,
-    network: &Network,
-    request: &mut EndpointRequest,
-) {
+fn restore_dhcp_identity(cx: &Context, managers: &Managers, network: &Network, request: &mut EndpointRequest) {
     let leased = managers.dhcp.client_ids();
     let registry = cx.registry.lock();
     let identities =
         DhcpIdentities { host: &cx.this_host.id, registry: &registry, network, leased: leased.into_iter().collect() };
 
-    let mut previous = previous::previous_assignment(&registry, network, request, |old| identities.of(old).is_some());
-    if previous.is_none() && request.reach.is_offline && request.holder().runtime == Some(Runtime::Docker) {
-        // Only the identity of another container makes the server offer an address that this host holds.
-        let ranges = choice::family_ranges(&registry, network, ipam::Family::V4);
-        if let Ok(address) = choice::choose(&registry, network, &ranges, None, request.reach)
-            && let Some(slot) = slots::find(&registry, network, address)
-        {
-            previous = slot.last.as_ref().map(|last| &last.assignment);
-        }
-    }
-
+    let previous = previous::previous_assignment(&registry, network, request, |old| identities.of(old).is_some());
     request.client_id = previous.and_then(|old| identities.of(old));
     if request.client_id.is_none() && request.container.name.is_some() {
         request.client_id = identities.derive(&request.holder());
     }
-    if let Some(IpAddr::V4(address)) = previous.and_then(|old| old.addresses.first()) {
-        request.previous_ip = Some(*address);
+
+    let Some(previous) = previous else { return };
+    let Some(&IpAddr::V4(address)) = previous.addresses.first() else { return };
+    request.previous_ip = Some(address);
+    let jobs = identities.finished_jobs(address.into(), &previous.holder);
+    drop(registry);
+
+    for client in jobs {
+        managers.dhcp.release_stopped(cx, network, client);
     }
 }
 
@@ -162,6 +189,16 @@ impl DhcpIdentities<'_> {
         self.if_free(previous::previous_mac(self.registry, self.network, old)?)
     }
 
+    /// Returns the clients of the jobs that have had `address`, if `owner` has the better right to it.
+    fn finished_jobs(&self, address: IpAddr, owner: &Holder) -> Vec<MacAddr> {
+        let slot = self.registry.ledger().history(&schema::claim_key(self.network, address));
+        let Some(slot) = slot.filter(|slot| slot.is_owned_by(owner) && slot.rank() > Rank::Finished) else {
+            return Vec::new();
+        };
+        let jobs = slot.tenancies().iter().filter(|tenancy| tenancy.rank() <= Rank::Finished);
+        jobs.filter_map(|job| self.of(&job.assignment)).collect()
+    }
+
     fn derive(&self, holder: &Holder) -> Option<MacAddr> {
         // The DHCP manager derives the identity of an endpoint without a runtime from the endpoint's name.
         holder.runtime?;
@@ -176,24 +213,17 @@ impl DhcpIdentities<'_> {
 
 /// Discards an endpoint's previous assignment if `error` shows that another link on the parent has its MAC address (or,
 /// with ipvlan, its IP address). Returns whether the assignment was discarded.
-pub(crate) fn discard_conflicting_sticky(cx: &Context, network: &Network, endpoint: &Endpoint, error: &Error) -> bool {
+pub(crate) fn discard_conflicting(cx: &Context, network: &Network, endpoint: &Endpoint, error: &Error) -> bool {
     let Error::Kernel { source, .. } = error else { return false };
     if source.errno() != Some(ADDRESS_IN_USE) {
         return false;
     }
     let mut registry = cx.registry.lock();
-    if !choice::assignments(&registry, &network.id).any(|(old, _)| is_reused_by(old, endpoint)) {
-        return false;
+    let reused = choice::assignments(&registry, network).map(|(old, _)| old).find(|old| is_reused_by(old, endpoint));
+    let Some(reused) = reused.cloned() else { return false };
+    for place in hints::places(network, &reused) {
+        registry.update_ledger(Input::Erase(place.key, Box::new(reused.holder.clone())));
     }
-
-    let hint = registry.previous_assignments.on(&network.id).find(|(_, old)| is_reused_by(old, endpoint));
-    if let Some(key) = hint.map(|(key, _)| key.to_owned()) {
-        registry.previous_assignments.remove(&network.id, &key);
-    }
-    slots::demote(&mut registry, Keep::No, |slot| {
-        slot.place.network == network.id
-            && slot.last.as_ref().is_some_and(|last| is_reused_by(&last.assignment, endpoint))
-    });
     drop(registry);
 
     claims::flush_or_defer(cx);
@@ -205,32 +235,4 @@ fn is_reused_by(old: &PreviousAssignment, endpoint: &Endpoint) -> bool {
     old.mac == endpoint.ep_iface.mac
         && (old.mac.is_some() || has_same_address)
         && old.holder.is_same(&Holder::of(endpoint))
-}
-
-/// Deletes the sticky address records of a removed network. If this fails, the next audit deletes them.
-pub(crate) fn delete_sticky_records(cx: &Context, network: &NetworkId) {
-    let listed = cx.store.list(&sticky::prefix(network));
-    let removed = listed.and_then(|(entries, _)| remove_records(cx, entries.iter()));
-    if let Err(error) = removed {
-        tracing::info!(%network, %error, "failed to remove previous address assignments");
-    }
-}
-
-/// Deletes sticky address records whose network no longer exists, which a crash can leave behind.
-/// `entries` must be a listing of the whole store.
-pub(crate) fn delete_orphaned_sticky_records(cx: &Context, entries: &[Entry]) -> Result<(), Error> {
-    let networks: BTreeSet<NetworkId> =
-        entries.iter().filter_map(|entry| schema::keys::network_id(&entry.key)).collect();
-    let orphans = entries
-        .iter()
-        .filter(|entry| sticky::parse_key(&entry.key).is_some_and(|(network, _)| !networks.contains(&network)));
-    remove_records(cx, orphans).map_err(Error::store("remove", "expired sticky addresses"))
-}
-
-fn remove_records<'a>(cx: &Context, entries: impl Iterator<Item = &'a Entry>) -> Result<(), store::Error> {
-    let keys: Vec<&String> = entries.map(|entry| &entry.key).collect();
-    for batch in keys.chunks(MAX_SHARED_OPERATIONS) {
-        cx.store.commit(batch.iter().fold(Txn::new(), |txn, key| txn.delete(key.as_str())))?;
-    }
-    Ok(())
 }

@@ -42,7 +42,8 @@ impl Shortage {
 
     /// Returns how far an attempt may go.
     pub(crate) fn reach(&self, is_offline: bool) -> Reach {
-        Reach { is_offline, may_displace: if is_offline { self.has_given_up } else { self.is_full } }
+        let may_displace = if is_offline { self.has_given_up } else { self.is_full };
+        Reach { is_offline, spares_removed: !self.is_full, may_displace }
     }
 
     /// Returns `Ok` if the request on `network` that failed with `error` should be repeated.

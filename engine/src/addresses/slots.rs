@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ledger::{Input, Keep, OwnClaim, Place, Proof, Slot, Ticket};
+use ledger::{Input, OwnClaim, Place, Proof, Slot, Ticket};
 use model::{Endpoint, HostId, Network};
 use store::{Change, Entry, Txn};
 
+use crate::addresses::choice;
 use crate::registry::Registry;
 use crate::registry::phase::Phase;
 use crate::schema::claim::Claim;
@@ -138,11 +139,20 @@ fn can_flush(registry: &Registry, place: &Place) -> bool {
     !may_have_unknown_user(registry, &place.key) && published.all(|other| other.addr() != place.address)
 }
 
-/// Lowers the protection of the unattached addresses that `is_selected` accepts to `keep`.
-pub(crate) fn demote(registry: &mut Registry, keep: Keep, is_selected: impl Fn(&Slot) -> bool) {
-    let selected = registry.ledger().slots().filter(|slot| slot.user.is_none() && is_selected(slot));
-    let keys: Vec<String> = selected.map(|slot| slot.place.key.clone()).collect();
-    for key in keys {
-        registry.update_ledger(Input::Demote(key, keep));
+/// Tells the allocator which addresses of a new `network` have been used before, so that it suggests others first.
+pub(crate) fn requeue_remembered(registry: &mut Registry, network: &Network) {
+    let lineage = choice::lineage(registry, network);
+    let mut used = Vec::new();
+    for slot in registry.ledger().remembered().filter(|slot| network.subnet_of(slot.place.address).is_some()) {
+        let Some(last) = slot.tenancies().last() else { continue };
+        let is_relevant = slot.is_expected() || lineage.contains(&last.network);
+        if is_relevant && schema::claim_key(network, slot.place.address) == slot.place.key {
+            used.push((last.assignment.released, slot.place.address, slot.is_expected()));
+        }
+    }
+
+    used.sort();
+    for (_, address, is_expected) in used {
+        registry.addresses.requeue(network, address, is_expected);
     }
 }

@@ -6,7 +6,7 @@ use ledger::Holder;
 use model::Endpoint;
 use store::Txn;
 
-use crate::addresses::{previous, slots};
+use crate::addresses::{hints, slots};
 use crate::context::Context;
 use crate::machine::system;
 use crate::registry::Registry;
@@ -51,7 +51,7 @@ pub(crate) fn delete(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
         let committed = cx.store.commit(sticky::add(txn, &endpoint.network, departure.as_ref()));
         if access::unless_conflict(committed).map_err(failed())?.is_some() {
             if let Some(departure) = departure {
-                previous::remember(&mut cx.registry.lock(), &endpoint.network, departure);
+                hints::remember(&mut cx.registry.lock(), &endpoint.network, departure);
             }
             break;
         }
@@ -62,9 +62,13 @@ pub(crate) fn delete(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
 /// Returns the hint for other hosts, if the endpoint's container was the last to use its address.
 fn departure(registry: &Registry, endpoint: &Endpoint) -> Option<Departure> {
     let network = registry.networks.get(&endpoint.network)?;
-    let slot = slots::find(registry, network, endpoint.ep_iface.addresses().next()?.addr())?;
-    if !slot.last.as_ref()?.assignment.holder.is_same(&Holder::of(endpoint)) {
+    let key = schema::claim_key(network, endpoint.ep_iface.addresses().next()?.addr());
+    let last = &registry.ledger().history(&key)?.tenancies().last()?.assignment;
+    if !last.holder.is_same(&Holder::of(endpoint)) {
         return None;
     }
-    previous::departure(registry, network, endpoint, system::now())
+
+    let mut departure = hints::departure(registry, network, endpoint, system::now())?;
+    departure.assignment.is_service = last.is_service;
+    Some(departure)
 }

@@ -4,7 +4,7 @@ use ledger::Input;
 use model::{Endpoint, ProvisionedLink, Sandbox};
 use store::{Entry, Txn};
 
-use crate::addresses::{previous, slots};
+use crate::addresses::{hints, slots};
 use crate::context::Context;
 use crate::host::persist;
 use crate::managers::set::Managers;
@@ -69,10 +69,7 @@ fn load_networks_and_endpoints(cx: &Context) -> Result<(), Error> {
     }
 
     let (previous, _) = cx.store.list(PREVIOUS_ASSIGNMENTS).map_err(Error::store("list", PREVIOUS_ASSIGNMENTS))?;
-    previous::load_previous_assignments(
-        &mut registry,
-        previous.iter().map(|entry| (entry.key.as_str(), entry.value.as_slice())),
-    );
+    hints::load(&mut registry, previous.iter().map(|entry| (entry.key.as_str(), entry.value.as_slice())));
     Ok(())
 }
 

@@ -25,9 +25,9 @@ use crate::{Error, ObjectKind, schema};
 /// Detaches a sandbox's endpoints and deletes its record.
 pub(super) fn teardown_sandbox(cx: &Context, managers: &Managers, sandbox: &Sandbox) -> Result<(), Error> {
     detach_all(cx, managers, sandbox)?;
-    kept::container_removed(cx, sandbox.id.as_str());
     // Only `remove_sandbox` knows that the user has no more use for the sandbox.
     let is_automatic = true;
+    kept::container_removed(cx, sandbox.id.as_str(), is_automatic);
     managers.dhcp.container_removed(cx, sandbox.id.as_str(), is_automatic);
 
     access::commit_to(&*cx.local, "remove container", &sandbox.name, schema::delete_sandbox(sandbox))?;
@@ -257,6 +257,7 @@ pub(crate) fn remove_sandbox(
     let view = objects::get_sandbox(cx, managers, sandbox.id.as_str())?;
     teardown_sandbox(cx, managers, &sandbox)?;
     let is_automatic = false;
+    kept::container_removed(cx, sandbox.id.as_str(), is_automatic);
     managers.dhcp.container_removed(cx, sandbox.id.as_str(), is_automatic);
     cx.events.emit(EventKind::SANDBOX_REMOVE, sandbox.id.as_str(), sandbox.name.as_str(), &[]);
     Ok(view)

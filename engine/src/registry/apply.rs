@@ -11,8 +11,8 @@ use std::sync::Arc;
 use model::{Endpoint, EndpointId, HostId, Network, NetworkId};
 use store::{Entry, Event, EventKind};
 
-use crate::addresses::hints::PreviousAssignments;
-use crate::addresses::{previous, slots};
+use crate::addresses::hints::Hints;
+use crate::addresses::{hints, slots};
 use crate::messages::gossip;
 use crate::registry::change::{Change, Listing};
 use crate::registry::hosts::Eviction;
@@ -107,7 +107,7 @@ pub(crate) fn adopt(registry: &mut Registry, local_host: &HostId, listed: &Liste
     let subscribed = present.iter().filter(|key| is_subscribed(key)).map(|key| (*key).to_owned()).collect();
     registry.changes.publish(Change::Resync(Arc::new(Listing::new(subscribed, parts.clone()))));
     registry.sync.start_listing(parts.clone());
-    registry.previous_assignments = PreviousAssignments::default();
+    registry.hints = Hints::default();
     if !present.contains(schema::ADDRESS_SPACE) {
         registry.addresses.revision = None;
     }
@@ -206,11 +206,11 @@ fn apply_puts(registry: &mut Registry, local_host: &HostId, events: &LastEvents<
 
 fn apply_previous_assignments(registry: &mut Registry, events: &LastEvents<'_>) {
     for (network, name) in events.deletions(PREVIOUS_ASSIGNMENTS).filter_map(|event| sticky::parse_key(&event.key)) {
-        registry.previous_assignments.remove(&network, name);
+        hints::remove(registry, &network, name);
     }
 
     let written = events.puts(PREVIOUS_ASSIGNMENTS).map(|(event, value)| (event.key.as_str(), value));
-    previous::load_previous_assignments(registry, written);
+    hints::load(registry, written);
 }
 
 /// Passes the events that the managers interpret on to them.

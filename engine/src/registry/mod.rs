@@ -40,10 +40,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ledger::{Effect, Input, Keep, Ledger};
+use ledger::{Effect, Input, Ledger};
 use model::{Endpoint, EndpointId, Host, HostId, LinkName, Network, NetworkId, Parent, ProvisionedLink, Sandbox, Vni};
 
-use crate::addresses::hints::PreviousAssignments;
+use crate::addresses::hints::Hints;
+use crate::addresses::slots;
 use crate::machine::system;
 use crate::machine::this_host::ThisHost;
 use crate::registry::addresses::Addresses;
@@ -90,7 +91,7 @@ pub(crate) struct Registry {
     pub(crate) overlay_hosts: OverlayHosts,
     pub(crate) addresses: Addresses,
     pub(crate) contention: Contention,
-    pub(crate) previous_assignments: PreviousAssignments,
+    pub(crate) hints: Hints,
     /// The parent interfaces that Trunkline created.
     parents: BTreeMap<LinkName, ProvisionedLink>,
     /// The parents that this host has chosen, which take the place of those in the networks' records.
@@ -98,7 +99,7 @@ pub(crate) struct Registry {
     /// The networks whose parent was missing or down at startup, and until when attaches wait for it.
     pub(crate) late_parents: BTreeMap<NetworkId, Instant>,
     pub(crate) sandboxes: Sandboxes,
-    /// The addresses that the store has granted to this host.
+    /// The addresses that the store has granted to this host, and the containers that have had each address.
     ledger: Ledger,
     /// This host's endpoints that no longer exist, but may still have a record in the shared store.
     pub(crate) obsolete: BTreeMap<EndpointId, Endpoint>,
@@ -216,6 +217,7 @@ impl Registry {
         if let Some(parent) = self.local_parents.get(&network.id) {
             network.parent = parent.name().cloned();
         }
+        slots::requeue_remembered(self, &network);
         self.networks.insert(network, phase);
         self.refresh_exclusions();
         Ok(())
@@ -232,7 +234,7 @@ impl Registry {
 
         self.remote.remove_network(&network.id);
         self.overlay_hosts.remove_network(&network.id, &self.changes);
-        self.previous_assignments.remove_network(&network.id);
+        self.hints.remove_network(&network.id);
         if let Err(error) = self.addresses.allocator.remove_network(&network.name) {
             tracing::error!(network = %network.name, %error, "failed to remove the network's address pools");
         }
@@ -314,11 +316,12 @@ impl Registry {
 
     /// Ends the offers on `network`, and stops keeping its addresses.
     pub(crate) fn discard_addresses(&mut self, network: &NetworkId) {
-        let keys: Vec<String> = self.ledger.unattached(network).map(|slot| slot.place.key.clone()).collect();
+        let offered = self.ledger.unattached(network).filter(|slot| slot.offer.is_some());
+        let keys: Vec<String> = offered.map(|slot| slot.place.key.clone()).collect();
         for key in keys {
-            self.update_ledger(Input::Demote(key.clone(), Keep::No));
             self.update_ledger(Input::Withdraw(key));
         }
+        self.update_ledger(Input::EndReservations(network.clone()));
     }
 
     pub(crate) fn ledger(&self) -> &Ledger {

@@ -60,6 +60,11 @@ impl EndpointRequest {
         primary.into_iter().flatten().chain(self.secondary.iter().copied()).collect()
     }
 
+    /// Returns whether a DHCP server has granted `address` to this request.
+    pub(crate) fn has_lease_for(&self, address: IpAddr) -> bool {
+        self.prefix.is_some() && self.ip.map(IpAddr::V4) == Some(address)
+    }
+
     /// Requests `address`. The first one of each family becomes the primary address.
     pub(crate) fn add_address(&mut self, address: IpAddr) {
         match address {

@@ -71,6 +71,8 @@ pub(crate) struct RuntimeObjects {
     pub(crate) handoffs: BTreeMap<EndpointId, Handoff>,
     /// When each handoff entered its stage, or was loaded.
     stage_started: BTreeMap<EndpointId, Instant>,
+    /// The claim keys of the addresses that Docker is about to release, and when it deleted their endpoints.
+    pub(crate) awaited_releases: BTreeMap<String, Instant>,
     /// The pools that do not belong to a network yet, by pool ID.
     pub(crate) pools: PendingPools,
     /// The network that each runtime network ID maps to.
@@ -105,9 +107,14 @@ impl RuntimeObjects {
 
     /// Returns whether Docker knows `network` as `name`, or whether `name` was generated for it.
     pub(super) fn is_docker_name(&self, network: &Network, name: &str) -> bool {
-        let mut bindings = self.bindings.values().filter(|binding| binding.network == network.id);
-        bindings.any(|binding| binding.name.as_ref().is_some_and(|own| own.as_str() == name))
-            || network.labels.get(DOCKER_NAME_LABEL).is_some_and(|own| own == name)
+        self.docker_names(network).any(|own| own == name)
             || network.labels.get(&Runtime::Docker.network_label()).is_some_and(|id| generated_name(id) == name)
+    }
+
+    /// Returns the names that Docker has for `network`.
+    pub(crate) fn docker_names<'a>(&'a self, network: &'a Network) -> impl Iterator<Item = &'a str> {
+        let bindings = self.bindings.values().filter(|binding| binding.network == network.id);
+        let bound = bindings.filter_map(|binding| Some(binding.name.as_ref()?.as_str()));
+        bound.chain(network.labels.get(DOCKER_NAME_LABEL).map(String::as_str))
     }
 }

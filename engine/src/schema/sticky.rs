@@ -1,7 +1,7 @@
-//! Records the addresses of removed endpoints in `sticky/<nid>/<address>/`, so that a recreated container can reuse
-//! them.
+//! Records the addresses of removed endpoints in `sticky/<nid>/<address>/`, so that the ledgers of other hosts,
+//! and of a host that is restored from a backup, learn of them.
 //!
-//! Each record is written with its endpoint's removal and is only a hint to the allocator. Records are keyed by address
+//! Each record is written with its endpoint's removal and is only a hint to the ledger. Records are keyed by address
 //! because one name can have several: on different hosts, for different interfaces, or for the replicas of a job.
 
 use ledger::PreviousAssignment;

@@ -12,7 +12,7 @@ use trunkline_engine::{Error, PoolId, RuntimeEndpoint, RuntimeNetwork};
 
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, Condition, TestHost};
-use crate::fixture::spec;
+use crate::fixture::{is_memory, spec};
 
 const DUAL_STACK: &[&str] = &["10.9.0.0/24", "fd00:9::/64"];
 
@@ -269,7 +269,9 @@ fn full_pool_takes_the_address_of_a_job_elsewhere_before_that_of_a_stopped_conta
     cluster.await_sync();
 
     assert_eq!(start(a, "new", None).unwrap(), job);
-    let kept = b.engine().network("n").unwrap().kept_addresses;
+    let kept = || b.engine().network("n").unwrap().kept_addresses;
+    until!(kept().iter().all(|kept| kept.reason != KeptFor::Releasing));
+    let kept = kept();
     let own = kept.iter().filter(|kept| kept.host.is_none()).map(|kept| (kept.name.as_deref(), kept.reason));
     assert_eq!(Vec::from_iter(own), [(Some("dns"), KeptFor::Stopped), (Some("mail"), KeptFor::Stopped)]);
 }
@@ -317,7 +319,7 @@ fn reservation_ends_after_the_retention_period() {
     assert_eq!(claims(&cluster), 2);
     *host.address_retention.lock().unwrap() = Some(std::time::Duration::ZERO);
     host.restart();
-    until!(claims(&cluster) == 0 && host.local.list("address/").unwrap().0.is_empty());
+    until!(claims(&cluster) == 0 && host.local.list("address/").unwrap().0.iter().all(is_memory));
     assert_eq!(start(host, "web", None).unwrap(), before);
 }
 

@@ -13,6 +13,7 @@ use trunkline_engine::transfer;
 use crate::containers::Client::{Cni, Docker26, Docker29, Podman};
 use crate::containers::{self, Call, Client, START, STOP, TestContainer, TestNetwork};
 use crate::fixture::cluster::{Cluster, Responder, Server, TestHost};
+use crate::fixture::spec;
 
 /// A dual-stack network with 13 IPv4 addresses.
 const POOL: TestNetwork = TestNetwork {
@@ -204,6 +205,23 @@ fn lease_is_kept_if_docker_releases_it_during_the_teardown() {
     release_during_teardown(DHCP);
 }
 
+#[test]
+fn late_release_does_not_end_the_offer_for_the_next_container() {
+    let (host, mut web, before) = Case { client: Docker29, is_static: false, is_standalone: false }.start(POOL);
+    web.stop(&host);
+    host.disconnect_store();
+    let mut borrower = TestContainer::new("borrower", Docker29, POOL);
+    borrower.start(&host).unwrap();
+
+    borrower.call(&host, Call::DeleteEndpoint).unwrap();
+    web.call(&host, Call::RequestAddress).unwrap();
+    borrower.call(&host, Call::ReleaseAddress).unwrap();
+
+    TestContainer::new("job", Docker29, POOL).start(&host).unwrap_err();
+    web.call(&host, Call::CreateEndpoint).unwrap();
+    assert_eq!(web.addresses, before);
+}
+
 fn restart_on_a_full_disk(network: TestNetwork) {
     let mut failures = Vec::new();
     for case in Case::all(&[Podman, Cni, Docker26, Docker29]) {
@@ -253,6 +271,112 @@ fn address_is_kept_while_more_jobs_run_than_the_pool_holds() {
 #[test]
 fn lease_is_kept_while_more_jobs_run_than_the_pool_holds() {
     run_jobs_while_stopped(DHCP);
+}
+
+/// Starts and removes `web`, and returns its addresses.
+fn run_and_remove(host: &TestHost, web: &mut TestContainer) -> Vec<IpNet> {
+    // A second run distinguishes the container from a job, whatever its runtime.
+    for _ in 0..2 {
+        web.start(host).unwrap();
+        web.stop(host);
+    }
+    host.engine().container_removed(&web.name, false);
+    web.addresses.clone()
+}
+
+/// Runs more jobs than the pool holds, and then occupies all addresses but one.
+fn crowd(host: &TestHost, client: Client, network: TestNetwork) {
+    run_jobs(host, client, network, 20).unwrap();
+    for number in 0..12 {
+        TestContainer::new(&format!("busy{number}"), client, network).start(host).unwrap();
+    }
+}
+
+#[test]
+fn removed_container_outranks_jobs_on_any_host() {
+    let mut failures = Vec::new();
+    for (client, job_client, job_host) in [(Docker29, Docker29, 0), (Docker26, Podman, 0), (Docker29, Cni, 1)] {
+        let cluster = Cluster::new(2);
+        create_lan(&cluster.hosts, POOL);
+        let mut web = TestContainer::new("web", client, POOL);
+        let before = run_and_remove(&cluster.hosts[0], &mut web);
+        cluster.await_sync();
+
+        crowd(&cluster.hosts[job_host], job_client, POOL);
+        failures.extend(restart(&cluster.hosts[0], &mut web, &before, &format!("{client:?}, {job_client:?}")));
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn container_of_a_removed_network_outranks_jobs_on_another_network() {
+    let other = TestNetwork { name: "other", ..POOL };
+    let mut failures = Vec::new();
+    for client in [Podman, Cni] {
+        let host = &TestHost::standalone();
+        host.engine().create_network(&spec(POOL.driver, POOL.name, POOL.subnets, POOL.options)).unwrap();
+        let mut web = TestContainer::new("web", client, POOL);
+        let before = run_and_remove(host, &mut web);
+        host.engine().remove_network(POOL.name).unwrap();
+        host.stop();
+        host.restart_standalone();
+
+        host.engine().create_network(&spec(other.driver, other.name, other.subnets, other.options)).unwrap();
+        crowd(host, Podman, other);
+        host.engine().create_network(&spec(POOL.driver, POOL.name, POOL.subnets, POOL.options)).unwrap();
+        let listed = host.engine().network(POOL.name).unwrap().remembered_addresses;
+        assert_eq!(Vec::from_iter(listed.iter().map(|kept| kept.name.as_deref())), [Some("web"); 2]);
+        failures.extend(restart(host, &mut web, &before, &format!("{client:?}")));
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn lease_of_a_job_gives_way_to_a_removed_container() {
+    let (host, mut web, before) = Case { client: Docker29, is_static: false, is_standalone: true }.start(DHCP);
+    web.stop(&host);
+    host.engine().container_removed("web", false);
+
+    let mut job = TestContainer::new("job", Docker29, DHCP);
+    assert_eq!(job.start(&host).unwrap(), before, "the server offers its lowest free address");
+    job.stop(&host);
+    job.remove(&host);
+    assert_eq!(web.start(&host).unwrap(), before);
+}
+
+fn start_newcomer_during_an_outage(network: TestNetwork) {
+    let mut failures = Vec::new();
+    for client in [Podman, Cni, Docker26, Docker29] {
+        let (host, mut web, before) = Case { client, is_static: false, is_standalone: false }.start(network);
+        let mac = || host.local_endpoints()[0].mac;
+        let own_mac = mac();
+        web.stop(&host);
+        host.disconnect_store();
+
+        let mut newcomer = TestContainer::new("newcomer", client, network);
+        let taken = newcomer.start(&host).unwrap();
+        assert_eq!(taken != before, network.uses_dhcp(), "{client:?}: only a lease needs no loan");
+        assert_ne!(mac(), own_mac, "{client:?}");
+        host.reconnect_store();
+        until!(host.is_published() && host.store_reachable());
+        let claims = host.connection.stored("claim/");
+        assert!(claims.iter().any(|claim| claim.key.ends_with(&format!("/{}/", taken[0].addr()))), "{client:?}");
+
+        newcomer.stop(&host);
+        failures.extend(restart(&host, &mut web, &before, &format!("{client:?}")));
+        assert_eq!(mac(), own_mac, "{client:?}");
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn address_is_only_lent_during_an_outage() {
+    start_newcomer_during_an_outage(TestNetwork { options: &[("parent", "eth0"), ("mac", "random")], ..POOL });
+}
+
+#[test]
+fn newcomer_gets_its_own_lease_during_an_outage() {
+    start_newcomer_during_an_outage(DHCP);
 }
 
 fn switch_off_after_jobs(network: TestNetwork) {

@@ -261,7 +261,7 @@ fn forged_previous_assignment_cannot_bypass_allocation_rules() {
     ] {
         let record = json!({"addresses": [address], "mac": mac, "released": 1, "created": 0, "holder": holder("web")})
             .to_string();
-        for genuine in records(&fixture) {
+        for genuine in records(&fixture).into_iter().chain(fixture.process.store.list("address/").unwrap().0) {
             fixture.process.store.commit(Txn::new().delete(genuine.key)).unwrap();
         }
         fixture.process.store.commit(Txn::new().put(format!("sticky/{network}/web/"), record)).unwrap();

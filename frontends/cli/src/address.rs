@@ -20,7 +20,8 @@ pub(crate) enum Command {
     ///
     /// Besides the addresses of containers, the list has host access addresses, gateways, auxiliary addresses,
     /// floating IPs with their current holders, and the addresses of the DNS server. It also shows which host keeps an
-    /// address for a container that is starting, is stopped, or has finished after one short run.
+    /// address for a container that is starting, is stopped, or has finished after one short run, which addresses it
+    /// is releasing, and which it remembers for a removed container.
     #[command(visible_alias = "list")]
     Ls(Args),
 }
@@ -41,7 +42,8 @@ pub(crate) struct Address {
     #[serde(skip)]
     ip: IpAddr,
     network: String,
-    /// `container`, `starting`, `stopped`, `finished`, `host-access`, `gateway`, `auxiliary`, `floating` or `dns`.
+    /// `container`, `starting`, `stopped`, `finished`, `releasing`, `removed`, `host-access`, `gateway`, `auxiliary`,
+    /// `floating` or `dns`.
     kind: &'static str,
     /// Name of the container or the auxiliary address.
     name: Option<String>,
@@ -121,6 +123,8 @@ fn kind_name(purpose: &Purpose) -> &'static str {
         Purpose::Starting => "starting",
         Purpose::Stopped => "stopped",
         Purpose::Finished => "finished",
+        Purpose::Releasing => "releasing",
+        Purpose::Removed => "removed",
         Purpose::Unknown => "unknown",
     }
 }

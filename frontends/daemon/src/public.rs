@@ -157,6 +157,7 @@ impl Redact for NetworkView {
             remote_host_addresses: self.remote_host_addresses,
             // Only running containers are public.
             kept_addresses: Vec::new(),
+            remembered_addresses: Vec::new(),
             name_servers: self.name_servers,
             endpoints: self.endpoints.redact(),
             health: self.health.redact(),

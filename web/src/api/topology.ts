@@ -81,7 +81,17 @@ export interface Subnet {
 export interface Reserved {
   address: string;
   purpose:
-    "gateway" | "auxiliary" | "floating" | "host_access" | "dns" | "starting" | "stopped" | "finished" | "unknown";
+    | "gateway"
+    | "auxiliary"
+    | "floating"
+    | "host_access"
+    | "dns"
+    | "starting"
+    | "stopped"
+    | "finished"
+    | "releasing"
+    | "removed"
+    | "unknown";
   name: string | null;
   host: string | null;
 }

@@ -87,6 +87,8 @@ export function assignments({ networks, hosts }: Neighbors, block: Block): Assig
       starting: "Kept for a starting container",
       stopped: `Kept for ${name ?? "a stopped container"}`,
       finished: `Last used by ${name ?? "a finished job"}`,
+      releasing: "Being released",
+      removed: `Remembered for ${name ?? "a removed container"}`,
       unknown: "Reserved",
     };
     const item = networks.flatMap(({ segments }) => segments).find((segment) => segment.host.id === host)?.host;

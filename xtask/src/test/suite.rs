@@ -1,5 +1,7 @@
 //! Decides which tests run where. The top-level module of a system test states what the test needs.
 
+use std::time::UNIX_EPOCH;
+
 use super::upgrade::{BASELINE, build_old_version};
 use crate::error::Error;
 use crate::setup::conda;
@@ -18,6 +20,7 @@ const PLATFORMS: &str = "(package(trunkline-system-tests) & test(/^platforms::/)
 const DIFFERENTIAL: &str = "(package(trunkline-system-tests) & test(/^differential::(docker|podman|cni)_/))";
 const MATRIX: &str = "(package(trunkline-system-tests) & test(/^matrix::(docker|podman|rootless)_/))";
 const RANDOM_CLUSTER: &str = "(package(trunkline-engine) & test(/^cluster_random::/))";
+const LEDGER_SIMULATION: &str = "(package(trunkline-ledger) & test(/^addresses_are_unique_/))";
 const RANDOM_POLICIES: &str = "(package(trunkline-system-tests) & test(/^policy_random::/))";
 const LONG: &str = "test(/^(bystander::extended::|multicast::slow_|runtimes_crash::|cluster_of_1000_)/)";
 const LIFECYCLE: &str = "(package(trunkline-system-tests) & test(/^lifecycle::/))";
@@ -140,6 +143,10 @@ pub(super) fn extended(has_latest_runtimes: bool) -> Vec<Vec<Suite>> {
         vec![suite.with_env("TRUNKLINE_SEEDS", seeds)]
     };
     let mut queues: Vec<_> = ["1-250", "251-500", "501-750", "751-1000"].map(random).into();
+    // The name shows the seed, which the standard suite never changes.
+    let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let ledger = Suite::new(&format!("ledger seed {seed}"), Kind::Host("extended"), LEDGER_SIMULATION);
+    queues.push(vec![ledger.with_env("PROPTEST_RNG_SEED", seed).with_env("PROPTEST_CASES", 100_000)]);
     let chaos = |seed: u8| {
         let suite = Suite::new(&format!("chaos seed {seed}"), Kind::Host("extended"), CHAOS);
         suite.with_env("TRUNKLINE_CHAOS_SEED", seed).with_env("TRUNKLINE_CHAOS_SECONDS", 240)

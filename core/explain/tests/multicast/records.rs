@@ -106,6 +106,7 @@ pub(crate) fn network(multicast: bool) -> NetworkView {
         host_addresses: Vec::new(),
         remote_host_addresses: Default::default(),
         kept_addresses: Vec::new(),
+        remembered_addresses: Vec::new(),
         name_servers: Vec::new(),
         endpoints: (0..3).map(endpoint).collect(),
         health: Health::Ready,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use model::Timestamp;
-use trunkline_ledger::{Input, Keep, Ledger, MARGIN};
+use model::{Runtime, Timestamp};
+use trunkline_ledger::{Input, Keep, Ledger, MARGIN, MAX_REMEMBERED, Place};
 
 use crate::containers::{self, ENDPOINTS};
 use crate::world::PLACES;
@@ -17,7 +17,8 @@ fn run(ledger: &mut Ledger, containers: std::ops::Range<usize>, keep: Keep, seco
     }
     let now = Duration::from_secs(seconds);
     for n in containers {
-        let stop = Some(containers::stop(n, n, keep, Timestamp(0)));
+        let stop =
+            Some(containers::stop(containers::holder(0, &format!("c{n}"), Runtime::Podman), n, keep, Timestamp(0)));
         ledger.handle(now, Input::Stopping { key: PLACES[n].key.clone(), stop, is_online: true });
         ledger.handle(now, Input::Detached(PLACES[n].key.clone()));
     }
@@ -95,4 +96,30 @@ fn running_jobs_do_not_displace_stopped_services() {
     }
     run(&mut ledger, 0..1, Keep::Bounded, 1);
     assert_eq!(kept(&ledger), Vec::from_iter(0..20));
+}
+
+#[test]
+fn memory_is_bounded_and_forgets_old_jobs_first() {
+    let mut ledger = Ledger::default();
+    for n in 0..MAX_REMEMBERED + 2 {
+        let key = n.to_string();
+        let mut stop =
+            containers::stop(containers::holder(0, &format!("c{n}"), Runtime::Podman), 0, Keep::No, Timestamp(0));
+        stop.assignment.is_service = n == 0;
+        ledger.handle(
+            Duration::ZERO,
+            Input::Attach(Place { key: key.clone(), ..PLACES[0].clone() }, ENDPOINTS[0].clone()),
+        );
+        stop.assignment.holder.container.group = model::Container::field("replicas");
+        ledger.handle(Duration::ZERO, Input::Stopping { key: key.clone(), stop: Some(stop), is_online: true });
+        ledger.handle(Duration::ZERO, Input::Detached(key));
+    }
+
+    ledger.handle(Duration::ZERO, Input::Tick { retention: Duration::MAX });
+    let due: Vec<String> = ledger.due().map(|slot| slot.place.key.clone()).collect();
+    assert_eq!(due, ["1", "2"]);
+    for key in due {
+        ledger.handle(Duration::ZERO, Input::Flush(key));
+    }
+    assert_eq!(ledger.remembered().count(), MAX_REMEMBERED);
 }

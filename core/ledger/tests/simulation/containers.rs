@@ -1,35 +1,58 @@
 //! The calls that container runtimes make, in the order in which the engine passes them to the ledger.
 
-use std::net::IpAddr;
 use std::sync::LazyLock;
 
-use model::{EndpointId, Timestamp};
-use trunkline_ledger::{Holder, Input, Keep, Offer, Pool, PreviousAssignment, Proof, Reach, Stop};
+use model::{EndpointId, HostId, MacAddr, Runtime, Timestamp};
+use trunkline_ledger::{Holder, Input, Keep, Offer, PreviousAssignment, Proof, Reach, Stop};
 
-use crate::world::{self, DiskWrite, Host, Operation, PLACES, Request, World};
+use crate::allocator::{NETWORK_NAMES, View};
+use crate::promises::Promise;
+use crate::world::{self, DiskWrite, HOSTS, Operation, PLACES, Request, World};
 
-/// The first containers of each host are Docker's. They are followed by one of Podman and an anonymous one.
-pub(crate) const DOCKER: usize = 2;
-const KEEP: [Keep; 4] = [Keep::UntilRemoved, Keep::UntilRemoved, Keep::Bounded, Keep::No];
+/// A Compose service.
+pub(crate) const SERVICE: usize = 0;
+/// A Docker container on the network that is recreated. It is not always identified before it stops.
+pub(crate) const PROJECT: usize = 1;
+/// A Docker container with a static address.
+pub(crate) const STATIC: usize = 2;
+/// `docker run --rm`, with a new name each time.
+pub(crate) const JOB: usize = 3;
+/// The containers before this one are Docker's.
+pub(crate) const PODMAN: usize = 4;
+/// A Podman container with a DHCP lease.
+pub(crate) const LEASED: usize = 5;
+/// A namespace without a name.
+pub(crate) const ANONYMOUS: usize = 6;
+pub(crate) const CONTAINERS: usize = 7;
 
 pub(crate) static ENDPOINTS: LazyLock<Vec<EndpointId>> =
     LazyLock::new(|| (0..64).map(|n| EndpointId::from_entropy([n; 32])).collect());
-static HOLDERS: LazyLock<Vec<Holder>> = LazyLock::new(|| (0..64).map(holder).collect());
+static HOST_IDS: LazyLock<Vec<HostId>> = LazyLock::new(|| (0..4).map(|n| HostId::from_entropy([n; 32])).collect());
 
-fn holder(container: usize) -> Holder {
-    Holder::new(model::Container::field(&format!("c{container}")).as_ref(), None, &[], &model::Container::default())
+pub(crate) fn holder(host: usize, name: &str, runtime: Runtime) -> Holder {
+    let container = model::Container { name: model::Container::field(name), ..model::Container::default() };
+    let host = Some(HOST_IDS[host].clone());
+    Holder { runtime: Some(runtime), container, host, ifname: String::new(), fingerprint: 0 }
 }
 
-pub(crate) fn stop(container: usize, address: usize, keep: Keep, now: Timestamp) -> Box<Stop> {
+pub(crate) fn stop(holder: Holder, address: usize, keep: Keep, now: Timestamp) -> Box<Stop> {
+    let instance = holder.container.name.as_ref().map(ToString::to_string);
+    let addresses = vec![PLACES[address].address];
     let assignment = PreviousAssignment {
-        addresses: vec![PLACES[address].address],
+        addresses,
         mac: None,
         fixed: false,
+        is_service: false,
         released: now,
         created: now,
-        holder: HOLDERS[container].clone(),
+        holder,
     };
-    Box::new(Stop { assignment, instance: None, keep, has_returned: false })
+    Box::new(Stop { assignment, instance, keep, network_name: NETWORK_NAMES[0].into(), is_leased: false })
+}
+
+/// Returns the index of a container's network.
+pub(crate) fn network_of(container: usize) -> usize {
+    usize::from(container == PROJECT || container == ANONYMOUS)
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -43,6 +66,8 @@ pub(crate) enum Phase {
     Saved,
     Running,
     Erasing,
+    /// The deletion of the endpoint's record has failed, and must be repeated before the container starts again.
+    Stuck,
     Erased,
     /// Docker has deleted the endpoint, and has yet to release the address.
     Deleted,
@@ -52,43 +77,32 @@ pub(crate) enum Phase {
 pub(crate) struct Container {
     pub(crate) phase: Phase,
     pub(crate) address: usize,
-    /// The address that the container must get at its next start.
-    pub(crate) promised: Option<usize>,
-}
-
-/// A host's view of a pool of the given size.
-struct View<'a>(&'a Host, usize);
-
-impl Pool for View<'_> {
-    fn key(&self, address: IpAddr) -> String {
-        PLACES[world::number(address)].key.clone()
-    }
-
-    fn is_available(&self, address: IpAddr) -> bool {
-        let address = world::number(address);
-        self.0.ledger.get(&PLACES[address].key).is_some_and(|slot| slot.is_held) || !self.0.is_foreign[address]
-    }
-
-    fn available(&self) -> impl Iterator<Item = IpAddr> {
-        PLACES[..self.1].iter().map(|place| place.address).filter(|address| self.is_available(*address))
-    }
+    pub(crate) promise: Option<Promise>,
+    starts: u64,
 }
 
 impl World {
+    pub(crate) fn holder(&self, host: usize, container: usize) -> Holder {
+        let name = match container {
+            JOB => format!("job{}", self.hosts[host].containers[JOB].starts),
+            ANONYMOUS => String::new(),
+            _ => format!("h{host}c{container}"),
+        };
+        holder(host, &name, if container < PODMAN { Runtime::Docker } else { Runtime::Podman })
+    }
+
     pub(crate) fn advance(&mut self, host: usize, container: usize) {
         let Container { phase, address, .. } = self.hosts[host].containers[container];
         let key = PLACES[address].key.clone();
         match phase {
             Phase::Stopped => self.start(host, container),
             Phase::Offered => self.attach(host, container),
-            Phase::Saved => {
-                self.break_promises(host, address);
-                self.hosts[host].containers[container] = Container { phase: Phase::Running, address, promised: None };
-            }
+            Phase::Saved => self.enter(host, container, Phase::Running),
             Phase::Running => self.tear_down(host, container, true),
+            Phase::Stuck => self.tear_down(host, container, false),
             Phase::Erased => {
                 self.handle(host, Input::Detached(key));
-                self.enter(host, container, if container < DOCKER { Phase::Deleted } else { Phase::Stopped });
+                self.enter(host, container, if container < PODMAN { Phase::Deleted } else { Phase::Stopped });
             }
             Phase::Deleted => {
                 self.handle(host, Input::Withdraw(key));
@@ -112,54 +126,92 @@ impl World {
         }
     }
 
-    pub(crate) fn enter(&mut self, host: usize, container: usize, phase: Phase) {
-        self.hosts[host].containers[container].phase = phase;
+    pub(crate) fn toggle(&mut self, host: usize, container: usize) {
+        self.advance_promptly(host, container);
+        if matches!(self.hosts[host].containers[container].phase, Phase::Offered | Phase::Deleted) {
+            self.advance_promptly(host, container);
+        }
     }
 
-    /// Returns the addresses that the ledger remembers for a container, best last.
-    fn remembered(&self, host: usize, container: usize) -> Vec<&trunkline_ledger::Slot> {
-        let mut slots: Vec<_> = self.hosts[host].ledger.unattached(&PLACES[0].network).collect();
-        slots.retain(|slot| slot.last.as_ref().is_some_and(|last| last.assignment.holder == HOLDERS[container]));
-        slots.sort_by_key(|slot| slot.recency());
-        slots
+    pub(crate) fn enter(&mut self, host: usize, container: usize, phase: Phase) {
+        self.hosts[host].containers[container].phase = phase;
+        if container == JOB && phase == Phase::Stopped {
+            self.remove_jobs(host);
+        }
+    }
+
+    /// Chooses a dynamic address as the engine does, with its best previous assignment that is usable.
+    fn choose(&self, host: usize, container: usize, reach: Reach) -> Option<usize> {
+        let state = &self.hosts[host];
+        let view = View(state, network_of(container));
+        let holder = self.holder(host, container);
+
+        let networks = state.ledger.predecessors(NETWORK_NAMES[view.1]);
+        let previous = networks
+            .flat_map(|network| state.ledger.tenancies(network))
+            .filter(|(slot, old)| {
+                old.assignment.holder.is_same(&holder) && !state.is_elsewhere(world::number(slot.place.address))
+            })
+            .filter(|(slot, _)| state.ledger.may_return(&slot.place.key, &holder, reach))
+            .max_by_key(|(_, old)| old.recency());
+        state.ledger.choose(&view, previous.map(|(_, old)| &old.assignment), reach).map(world::number)
+    }
+
+    fn dynamic_address(&self, host: usize, container: usize) -> Option<usize> {
+        let is_offline = self.hosts[host].is_offline;
+        let polite = self.choose(host, container, Reach { is_offline, spares_removed: true, may_displace: false });
+        let last_resort = Reach { is_offline, spares_removed: false, may_displace: true };
+        let chosen = polite.or_else(|| self.choose(host, container, last_resort));
+        self.assert_fair_choice(host, container, chosen, polite.is_none());
+        chosen
+    }
+
+    fn lease(&mut self, host: usize) -> Option<usize> {
+        let own = self.leases.iter().position(|client| *client == Some(host));
+        let index = own.or_else(|| self.leases.iter().position(Option::is_none))?;
+        self.leases[index] = Some(host);
+        Some(self.pool + index)
     }
 
     fn start(&mut self, host: usize, container: usize) {
-        let state = &self.hosts[host];
-        let view = View(state, self.claims.len());
-        let previous = self.remembered(host, container).pop().map(|slot| &slot.last.as_ref().unwrap().assignment);
-        let reach = Reach { is_offline: state.is_offline, may_displace: false };
-        let polite = state.ledger.choose(&view, previous, reach);
-        let chosen = polite.or_else(|| state.ledger.choose(&view, previous, Reach { may_displace: true, ..reach }));
-
-        let chosen = chosen.map(world::number);
-        self.assert_fair_choice(host, container, chosen);
+        self.hosts[host].containers[container].starts += 1;
+        let chosen = match container {
+            STATIC => Some((host + 1) % self.pool).filter(|address| !self.hosts[host].allocator.is_claimed(*address)),
+            LEASED => self.lease(host),
+            _ => self.dynamic_address(host, container),
+        };
         let Some(address) = chosen else { return };
-        if state.containers[container].promised.is_none() {
-            self.break_promises(host, address);
+        self.hosts[host].containers[container].address = address;
+        if container >= PODMAN {
+            return self.attach(host, container);
         }
 
-        self.hosts[host].containers[container].address = address;
-        if container < DOCKER {
-            self.handle(host, Input::Offer(PLACES[address].clone(), Offer::Dynamic));
-            self.prove(host, container, Phase::Requesting);
-        } else {
-            self.attach(host, container);
-        }
+        let allocator = &mut self.hosts[host].allocator;
+        let place = allocator.place(network_of(container), address);
+        allocator.claim(&place);
+        self.handle(host, Input::Offer(place, if container == STATIC { Offer::Static } else { Offer::Dynamic }));
+        self.prove(host, container, Phase::Requesting);
     }
 
+    /// Docker insists on its address, even if the offer was lost.
     fn attach(&mut self, host: usize, container: usize) {
-        let Container { address, promised, .. } = self.hosts[host].containers[container];
-        if promised != Some(address) {
-            // Docker insists on its address, even if the offer was lost.
-            self.break_promises(host, address);
+        let address = self.hosts[host].containers[container].address;
+        let place = self.hosts[host].allocator.place(network_of(container), address);
+        let slot = self.hosts[host].ledger.get(&place.key);
+        if slot.is_some_and(|slot| slot.user.is_some()) {
+            return self.enter(host, container, Phase::Deleted);
         }
-        self.handle(host, Input::Attach(PLACES[address].clone(), ENDPOINTS[container].clone()));
-        if self.hosts[host].ledger.used_by(&ENDPOINTS[container]).next().is_some() {
-            self.prove(host, container, Phase::Claiming);
-        } else {
-            self.enter(host, container, Phase::Deleted);
+        if !slot.is_some_and(|slot| slot.offer.is_some() && slot.place == place) {
+            self.handle(host, Input::Withdraw(place.key.clone()));
+            self.hosts[host].allocator.claim(&place);
         }
+
+        self.note_use(host, container);
+        self.handle(host, Input::Attach(place.clone(), ENDPOINTS[container].clone()));
+        if self.hosts[host].is_offline {
+            self.handle(host, Input::Lend(place.key));
+        }
+        self.prove(host, container, Phase::Claiming);
     }
 
     fn prove(&mut self, host: usize, container: usize, phase: Phase) {
@@ -167,7 +219,7 @@ impl World {
         let address = self.hosts[host].containers[container].address;
         let slot = self.hosts[host].ledger.get(&PLACES[address].key).unwrap();
         if self.hosts[host].is_offline {
-            return self.resume(host, container, slot.is_held);
+            return self.resume(host, container, slot.is_held || container == LEASED);
         }
 
         let proof = slot.proof();
@@ -176,6 +228,17 @@ impl World {
             Proof::Write(_, revision) => (Operation::Put, revision),
         };
         self.requests.push(Request { host, address, expected, operation, waiter: Some((container, proof)) });
+    }
+
+    /// Writes the claim of an address that was leased during an outage. A stopped container's claim gives way.
+    pub(crate) fn claim_lease(&mut self, host: usize) {
+        let Container { phase, address, .. } = self.hosts[host].containers[LEASED];
+        let Some(slot) = self.hosts[host].ledger.get(&PLACES[address].key) else { return };
+        if phase == Phase::Running && !slot.is_held {
+            let ticket = slot.ticket();
+            self.write_claim(address, Some(host), None);
+            self.handle(host, Input::Granted(ticket, self.revision));
+        }
     }
 
     /// Continues a start that has waited for the store.
@@ -193,38 +256,74 @@ impl World {
         }
     }
 
+    fn describe_stop(&self, host: usize, container: usize) -> Box<Stop> {
+        let state = &self.hosts[host];
+        let Container { address, starts, .. } = state.containers[container];
+        let keep = match container {
+            ..PODMAN => Keep::UntilRemoved,
+            ANONYMOUS => Keep::No,
+            _ => Keep::Bounded,
+        };
+        let mut stop = stop(self.holder(host, container), address, keep, Timestamp(state.wall_clock));
+        stop.instance = Some(container.to_string());
+        stop.network_name = NETWORK_NAMES[network_of(container)].into();
+        stop.is_leased = container == LEASED;
+        stop.assignment.fixed = container == STATIC;
+        stop.assignment.is_service = container == SERVICE;
+        stop.assignment.mac = Some(MacAddr::from_ip(PLACES[container].address));
+
+        // A guess has given the container its own addresses, and it exits before Docker reveals its name.
+        let own = state.ledger.get(&PLACES[address].key).unwrap().tenancy_of(&stop.assignment.holder);
+        if container == PROJECT && starts % 2 == 0 && own.is_some_and(|own| own.keep() != Keep::No) {
+            stop.assignment.holder.container.name = None;
+            stop.instance = None;
+            stop.keep = Keep::Bounded;
+        }
+        stop
+    }
+
     pub(crate) fn tear_down(&mut self, host: usize, container: usize, has_run: bool) {
-        let state = &mut self.hosts[host];
-        let address = state.containers[container].address;
+        let address = self.hosts[host].containers[container].address;
         let key = PLACES[address].key.clone();
-        if has_run {
-            let is_recalled = state.was_recalled[address];
-            state.containers[container].promised = (KEEP[container] != Keep::No && !is_recalled).then_some(address);
+        let stop = has_run.then(|| self.describe_stop(host, container));
+        let is_online = !self.hosts[host].is_offline;
+        if let Some(stop) = &stop
+            && is_online
+            && stop.assignment.holder.is_recognizable()
+        {
+            let hint = Input::Hint(PLACES[address].clone(), Box::new(stop.assignment.clone()));
+            self.handle((host + 1 + container % 2) % HOSTS, hint);
         }
 
-        let stop = has_run.then(|| stop(container, address, KEEP[container], Timestamp(state.wall_clock)));
-        let is_online = !state.is_offline;
         let effects = self.handle(host, Input::Stopping { key, stop, is_online });
         self.hosts[host].disk.push_back(DiskWrite { effects, endpoint: Some((container, None)) });
         self.enter(host, container, Phase::Erasing);
+        if has_run {
+            self.make_promise(host, container);
+        }
     }
 
     pub(crate) fn remove_container(&mut self, host: usize, container: usize) {
-        if self.hosts[host].containers[container].phase != Phase::Stopped {
-            return;
-        }
-        self.hosts[host].containers[container].promised = None;
-        let keys: Vec<String> = self.remembered(host, container).iter().map(|slot| slot.place.key.clone()).collect();
-        for key in keys {
-            self.handle(host, Input::Demote(key, Keep::No));
+        if self.hosts[host].containers[container].phase == Phase::Stopped && container != JOB {
+            // Podman reports no removals. Its reservations end as those of `--rm` do, for lack of better knowledge.
+            let is_automatic = container >= PODMAN;
+            self.handle(host, Input::Removed { instance: container.to_string(), keep: Keep::No, is_automatic });
+            self.weaken_promise(host, container);
         }
     }
 
-    pub(crate) fn break_promises(&mut self, host: usize, address: usize) {
-        for container in &mut self.hosts[host].containers {
-            if container.promised == Some(address) {
-                container.promised = None;
-            }
+    pub(crate) fn remove_jobs(&mut self, host: usize) {
+        self.handle(host, Input::Removed { instance: JOB.to_string(), keep: Keep::No, is_automatic: true });
+    }
+
+    pub(crate) fn recreate_network(&mut self, host: usize) {
+        let state = &self.hosts[host];
+        let network = state.allocator.networks[1].clone();
+        let is_unused = [PROJECT, ANONYMOUS].iter().all(|other| state.containers[*other].phase == Phase::Stopped);
+        if is_unused && state.ledger.unattached(&network).all(|slot| slot.offer.is_none()) {
+            self.handle(host, Input::EndReservations(network));
+            self.hosts[host].allocator.recreate_network();
+            self.weaken_promise(host, PROJECT);
         }
     }
 }

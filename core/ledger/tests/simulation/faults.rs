@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use trunkline_ledger::{Input, Ledger, Recall};
 
-use crate::containers::{DOCKER, ENDPOINTS, Phase};
-use crate::world::{CONTAINERS, HOSTS, PLACES, World};
+use crate::containers::{self, CONTAINERS, ENDPOINTS, LEASED, PODMAN, Phase};
+use crate::world::{HOSTS, PLACES, World};
 
 const RETENTION: Duration = Duration::from_secs(3600);
 
@@ -35,8 +35,26 @@ impl World {
 
         let state = &mut self.hosts[host];
         state.was_recalled[address] = true;
-        if !is_polite || state.containers[DOCKER].promised == Some(address) {
+        if !is_polite {
             self.break_promises(host, address);
+        }
+    }
+
+    /// Fails the oldest write to a host's disk.
+    pub(crate) fn fail_write(&mut self, host: usize) {
+        match self.hosts[host].disk.pop_front().and_then(|write| write.endpoint) {
+            Some((container, Some(_))) => self.tear_down(host, container, false),
+            Some((container, None)) => self.enter(host, container, Phase::Stuck),
+            None => {}
+        }
+    }
+
+    /// Lets the DHCP server give the address of a stopped container to another.
+    pub(crate) fn expire_lease(&mut self, host: usize) {
+        if self.hosts[host].containers[LEASED].phase == Phase::Stopped {
+            for client in &mut self.leases {
+                client.take_if(|client| *client == host);
+            }
         }
     }
 
@@ -45,7 +63,7 @@ impl World {
         for place in &PLACES[..self.claims.len()] {
             self.handle(host, Input::Withdraw(place.key.clone()));
         }
-        for container in 0..DOCKER {
+        for container in 0..PODMAN {
             match self.hosts[host].containers[container].phase {
                 Phase::Offered | Phase::Deleted => self.enter(host, container, Phase::Stopped),
                 Phase::Saved => self.tear_down(host, container, true),
@@ -59,15 +77,20 @@ impl World {
         let state = &mut self.hosts[host];
         state.disk.clear();
         state.ledger = Ledger::default();
+        state.allocator.restart();
         state.uptime = Duration::ZERO;
 
         for record in state.records.clone().into_values() {
             self.handle(host, Input::LoadRecord(record));
         }
+        // The daemon finds out which containers were removed.
+        self.remove_jobs(host);
         for container in 0..CONTAINERS {
             let phase = self.hosts[host].containers[container].phase;
             if let Some(address) = self.hosts[host].endpoints[container] {
-                self.handle(host, Input::LoadEndpoint(PLACES[address].clone(), ENDPOINTS[container].clone()));
+                let place = self.hosts[host].allocator.place(containers::network_of(container), address);
+                self.hosts[host].allocator.claim(&place);
+                self.handle(host, Input::LoadEndpoint(place, ENDPOINTS[container].clone()));
                 if is_power_cut || phase != Phase::Running {
                     self.tear_down(host, container, true);
                 }
@@ -83,17 +106,19 @@ impl World {
         let state = &mut self.hosts[host];
         state.wall_clock = 1 << pick;
         state.uptime += Duration::from_secs(100 * pick as u64);
-        if state.uptime >= RETENTION {
-            // Podman's container may pass for a finished job.
-            state.containers[DOCKER].promised = None;
-        }
         self.handle(host, Input::Tick { retention: RETENTION });
     }
 
     /// Restores the backup. The new epoch rejects earlier requests, and opens when all claims are rewritten.
     pub(crate) fn restore(&mut self) {
         for host in 0..HOSTS {
+            // A host confirms the epoch only when its disk works.
             self.time_out(host);
+            for container in 0..CONTAINERS {
+                if self.hosts[host].containers[container].phase == Phase::Stuck {
+                    self.advance(host, container);
+                }
+            }
             self.flush_disk(host);
         }
         self.requests.clear();

@@ -5,16 +5,20 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed assumption fails the test")]
 
+mod allocator;
 mod bounds;
 mod containers;
 mod faults;
 mod invariants;
+mod loans;
+mod promises;
 mod world;
 
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, RngAlgorithm};
 
-use crate::world::{CONTAINERS, HOSTS, World};
+use crate::containers::CONTAINERS;
+use crate::world::{HOSTS, World};
 
 const DEFAULT_HISTORIES: u32 = 5000;
 const REGRESSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/regressions.txt");
@@ -25,13 +29,18 @@ enum Action {
     Advance,
     /// The same, and the disk and the store respond at once.
     AdvancePromptly,
+    /// A container starts or stops completely.
+    Toggle,
     WriteDisk,
+    FailWrite,
     Commit,
     Reply,
     Watch,
     Flush,
     Read,
     RemoveContainer,
+    RecreateNetwork,
+    ExpireLease,
     TimeOut,
     Recall,
     KillDocker,
@@ -44,17 +53,21 @@ enum Action {
     RemoveHost,
 }
 
-const WEIGHTS: [(Action, usize); 19] = [
-    (Action::Advance, 16),
-    (Action::AdvancePromptly, 24),
-    (Action::WriteDisk, 10),
-    (Action::Commit, 8),
-    (Action::Reply, 6),
-    (Action::Watch, 8),
-    (Action::Flush, 7),
+const WEIGHTS: [(Action, usize); 23] = [
+    (Action::Advance, 13),
+    (Action::AdvancePromptly, 12),
+    (Action::Toggle, 18),
+    (Action::WriteDisk, 8),
+    (Action::FailWrite, 2),
+    (Action::Commit, 7),
+    (Action::Reply, 5),
+    (Action::Watch, 7),
+    (Action::Flush, 6),
     (Action::Read, 2),
     (Action::RemoveContainer, 3),
-    (Action::TimeOut, 3),
+    (Action::RecreateNetwork, 1),
+    (Action::ExpireLease, 1),
+    (Action::TimeOut, 2),
     (Action::Recall, 2),
     (Action::KillDocker, 2),
     (Action::KillDaemon, 2),
@@ -80,6 +93,8 @@ fn run(world: &mut World, (action, host, pick): Step) {
     match action {
         Action::Advance => world.advance(host, pick % CONTAINERS),
         Action::AdvancePromptly => world.advance_promptly(host, pick % CONTAINERS),
+        Action::Toggle => world.toggle(host, pick % CONTAINERS),
+        Action::FailWrite => world.fail_write(host),
         Action::WriteDisk => world.write_disk(host),
         Action::Commit => world.commit(pick),
         Action::Reply => world.reply(pick),
@@ -87,6 +102,8 @@ fn run(world: &mut World, (action, host, pick): Step) {
         Action::Flush => world.flush(host),
         Action::Read => world.read(host, pick % world.claims.len()),
         Action::RemoveContainer => world.remove_container(host, pick % CONTAINERS),
+        Action::RecreateNetwork => world.recreate_network(host),
+        Action::ExpireLease => world.expire_lease(host),
         Action::TimeOut => world.time_out(host),
         Action::Recall => world.recall(pick % world.claims.len(), host == 0),
         Action::KillDocker => world.kill_docker(host),
@@ -117,12 +134,13 @@ proptest! {
     #[test]
     fn addresses_are_unique_stable_and_never_leaked(
         pool in 1..8_usize,
-        history in prop::collection::vec((0..36_000_usize).prop_map(decode), 0..160),
+        history in prop::collection::vec((0..37_800_usize).prop_map(decode), 0..200),
     ) {
         let mut world = World::new(pool);
         for step in history {
             run(&mut world, step);
             world.assert_unique();
+            world.assert_allocator_agrees(step.1);
         }
         world.assert_no_leaks();
         world.assert_progress();

@@ -8,18 +8,26 @@ use std::time::Duration;
 use model::NetworkId;
 use trunkline_ledger::{Effect, Input, Ledger, OwnClaim, Place, Proof, Recall, Record};
 
-use crate::containers::{Container, Phase};
+use crate::allocator::Allocator;
+use crate::containers::{CONTAINERS, Container, Phase};
+use crate::invariants;
 
 pub(crate) const HOSTS: usize = 3;
-pub(crate) const CONTAINERS: usize = 4;
+/// How many addresses the DHCP server has. They follow the pool.
+pub(crate) const LEASES: usize = 2;
+const MAX_ADDRESSES: usize = 8 + LEASES;
+const FIRST_OCTET: u8 = 10;
 
 pub(crate) static PLACES: LazyLock<Vec<Place>> = LazyLock::new(|| {
     let network = NetworkId::from_entropy([1; 32]);
-    (0..64).map(|n| Place { key: n.to_string(), network: network.clone(), address: [10, 0, 0, n].into() }).collect()
+    let place =
+        |n: u8| Place { key: n.to_string(), network: network.clone(), address: [10, 0, 0, FIRST_OCTET + n].into() };
+    (0..64).map(place).collect()
 });
 
 pub(crate) fn number(address: IpAddr) -> usize {
-    PLACES.iter().position(|place| place.address == address).unwrap()
+    let IpAddr::V4(address) = address else { unreachable!() };
+    usize::from(address.octets()[3] - FIRST_OCTET)
 }
 
 /// A claim with its host, or `None` for a free address.
@@ -61,26 +69,53 @@ pub(crate) struct DiskWrite {
     pub(crate) endpoint: Option<(usize, Option<usize>)>,
 }
 
-#[derive(Default)]
 pub(crate) struct Host {
     pub(crate) ledger: Ledger,
+    pub(crate) allocator: Allocator,
     pub(crate) containers: [Container; CONTAINERS],
     pub(crate) records: BTreeMap<usize, Box<Record>>,
     pub(crate) endpoints: [Option<usize>; CONTAINERS],
     pub(crate) disk: VecDeque<DiskWrite>,
     pub(crate) events: VecDeque<Observation>,
     /// Whether another host is believed to have each address.
-    pub(crate) is_foreign: [bool; 8],
+    pub(crate) is_foreign: [bool; MAX_ADDRESSES],
     /// Whether each address was ever recalled. The request may reach the ledger at any later time.
-    pub(crate) was_recalled: [bool; 8],
+    pub(crate) was_recalled: [bool; MAX_ADDRESSES],
     pub(crate) is_offline: bool,
     pub(crate) uptime: Duration,
     pub(crate) wall_clock: u64,
 }
 
-#[derive(Default)]
+impl Host {
+    fn new(pool: usize) -> Self {
+        Self {
+            ledger: Ledger::default(),
+            allocator: Allocator::new(pool),
+            containers: Default::default(),
+            records: BTreeMap::new(),
+            endpoints: [None; CONTAINERS],
+            disk: VecDeque::new(),
+            events: VecDeque::new(),
+            is_foreign: [false; MAX_ADDRESSES],
+            was_recalled: [false; MAX_ADDRESSES],
+            is_offline: false,
+            uptime: Duration::ZERO,
+            wall_clock: 0,
+        }
+    }
+
+    /// Returns whether the host believes that another one has the claim.
+    pub(crate) fn is_elsewhere(&self, address: usize) -> bool {
+        self.is_foreign[address] && !self.ledger.get(&PLACES[address].key).is_some_and(|slot| slot.is_held)
+    }
+}
+
 pub(crate) struct World {
     pub(crate) hosts: [Host; HOSTS],
+    /// The number of dynamic addresses.
+    pub(crate) pool: usize,
+    /// The host to which the DHCP server has leased each of its addresses.
+    pub(crate) leases: [Option<usize>; LEASES],
     pub(crate) claims: Vec<Stored>,
     pub(crate) revision: u64,
     pub(crate) backup: (Vec<Stored>, u64),
@@ -90,19 +125,31 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(pool: usize) -> Self {
-        Self { claims: vec![None; pool], backup: (vec![None; pool], 0), ..Self::default() }
+        Self {
+            hosts: std::array::from_fn(|_| Host::new(pool)),
+            pool,
+            leases: [None; LEASES],
+            claims: vec![None; pool + LEASES],
+            revision: 0,
+            backup: (vec![None; pool + LEASES], 0),
+            requests: Vec::new(),
+            replies: Vec::new(),
+        }
     }
 
     /// Passes `input` to a ledger and sends its requests. Returns the effects that concern the disk.
     pub(crate) fn handle(&mut self, host: usize, input: Input) -> Vec<Effect> {
         let mut local = Vec::new();
-        let now = self.hosts[host].uptime;
-        for effect in self.hosts[host].ledger.handle(now, input) {
+        let state = &mut self.hosts[host];
+        for effect in invariants::handle_checked(&mut state.ledger, state.uptime, input) {
             let (key, revision, operation) = match effect {
                 Effect::Delete(key, revision) => (key, revision, Operation::Delete),
                 Effect::Refuse(key, revision) => (key, revision, Operation::Put),
-                Effect::Vacate(_) | Effect::Requeue { .. } => continue,
-                Effect::Save(_) | Effect::Forget(_) => {
+                Effect::Vacate(_) | Effect::Requeue { .. } => {
+                    self.hosts[host].allocator.apply(&effect);
+                    continue;
+                }
+                Effect::Save(_) | Effect::Forget(..) => {
                     local.push(effect);
                     continue;
                 }
@@ -117,6 +164,7 @@ impl World {
         if self.hosts[host].is_offline {
             return;
         }
+        self.claim_lease(host);
         let due: Vec<String> = self.hosts[host].ledger.due().map(|slot| slot.place.key.clone()).collect();
         for key in due {
             let effects = self.handle(host, Input::Flush(key));
@@ -129,8 +177,10 @@ impl World {
         for effect in write.effects {
             if let Effect::Save(record) = effect {
                 self.hosts[host].records.insert(number(record.place.address), record);
-            } else if let Effect::Forget(ticket) = effect {
-                self.hosts[host].records.remove(&ticket.key.parse().unwrap());
+            } else if let Effect::Forget(ticket, memory) = effect {
+                let address = ticket.key.parse().unwrap();
+                self.hosts[host].records.remove(&address);
+                self.hosts[host].records.extend(memory.map(|record| (address, record)));
                 self.handle(host, Input::Forgotten(ticket));
             }
         }
@@ -148,6 +198,9 @@ impl World {
 
     pub(crate) fn write_claim(&mut self, address: usize, owner: Option<usize>, recall: Option<Recall>) {
         self.revision += 1;
+        for host in (0..HOSTS).filter(|host| owner.is_some_and(|owner| owner != *host)) {
+            self.break_promises(host, address);
+        }
         self.claims[address] = owner.map(|host| (host, OwnClaim { revision: self.revision, recall }));
         let event = self.observation(address);
         for host in self.hosts.iter_mut().filter(|host| !host.is_offline) {

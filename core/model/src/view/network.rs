@@ -88,6 +88,9 @@ pub struct NetworkView {
     /// Addresses that no endpoint uses, and that this host or an unreachable one keeps for a container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_addresses: Vec<KeptAddress>,
+    /// The addresses of this host's removed containers that may return. Others get them only if the pool runs out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remembered_addresses: Vec<KeptAddress>,
     /// Endpoints attached to the network.
     pub endpoints: Vec<EndpointView>,
     /// Current health.
@@ -191,4 +194,8 @@ pub enum KeptFor {
     Stopped,
     /// A container that ran once and briefly. Its address is the first to be reused.
     Finished,
+    /// No container. The host is giving the address back.
+    Releasing,
+    /// A removed container that may be created again.
+    Removed,
 }

@@ -195,7 +195,7 @@ impl DhcpManager {
     }
 
     /// Releases the leases of `client`, unless it has started again. After a failure, they just expire.
-    fn release_stopped(&self, cx: &Context, network: &Network, client: MacAddr) {
+    pub(crate) fn release_stopped(&self, cx: &Context, network: &Network, client: MacAddr) {
         // Keep the lock, so that the release cannot overtake the request of a container that is starting.
         let mut stopped = self.stopped.lock();
         if stopped.remove(&(network.id.clone(), client)).is_none() {

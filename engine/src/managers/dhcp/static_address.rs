@@ -10,7 +10,7 @@ use ipnet::{IpNet, Ipv4Net};
 use ledger::{Holder, Keep};
 use model::{ErrorCode, Network};
 
-use crate::addresses::{choice, slots};
+use crate::addresses::choice;
 use crate::context::Context;
 use crate::host::lan;
 use crate::managers::dhcp::subnet::LanAddress;
@@ -35,7 +35,7 @@ pub(crate) fn keep_lease_on_reload(cx: &Context, network: &str, request: &mut En
         return;
     }
 
-    let own = choice::assignments(&registry, &network.id)
+    let own = choice::assignments(&registry, network)
         .map(|(old, _)| old)
         .filter(|old| old.holder.container.id == request.container.id);
     let latest = own.max_by_key(|old| old.released);
@@ -47,13 +47,14 @@ pub(crate) fn keep_lease_on_reload(cx: &Context, network: &str, request: &mut En
 /// Describes the stopped container whose static address is `address`, unless there is none or it is `claimant`.
 pub(super) fn stopped_owner(cx: &Context, network: &Network, address: IpAddr, claimant: &Holder) -> Option<String> {
     let registry = cx.registry.lock();
-    let owner = if registry.addresses.is_remote_claim(&schema::claim_key(network, address)) {
-        let hints = registry.previous_assignments.on(&network.id).map(|(_, hint)| hint);
-        hints.filter(|hint| hint.addresses.contains(&address)).max_by_key(|hint| hint.released)?
+    let key = schema::claim_key(network, address);
+    let slot = registry.ledger().history(&key)?;
+    let tenancy = if registry.addresses.is_remote_claim(&key) {
+        slot.tenancies().last()?
     } else {
-        let slot = slots::find(&registry, network, address).filter(|slot| slot.is_idle() && slot.keep() != Keep::No)?;
-        &slot.last.as_ref()?.assignment
+        slot.owner().filter(|_| slot.is_idle() && slot.keep() != Keep::No)?
     };
+    let owner = &tenancy.assignment;
     if !owner.fixed || owner.holder.is_same(claimant) {
         return None;
     }

@@ -239,7 +239,7 @@ impl ProbeManager {
             .ledger()
             .unattached(&network.id)
             .filter(|slot| slot.is_idle() && slot.is_held)
-            .map(|slot| (slot.place.address, slot.last.as_ref().and_then(|last| last.assignment.mac)))
+            .map(|slot| (slot.place.address, slot.tenancies().last().and_then(|last| last.assignment.mac)))
             .collect();
         if vacant.is_empty() {
             return Ok(());

@@ -60,6 +60,12 @@ impl Workload {
         Ok(Self { request, namespace, handoff: None })
     }
 
+    /// Returns the addresses that the container's runtime has assigned, if it has.
+    fn assigned(&self) -> Option<&EndpointInterface> {
+        let assigned = &self.handoff.as_ref()?.assigned;
+        assigned.addresses().next().map(|_| assigned)
+    }
+
     /// Returns the addresses that the container requests, or that its runtime has assigned.
     fn addresses(&self) -> Vec<IpAddr> {
         let mut addresses = self.request.addresses();

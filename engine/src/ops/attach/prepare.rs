@@ -7,6 +7,7 @@ use ledger::Holder;
 use model::{Attachment, Endpoint, EndpointId, Network};
 
 use crate::Error;
+use crate::addresses::reuse::Needs;
 use crate::addresses::shortage::Shortage;
 use crate::addresses::{failover, recall, reuse};
 use crate::context::Context;
@@ -162,7 +163,6 @@ pub(super) fn prepare(
     teardown::finish_failed(cx, managers, &network, workload.request.holder().container.name.as_ref())?;
     failover::release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
     recall::recall_addresses(cx, &network, &workload.addresses())?;
-    reuse::recall_previous_addresses(cx, &network, &workload.request);
     gossip::reject_unrecorded_addresses(cx, &network, &workload.addresses())?;
 
     managers.deliver_changes(cx);
@@ -202,20 +202,15 @@ pub(super) fn acquire_addresses(
         // The DHCP manager probes leased addresses.
         let unleased = if is_leased { None } else { assigned.addr };
         probe_for_handoff(cx, managers, network, unleased, assigned.addrv6)?;
-        if assigned.addresses().next().is_none() {
-            reuse::probe_sticky_addresses(cx, managers, network, &request);
-        }
     } else {
         check_address_conflicts(cx, managers, network, &request)?;
-        reuse::probe_sticky_addresses(cx, managers, network, &request);
     }
 
+    let needs = Needs { addresses: workload.assigned().is_none(), identity: needs_identity };
+    reuse::prepare(cx, managers, network, &mut request, needs);
     if let Some(address) = static_ip {
         managers.dhcp.route_static(cx, network, address, &mut request)?;
         return Ok((request, None));
-    }
-    if needs_identity {
-        reuse::restore_dhcp_identity(cx, managers, network, &mut request);
     }
     let lease = managers.dhcp.obtain_lease(cx, network.id.as_str(), id, &mut request, &workload.namespace, advance)?;
     Ok((request, lease))

@@ -129,7 +129,7 @@ pub(super) fn classify_failure(
         if record_mac_conflict(cx, network, endpoint, &error) {
             return AttachFailure { error, retry: Retry::AddressConflict };
         }
-        if reuse::discard_conflicting_sticky(cx, network, endpoint, &error) {
+        if reuse::discard_conflicting(cx, network, endpoint, &error) {
             return AttachFailure { error, retry: Retry::AddressConflict };
         }
     }

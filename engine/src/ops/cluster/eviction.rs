@@ -7,7 +7,7 @@ use model::view::{HostState, HostView};
 use model::{ErrorCode, HostId};
 use store::{Entry, Store, Txn};
 
-use crate::addresses::previous;
+use crate::addresses::hints;
 use crate::context::Context;
 use crate::machine::system;
 use crate::managers::host_access::addresses;
@@ -198,7 +198,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
         let txn = schema::delete_endpoint(network, &endpoint).absent(schema::host_key(id));
         let txn = txn.put(tombstone_key.clone(), schema::json(&removal));
         // Remember the addresses, so that containers restarted on other hosts get them again.
-        let departure = previous::departure(&cx.registry.lock(), network, &endpoint, system::now());
+        let departure = hints::departure(&cx.registry.lock(), network, &endpoint, system::now());
         let txn = sticky::add(txn, &network.id, departure.as_ref());
         commit_release(cx, id, name, txn)?;
         released.push(endpoint);

@@ -174,7 +174,7 @@ pub fn to_standalone(local: &dyn Store, keep_all: bool) -> Result<(), Error> {
         let related = cached.iter().filter(|entry| entry.key == host_access || entry.key.starts_with(&previous));
         desired.extend(related.map(|entry| (entry.key.clone(), entry.value.clone())));
 
-        for record in kept.iter().filter(|record| record.place.network == id) {
+        for record in kept.iter().filter(|record| record.is_held && record.place.network == id) {
             desired.insert(record.place.key.clone(), Claim::new(&host).value());
         }
     }

@@ -14,6 +14,7 @@ use model::{
 };
 use plan::Route;
 
+use crate::addresses::offer;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::host::netns::HOST;
@@ -272,6 +273,7 @@ pub(crate) fn delete_endpoint(cx: &Context, managers: &Managers, endpoint: &str)
 
     let shared = persist::find_handoff(cx, &id)
         .filter(|(network, endpoint, _)| !link::shared_routes(network, endpoint).is_empty());
+    offer::expect_release(cx, &id);
     detach::detach(cx, managers, &id)?;
     if let Some(sandbox) = shared.and_then(|(_, _, handoff)| handoff.sandbox) {
         link::restore_shared_routes(cx, &sandbox);

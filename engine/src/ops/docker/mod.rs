@@ -7,7 +7,6 @@ mod accept_ra;
 pub(crate) mod binding;
 mod definition;
 pub(crate) mod endpoint;
-mod former;
 mod hold;
 pub(crate) mod lease;
 pub(crate) mod link;

@@ -14,7 +14,7 @@ use crate::managers::Manager;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
 use crate::ops::docker::definition::Definition;
-use crate::ops::docker::{binding, former, network, release};
+use crate::ops::docker::{binding, network, release};
 use crate::ops::network::{define, local_parent};
 use crate::ops::runtime_names;
 use crate::registry::runtime_networks::{Binding, BindingState, DOCKER_NAME_LABEL, DOCKER_PROVISIONAL_LABEL};
@@ -52,13 +52,6 @@ pub(crate) fn name_network(cx: &Context, managers: &Managers, id: &str, name: &N
 fn try_name(cx: &Context, managers: &Managers, id: &str, name: &Name) -> Result<bool, Error> {
     let Ok(network) = binding::bound_network(cx, id) else { return Ok(true) };
     let outcome = decide(cx, id, &network, name);
-
-    // Containers stop waiting once the name is recorded.
-    match &outcome {
-        Ok(Outcome::Keep | Outcome::Rename(_)) => former::restore_assignments(cx, &network, name),
-        Ok(Outcome::Join(joined)) => former::restore_assignments(cx, &joined.0, name),
-        Ok(Outcome::Wait) | Err(_) => {}
-    }
 
     if let Some(known) = binding::find_binding(cx, id) {
         let is_confirmed = matches!(outcome, Ok(Outcome::Keep)) && known.state == BindingState::Tentative;

@@ -10,7 +10,7 @@ use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::machine::podman;
 use crate::managers::set::Managers;
-use crate::ops::docker::{binding, former};
+use crate::ops::docker::binding;
 use crate::ops::endpoint::detach;
 use crate::ops::network::remove;
 use crate::registry::runtime_networks;
@@ -31,9 +31,6 @@ pub(crate) fn unbind_network(cx: &Context, managers: &Managers, id: &str) -> Res
         detach::lock_and_detach(cx, managers, &endpoint)?;
     }
 
-    if let Ok(network) = binding::bound_network(cx, id) {
-        former::save_assignments(cx, id, &network);
-    }
     if let Some(binding) = binding::find_binding(cx, id) {
         binding::delete_binding(cx, &binding)?;
         let network = cx.registry.lock().networks.get(&binding.network).cloned();

@@ -20,6 +20,7 @@ use crate::ops::endpoint::detach;
 /// Handles the activation of the network driver `driver`, or of the IPAM driver if that is `None`.
 pub(crate) fn start(cx: &Context, managers: &Managers, driver: Option<DriverKind>) {
     if driver.is_none() {
+        cx.registry.lock().runtimes.awaited_releases.clear();
         withdraw_offers(cx, Duration::ZERO, false);
         managers.dhcp.end_advances(cx, |_, _| true);
     }

@@ -3,7 +3,7 @@
 use model::{Network, ProvisionedLink};
 use plan::LinkTag;
 
-use crate::addresses::{claims, reuse};
+use crate::addresses::{claims, hints};
 use crate::context::Context;
 use crate::host::links;
 use crate::managers::set::Managers;
@@ -43,7 +43,7 @@ pub(crate) fn teardown_network(
     cx.records.delete_local_records(network, parents)?;
     local_parent::forget(cx, network)?;
     forget_network(cx, network, parents);
-    reuse::delete_sticky_records(cx, &network.id);
+    hints::delete_all(cx, &network.id);
     release_parent(cx, managers, network);
     cx.intents.clear(Subject::Network(network.id.clone()))
 }

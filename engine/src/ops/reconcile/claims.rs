@@ -7,7 +7,7 @@ use model::view::Finding;
 use model::{Endpoint, FindingCode, HostId, Network};
 use store::{Entry, Txn};
 
-use crate::addresses::{claims, reuse, slots};
+use crate::addresses::{claims, hints, slots};
 use crate::context::Context;
 use crate::managers::set::Managers;
 use crate::messages::findings;
@@ -214,7 +214,7 @@ pub(super) fn collect_orphans(cx: &Context, dry_run: bool) -> Result<Vec<Finding
     let (entries, _) = cx.store.list("").map_err(Error::store("list", "IP allocations"))?;
     cx.registry.lock().sweeps.set_store_bytes(entries.iter().map(|entry| entry.key.len() + entry.value.len()).sum());
     if !dry_run {
-        reuse::delete_orphaned_sticky_records(cx, &entries)?;
+        hints::delete_orphans(cx, &entries)?;
     }
 
     let mut done = Vec::new();

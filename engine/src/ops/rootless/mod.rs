@@ -41,7 +41,7 @@ impl<'a> Rootless<'a> {
     pub fn network(&self, name: &str) -> Result<NetworkView, Error> {
         let (network, _) = self.authorize(name)?;
         let view = objects::get_network(self.cx, self.managers, network.id.as_str())?;
-        Ok(NetworkView { endpoints: Vec::new(), kept_addresses: Vec::new(), ..view })
+        Ok(NetworkView { endpoints: Vec::new(), kept_addresses: Vec::new(), remembered_addresses: Vec::new(), ..view })
     }
 
     /// Attaches one of the user's namespaces, and replaces an endpoint that an interrupted request left behind.

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use ledger::Keep;
+use ledger::{Rank, State, Tenancy};
 use model::Network;
 use model::view::{KeptAddress, KeptFor};
 
+use crate::addresses::choice;
 use crate::registry::Registry;
 use crate::schema;
 
@@ -14,17 +15,14 @@ use crate::schema;
 pub(super) fn kept_addresses(registry: &Registry, network: &Network) -> Vec<KeptAddress> {
     let mut all = Vec::new();
     for slot in registry.ledger().unattached(&network.id) {
-        let holder = slot.last.as_ref().and_then(|last| last.assignment.holder.container.name.as_ref());
-        let (reason, name) = if slot.offer.is_some() {
-            (KeptFor::Starting, None)
-        } else if slot.keep() == Keep::No {
-            continue;
-        } else if slot.is_expendable() {
-            (KeptFor::Finished, holder)
-        } else {
-            (KeptFor::Stopped, holder)
+        let (reason, owner) = match slot.state() {
+            State::Acquiring | State::Offered => (KeptFor::Starting, None),
+            State::Kept if slot.is_expendable() => (KeptFor::Finished, slot.owner()),
+            State::Kept => (KeptFor::Stopped, slot.owner()),
+            State::Releasing => (KeptFor::Releasing, None),
+            State::Attached | State::Remembered => continue,
         };
-        all.push(KeptAddress { address: slot.place.address, reason, name: name.map(ToString::to_string), host: None });
+        all.push(KeptAddress { address: slot.place.address, reason, name: owner.and_then(name_of), host: None });
     }
     if registry.hosts.values().all(|host| host.missing_since.is_none()) {
         return all;
@@ -38,14 +36,30 @@ pub(super) fn kept_addresses(registry: &Registry, network: &Network) -> Vec<Kept
             if used.contains(&address) || registry.hosts.get(host).is_none_or(|host| host.missing_since.is_none()) {
                 continue;
             }
-            let Some((_, hint)) =
-                registry.previous_assignments.on(&network.id).find(|(_, old)| old.addresses.contains(&address))
-            else {
-                continue;
-            };
-            let name = hint.holder.container.name.as_ref().map(ToString::to_string);
-            all.push(KeptAddress { address, reason: KeptFor::Stopped, name, host: Some(host.clone()) });
+            let history = registry.ledger().history(&schema::claim_key(network, address));
+            let Some(last) = history.and_then(|slot| slot.tenancies().last()) else { continue };
+            all.push(KeptAddress { address, reason: KeptFor::Stopped, name: name_of(last), host: Some(host.clone()) });
         }
     }
     all
+}
+
+/// Returns the unused addresses on `network` whose containers were removed from this host, and may return.
+pub(super) fn remembered_addresses(registry: &Registry, network: &Network) -> Vec<KeptAddress> {
+    let mut all = Vec::new();
+    for id in choice::lineage(registry, network) {
+        for (slot, tenancy) in registry.ledger().tenancies(&id) {
+            let address = slot.place.address;
+            let is_awaited = tenancy.rank() == Rank::Removed && !tenancy.is_hint() && slot.owner() == Some(tenancy);
+            let is_unused = network.subnet_of(address).is_some() && !registry.addresses.has_claim(network, address);
+            if slot.state() == State::Remembered && is_awaited && is_unused {
+                all.push(KeptAddress { address, reason: KeptFor::Removed, name: name_of(tenancy), host: None });
+            }
+        }
+    }
+    all
+}
+
+fn name_of(tenancy: &Tenancy) -> Option<String> {
+    tenancy.assignment.holder.container.name.as_ref().map(ToString::to_string)
 }

@@ -200,6 +200,7 @@ fn base_network_view(managers: &Managers, registry: &Registry, network: &Network
         host_addresses: lan::shared_addresses(registry, network),
         remote_host_addresses: registry.overlay_hosts.on(&network.id).map(|(id, a)| (id.clone(), a.to_vec())).collect(),
         kept_addresses: kept::kept_addresses(registry, network),
+        remembered_addresses: kept::remembered_addresses(registry, network),
         name_servers: plan::dns::servers(network),
         endpoints: ready.filter_map(|e| build_endpoint_view(managers, registry, e)).collect(),
         health: health(registry.networks.problem(&network.id)),

@@ -275,13 +275,13 @@ fn containers_that_swapped_addresses_keep_both_records_if_they_stop_together() {
     registry.add_network(&net(), Phase::Ready).unwrap();
     for old in [named(1, "web", 10), named(2, "db", 11)] {
         let (key, assignment) = schema::sticky::assignment_of(&net(), &old, then).unwrap();
-        registry.previous_assignments.put(&net().id, &key, assignment);
+        registry.hints.put(&net().id, &key, assignment);
     }
     let web = named(3, "web", 11);
     let db = named(4, "db", 10);
     registry.add_endpoint(&web, Phase::Ready);
     let evicted =
-        |registry: &Registry| crate::addresses::previous::departure(registry, &net(), &web, then).unwrap().evicted;
+        |registry: &Registry| crate::addresses::hints::departure(registry, &net(), &web, then).unwrap().evicted;
     assert_eq!(evicted(&registry), ["192.168.0.10"]);
     registry.add_endpoint(&db, Phase::Removing);
     assert_eq!(evicted(&registry), [""; 0]);

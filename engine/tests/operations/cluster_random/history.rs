@@ -69,6 +69,7 @@ impl History {
         if let Some(previous) = self.previous(run)
             && self.is_entitled(previous, run.started)
             && (run.refusal.is_some() || run.container.addresses != previous.container.addresses)
+            && !self.ends_stopgap(run, previous)
         {
             return Err(format!("did not get {:?} back", previous.container.addresses));
         }
@@ -104,7 +105,26 @@ impl History {
                 && next.refusal.is_none()
                 && (run.stopping..time).contains(&next.started)
         });
-        run.container.network != SMALL && !run.is_job && !has_moved && !later.any(|other| other.shares_address(run))
+        let is_owner = !run.is_job && !self.is_loan(run);
+        run.container.network != SMALL && is_owner && !has_moved && !later.any(|other| other.shares_address(run))
+    }
+
+    /// Returns whether `run` got another container's address during an outage, and must therefore give it back.
+    fn is_loan(&self, run: &Run) -> bool {
+        if let Some(previous) = self.previous(run)
+            && previous.container.addresses == run.container.addresses
+        {
+            return run.had_outage && self.is_loan(previous);
+        }
+        let mut earlier = self.others(run).filter(|other| other.host == run.host && other.started < run.started);
+        run.had_outage && earlier.any(|other| other.shares_address(run))
+    }
+
+    /// Returns whether `run` has only addresses that its container had in `previous`, or had to do without then.
+    fn ends_stopgap(&self, run: &Run, previous: &Run) -> bool {
+        let earlier: Vec<&Run> = std::iter::successors(Some(previous), |run| self.previous(run)).collect();
+        let is_own = |address| earlier.iter().any(|run| run.container.addresses.contains(address));
+        run.refusal.is_none() && run.container.addresses.iter().all(is_own)
     }
 
     fn is_true(&self, run: &Run, code: ErrorCode, message: &str) -> bool {

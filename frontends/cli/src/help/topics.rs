@@ -21,7 +21,8 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
         "endpoint ls" => listing(filter_keys::<EndpointView>("The `name` filter also matches aliases.")),
         "address ls" => listing(filter_keys::<crate::address::Address>(
             "The `kind` is `container`, `host-access`, `gateway`, `auxiliary`, `floating` or `dns`. An address that is \
-             kept for a container is `starting`, `stopped` or `finished`.",
+             kept for a container is `starting`, `stopped` or `finished`. It is then `releasing`, and `removed` while \
+             its host remembers a container that may be created again.",
         )),
         "policy ls" => listing(filter_keys::<policy::view::PolicyView>("")),
         "policy inspect" => vec![formatting()],

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use testkit::{DhcpServer, Dockerd, TestDaemon, until};
 
 use crate::fixtures::advice;
+use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::{DockerHost, PLUGINS, lan};
 
 const CREATE: &str = "network create -d trunkline-macvlan -o parent=eth0";
@@ -69,6 +70,43 @@ fn container_keeps_addresses_with_dhcp() {
         DhcpServer::dnsmasq(&router, "192.168.1.100,192.168.1.199,1h", &["--no-ping", "--dhcp-sequential-ip"]).unwrap();
     let node = DockerHost::start(&host);
     assert_keeps_addresses_in_any_order(&node, DHCP);
+}
+
+#[test]
+fn jobs_leave_the_addresses_of_removed_containers_alone() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{CREATE} --ipam-driver trunkline {SUBNETS} --ip-range 192.168.1.16/31 lan"));
+    let service = "--net lan --label com.docker.compose.oneoff=False";
+    node.start_container(service, "web");
+    let before = addresses(&node, "web");
+    until!(node.endpoints().iter().all(|endpoint| endpoint["labels"]["com.docker.compose.oneoff"] == "False"));
+    node.docker("rm -f web");
+    until!(node.json("address ls 192.168.1.16")[0]["kind"] == "removed");
+
+    node.docker("run --rm --net lan busybox true");
+    until!(node.json("address ls 192.168.1.17")[0]["kind"] != "stopped");
+    node.start_container("--rm --net lan", "job");
+    node.start_container(service, "web");
+    assert_eq!(addresses(&node, "web"), before);
+}
+
+#[test]
+fn newcomer_gets_its_own_lease_and_mac_address_during_an_outage() {
+    let underlay = Underlay::new(2);
+    let etcd = underlay.etcd(1);
+    let _server = DhcpServer::dnsmasq(&underlay.hosts[1], "192.168.56.100,192.168.56.199,1h", &["--no-ping"]).unwrap();
+    let node = DockerHost::start_with(&underlay.hosts[0], &["--store", &etcd.url(), "--advertise", "eth0"]);
+    node.docker(&format!("{CREATE} --ipam-driver null -o dhcp=true lan"));
+    node.start_container("--net lan", "web");
+    let before = addresses(&node, "web");
+    node.docker("kill web");
+
+    drop(etcd);
+    until!(node.json("status")["store_state"]["state"] == "unreachable");
+    node.start_container("--net lan", "newcomer");
+    node.docker("start web");
+    assert_eq!(addresses(&node, "web"), before);
 }
 
 #[test]
