@@ -16,4 +16,4 @@ services:
 networks:
   lan: { external: true }
   backend:
-    internal: true # Keeps the proxy's default route on the LAN, so that it can answer clients beyond the router.
+    internal: true # Keeps the proxy's default route on the LAN, so that its own connections come from its address.

@@ -18,7 +18,7 @@ use crate::{Error, Host, Output, RUNTIMES_ROOTFS_ENV, command};
 const DOCKERD: &str = "/usr/sbin/dockerd";
 const DOCKER: &str = "/usr/bin/docker";
 /// The environment variable with another `dockerd` to run: its path, optionally followed by flags.
-const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
+pub(crate) const DOCKERD_ENV: &str = "TRUNKLINE_LAB_DOCKERD";
 /// The only binary in the test image, from the busybox-static package.
 const BUSYBOX: &str = "/bin/busybox";
 

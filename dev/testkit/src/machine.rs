@@ -1,5 +1,6 @@
 //! A Debian system container with systemd as PID 1, for testing the installed package.
 
+use std::env;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -8,6 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rustix::process::getpid;
 use tempfile::TempDir;
 
+use crate::dockerd::DOCKERD_ENV;
 use crate::{Error, Host, Output, command, podman};
 
 /// A script that creates a machine's disk, which is an overlay of a Debian root file system.
@@ -38,7 +40,7 @@ rm -rf "$root/etc/systemd/system/timers.target.wants" "$root/var/lib/dbus/machin
 echo "$hostname" > "$root/etc/hostname"
 printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$hostname" > "$root/etc/hosts"
 # Image storage uses overlayfs, which cannot write to another overlay.
-for storage in docker containers; do
+for storage in docker containerd containers; do
     mkdir -p "$root/var/lib/$storage"
     mount -t tmpfs tmpfs "$root/var/lib/$storage"
 done
@@ -136,9 +138,29 @@ impl<'h> Machine<'h> {
         let directory = TempDir::with_prefix("trunkline-machine-").map_err(Error::io("make a temporary directory"))?;
         let mut command = host.command("sh", ["-c", INSTALL, "sh"]);
         command.arg(podman::rootfs()).arg(directory.path()).arg(host.name()).args(shared);
+        let dockerd = env::var(DOCKERD_ENV).unwrap_or_default();
+        let programs = dockerd.split_whitespace().next().and_then(|program| Path::new(program).parent());
+        command.args(programs);
         let output = Output { command: "machine setup".into(), ..command::run(host.name(), command)? };
         let machine = Self { host, child: None, init_pid: String::new(), directory };
-        machine.succeeded(output).map(|_| machine)
+        machine.succeeded(output)?;
+
+        if let Some(programs) = programs {
+            machine.replace_dockerd(&dockerd, programs)?;
+        }
+        Ok(machine)
+    }
+
+    /// Makes Docker's unit run the command `dockerd`, and prefer other `programs` such as `docker-proxy` to Debian's.
+    fn replace_dockerd(&self, dockerd: &str, programs: &Path) -> Result<(), Error> {
+        let settings = format!(
+            "[Service]\nEnvironment=PATH={}:/usr/sbin:/usr/bin\nExecStart=\n\
+             ExecStart={dockerd} -H fd:// --containerd=/run/containerd/containerd.sock\n",
+            programs.display()
+        );
+        let directory = self.disk_path("/etc/systemd/system/docker.service.d");
+        let script = r#"mkdir -p "$0" && printf %s "$1" > "$0/other.conf""#;
+        self.host.run("sh", ["-c", script, &directory, &settings]).map(drop)
     }
 
     /// Gives `path` its own file system of `megabytes`, from the next boot on.

@@ -190,7 +190,8 @@ pub(super) fn lifecycle(is_extended: bool) -> Suite {
         return Suite::new("lifecycle", Kind::Host("default"), LIFECYCLE);
     }
     let suite = Suite::new("lifecycle", Kind::Host("extended"), &format!("{LIFECYCLE} & test(::random_)"));
-    suite.with_env("TRUNKLINE_LIFECYCLE_SEEDS", "1-20").with_env("TRUNKLINE_LIFECYCLE_STEPS", 8)
+    let sites = suite.with_env("TRUNKLINE_LIFECYCLE_SEEDS", "1-20").with_env("TRUNKLINE_LIFECYCLE_STEPS", 8);
+    sites.with_env("TRUNKLINE_HOME_SEEDS", "1-20")
 }
 
 /// Returns the suite that upgrades a cluster from `commit`.

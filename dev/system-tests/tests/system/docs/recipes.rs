@@ -1,13 +1,13 @@
 //! Runs the recipes for a home server side by side, with BusyBox and dnsmasq standing in for their images.
 
 use std::net::IpAddr;
-use std::process::Command;
 
 use packet::{Frame, Payload, Transport};
 use testkit::{Host, until, wait_for};
 
 use super::lan::{Lan, Node};
 use super::read;
+use crate::fixtures::recipes::{self, PIHOLE_ANSWER};
 
 /// Sends one router advertisement with a route to fd11:22::/64, as a Thread border router does (RFC 4191).
 const ADVERTISE: &str = r#"
@@ -18,24 +18,6 @@ s.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
 s.sendto(packet + socket.inet_pton(socket.AF_INET6, "fd11:22::"), ("ff02::1", 0, 0, socket.if_nametoindex("eth0")))
 "#;
 
-/// Creates the image `name`, which runs `script` whatever its command is. It has BusyBox and the files of `programs`.
-fn stand_in(node: &Node<'_>, name: &str, programs: &[&str], script: &str) {
-    node.ok("rm -rf image && mkdir -p image/bin image/tmp && cp /bin/busybox image/bin");
-    node.ok("chroot image /bin/busybox --install -s /bin");
-    for program in programs {
-        let archive = node.machine.host_path("/root/program.tar");
-        let script = "tar -chf $0 /etc/passwd /etc/group $1 $(ldd $1 | grep -o '/[^ ]*')";
-        assert!(Command::new("sh").args(["-c", script]).arg(archive).arg(program).status().unwrap().success());
-        node.ok("tar -C image -xf program.tar");
-    }
-    node.write("image/start", &format!("trap exit TERM; {script} & wait"));
-    node.ok(&format!(r#"tar -C image -c . | docker import --change 'ENTRYPOINT ["/bin/sh", "/start"]' - {name}"#));
-}
-
-fn serve(port: u16, text: &str) -> String {
-    format!("echo {text} > /tmp/index.html; httpd -f -h /tmp -p {port}")
-}
-
 /// Starts the recipe `file` as the Compose project `project`, after checking that its page shows the same text.
 fn compose_up(node: &Node<'_>, project: &str, file: &str) {
     let page = read(&file.replace("examples/compose", "docs/recipes").replace(".yaml", ".md"));
@@ -43,15 +25,6 @@ fn compose_up(node: &Node<'_>, project: &str, file: &str) {
     assert!(page.contains(example.split_once("\nservices:").unwrap().1), "{file} differs from its page");
     node.write(&format!("{project}.yaml"), &example);
     node.ok(&format!("docker compose -p {project} -f {project}.yaml up -d"));
-}
-
-/// Creates the network that the recipes share, as its page describes for the node's version of Docker.
-fn create_lan(node: &Node<'_>) {
-    let page = read("docs/recipes/lan.md");
-    let command = page.split("```").nth(1).unwrap().trim_start_matches("sh").trim();
-    let version = node.ok("docker version -f '{{.Server.Version}}'");
-    let major: u32 = version.split('.').next().unwrap().parse().unwrap();
-    node.ok(&format!("{command} {}", if major < 29 { "--subnet 192.168.1.0/24" } else { "" }));
 }
 
 fn lan_address(node: &Node<'_>, project: &str, service: &str) -> String {
@@ -68,13 +41,8 @@ fn home_server_recipes_work_together() {
     let lan = Lan::new();
     let host = Node::with_package(&lan.host1);
     host.start_docker();
-    let dnsmasq = "/usr/sbin/dnsmasq -d --no-resolv --address=/example.com/203.0.113.1";
-    stand_in(&host, "pihole/pihole", &["/usr/sbin/dnsmasq"], dnsmasq);
-    stand_in(&host, "ghcr.io/home-assistant/home-assistant:stable", &[], &serve(8123, "assistant"));
-    stand_in(&host, "ghcr.io/matter-js/python-matter-server:stable", &[], &serve(5580, "matter"));
-    stand_in(&host, "caddy", &[], "nc -ll -p 80 -e nc app 80");
-    stand_in(&host, "traefik/whoami", &[], &serve(80, "app"));
-    create_lan(&host);
+    recipes::import_images(&host.machine);
+    host.ok(&recipes::create_lan_command(&host.machine));
     compose_up(&host, "dns", "examples/compose/pihole.yaml");
     compose_up(&host, "home", "examples/compose/home-assistant.yaml");
     compose_up(&host, "web", "examples/compose/reverse-proxy.yaml");
@@ -83,8 +51,8 @@ fn home_server_recipes_work_together() {
     let proxy = lan_address(&host, "web", "proxy");
     for (client, source) in [(&lan.laptop, "192.168.1.20"), (&lan.host1, "192.168.1.10")] {
         let query = ["+short", "@192.168.1.53", "example.com"];
-        until!(client.run("dig", query).is_ok_and(|answer| answer.stdout.trim() == "203.0.113.1"));
-        assert_eq!(fetch(client, source, &format!("{assistant}:8123")), "assistant");
+        until!(client.run("dig", query).is_ok_and(|answer| answer.stdout.trim() == PIHOLE_ANSWER));
+        assert_eq!(fetch(client, source, &format!("{assistant}:8123")), "homeassistant");
         assert_eq!(fetch(client, source, &proxy), "app");
     }
     // A client beyond the router gets the proxy's replies.

@@ -1,15 +1,17 @@
 //! Puts the package through what happens to real machines in a year, and checks what a user sees after each step.
 //!
 //! The hosts run systemd, Docker and Podman, and really reboot (see [`testkit::Machine`]). [`plan`] lists the steps and
-//! [`verify`] the checks. The scripted tests cover `docs/operations/outages.md`.
+//! [`verify`] the checks. The scripted tests cover `docs/operations/outages.md`. [`home`] does the same for the
+//! recipes of a home server.
 
 mod containers;
+mod home;
 mod node;
 mod plan;
 mod site;
 mod verify;
 
-use std::panic::catch_unwind;
+use std::panic::{RefUnwindSafe, catch_unwind};
 use std::time::Instant;
 use std::{env, thread};
 
@@ -61,27 +63,32 @@ fn only_voter_keeps_its_identity_across_a_reboot() {
     run(&Plan { seed: 0, hosts: 2, is_cluster: true, is_encrypted: true, steps });
 }
 
-/// Runs the seeds in `TRUNKLINE_LIFECYCLE_SEEDS`, such as `1-20` or `3,17`, several at a time.
 #[test]
 fn random_events_leave_containers_reachable() {
-    let number = |name, default| env::var(name).map_or(default, |text| text.parse().unwrap());
     let steps = number("TRUNKLINE_LIFECYCLE_STEPS", 4);
+    println!("TRUNKLINE_LIFECYCLE_STEPS={steps}");
+    run_seeds("TRUNKLINE_LIFECYCLE_SEEDS", "3", |seed| run(&Plan::random(seed, steps)));
+}
+
+fn number(variable: &str, default: usize) -> usize {
+    env::var(variable).map_or(default, |text| text.parse().unwrap())
+}
+
+/// Runs the seeds in the environment variable `variable`, such as `1-20` or `3,17`, several at a time.
+fn run_seeds(variable: &str, default: &str, run: impl Fn(u64) + Sync + RefUnwindSafe) {
     // A seed mostly waits for timers.
     let jobs = number("TRUNKLINE_LIFECYCLE_JOBS", 4);
-    let list = env::var("TRUNKLINE_LIFECYCLE_SEEDS").unwrap_or_else(|_| "3".to_owned());
+    let list = env::var(variable).unwrap_or_else(|_| default.to_owned());
     let ranges = list.split(',').map(|range| range.split_once('-').unwrap_or((range, range)));
     let seeds =
         parking_lot::Mutex::new(ranges.flat_map(|(first, last)| first.parse().unwrap()..=last.parse().unwrap()));
     let work = || {
-        let fails = |seed: &u64| catch_unwind(|| run(&Plan::random(*seed, steps))).is_err();
+        let fails = |seed: &u64| catch_unwind(|| run(*seed)).is_err();
         std::iter::from_fn(|| seeds.lock().next()).filter(fails).collect::<Vec<_>>()
     };
     let failed: Vec<u64> = thread::scope(|scope| {
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
-    assert!(
-        failed.is_empty(),
-        "failed: TRUNKLINE_LIFECYCLE_STEPS={steps} with TRUNKLINE_LIFECYCLE_SEEDS in {failed:?}"
-    );
+    assert!(failed.is_empty(), "failed: {variable} in {failed:?}");
 }

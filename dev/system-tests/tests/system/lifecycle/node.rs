@@ -6,8 +6,6 @@ use std::{env, fs};
 use serde_json::Value;
 use testkit::{Host, Machine};
 
-use super::plan::{Fault, Plan};
-
 /// The offset of the clock in seconds, with its sign.
 pub(super) const CLOCK_FILE: &str = "/etc/clock-offset";
 const FAKETIME: &str = "/usr/lib/libfaketime.so";
@@ -25,7 +23,7 @@ done 2>/dev/null
 /// Gives eth0 a new temporary IPv6 address at each boot, as SLAAC with privacy extensions does.
 const PRIVACY_UNIT: &str = "[Unit]\nBefore=network-online.target\n[Service]\nType=oneshot\n\
     ExecStart=sh -c 'echo 2 > /proc/sys/net/ipv6/conf/eth0/use_tempaddr'\n\
-    ExecStart=ip address add fd00:1::HOST/64 dev eth0 mngtmpaddr\n[Install]\nWantedBy=network-online.target\n";
+    ExecStart=ip address replace fd00:1::HOST/64 dev eth0 mngtmpaddr\n[Install]\nWantedBy=network-online.target\n";
 
 const DIAGNOSE: &str = "
 timeout 20 trunkline check; timeout 20 trunkline cluster status; timeout 20 trunkline endpoint ls
@@ -60,7 +58,7 @@ fn faketime_library() -> PathBuf {
 
 impl<'h> Node<'h> {
     /// Creates the machine, and leaves it off.
-    pub(super) fn new(host: &'h Host, plan: &Plan) -> Self {
+    pub(super) fn new(host: &'h Host) -> Self {
         let shared = [package().parent().map(Path::to_owned).unwrap()];
         let node = Self { host, machine: Machine::install(host, &shared).unwrap() };
         node.machine.add_partition("/var/lib/trunkline", 400).unwrap();
@@ -71,19 +69,21 @@ impl<'h> Node<'h> {
         );
         let hold = format!("ExecStart=\nExecStart=sh -c 'while [ -e {STORE_HOLD_FILE} ]; do sleep 1; done; exec etcd'");
         node.extend_service("trunkline-store", "hold", &hold);
-        if plan.faults().any(|fault| matches!(fault, Fault::Clock(..))) {
-            node.write(CLOCK_FILE, "+0");
-            // Sharing its directory would stack too many overlays if the tests run in a container.
-            node.on_disk(FAKETIME, &format!("cp {} $0", faketime_library().display()));
-            let settings = format!(
-                "Environment=LD_PRELOAD={FAKETIME} FAKETIME_TIMESTAMP_FILE={CLOCK_FILE} FAKETIME_CACHE_DURATION=1 \
-                 DONT_FAKE_MONOTONIC=1"
-            );
-            for unit in &["trunkline", "trunkline-dns"] {
-                node.extend_service(unit, "clock", &settings);
-            }
-        }
         node
+    }
+
+    /// Lets [`CLOCK_FILE`] set the clock of the daemon and the DNS server.
+    pub(super) fn add_fake_clock(&self) {
+        self.write(CLOCK_FILE, "+0");
+        // Sharing its directory would stack too many overlays if the tests run in a container.
+        self.on_disk(FAKETIME, &format!("cp {} $0", faketime_library().display()));
+        let settings = format!(
+            "Environment=LD_PRELOAD={FAKETIME} FAKETIME_TIMESTAMP_FILE={CLOCK_FILE} FAKETIME_CACHE_DURATION=1 \
+             DONT_FAKE_MONOTONIC=1"
+        );
+        for unit in &["trunkline", "trunkline-dns"] {
+            self.extend_service(unit, "clock", &settings);
+        }
     }
 
     fn extend_service(&self, unit: &str, topic: &str, settings: &str) {
@@ -102,10 +102,15 @@ impl<'h> Node<'h> {
 
     /// Boots for the first time, and installs everything.
     pub(super) fn set_up(&mut self) -> Result<(), String> {
+        self.set_up_with(&["docker", "podman"], "podman-restart")
+    }
+
+    /// Works like [`Self::set_up`], but gives only `runtimes` an image, and enables `unit` besides Docker.
+    pub(super) fn set_up_with(&mut self, runtimes: &[&str], unit: &str) -> Result<(), String> {
         self.machine.power_on().and_then(|()| self.machine.wait_until_up()).unwrap();
-        self.run("systemctl enable --now privacy docker && systemctl enable --now podman-restart")?;
+        self.run(&format!("systemctl enable --now privacy docker && systemctl enable --now {unit}"))?;
         self.install_package()?;
-        for runtime in &["docker", "podman"] {
+        for runtime in runtimes {
             self.machine.import_busybox(runtime).unwrap();
         }
         Ok(())
@@ -125,6 +130,13 @@ impl<'h> Node<'h> {
         let line = format!("timeout 30 trunkline {command} --format json");
         let output = self.machine.output(line.split(' ')).unwrap();
         serde_json::from_str(&output.stdout).map_err(|_| format!("no answer on {}: {output}", self.host.name()))
+    }
+
+    /// Fails if the daemon or the DNS server has exited by itself, which systemd's restarts would hide.
+    pub(super) fn check_no_crash(&self) -> Result<(), String> {
+        let crashes =
+            self.run("journalctl -q -u trunkline -u trunkline-dns -g 'code=(exited|dumped)|panicked' || true")?;
+        if crashes.is_empty() { Ok(()) } else { Err(format!("a service on {} crashed: {crashes}", self.host.name())) }
     }
 
     pub(super) fn containers(&self) -> Result<Vec<Running>, String> {

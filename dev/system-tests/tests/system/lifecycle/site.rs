@@ -65,7 +65,12 @@ pub(super) struct Site<'h> {
 
 impl<'h> Site<'h> {
     pub(super) fn new(lans: &'h Lans, plan: &'h Plan) -> Self {
-        let nodes = lans.hosts.iter().map(|host| Node::new(host, plan)).collect();
+        let nodes: Vec<Node<'_>> = lans.hosts.iter().map(Node::new).collect();
+        if plan.faults().any(|fault| matches!(fault, Fault::Clock(..))) {
+            for node in &nodes {
+                node.add_fake_clock();
+            }
+        }
         let containers = Container::all(plan);
         let (faults, obstructed, unannounced, baseline) = Default::default();
         Self { lans, plan, nodes, containers, faults, obstructed, unannounced, baseline }

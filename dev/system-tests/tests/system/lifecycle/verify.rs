@@ -88,7 +88,7 @@ pub(super) fn wait(expected: &Expected<'_>, baseline: &mut Baseline) -> Result<b
     }
 }
 
-fn require(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
+pub(super) fn require(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
     if condition { Ok(()) } else { Err(message()) }
 }
 
@@ -130,10 +130,7 @@ impl<'a> Expected<'a> {
 
     fn check_daemons(&self, baseline: &mut Baseline) -> Result<(), String> {
         for (host, node) in self.nodes_on() {
-            // systemd's restarts would hide a crash.
-            let crashes =
-                node.run("journalctl -q -u trunkline -u trunkline-dns -g 'code=(exited|dumped)|panicked' || true")?;
-            require(crashes.is_empty(), || format!("a service on h{host} crashed: {crashes}"))?;
+            node.check_no_crash()?;
             // A daemon that does not answer fails a later check.
             let Ok(status) = node.json("status") else { continue };
             baseline.keep(format!("the ID of h{host}"), &status["host"]["id"])?;
