@@ -237,10 +237,12 @@ fn assemble(
     }
 
     for observed in routes.iter().filter(|observed| observed.link == index) {
+        let destination = observed.route.destination;
+        let is_connected = is_link_local(&destination) || link.addresses.iter().any(|own| own.trunc() == destination);
         if !observed.automatic {
             link.routes.push(observed.route.clone());
-        } else if observed.route.destination.addr().is_ipv6() {
-            link.advertised.has_router |= observed.route.destination.prefix_len() == 0;
+        } else if destination.addr().is_ipv6() && !is_connected {
+            link.advertised.has_router |= destination.prefix_len() == 0;
             link.advertised.routes.push(observed.route.clone());
         }
     }
