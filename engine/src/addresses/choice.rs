@@ -32,7 +32,8 @@ impl Pool for Ranges<'_> {
         let Registry { addresses, contention, hosts, .. } = self.registry;
         let spread = contention
             .choose(&addresses.allocator, self.network, hosts.len(), |claim| self.is_available(claim.address));
-        spread.into_iter().chain(addresses.allocator.free_within(&self.network.name, self.ranges))
+        let free = addresses.allocator.free_within(&self.network.name, self.ranges);
+        spread.into_iter().chain(free.filter(|address| !self.forbidden.contains(address)))
     }
 }
 

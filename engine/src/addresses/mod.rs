@@ -11,6 +11,7 @@ pub(crate) mod claims;
 pub(crate) mod docker_assignments;
 pub(crate) mod failover;
 pub(crate) mod hints;
+pub(crate) mod host;
 pub(crate) mod kept;
 pub(crate) mod offer;
 pub(crate) mod previous;

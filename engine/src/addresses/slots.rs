@@ -11,7 +11,7 @@ use crate::addresses::choice;
 use crate::registry::Registry;
 use crate::registry::phase::Phase;
 use crate::schema::claim::Claim;
-use crate::{Error, schema};
+use crate::{Error, addresses, schema};
 
 pub(crate) fn place(network: &Network, address: IpAddr) -> Place {
     Place { key: schema::claim_key(network, address), network: network.id.clone(), address }
@@ -56,7 +56,9 @@ pub(crate) fn observe_absence(registry: &mut Registry, key: &str, as_of: u64) {
 pub(crate) fn observe(registry: &mut Registry, host: &HostId, entry: &Entry, as_of: u64) {
     let Entry { key, value, revision } = entry;
     let as_of = as_of.max(*revision);
-    let claim = Claim::read(value).filter(|claim| claim.host_access.is_none());
+    // No ledger can give up the claim of a host's own address, so it counts only while this host uses that address.
+    let is_hosts = registry.ledger().get(key).is_some_and(addresses::host::is_user_of);
+    let claim = Claim::read(value).filter(|claim| is_hosts || claim.host_access.is_none());
     let own = claim.as_ref().filter(|claim| claim.host == *host);
     let own = own.map(|claim| OwnClaim { revision: *revision, recall: claim.recall });
 
@@ -131,7 +133,7 @@ pub(crate) fn may_have_unknown_user(registry: &Registry, key: &str) -> bool {
 
 /// Returns the addresses that are due and can be flushed now. A claim must outlive every record with its address.
 pub(crate) fn due(registry: &Registry) -> impl Iterator<Item = &Slot> {
-    registry.ledger().due().filter(|slot| can_flush(registry, &slot.place))
+    registry.ledger().due().filter(|slot| !addresses::host::is_user_of(slot) && can_flush(registry, &slot.place))
 }
 
 fn can_flush(registry: &Registry, place: &Place) -> bool {

@@ -16,7 +16,7 @@ use crate::registry::phase::Phase;
 use crate::registry::{Registry, network_record};
 use crate::schema::claim::Claim;
 use crate::schema::sticky::PREVIOUS_ASSIGNMENTS;
-use crate::{Error, schema};
+use crate::{Error, addresses, schema};
 
 /// Loads the records that are never shared: parents, sandboxes, kept addresses, handoffs and runtime network bindings.
 pub(crate) fn load_host_records(cx: &Context) -> Result<(), Error> {
@@ -81,7 +81,7 @@ fn load_claims(cx: &Context) -> Result<(), Error> {
     for entry in &mut claims {
         let Some(claim) = Claim::read(&entry.value) else { continue };
         let registry = cx.registry.lock();
-        let is_host_access = registry.addresses.is_remote_claim(&entry.key)
+        let is_host_access = registry.ledger().get(&entry.key).is_some_and(addresses::host::is_user_of)
             || claim.host_access.as_ref().is_some_and(|id| registry.quarantine.mentions(id.as_str()));
         drop(registry);
 

@@ -335,7 +335,10 @@ impl Registry {
             match effect {
                 Effect::Vacate(place) => {
                     let Some(network) = self.networks.get(&place.network) else { continue };
-                    self.addresses.release(network, place.address);
+                    // The host can use an auxiliary address, which stays reserved.
+                    if !network.subnets.iter().any(|subnet| subnet.aux.values().any(|aux| *aux == place.address)) {
+                        self.addresses.release(network, place.address);
+                    }
                 }
                 Effect::Requeue { place, is_expected } => {
                     let Some(network) = self.networks.get(&place.network) else { continue };

@@ -242,17 +242,18 @@ fn audit_removes_network_after_outage_and_last_endpoint() {
 fn host_access_address_avoids_first_address_of_docker_ipam() {
     let cluster = Cluster::new(1);
     let host = &cluster.hosts[0];
-    macvlan(&[], &[("host_access", "true")]).with_docker_ipam("192.168.9.0/24").run(host, "lan").unwrap();
+    macvlan(&[], &[("host_access", "true")]).with_docker_ipam("192.168.99.0/24").run(host, "lan").unwrap();
     let start = |address: &str| {
         let request = RuntimeEndpoint { addr: address.parse().ok(), ..RuntimeEndpoint::default() };
-        host.engine().create_endpoint(&host.name, address, &request)
+        let id = address.replace("192.168.99.", "c").replace("/24", "");
+        host.engine().create_endpoint(&host.name, &id, &request)
     };
-    start("192.168.9.2/24").unwrap();
-    start("192.168.9.3/24").unwrap();
+    start("192.168.99.2/24").unwrap();
+    start("192.168.99.3/24").unwrap();
     let own = || host.engine().networks()[0].host_addresses[0].to_string();
-    assert_eq!(own(), "192.168.9.252");
-    start("192.168.9.252/24").unwrap();
-    assert_ne!(own(), "192.168.9.252");
+    assert_eq!(own(), "192.168.99.252");
+    start("192.168.99.252/24").unwrap();
+    assert_ne!(own(), "192.168.99.252");
 }
 
 #[test]

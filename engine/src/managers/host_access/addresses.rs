@@ -1,7 +1,7 @@
 //! Allocates and stores the addresses of host-access interfaces.
 //!
 //! Each host writes a record (`host-access/<nid>/<hid>/`) and claims, which are deleted with the network or by
-//! `cluster remove`. IPAM treats these claims as foreign, because no local endpoint owns them.
+//! `cluster remove`. The addresses are in the host's ledger ([`crate::addresses::host`]).
 
 use std::net::IpAddr;
 
@@ -10,11 +10,11 @@ use ledger::{Input, Keep, Reach};
 use model::{ErrorCode, HostId, Network, NetworkId};
 use store::{Entry, Txn};
 
-use crate::addresses::{choice, claims, slots};
+use crate::addresses::{choice, claims, host, slots};
 use crate::concurrency::locks::{Lock, LockGuard};
 use crate::context::Context;
 use crate::managers::host_access;
-use crate::managers::host_access::{HostAccessManager, link, own_address, permission, uses_macvlan};
+use crate::managers::host_access::{HostAccessManager, link, permission, uses_macvlan};
 use crate::registry::Registry;
 use crate::schema::{SNAPSHOT, access, host_addresses};
 use crate::{Error, schema};
@@ -78,8 +78,8 @@ fn unless_removed(cx: &Context, network: &Network) -> Result<Option<Txn>, store:
     Ok(recorded.map(|endpoint| Txn::new().exists(schema::endpoint_key(endpoint))))
 }
 
-/// Chooses one address in each of `families` and reserves it in IPAM. Takes the first of the `preferred` addresses that
-/// is free, and never one that is `forbidden`.
+/// Chooses one address in each of `families`, without taking it. Uses the first of the `preferred` addresses that is
+/// free, and never one that is `forbidden`.
 pub(crate) fn choose(
     registry: &mut Registry,
     network: &Network,
@@ -87,20 +87,7 @@ pub(crate) fn choose(
     preferred: &[IpAddr],
     forbidden: &[IpAddr],
 ) -> Result<Vec<IpAddr>, Error> {
-    let mut chosen = Vec::new();
-    for &family in families {
-        match next_free_address(registry, network, family, preferred, forbidden) {
-            Ok(address) => {
-                registry.addresses.add_remote_claim(&schema::claim_key(network, address), &network.name, address);
-                chosen.push(address);
-            }
-            Err(error) => {
-                release_chosen(registry, network, &chosen, None);
-                return Err(error);
-            }
-        }
-    }
-    Ok(chosen)
+    families.iter().map(|family| next_free_address(registry, network, *family, preferred, forbidden)).collect()
 }
 
 /// Returns a `preferred` address or the ledger's choice. A finished job's claim must be flushed before it is used.
@@ -130,14 +117,6 @@ fn next_free_address(
     Ok(address)
 }
 
-/// Releases `addresses` in IPAM, except the one whose claim key is `taken` by another owner.
-fn release_chosen(registry: &mut Registry, network: &Network, addresses: &[IpAddr], taken: Option<&str>) {
-    let keys = addresses.iter().map(|address| schema::claim_key(network, *address));
-    for key in keys.filter(|key| taken != Some(key)) {
-        registry.addresses.remove_remote_claim(&key);
-    }
-}
-
 impl HostAccessManager {
     /// Loads the records of a standalone host, and deletes those that it cannot use, such as a former cluster's.
     pub(crate) fn load_records(&self, cx: &Context) -> Result<(), Error> {
@@ -159,7 +138,7 @@ impl HostAccessManager {
     fn load_record(&self, cx: &Context, network: &Network, addresses: Vec<IpAddr>) -> Result<(), Error> {
         for address in &addresses {
             let key = schema::claim_key(network, *address);
-            cx.registry.lock().addresses.add_remote_claim(&key, &network.name, *address);
+            host::load(&mut cx.registry.lock(), network, *address);
 
             // A host that leaves a cluster brings only the record.
             if cx.store.get(&key).map_err(Error::store("read", &key))?.is_none() {
@@ -199,40 +178,37 @@ impl HostAccessManager {
             let failed = Error::store("allocate the host-access address of network", &network.name);
             let Some(txn) = unless_removed(cx, network).map_err(&failed)? else { return Ok(()) };
             self.vet_next_addresses(cx, network)?;
-            let preferred = self.preferred_addresses(cx, network, families, previous)?;
-            let yielded = self.yielded_addresses(network);
-
-            let addresses = choose(&mut cx.registry.lock(), network, families, &preferred, &yielded)?;
-            if addresses.iter().any(|address| slots::find(&cx.registry.lock(), network, *address).is_some()) {
-                release_chosen(&mut cx.registry.lock(), network, &addresses, None);
+            let Some(addresses) = self.acquire(cx, network, families, previous)? else {
                 claims::flush(cx)?;
                 continue;
-            }
+            };
 
             // An interface that was created without an address lacks the settings for one.
             if uses_macvlan(network)
                 && let Err(error) = link::remove_own_link(cx, network)
             {
-                release_chosen(&mut cx.registry.lock(), network, &addresses, None);
+                host::release(&mut cx.registry.lock(), network);
                 return Err(error);
             }
 
-            let committed = cx.store.commit(put(txn, network, &cx.this_host.id, &addresses));
-            let Err(error) = committed else {
-                // Save the addresses before creating the interface, so that it can be found after a restart.
-                cache_host_addresses(cx, &network.id, Some(&addresses))?;
-                self.set_addresses(cx, &network.id, Some(addresses));
-                return Ok(());
+            let txn = put(txn, network, &cx.this_host.id, &addresses);
+            let tickets = slots::tickets(&cx.registry.lock(), &txn);
+            let error = match cx.store.commit(txn) {
+                Ok(commit) => {
+                    slots::grant(&mut cx.registry.lock(), tickets, commit.revision);
+                    return self.adopt_addresses(cx, network, addresses);
+                }
+                Err(error) => error,
             };
 
             cx.records.report_failure(&error);
+            host::release(&mut cx.registry.lock(), network);
             let error = failed(error);
-            let other = error.conflicting_key().map(str::to_owned);
-            release_chosen(&mut cx.registry.lock(), network, &addresses, other.as_deref());
-            match other {
+            match error.conflicting_key().map(str::to_owned) {
                 None => return Err(error),
                 // The address was claimed or the network was changed concurrently, so try again.
-                Some(key) if key.starts_with(schema::CLAIMS) || key.starts_with(schema::NETWORKS) => {}
+                Some(key) if key.starts_with(schema::CLAIMS) => drop(claims::refresh(cx, &key)?),
+                Some(key) if key.starts_with(schema::NETWORKS) => {}
                 // A stale record exists, left by a crash or written by another host.
                 Some(key) if key.starts_with(schema::HOST_ACCESS) => delete_stale_record(cx, network, &key)?,
                 // The endpoint was removed, so host access is no longer needed.
@@ -250,6 +226,49 @@ impl HostAccessManager {
         ))
     }
 
+    /// Chooses addresses and enters them in the ledger. Returns `None` if one has a claim that must be flushed first.
+    fn acquire(
+        &self,
+        cx: &Context,
+        network: &Network,
+        families: &[Family],
+        previous: &[IpAddr],
+    ) -> Result<Option<Vec<IpAddr>>, Error> {
+        let preferred = self.preferred_addresses(cx, network, families, previous)?;
+        let yielded = self.yielded_addresses(network);
+
+        let mut registry = cx.registry.lock();
+        let addresses = choose(&mut registry, network, families, &preferred, &yielded)?;
+        if addresses.iter().any(|address| slots::find(&registry, network, *address).is_some()) {
+            return Ok(None);
+        }
+        for &address in &addresses {
+            host::acquire(&mut registry, network, address);
+        }
+        Ok(Some(addresses))
+    }
+
+    /// Saves newly claimed addresses before the interface is created, so that it can be found after a restart.
+    fn adopt_addresses(&self, cx: &Context, network: &Network, addresses: Vec<IpAddr>) -> Result<(), Error> {
+        if let Err(error) = cache_host_addresses(cx, &network.id, Some(&addresses)) {
+            host::release(&mut cx.registry.lock(), network);
+            return Err(error);
+        }
+        self.set_addresses(cx, &network.id, Some(addresses));
+        Ok(())
+    }
+
+    /// Enters the addresses of a cluster member in its ledger, once their networks are loaded.
+    pub(crate) fn load_cached_addresses(&self, cx: &Context) {
+        for (id, addresses) in self.records() {
+            let mut registry = cx.registry.lock();
+            let Some(network) = registry.networks.get(&id).cloned() else { continue };
+            for address in addresses {
+                host::load(&mut registry, &network, address);
+            }
+        }
+    }
+
     /// Probes the addresses that will be allocated next, and checks the subnets if another host may have chosen them.
     fn vet_next_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if permission::is_enabled_elsewhere(cx, network)? {
@@ -265,12 +284,7 @@ impl HostAccessManager {
     pub(super) fn clear_addresses(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         if self.has_record(&network.id) {
             cache_host_addresses(cx, &network.id, None)?;
-            // The pool can outlive the network, because all networks on a LAN share it. In a cluster, the store watch
-            // frees the addresses.
-            if cx.records.is_standalone() {
-                let addresses = self.addresses(network);
-                release_chosen(&mut cx.registry.lock(), network, &addresses, None);
-            }
+            host::release(&mut cx.registry.lock(), network);
             self.set_addresses(cx, &network.id, None);
         }
         Ok(())

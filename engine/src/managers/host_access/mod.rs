@@ -51,8 +51,6 @@ pub(crate) struct HostAccessManager {
     shortages: Mutex<BTreeMap<(NetworkId, bool), Option<Instant>>>,
     /// The addresses that the host has left to containers, and when.
     yielded: Mutex<BTreeMap<NetworkId, BTreeMap<IpAddr, Instant>>>,
-    /// The revisions at which the claims of the host's addresses were last checked for another host's request.
-    claim_revisions: Mutex<BTreeMap<String, u64>>,
     /// The containers' interfaces, as last observed.
     interfaces: Mutex<BTreeMap<EndpointId, Interface>>,
     /// The containers' DHCPv6 addresses.

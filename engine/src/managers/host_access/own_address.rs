@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ipam::Family;
 use model::{AddressRange, Network, Subnet};
 
-use crate::addresses::{choice, claims, slots};
+use crate::addresses::{choice, claims};
 use crate::context::Context;
 use crate::host::addresses;
 use crate::managers::host_access::lan::{self, Lan};
@@ -79,7 +79,7 @@ fn lowest_free_addresses(registry: &Registry, network: &Network, family: Family)
     let all = ranges.iter().flat_map(|range| std::iter::successors(Some(range.first()), |last| next_in(range, *last)));
     let is_free = |address: &IpAddr| {
         registry.addresses.allocator.is_allocatable(&network.name, *address)
-            && slots::find(registry, network, *address).is_none()
+            && registry.ledger().is_free(&schema::claim_key(network, *address))
     };
     all.take(MAX_SCANNED).filter(is_free).take(MAX_CANDIDATES).collect()
 }

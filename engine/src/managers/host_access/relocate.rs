@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use ledger::Slot;
 use model::{ErrorCode, Network};
 use store::Txn;
 
@@ -51,20 +52,19 @@ impl HostAccessManager {
 
     /// Answers the other hosts that have asked for one of this host's addresses. Failures are logged.
     pub(super) fn answer_recalls(&self, cx: &Context) {
-        let previous = std::mem::take(&mut *self.claim_revisions.lock());
         for (id, own) in self.records() {
-            let Some(network) = cx.registry.lock().networks.get(&id).cloned() else { continue };
-            for address in own.into_iter().filter(|_| host_access::uses_macvlan(&network)) {
-                // Only a claim that has been rewritten can have a mark.
-                let key = schema::claim_key(&network, address);
-                let revision = slots::known_revision(&cx.registry.lock(), &key);
-                if previous.get(&key) != Some(&revision)
-                    && let Err(error) = self.answer_recall(cx, &network, address)
-                {
-                    tracing::warn!(network = %network.name, %address, %error, "failed to answer a request for an address");
+            for address in own {
+                let registry = cx.registry.lock();
+                let Some(network) = registry.networks.get(&id) else { continue };
+                if !slots::find(&registry, network, address).is_some_and(Slot::is_recalled) {
                     continue;
                 }
-                self.claim_revisions.lock().insert(key, revision);
+                let network = network.clone();
+                drop(registry);
+
+                if let Err(error) = self.answer_recall(cx, &network, address) {
+                    tracing::warn!(network = %network.name, %address, %error, "failed to answer a recall");
+                }
             }
         }
     }

@@ -378,6 +378,7 @@ pub(crate) fn load_shared(cx: &Context, managers: &Managers, cluster: &ClusterRe
         );
         registry.sync.revision = revision;
     }
+    managers.host_access.load_cached_addresses(cx);
     managers.deliver_changes(cx);
 
     match list_at_startup(cx, managers, cluster) {

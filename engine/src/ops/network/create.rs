@@ -26,7 +26,7 @@ use crate::registry::Registry;
 use crate::registry::phase::Phase;
 use crate::registry::request::EndpointRequest;
 use crate::request::reference;
-use crate::{Error, schema};
+use crate::{Error, addresses, schema};
 
 /// The maximum number of retries after a write conflict on the shared store.
 const MAX_RETRIES: u32 = 64;
@@ -145,6 +145,9 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
         let families = own_address::needed_families(cx, &draft.network)?;
         let named = own_address::named(cx, &draft.network);
         own = host_access::addresses::choose(&mut scratch, &draft.network, &families, &named, &[])?;
+        for &address in &own {
+            addresses::host::acquire(&mut scratch, &draft.network, address);
+        }
     }
 
     let mut commands = Vec::new();
