@@ -36,7 +36,7 @@ use crate::messages::events::EventSubscriber;
 use crate::messages::gossip::{Gossip, GossipKey};
 use crate::ops::attach::{peers, pipeline};
 use crate::ops::cluster::{eviction, registration, remains};
-use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint};
+use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
 use crate::ops::docker::network::RuntimeNetwork;
 use crate::ops::docker::pool::{Pool, PoolRequest};
 use crate::ops::docker::{binding, endpoint, lease, naming, network, pool, release, session, static_address};
@@ -177,6 +177,11 @@ impl Engine {
     /// Returns the shared store's epoch, or `None` if this host has not reached a shared store.
     pub fn store_epoch(&self) -> Option<model::view::StoreEpoch> {
         self.cx.records.store_epoch()
+    }
+
+    /// Returns as soon as the registry is available. It is never locked during I/O, so only a bug makes this block.
+    pub fn ping(&self) {
+        drop(self.cx.registry.lock());
     }
 
     /// Returns the runtime directory, under which `trunkline run` stores the output of detached commands.
@@ -396,6 +401,16 @@ impl Engine {
     /// or the IPAM driver if that is `None`.
     pub fn runtime_started(&self, driver: Option<DriverKind>) {
         session::start(&self.cx, &self.managers, driver);
+    }
+
+    /// Describes a runtime's endpoint, unless it is unknown or its interface has been seen in its container.
+    pub fn unjoined_endpoint(&self, endpoint: &str) -> Option<UnjoinedEndpoint> {
+        endpoint::unjoined_endpoint(&self.cx, endpoint)
+    }
+
+    /// Replaces the problems that only the runtime's API reveals, which checks report along with the engine's own.
+    pub fn set_runtime_findings(&self, findings: Vec<Finding>) {
+        self.cx.registry.lock().runtimes.findings = findings;
     }
 
     /// Returns the containers of a runtime's endpoints on this host, by the runtime's endpoint ID.

@@ -57,8 +57,8 @@ pub struct EngineConfig {
     pub services: Vec<(IpAddr, String)>,
     /// The networks that users without privileges may use on this host.
     pub rootless: Vec<model::rootless::Grant>,
-    /// Whether the daemon serves the Docker plugin API.
-    pub serves_docker: bool,
+    /// The file that the relay for Docker's plugin API locks while it runs, or `None` to assume that it does.
+    pub docker_relay_lock: Option<PathBuf>,
     /// Time after which this host's registration in the shared store expires unless it is renewed.
     pub lease_ttl: Duration,
     /// Time after which an unused peer is removed from an overlay that resolves peers on demand.
@@ -107,7 +107,7 @@ impl EngineConfig {
             credential: None,
             services: Vec::new(),
             rootless: Vec::new(),
-            serves_docker: true,
+            docker_relay_lock: None,
             lease_ttl: Duration::from_secs(15),
             peer_idle_timeout: Duration::from_secs(300),
             runtime_grace_period: Duration::from_secs(60),

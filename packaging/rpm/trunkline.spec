@@ -49,6 +49,7 @@ if [ "$1" = 1 ]; then /usr/lib/trunkline/hooks install; else /usr/lib/trunkline/
 %config(noreplace) /etc/trunkline/trunkline.toml
 /usr/bin/trunkline
 /usr/lib/NetworkManager/conf.d/*
+/usr/lib/docker/plugins/*
 /usr/lib/systemd/*/*
 /usr/lib/sysusers.d/*
 /usr/lib/trunkline

@@ -23,7 +23,7 @@ locate() {
     openrc:usr/lib/systemd/* | openrc:usr/lib/sysusers.d/*) target= ;;
     systemd:etc/init.d/* | systemd:etc/logrotate.d/*) target= ;;
     # Not every system reads these from /usr/local, which can also be mounted too late.
-    *:usr/lib/systemd/* | *:usr/lib/sysusers.d/* | *:usr/lib/udev/* | *:usr/lib/NetworkManager/*)
+    *:usr/lib/systemd/* | *:usr/lib/sysusers.d/* | *:usr/lib/udev/* | *:usr/lib/NetworkManager/* | *:usr/lib/docker/*)
         target=/etc/${1#usr/lib/} ;;
     *:usr/*) target=/usr/local/${1#usr/} ;;
     *) target=/$1 ;;
@@ -78,6 +78,11 @@ check_host() {
     fi
 }
 
+# OpenRC does not wait for a daemon that starts slowly, and nothing holds its socket until then.
+await_daemon() {
+    timeout 60 sh -c 'until trunkline version; do sleep 1; done' >/dev/null 2>&1
+}
+
 install_files() {
     action=install
     [ ! -f $manifest ] || action=upgrade
@@ -93,7 +98,7 @@ install_files() {
     done >$manifest.new
     [ $action = install ] || grep -vxFf $manifest.new $manifest | remove_files
     mv $manifest.new $manifest
-    if ! $lib/hooks $action || ! trunkline version >/dev/null; then
+    if ! $lib/hooks $action || ! await_daemon; then
         fail "Trunkline is installed, but its daemon does not respond" "run \`trunkline bug-report\` to see the log"
     fi
     list_missing_programs

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use model::view::Finding;
 use model::{EndpointId, Handoff, Name, Network, NetworkId, Runtime};
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +78,8 @@ pub(crate) struct RuntimeObjects {
     pub(crate) pools: PendingPools,
     /// The network that each runtime network ID maps to.
     pub(crate) bindings: BTreeMap<String, Binding>,
+    /// The problems that a frontend has found through the runtime's API.
+    pub(crate) findings: Vec<Finding>,
 }
 
 impl RuntimeObjects {

@@ -151,7 +151,8 @@ fn open(run_dir: &Path, kernel: &Arc<FakeKernel>, store: &Arc<FaultyStore>, serv
 }
 
 fn config(run_dir: &Path, serves_docker: bool) -> EngineConfig {
-    let mut config = EngineConfig { serves_docker, ..EngineConfig::new(run_dir) };
+    let docker_relay_lock = (!serves_docker).then(|| run_dir.join("relay"));
+    let mut config = EngineConfig { docker_relay_lock, ..EngineConfig::new(run_dir) };
     // Tests trigger audits explicitly.
     config.audit_interval = Duration::from_secs(3600);
     config.host.vtep = Some([192, 168, 56, 11].into());

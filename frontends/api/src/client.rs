@@ -1,7 +1,7 @@
 //! A blocking HTTP client for the CLI and for short-lived plugins. It does not start a runtime or any threads.
 
 use std::fmt::Display;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use ureq_proto::http::Method;
 
 use crate::call::Call;
 use crate::http::{self, Response};
+use crate::patience::Connection;
 use crate::{ClientError, ErrorBody, error};
 
 /// Size at which [`get`] truncates the body of an error response.
@@ -22,7 +23,7 @@ const MAX_ERROR_BYTES: u64 = 4096;
 /// # Errors
 /// Fails if the response is malformed or the status is not 2xx. The error's kind is `NotFound` for status 404.
 pub fn get(stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
-    let response = exchange(stream, &Method::GET, path, &[])?;
+    let response = http::exchange(stream, &Method::GET, path, &[])?;
     let status = response.status;
     if (200..300).contains(&status) {
         return Ok(response);
@@ -39,12 +40,21 @@ pub fn get(stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
 pub struct Client {
     socket: PathBuf,
     stream: UnixStream,
+    needs_heartbeat: bool,
 }
 
 impl Client {
     /// Connects to the daemon's API socket.
     pub fn connect(socket: &Path) -> Result<Self, ClientError> {
-        Ok(Self { socket: socket.to_owned(), stream: open(socket)? })
+        Ok(Self { socket: socket.to_owned(), stream: open(socket)?, needs_heartbeat: false })
+    }
+
+    /// Makes requests fail with [`ClientError::Unresponsive`] if the daemon shows no sign of life for about 15 seconds.
+    ///
+    /// By default they wait, because at boot systemd accepts connections long before it starts the daemon.
+    #[must_use]
+    pub fn require_heartbeat(self) -> Self {
+        Self { needs_heartbeat: true, ..self }
     }
 
     /// Sends a request and waits for the response.
@@ -115,8 +125,17 @@ impl Client {
         Ok(())
     }
 
-    fn request<T>(&self, call: &Call<T>) -> Result<Response<&UnixStream>, ClientError> {
-        exchange(&self.stream, &call.method, &call.path, &call.body).map_err(|e| self.connection_lost(&e))
+    fn request<T>(&self, call: &Call<T>) -> Result<Response<Connection<'_>>, ClientError> {
+        let connection = Connection::new(&self.stream, self.needs_heartbeat.then_some(&self.socket));
+        match http::exchange(connection, &call.method, &call.path, &call.body) {
+            Ok(response) => Ok(response),
+            Err(error) if error.kind() == ErrorKind::TimedOut => {
+                // A late response must not be taken for that of the next request.
+                let _ = self.stream.shutdown(std::net::Shutdown::Both);
+                Err(ClientError::Unresponsive { socket: self.socket.clone() })
+            }
+            Err(error) => Err(self.connection_lost(&error)),
+        }
     }
 
     fn connection_lost(&self, error: &io::Error) -> ClientError {
@@ -126,13 +145,6 @@ impl Client {
 
 fn open(socket: &Path) -> Result<UnixStream, ClientError> {
     UnixStream::connect(socket).map_err(|source| ClientError::Unreachable { socket: socket.into(), source })
-}
-
-/// Sends a request and reads the response headers.
-fn exchange<S: Read + Write>(mut stream: S, method: &Method, path: &str, body: &[u8]) -> io::Result<Response<S>> {
-    let (request, parser) = http::encode(method, path, body)?;
-    stream.write_all(&request)?;
-    Response::read_head(stream, parser)
 }
 
 /// Returns whether the connection is still open and has no unexpected input pending.

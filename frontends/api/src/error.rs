@@ -19,6 +19,12 @@ pub enum ClientError {
         /// The error from `connect`.
         source: io::Error,
     },
+    /// The socket accepts connections, but the daemon is hung or does not start.
+    #[error("the daemon at {} does not respond; hint: {}", socket.display(), unresponsive_hint())]
+    Unresponsive {
+        /// Path of the API socket.
+        socket: PathBuf,
+    },
     /// The daemon returned an error response.
     #[error("{message}")]
     Rejected {
@@ -64,7 +70,9 @@ impl ClientError {
         match self {
             Self::Rejected { code, .. } | Self::StreamAborted { code, .. } => *code,
             Self::Unreachable { .. } if self.is_forbidden() => ErrorCode::PermissionDenied,
-            Self::Unreachable { .. } | Self::ConnectionLost { .. } => ErrorCode::DaemonUnreachable,
+            Self::Unreachable { .. } | Self::Unresponsive { .. } | Self::ConnectionLost { .. } => {
+                ErrorCode::DaemonUnreachable
+            }
             Self::InvalidResponse { .. } => ErrorCode::InvalidResponse,
         }
     }
@@ -84,7 +92,13 @@ impl ClientError {
 
     /// Returns whether a retry may succeed, for example after the daemon has restarted.
     pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::Rejected { status: 503, .. })
+        matches!(
+            self,
+            Self::Unreachable { .. }
+                | Self::Unresponsive { .. }
+                | Self::ConnectionLost { .. }
+                | Self::Rejected { status: 503, .. }
+        )
     }
 }
 
@@ -98,6 +112,14 @@ fn hint(error: &io::Error) -> String {
         return "run with sudo, or join the group that owns the socket (this grants root-level access)".to_owned();
     }
     format!("start the daemon with `{}`", model::Installation::detect(Path::exists).restart_command("trunkline"))
+}
+
+/// Returns the hint for a daemon that does not answer.
+pub fn unresponsive_hint() -> String {
+    match model::Installation::detect(Path::exists).log_command() {
+        Some(command) => format!("find the cause with `{}`", command.join(" ")),
+        None => "check the daemon's log, and restart it".to_owned(),
+    }
 }
 
 /// Parses one line of a streaming response, which contains either a value or a final error from the daemon.

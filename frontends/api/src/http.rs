@@ -1,6 +1,6 @@
 //! Blocking I/O for the HTTP/1.1 state machine of `ureq-proto`.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 
 use ureq_proto::BodyMode;
 use ureq_proto::client::state::{RecvBody, RecvResponse};
@@ -18,7 +18,7 @@ fn invalid_data(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> i
 }
 
 /// Encodes a request into one buffer, and returns it with the parser for the response. GET and DELETE omit `body`.
-pub(crate) fn encode(method: &Method, path: &str, body: &[u8]) -> io::Result<(Vec<u8>, Call<RecvResponse>)> {
+fn encode(method: &Method, path: &str, body: &[u8]) -> io::Result<(Vec<u8>, Call<RecvResponse>)> {
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, "trunkline");
     if [Method::POST, Method::PUT, Method::PATCH].contains(method) {
         request = request.header(header::CONTENT_TYPE, "application/json").header(header::CONTENT_LENGTH, body.len());
@@ -41,6 +41,18 @@ pub(crate) fn encode(method: &Method, path: &str, body: &[u8]) -> io::Result<(Ve
     };
     let parser = parser.ok_or_else(|| invalid_data("incomplete HTTP request"))?;
     Ok((bytes, parser))
+}
+
+/// Sends a request and reads the response headers.
+pub(crate) fn exchange<S: Read + Write>(
+    mut stream: S,
+    method: &Method,
+    path: &str,
+    body: &[u8],
+) -> io::Result<Response<S>> {
+    let (request, parser) = encode(method, path, body)?;
+    stream.write_all(&request)?;
+    Response::read_head(stream, parser)
 }
 
 /// A response whose headers have been parsed. Reading from it yields the decoded body.

@@ -19,11 +19,13 @@
 pub mod call;
 mod client;
 mod error;
+pub mod heartbeat;
 mod http;
 pub mod path;
+mod patience;
 
 pub use client::{Client, get};
-pub use error::ClientError;
+pub use error::{ClientError, unresponsive_hint};
 use model::ErrorCode;
 use serde::{Deserialize, Serialize};
 

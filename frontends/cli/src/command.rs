@@ -45,6 +45,12 @@ enum Command {
     /// upstream servers. A container named `web` on the network `lan` resolves as `web`, `web.lan` and
     /// `web.lan.internal`. The packages run the server as `trunkline-dns.service`.
     Dns(::dns::Flags),
+    /// Run the relay between Docker and the daemon
+    ///
+    /// The relay holds Docker's plugin sockets. It repeats a call that a crash of the daemon interrupted, and answers
+    /// with an error if the daemon is absent or hung, so that Docker's other containers keep working. It does not read
+    /// the configuration file. The packages run it as `trunkline-docker.service`.
+    DockerRelay(::daemon::RelayFlags),
     /// Manage networks
     #[command(subcommand, arg_required_else_help = true)]
     Network(network::Command),
@@ -161,8 +167,8 @@ enum Command {
     /// The packages and `install.sh` already set up Docker and Podman. Use this command for CNI runtimes, or if you
     /// copied the binaries yourself. It is safe to run more than once and never overwrites unrelated files.
     ///
-    /// If Trunkline's systemd units are installed, `--docker` enables the plugin sockets and restarts the Trunkline
-    /// daemon, which does not interrupt container traffic. Docker is never restarted.
+    /// If Trunkline's systemd units are installed, `--docker` enables and starts `trunkline-docker.service`. Docker is
+    /// never restarted.
     Install(install::Args),
     /// Generate a shell completion script
     Completions(document::CompletionArgs),
@@ -194,6 +200,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
     match cli.command {
         Command::Daemon(args) => daemon::run(&args, socket.as_deref()),
         Command::Dns(args) => dns::run(&args),
+        Command::DockerRelay(flags) => daemon::run_relay(&flags, session.socket()),
         Command::Network(command) => network::dispatch(command, &session),
         Command::Policy(command) => crate::policy::dispatch(&command, &session),
         Command::Run(args) => run::run(&args, &session),

@@ -1,8 +1,8 @@
-//! `trunkline daemon`.
+//! `trunkline daemon` and `trunkline docker-relay`.
 
 use std::path::Path;
 
-use ::daemon::{Config, Flags};
+use ::daemon::{Config, Flags, RelayFlags};
 
 use crate::error::Error;
 
@@ -17,4 +17,10 @@ pub(crate) fn run(flags: &Flags, socket: Option<&Path>) -> Result<u8, Error> {
         return Err(Error::Process { operation: "run the daemon".into(), source });
     }
     Err(error.into())
+}
+
+/// Runs the relay for the daemon at `socket` until it receives a shutdown signal.
+pub(crate) fn run_relay(flags: &RelayFlags, socket: &Path) -> Result<u8, Error> {
+    ::daemon::run_relay(flags, socket)?;
+    Ok(0)
 }

@@ -46,10 +46,11 @@ impl Session {
     /// Connects to the daemon. If access to the privileged socket is denied, falls back to the public socket, where the
     /// daemon rejects requests that require root.
     pub(crate) fn daemon(&self) -> Result<Client, Error> {
-        match Client::connect(&self.socket) {
-            Err(error) if error.is_forbidden() => Client::connect(&self.public).map_err(|_| error.into()),
-            connected => Ok(connected?),
-        }
+        let client = match Client::connect(&self.socket) {
+            Err(error) if error.is_forbidden() => Client::connect(&self.public).map_err(|_| error)?,
+            connected => connected?,
+        };
+        Ok(client.require_heartbeat())
     }
 }
 

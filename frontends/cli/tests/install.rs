@@ -20,8 +20,8 @@ fn fake_root(units: bool) -> TempDir {
     };
     put("usr/lib/trunkline/trunkline-cni");
     put("usr/lib/trunkline/trunkline-netavark");
-    for unit in ["macvlan", "ipvlan", "overlay", "ipam"].into_iter().filter(|_| units) {
-        put(&format!("usr/lib/systemd/system/trunkline-docker-{unit}.socket"));
+    if units {
+        put("usr/lib/systemd/system/trunkline-docker.service");
     }
     root
 }
@@ -70,20 +70,12 @@ fn install_is_idempotent_and_reversible() {
     let expected: BTreeMap<String, String> = [
         ("opt/cni/bin/trunkline-cni", "/usr/lib/trunkline/trunkline-cni"),
         (
-            "etc/systemd/system/trunkline.service.wants/trunkline-docker-macvlan.socket",
-            "/usr/lib/systemd/system/trunkline-docker-macvlan.socket",
+            "etc/systemd/system/multi-user.target.wants/trunkline-docker.service",
+            "/usr/lib/systemd/system/trunkline-docker.service",
         ),
         (
-            "etc/systemd/system/trunkline.service.wants/trunkline-docker-ipvlan.socket",
-            "/usr/lib/systemd/system/trunkline-docker-ipvlan.socket",
-        ),
-        (
-            "etc/systemd/system/trunkline.service.wants/trunkline-docker-overlay.socket",
-            "/usr/lib/systemd/system/trunkline-docker-overlay.socket",
-        ),
-        (
-            "etc/systemd/system/trunkline.service.wants/trunkline-docker-ipam.socket",
-            "/usr/lib/systemd/system/trunkline-docker-ipam.socket",
+            "etc/systemd/system/trunkline.service.wants/trunkline-docker.service",
+            "/usr/lib/systemd/system/trunkline-docker.service",
         ),
         ("usr/local/libexec/netavark/trunkline-macvlan", "/usr/lib/trunkline/trunkline-netavark"),
         ("usr/local/libexec/netavark/trunkline-ipvlan", "/usr/lib/trunkline/trunkline-netavark"),
@@ -92,20 +84,20 @@ fn install_is_idempotent_and_reversible() {
     .map(|(path, target)| (path.to_owned(), format!("-> {target}")))
     .into();
     assert_eq!(created, expected);
-    assert_eq!(stdout.lines().filter(|line| line.starts_with("created /")).count(), 8, "{stdout}");
-    assert_eq!(stdout.lines().count(), 8, "{stdout}");
+    assert_eq!(stdout.lines().filter(|line| line.starts_with("created /")).count(), 6, "{stdout}");
+    assert_eq!(stdout.lines().count(), 6, "{stdout}");
     // A second installation changes nothing.
     let after = files(&root);
     let again = ok(&root, ALL);
-    assert_eq!(again.lines().filter(|line| line.ends_with(" is up to date")).count(), 8, "{again}");
+    assert_eq!(again.lines().filter(|line| line.ends_with(" is up to date")).count(), 6, "{again}");
     assert_eq!(files(&root), after);
     // Uninstalling restores the original state.
     let uninstalled = ok(&root, &format!("{ALL} --uninstall"));
-    assert_eq!(uninstalled.lines().filter(|line| line.starts_with("removed /")).count(), 8, "{uninstalled}");
-    assert_eq!(uninstalled.lines().count(), 8, "{uninstalled}");
+    assert_eq!(uninstalled.lines().filter(|line| line.starts_with("removed /")).count(), 6, "{uninstalled}");
+    assert_eq!(uninstalled.lines().count(), 6, "{uninstalled}");
     assert_eq!(files(&root), before);
     let again = ok(&root, &format!("{ALL} --uninstall"));
-    assert_eq!(again.lines().filter(|line| line.ends_with(" does not exist")).count(), 8, "{again}");
+    assert_eq!(again.lines().filter(|line| line.ends_with(" does not exist")).count(), 6, "{again}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
 //! - `topology` builds the map of the cluster, and `viewer` serves it to the holders of the viewer token.
 //! - `docker`, `cni` and `rootless` handle requests from container runtimes.
+//! - `relay` is the separate process that holds Docker's plugin sockets. It and systemd follow the `heartbeat`.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
 //! - `remote` sends typed queries to other hosts, and dispatches theirs. `capture` streams packets through it.
 //! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
@@ -28,6 +29,7 @@ mod explain;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gossip;
+mod heartbeat;
 mod listen;
 mod listing_cache;
 mod logs;
@@ -37,6 +39,7 @@ mod openapi;
 mod peer_checks;
 mod policies;
 mod public;
+mod relay;
 mod remote;
 mod removal;
 mod response;
@@ -54,6 +57,7 @@ pub use app::router;
 pub use config::{Config, Flags, StoreConfig, StoreFlags};
 pub use engine::{check_store_format, describe_unique_key, is_in_use, is_shared_record, promote_store, validate_write};
 pub use error::Error;
+pub use relay::{RelayFlags, run_relay};
 pub use serve::{Limits, Server};
 pub use service::run;
 pub use startup_error::serve_startup_error;

@@ -7,11 +7,10 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use ::docker::Plugin;
 use rustix::process::{PidfdFlags, PidfdGetfdFlags};
 
 use crate::config::Setting;
-use crate::{Error, config, docker};
+use crate::{Error, config};
 
 /// A listening socket. `file` is set if the daemon created the socket and must remove it on shutdown.
 #[derive(Debug)]
@@ -35,10 +34,14 @@ impl SocketFile {
         Ok(Self { path: path.into(), device: file.dev(), inode: file.ino() })
     }
 
+    /// Returns whether the file has been neither removed nor replaced.
+    pub(crate) fn exists(&self) -> bool {
+        std::fs::symlink_metadata(&self.path).is_ok_and(|file| file.dev() == self.device && file.ino() == self.inode)
+    }
+
     /// Removes the socket file, unless another file has replaced it.
     pub(crate) fn remove(self) {
-        let Ok(file) = std::fs::symlink_metadata(&self.path) else { return };
-        if file.dev() != self.device || file.ino() != self.inode {
+        if !self.exists() {
             return;
         }
 
@@ -54,14 +57,13 @@ pub(crate) struct Inherited {
     pub(crate) api: Option<Socket>,
     /// The read-only socket that all users can open.
     pub(crate) public: Option<Socket>,
-    pub(crate) docker: docker::Sockets,
 }
 
 /// The `FileDescriptorName=` of the public socket.
 const PUBLIC_FD_NAME: &str = "public";
 
-/// Returns the sockets passed by systemd; see sd_listen_fds(3). The public and Docker sockets are identified by name,
-/// and a socket with any other name is the API socket.
+/// Returns the sockets passed by systemd; see sd_listen_fds(3). The public socket is identified by name, and a socket
+/// with any other name is the API socket.
 pub(crate) fn inherited() -> Result<Inherited, Error> {
     let invalid = |reason: String| Error::Activation { reason };
     let passed = sd_notify::listen_fds_with_names().map_err(|error| invalid(error.to_string()))?;
@@ -69,16 +71,11 @@ pub(crate) fn inherited() -> Result<Inherited, Error> {
     let mut inherited = Inherited::default();
     for (raw, name) in passed {
         let listener = adopt(raw)?;
-        let is_duplicate = match Plugin::ALL.into_iter().find(|p| p.descriptor() == name) {
-            Some(plugin) => inherited.docker.insert(plugin, listener).is_some(),
-            None if name == PUBLIC_FD_NAME => inherited.public.replace(Socket { listener, file: None }).is_some(),
-            None => inherited.api.replace(Socket { listener, file: None }).is_some(),
-        };
-        if is_duplicate {
+        let slot = if name == PUBLIC_FD_NAME { &mut inherited.public } else { &mut inherited.api };
+        if slot.replace(Socket { listener, file: None }).is_some() {
             return Err(invalid(format!(
-                "unexpected extra socket {name:?}; hint: pass one API socket and at most one socket for each of \
-                 these FileDescriptorName= values: {PUBLIC_FD_NAME}, {}",
-                Plugin::ALL.map(Plugin::descriptor).join(", ")
+                "unexpected extra socket {name:?}; hint: pass one API socket, and at most one socket with \
+                 FileDescriptorName={PUBLIC_FD_NAME}"
             )));
         }
     }

@@ -50,7 +50,6 @@ const WORKER_THREADS: usize = 2;
 /// Allows one blocked handler per connection, because `block_in_place` stalls a worker if the pool is exhausted.
 /// Threads are started on demand.
 const MAX_BLOCKING_THREADS: usize = Limits::API.max_connections
-    + Limits::DOCKER.max_connections * docker::Plugin::ALL.len()
     + Limits::PUBLIC.max_connections
     + Limits::ROOTLESS.max_connections
     + Limits::METRICS.max_connections;

@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -22,11 +22,13 @@ use tokio::sync::{Notify, watch};
 use crate::app::{self, App};
 use crate::cluster::Managed;
 use crate::config::Config;
+use crate::heartbeat::Heartbeat;
 use crate::listen::{self, Socket, SocketFile};
 use crate::metrics::{InstrumentedStore, Metrics};
+use crate::relay::launch::Launcher;
 use crate::serve::{Limits, Server};
 use crate::vtep::{self, Address};
-use crate::{Error, dns_feed, docker, gossip, logs, peer_checks, public, remote, rootless, sandbox_logs};
+use crate::{Error, dns_feed, docker, gossip, logs, peer_checks, public, relay, remote, rootless, sandbox_logs};
 
 /// The time that a previous daemon has to release its socket and its store.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,16 +56,28 @@ pub fn run(config: &Config) -> Result<(), Error> {
     ensure_directory(&config.state_dir, 0o700)?;
     // Other users can reach the sockets but cannot list the directory.
     ensure_directory(&config.run_dir, 0o711)?;
+    let socket = api_socket(config, &inherited);
+    let heartbeat = Heartbeat::start(&socket, inherited.api.is_some()).map_err(server_error("start a thread"))?;
+    // The relay comes first, so that Docker does not wait for a daemon that fails to open its store.
+    let relay = config.docker_plugins.as_ref().map(|plugins| Launcher::start(plugins, &socket, &config.state_dir));
+    let relay = relay.transpose()?;
     let local = await_release(|| Ok(store::open_or_recover(&config.local)?))?;
 
     let (listeners, dns_feed, files) = bind_sockets(config, inherited, metrics)?;
     let resources = Resources { kernel: Arc::new(kernel), local: Arc::new(local), shared, address, gossip: None };
-    let outcome = serve_all_modes(config, resources, &listeners, &dns_feed);
+    let outcome = Process::new(config, &resources, socket, heartbeat, relay)
+        .and_then(|process| serve_all_modes(config, resources, &listeners, &dns_feed, process));
 
     for file in files {
         file.remove();
     }
     outcome
+}
+
+/// Returns the path at which clients reach the API. An inherited socket overrides the setting.
+fn api_socket(config: &Config, inherited: &listen::Inherited) -> PathBuf {
+    let address = inherited.api.as_ref().and_then(|socket| socket.listener.local_addr().ok());
+    address.as_ref().and_then(|address| address.as_pathname()).unwrap_or(&config.socket).to_owned()
 }
 
 /// Repeats `acquire` for up to [`RELEASE_TIMEOUT`] while another process has the socket or the store.
@@ -104,26 +118,19 @@ fn bind_sockets(
         public = Some(listen::bind(path, listen::WORLD_MODE)?);
     }
     let dns_feed = dns_feed::bind(&config.run_dir.join(api::RECORDS_SOCKET))?;
-    let (docker, plugin_files) = match &config.docker_plugins {
-        Some(plugins) => {
-            ensure_directory(plugins, 0o755)?;
-            docker::sockets(plugins, inherited.docker)?
-        }
-        None => (inherited.docker, Vec::new()),
-    };
     let rootless = rootless::bind(config)?;
 
     let (public, public_file) = public.map(|Socket { listener, file }| (listener, file)).unzip();
     let (rootless, rootless_file) = rootless.map(|Socket { listener, file }| (listener, file)).unzip();
     let own_files = [api.file, public_file.flatten(), rootless_file.flatten(), dns_feed.file];
-    let files = own_files.into_iter().flatten().chain(plugin_files).collect();
+    let files = own_files.into_iter().flatten().collect();
 
-    let listeners = Listeners { api: api.listener, public, rootless, docker, metrics };
+    let listeners = Listeners { api: api.listener, public, rootless, metrics };
     Ok((listeners, dns_feed.listener, files))
 }
 
 /// Returns a `map_err` closure for a failed step of the server's setup.
-fn server_error(operation: &'static str) -> impl FnOnce(std::io::Error) -> Error {
+pub(crate) fn server_error(operation: &'static str) -> impl FnOnce(std::io::Error) -> Error {
     move |source| Error::Server { operation, source }
 }
 
@@ -143,9 +150,8 @@ fn serve_all_modes(
     resources: Resources,
     listeners: &Listeners,
     dns_feed: &UnixListener,
+    mut process: Process,
 ) -> Result<(), Error> {
-    let mut process = Process::new(config, &resources)?;
-
     loop {
         let (config, shared) = match process.managed.cluster.resume()? {
             Some(managed) => (process.managed.configure(&managed), Some(managed.store)),
@@ -186,10 +192,19 @@ struct Process {
     signals: Signals,
     managed: Arc<Managed>,
     switch: Arc<Notify>,
+    /// The path of the API socket.
+    socket: PathBuf,
+    heartbeat: Heartbeat,
 }
 
 impl Process {
-    fn new(config: &Config, resources: &Resources) -> Result<Self, Error> {
+    fn new(
+        config: &Config,
+        resources: &Resources,
+        socket: PathBuf,
+        heartbeat: Heartbeat,
+        relay: Option<Launcher>,
+    ) -> Result<Self, Error> {
         let runtime = Server::runtime().map_err(server_error("start the async runtime"))?;
         // Install the handlers before the engine's recovery, so that a signal during recovery is not lost.
         let signals = {
@@ -198,8 +213,11 @@ impl Process {
         };
 
         raise_fd_limit();
-        // This task is canceled when the runtime is dropped.
+        // These tasks are canceled when the runtime is dropped.
         runtime.spawn(sandbox_logs::trim_periodically(config.run_dir.join("log")));
+        if let Some(relay) = relay {
+            runtime.spawn(relay.supervise());
+        }
 
         let settings = cluster::Settings {
             state_dir: config.state_dir.clone(),
@@ -213,7 +231,7 @@ impl Process {
         let cluster =
             cluster::Cluster::new(settings, resources.local.clone(), firewall, move || requested.notify_one());
         let managed = Arc::new(Managed { cluster, config: config.clone(), kernel: resources.kernel.clone() });
-        Ok(Self { runtime, signals, managed, switch })
+        Ok(Self { runtime, signals, managed, switch, socket, heartbeat })
     }
 }
 
@@ -317,9 +335,9 @@ fn serve(
     dns_feed: UnixListener,
     process: &mut Process,
 ) -> Result<Exit, Error> {
-    let Process { runtime, signals, managed, switch } = process;
+    let Process { runtime, signals, managed, switch, socket, heartbeat } = process;
     let mut settings = engine_config(config, &resources, managed)?;
-    settings.serves_docker = !listeners.docker.is_empty();
+    settings.docker_relay_lock = Some(relay::lock_path(socket));
     let metrics = Arc::new(Metrics { max_endpoints: config.metrics_endpoints, ..Metrics::default() });
     let kernel: Arc<dyn kernel::Kernel> = resources.kernel.clone();
     let address = resources.address.clone();
@@ -339,11 +357,11 @@ fn serve(
         .map_err(server_error("start the DNS update thread"))?;
 
     let docker = match &config.docker_socket {
-        Some(socket) if !listeners.docker.is_empty() => {
+        Some(socket) => {
             let started = docker::start_names(Arc::clone(&engine), socket.clone(), &config.state_dir);
             Some(stop_on_error(&engine, started)?)
         }
-        _ => None,
+        None => None,
     };
     let (docker_names, docker_watcher) = docker.unzip();
 
@@ -359,7 +377,8 @@ fn serve(
     let podman = stop_on_error(&engine, start_podman(config, &engine))?;
 
     let exit = next_exit(signals, switch);
-    let outcome = runtime.block_on(serve_until(exit, app, docker_names, stop, listeners, config));
+    let serving = serve_until(exit, app, docker_names, stop, listeners, config);
+    let outcome = heartbeat.while_serving(&engine, runtime.handle(), || runtime.block_on(serving));
 
     managed.cluster.stop();
     if let Some(gossip) = gossip {
@@ -410,22 +429,15 @@ struct Listeners {
     api: UnixListener,
     public: Option<UnixListener>,
     rootless: Option<UnixListener>,
-    docker: docker::Sockets,
     metrics: Option<TcpListener>,
 }
 
 impl Listeners {
     fn try_clone(&self) -> std::io::Result<Self> {
-        let mut docker = docker::Sockets::new();
-        for (plugin, listener) in &self.docker {
-            docker.insert(*plugin, listener.try_clone()?);
-        }
-
         Ok(Self {
             api: self.api.try_clone()?,
             public: self.public.as_ref().map(UnixListener::try_clone).transpose()?,
             rootless: self.rootless.as_ref().map(UnixListener::try_clone).transpose()?,
-            docker,
             metrics: self.metrics.as_ref().map(TcpListener::try_clone).transpose()?,
         })
     }
@@ -453,17 +465,13 @@ async fn serve_until(
     listeners: Listeners,
     config: &Config,
 ) -> Result<Exit, Error> {
-    let mut all = vec![(listeners.api, app::routes(app.clone()), Limits::API)];
+    let api = app::routes(app.clone()).merge(docker::routes(Arc::clone(&app.engine), docker_names));
+    let mut all = vec![(listeners.api, api, Limits::API)];
     if let Some(listener) = listeners.public {
         all.push((listener, public::routes(app.clone()), Limits::PUBLIC));
     }
     if let Some(listener) = listeners.rootless {
         all.push((listener, rootless::routes(app.clone(), crate::accounts::system_account), Limits::ROOTLESS));
-    }
-    let session = Arc::default();
-    for (plugin, listener) in listeners.docker {
-        let router = docker::router(app.clone(), Arc::clone(&session), docker_names.clone(), plugin);
-        all.push((listener, router, Limits::DOCKER));
     }
 
     let mut connections = Server::start(all, app.stopping.clone()).map_err(server_error("start the API server"))?;
@@ -508,8 +516,8 @@ impl Signals {
     }
 }
 
-/// Sends a state change to systemd, if the daemon runs under it; see sd_notify(3).
-fn notify(state: NotifyState<'_>) {
+/// Sends a state change to systemd, if this process runs under it; see sd_notify(3).
+pub(crate) fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "failed to notify systemd");
     }
@@ -517,7 +525,7 @@ fn notify(state: NotifyState<'_>) {
 
 /// Raises the soft limit on open files to the hard limit. Each detach holds several sockets for a kernel grace period
 /// of about 20 ms, so 100 concurrent detaches can exceed the usual limit of 1024.
-fn raise_fd_limit() {
+pub(crate) fn raise_fd_limit() {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     if let Err(error) = rustix::process::setrlimit(Resource::Nofile, raised) {
@@ -526,7 +534,7 @@ fn raise_fd_limit() {
 }
 
 /// Creates a directory with the given mode. An existing directory is left unchanged.
-fn ensure_directory(path: &Path, mode: u32) -> Result<(), Error> {
+pub(crate) fn ensure_directory(path: &Path, mode: u32) -> Result<(), Error> {
     let failed = |operation, source| Error::Io { operation, path: path.into(), source };
     if path.is_dir() {
         return Ok(());

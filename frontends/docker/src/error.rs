@@ -13,7 +13,7 @@ pub enum Error {
     },
     /// The body is empty. Docker omits it when retrying after a lost connection (`pkg/plugins` in moby).
     #[error(
-        "Docker retried the request with an empty body after losing its connection to the Trunkline daemon; hint: \
+        "Docker retried the request with an empty body after losing its connection to Trunkline's relay; hint: \
          run the command again"
     )]
     NoBody,

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use model::Container;
 use serde_json::json;
 
-use crate::wire::{AddressRequest, AddressSpaces, IpamData, PoolResponse, RequestPool};
+use crate::wire::{AddressRequest, IpamData, PoolResponse, RequestPool};
 use crate::{Configuration, Error, Lookup, Response, Session, endpoint, naming, read, response};
 
 /// Name of Trunkline's address space, also used as the prefix of its pool IDs.
@@ -31,13 +31,6 @@ pub(crate) fn call(
     body: &[u8],
 ) -> Result<Response, Error> {
     match method {
-        // Do not let Docker generate MAC addresses: Trunkline derives them from the IP address, and ipvlan uses the
-        // parent's.
-        "GetCapabilities" => Ok(response(&json!({ "RequiresMACAddress": false, "RequiresRequestReplay": false }))),
-        "GetDefaultAddressSpaces" => Ok(response(&AddressSpaces {
-            local_default_address_space: ADDRESS_SPACE,
-            global_default_address_space: ADDRESS_SPACE,
-        })),
         "RequestPool" => request_pool(engine, session, body),
         "ReleasePool" => release_pool(engine, body),
         "RequestAddress" => request_address(engine, session, lookup, body),

@@ -3,7 +3,7 @@
 //! To create a network, Docker requests a pool, a gateway and then the network. To attach a container, it requests an
 //! address, an endpoint and then a join.
 //!
-//! Handlers must be idempotent, because Docker retries for 30 seconds if a response is lost. They call Docker only
+//! Handlers must be idempotent, because the relay repeats a call if the daemon dies with it. They call Docker only
 //! through [`Lookup`], because Docker holds locks while it waits for the response. [`call`] is the entry point.
 
 #![forbid(unsafe_code)]
@@ -13,6 +13,7 @@ mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod ipam;
+mod method;
 mod naming;
 mod network;
 mod session;
@@ -22,10 +23,11 @@ use std::str::FromStr;
 
 use ::engine::{BoundNetwork, Engine};
 pub use error::Error;
+pub use method::{Method, error_body};
 use model::{Container, DriverKind, Name};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 pub use session::Session;
 
 /// The media type of plugin requests and responses.
@@ -56,14 +58,6 @@ impl Plugin {
             Self::Ipam => "trunkline".into(),
         }
     }
-
-    /// Returns the socket's `FileDescriptorName=` for systemd socket activation.
-    pub fn descriptor(self) -> String {
-        match self {
-            Self::Network(kind) => format!("docker-{kind}"),
-            Self::Ipam => "docker-ipam".into(),
-        }
-    }
 }
 
 /// Finds out what plugin requests omit: the names of containers and networks.
@@ -81,6 +75,9 @@ pub trait Lookup {
 
     /// Reports that a container could not be attached, so that it may stay stopped.
     fn attach_failed(&self);
+
+    /// Reports that Docker is about to delete an endpoint, possibly because its container could not join.
+    fn deleting_endpoint(&self, endpoint: &str);
 
     /// Reports that Docker is creating a network, whose name can be read afterward.
     fn network_created(&self);
@@ -126,16 +123,13 @@ pub fn call(
     method: &str,
     body: &[u8],
 ) -> Response {
-    if method == "/Plugin.Activate" {
-        if let Some(lookup) = lookup {
-            lookup.plugin_activated();
+    match Method::of(plugin, method) {
+        Method::Constant(body) => return response(&body),
+        Method::Notification(body) if method == "/Plugin.Activate" => {
+            activate(engine, lookup, plugin);
+            return response(&body);
         }
-        let (implements, driver) = match plugin {
-            Plugin::Network(kind) => ("NetworkDriver", Some(kind)),
-            Plugin::Ipam => ("IpamDriver", None),
-        };
-        engine.runtime_started(driver);
-        return response(&json!({ "Implements": [implements] }));
+        _ => {}
     }
 
     let outcome = match (plugin, method.split_once('.')) {
@@ -156,20 +150,28 @@ pub fn call(
     }
 }
 
+fn activate(engine: &Engine, lookup: Option<&dyn Lookup>, plugin: Plugin) {
+    if let Some(lookup) = lookup {
+        lookup.plugin_activated();
+    }
+    match plugin {
+        Plugin::Network(kind) => engine.runtime_started(Some(kind)),
+        Plugin::Ipam => engine.runtime_started(None),
+    }
+}
+
 /// Records a failed request and builds its response.
 fn report_failure(lookup: Option<&dyn Lookup>, plugin: Plugin, method: &str, error: &Error) -> Response {
-    let error = error.code().annotate(&error.to_string()).replace(char::is_control, " ");
-    tracing::warn!(plugin = plugin.name(), method, error, "Docker request failed");
+    let message = error.to_string();
+    let logged = error.code().annotate(&message).replace(char::is_control, " ");
+    tracing::warn!(plugin = plugin.name(), method, error = logged, "Docker request failed");
     if matches!(method, "/IpamDriver.RequestAddress" | "/NetworkDriver.CreateEndpoint" | "/NetworkDriver.Join")
         && let Some(lookup) = lookup
     {
         lookup.attach_failed();
     }
 
-    match plugin {
-        Plugin::Network(_) => response(&json!({ "Err": error })),
-        Plugin::Ipam => response(&json!({ "Error": error })),
-    }
+    response(&error_body(plugin, error.code(), &message))
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {

@@ -9,7 +9,7 @@ use model::{DriverKind, NetworkSpec};
 use serde_json::{Map, Value, json};
 
 use crate::ipam::{ADDRESS_SPACE, NULL_POOL};
-use crate::wire::{CreateNetwork, DriverCapabilities, IpamData, Reference};
+use crate::wire::{CreateNetwork, IpamData, Reference};
 use crate::{Error, Lookup, Response, Session, endpoint, ipam, naming, parsed, read, response};
 
 /// Option keys from libnetwork's `netlabel` package.
@@ -33,11 +33,6 @@ pub(crate) fn call(
     body: &[u8],
 ) -> Result<Response, Error> {
     match method {
-        "GetCapabilities" => {
-            let capabilities =
-                DriverCapabilities { scope: "local", connectivity_scope: "global", gw_alloc_checker: true };
-            return Ok(response(&capabilities));
-        }
         "CreateEndpoint" => return endpoint::create_endpoint(engine, session, lookup, kind, body),
         "EndpointOperInfo" => return Ok(endpoint::describe(engine, body)),
         "Join" => return endpoint::join(engine, lookup, kind, body),
@@ -57,13 +52,15 @@ pub(crate) fn call(
         }
         "DeleteEndpoint" => {
             let request: Reference = read(body)?;
+            if let Some(lookup) = lookup {
+                lookup.deleting_endpoint(&request.endpoint);
+            }
             engine.delete_endpoint(&request.endpoint)?;
         }
         "Leave" => {
             let request: Reference = read(body)?;
             engine.leave_endpoint(&request.endpoint)?;
         }
-        "DiscoverNew" | "DiscoverDelete" | "ProgramExternalConnectivity" | "RevokeExternalConnectivity" => {}
         _ => return Ok(Response::Unknown),
     }
     Ok(response(&json!({})))

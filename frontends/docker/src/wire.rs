@@ -20,14 +20,6 @@ macro_rules! request {
     };
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct DriverCapabilities {
-    pub(crate) scope: &'static str,
-    pub(crate) connectivity_scope: &'static str,
-    pub(crate) gw_alloc_checker: bool,
-}
-
 request! {
     /// One subnet of a network. All addresses are in CIDR notation.
     IpamData {
@@ -118,13 +110,6 @@ pub(crate) struct JoinResponse {
     pub(crate) gateway_ipv6: String,
     pub(crate) static_routes: Vec<StaticRoute>,
     pub(crate) disable_gateway_service: bool,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct AddressSpaces {
-    pub(crate) local_default_address_space: &'static str,
-    pub(crate) global_default_address_space: &'static str,
 }
 
 request! {

@@ -83,7 +83,7 @@ fn tarball(contents: &Contents<'_>, output: &Path) -> Result<(), Error> {
     let source = cargo::root().join("packaging/tarball");
     tree.copy(&source.join("install.sh"), "install.sh", 0o755)?;
     tree.copy(&source.join("logrotate"), "etc/logrotate.d/trunkline", 0o644)?;
-    for service in ["trunkline", "trunkline-dns"] {
+    for service in ["trunkline", "trunkline-dns", "trunkline-docker"] {
         tree.copy(&source.join("openrc").join(service), &format!("etc/init.d/{service}"), 0o755)?;
     }
     archive(tree, contents.packing)

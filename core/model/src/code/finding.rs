@@ -49,7 +49,7 @@ codes! {
             "A network cannot be created from the container runtime's configuration.",
             "Correct the configuration as described in the message.";
         DockerPluginDisabled = "docker_plugin_disabled",
-            "Docker uses the network, but the daemon is not serving the Docker plugin API.",
+            "Docker uses the network, but the relay that serves Docker's plugin API is not running.",
             "Run `trunkline install --docker`, or remove the Docker network.";
         UnknownDockerNetwork = "unknown_docker_network",
             "Docker has a network with a Trunkline driver that is not in the store, so its containers cannot start.",
@@ -112,6 +112,9 @@ codes! {
         ContainerStartFailed = "container_start_failed",
             "Docker or Podman could not start a container, because it could not be attached to a network.",
             "Correct the cause that the message describes, then start the container, or remove it.";
+        ContainerNetworkLost = "container_network_lost",
+            "A container runs without one of its networks, which Docker removed from it after a failed start.",
+            "Connect the container to the network again, or recreate it.";
         InterfaceModified = "interface_modified",
             "A container's interface was reconfigured inside the container.",
             "If the change was unintended, disconnect and reconnect the container.";

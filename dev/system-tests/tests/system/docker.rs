@@ -7,6 +7,7 @@ mod host_access;
 mod identity;
 mod leases;
 mod mistakes;
+mod outage;
 
 use testkit::{DhcpServer, DnsServer, until};
 

@@ -89,11 +89,11 @@ fn package_installs_upgrades_and_uninstalls() {
     fixture.ok("grep -q json /etc/trunkline/trunkline.toml");
     // Removing the package must delete the plugin symlinks but keep containers connected.
     fixture.ok("trunkline install --cni --podman");
-    let docker = "systemctl is-active trunkline-docker-macvlan.socket trunkline-docker-ipam.socket";
-    assert_eq!(fixture.ok(docker), "active\nactive");
-    // Starting the service also starts the Docker plugin sockets.
+    let docker = "systemctl is-active trunkline-docker.service";
+    assert_eq!(fixture.ok(docker), "active");
+    // Starting the service also starts the Docker relay.
     fixture.ok("systemctl stop 'trunkline*' && systemctl start trunkline");
-    assert_eq!(fixture.ok(docker), "active\nactive");
+    assert_eq!(fixture.ok(docker), "active");
     fixture.ok("dpkg -r trunkline");
     // Skip the systemd directories: by Debian convention, units stay enabled until the package is purged.
     let left = "find /opt/cni /usr/libexec /usr/local/libexec /run/docker/plugins -name 'trunkline*'";
@@ -105,7 +105,7 @@ fn package_installs_upgrades_and_uninstalls() {
     fixture.ok("dpkg -i /root/trunkline.deb");
     assert!(fixture.ok("trunkline ps").contains("web"));
     fixture.ok("trunkline rm -f web");
-    assert_eq!(fixture.ok(&format!("{docker} trunkline-dns.service")), "active\nactive\nactive");
+    assert_eq!(fixture.ok(&format!("{docker} trunkline-dns.service")), "active\nactive");
     fixture.ok("trunkline network create -o parent=eth0 -o host_access=true --subnet 10.7.0.0/24 near");
     // Purging lists each leftover interface with a command to remove it.
     let message = fixture.ok("dpkg -P trunkline 2>&1");
@@ -125,11 +125,10 @@ fn upgrade_leaves_disabled_units_off() {
     fixture.ok("dpkg -i /root/trunkline.deb");
     assert_eq!(fixture.ok("systemctl show -P ActiveState trunkline-dns.service"), "inactive");
     assert_eq!(fixture.ok("ls /run/docker/plugins"), "");
-    // `trunkline install` applies its change, and restarts the daemon only if necessary.
-    fixture.ok("trunkline install --docker");
-    assert_eq!(fixture.ok("ls /run/docker/plugins").lines().count(), 4);
+    // `trunkline install` applies its change without restarting the daemon.
     let pid = fixture.property("MainPID");
     fixture.ok("trunkline install --docker");
+    assert_eq!(fixture.ok("ls /run/docker/plugins").lines().count(), 4);
     assert_eq!(fixture.property("MainPID"), pid);
 }
 
@@ -138,7 +137,7 @@ fn upgrade_enables_new_units() {
     let (_switch, host, router) = lan();
     let fixture = PackageFixture::installed(&host, &router);
     // Simulate a previous package that did not have these units.
-    fixture.ok("cd /usr/lib/systemd/system && units=$(ls trunkline-dns.service trunkline-docker-*) && \
+    fixture.ok("cd /usr/lib/systemd/system && units=$(ls trunkline-dns.service trunkline-docker.service) && \
             systemctl disable --now $units && DPKG_MAINTSCRIPT_PACKAGE=trunkline deb-systemd-helper purge $units");
     fixture.ok("systemctl restart trunkline.service docker.service");
     let docker_pid = fixture.ok("systemctl show -P MainPID docker");
@@ -256,29 +255,52 @@ fn systemd_resolved_resolves_container_names() {
     until!(fixture.machine.ok(request).is_ok_and(|found| found.starts_with("192.168.1.20 ")));
 }
 
+/// dockerd contacts its plugins at startup and starts no containers until they respond.
 #[test]
-fn docker_sockets_activate_daemon() {
+fn docker_boots_whatever_is_wrong_with_trunkline() {
     let (_switch, host, router) = lan();
-    let fixture = PackageFixture::installed(&host, &router);
-    let query = |plugin: &str| {
-        let socket = fixture.machine.host_path(&format!("/run/docker/plugins/{plugin}.sock")).display().to_string();
-        host.run("curl", ["-sS", "-X", "POST", "--unix-socket", &socket, "http://plugin/Plugin.Activate"])
-            .unwrap()
-            .stdout
-    };
+    let mut fixture = PackageFixture::installed(&host, &router);
+    let drop_in = "/etc/systemd/system/trunkline.service.d";
+    let run = "docker run -d --restart always --stop-signal KILL";
+    fixture.ok("systemctl enable --now docker");
+    fixture.machine.import_busybox("docker").unwrap();
+    // Docker's first call starts the daemon.
     fixture.ok("systemctl stop trunkline.service");
-    assert!(query("trunkline").contains("IpamDriver"));
-    for driver in ["trunkline-macvlan", "trunkline-ipvlan", "trunkline-overlay"] {
-        assert!(query(driver).contains("NetworkDriver"), "{driver}");
+    fixture.ok(
+        "docker network create -d trunkline-macvlan --ipam-driver trunkline -o parent=eth0 --subnet 192.168.1.0/24 lan",
+    );
+    fixture.ok(&format!("{run} --name web --network lan --ip 192.168.1.20 busybox sleep 100000"));
+    fixture.ok(&format!("{run} --name plain busybox sleep 100000"));
+
+    // The watchdog replaces a hung daemon, and leaves a healthy one alone.
+    assert_eq!(fixture.property("WatchdogUSec"), "30s");
+    fixture.ok(&format!(r"mkdir {drop_in} && printf '[Service]\nWatchdogSec=4\n' > {drop_in}/test.conf"));
+    fixture.ok("systemctl daemon-reload && systemctl restart trunkline && sleep 6");
+    assert_eq!(fixture.property("NRestarts"), "0");
+    fixture.ok("systemctl kill -s STOP trunkline");
+    fixture.ok("docker restart web");
+    assert_eq!(fixture.property("NRestarts"), "1");
+    fixture.ping();
+
+    // First the daemon crashes at every start, and then the binary is damaged, which also stops the relay.
+    let crash = format!(r"printf '[Service]\nExecStart=\nExecStart=/bin/false\n' > {drop_in}/test.conf");
+    let damage = "mv /usr/bin/trunkline /root && cp /bin/false /usr/bin/trunkline";
+    for (fault, reason) in [(crash.as_str(), "the daemon does not start"), (damage, "relay for Docker is not running")]
+    {
+        fixture.ok(fault);
+        fixture.machine.cut_power().unwrap();
+        fixture.machine.power_on().unwrap();
+        let running = || fixture.machine.ok("timeout 5 docker ps --format '{{.Names}}'");
+        until!(running().is_ok_and(|names| names == "plain"));
+        let error = fixture.ok("docker inspect -f '{{.State.Error}}' web");
+        assert!(error.contains(reason), "{error}");
+
+        fixture.ok(&format!("rm -f {drop_in}/test.conf; [ ! -e /root/trunkline ] || mv /root/trunkline /usr/bin"));
+        fixture.ok("systemctl daemon-reload && systemctl restart trunkline && docker start web");
+        fixture.ping();
     }
-    fixture.lan();
-    // All sockets stay active across an upgrade.
-    fixture.ok("dpkg -i /root/trunkline.deb");
-    assert!(query("trunkline-overlay").contains("NetworkDriver"));
-    assert_eq!(fixture.ok("systemctl is-active 'trunkline*'").lines().filter(|line| *line == "active").count(), 8);
 }
 
-/// dockerd contacts its plugins at startup and starts no containers until they respond.
 #[test]
 fn startup_failure_is_reported_to_clients() {
     let (_switch, host, router) = lan();
@@ -290,9 +312,9 @@ fn startup_failure_is_reported_to_clients() {
     assert!(status.contains("the daemon failed to start"), "{status}");
     assert!(status.contains("metrcs"), "{status}");
     let socket = fixture.machine.host_path("/run/docker/plugins/trunkline-macvlan.sock").display().to_string();
-    let request = ["-sS", "-X", "POST", "--unix-socket", &socket, "http://plugin/Plugin.Activate"];
+    let request = ["-sS", "-X", "POST", "--unix-socket", &socket, "http://plugin/NetworkDriver.CreateNetwork"];
     let response = host.run("curl", request).unwrap().stdout;
-    assert!(response.contains("\"Err\":\"the daemon failed to start"), "{response}");
+    assert!(response.contains("\"Err\":\"Trunkline is unavailable: the daemon failed to start"), "{response}");
     assert!(response.contains("metrcs"), "{response}");
     fixture.ping();
     // Startup is retried, so fixing the configuration file is enough to recover.

@@ -3,6 +3,9 @@
 //! A network that was created for a Docker network has that network's ID in the label `docker.network`. Every other
 //! Docker network has a *binding* in the local store (`runtime-network/<runtime>/<id>/`) and a hold in the shared one.
 
+use std::fs::File;
+use std::path::Path;
+
 use model::view::Finding;
 use model::{FindingCode, Network, Runtime};
 use store::{Entry, Txn};
@@ -136,14 +139,19 @@ pub(super) fn rewrite_network(
     Ok(updated)
 }
 
+/// Returns whether a relay for Docker's plugin API holds the file `lock`.
+pub fn is_relay_running(lock: &Path) -> bool {
+    File::open(lock).is_ok_and(|file| file.try_lock().is_err())
+}
+
 /// Reports networks that Docker uses while the plugin is disabled, because their containers cannot start.
 pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
-    if cx.config.serves_docker {
+    if cx.config.docker_relay_lock.as_deref().is_none_or(is_relay_running) {
         return Vec::new();
     }
 
     let registry = cx.registry.lock();
-    let problem = "Docker uses this network, but the Docker plugin is not enabled; hint: run `trunkline install \
+    let problem = "Docker uses this network, but the Docker plugin is not running; hint: run `trunkline install \
                    --docker`, or remove the Docker network";
     let mut findings = Vec::new();
     for network in registry.ready_networks() {

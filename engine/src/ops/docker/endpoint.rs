@@ -4,13 +4,14 @@
 //! The stage is saved in the local store (`handoff/<eid>/`) instead of the endpoint record, so joining and leaving work
 //! without the shared store. It is saved before any change to the kernel.
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::view::EndpointView;
 use model::{
     Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, LinkName,
-    MacAddr, Name, NameKind, Network, Owner, Runtime, Stage,
+    MacAddr, Name, NameKind, Network, Owner, Runtime, Stage, Timestamp,
 };
 use plan::Route;
 
@@ -72,11 +73,24 @@ pub struct JoinedLink {
     pub allows_runtime_gateway: bool,
 }
 
+/// An endpoint whose interface has not been seen in its container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnjoinedEndpoint {
+    /// The container's ID and names, as far as they are known.
+    pub container: Container,
+    /// The runtime's ID of the network.
+    pub network: String,
+    /// The addresses, if the user chose them.
+    pub static_addresses: Vec<IpAddr>,
+    /// When the runtime created the endpoint.
+    pub created: Timestamp,
+}
+
 fn owner(endpoint: &str) -> Owner {
     Owner { runtime: Runtime::Docker, container: endpoint.into(), ifname: String::new() }
 }
 
-/// Creates an endpoint without a link, and returns its addresses. `network` and `endpoint` are the runtime's IDs.
+/// Creates an endpoint, and returns its addresses. `network` and `endpoint` are the runtime's IDs.
 pub(crate) fn create_endpoint(
     cx: &Context,
     managers: &Managers,
@@ -97,6 +111,7 @@ pub(crate) fn create_endpoint(
         lease::cancel(cx, managers, network, address.addr().into());
     }
     let attached = attached?;
+    create_link_early(cx, managers, &owner)?;
 
     let mut interface = EndpointInterface { mac: attached.mac, ..EndpointInterface::default() };
     for address in attached.addresses {
@@ -106,6 +121,25 @@ pub(crate) fn create_endpoint(
         }
     }
     Ok(interface)
+}
+
+/// Creates the link of a new endpoint on a parent interface, or deletes the endpoint if the kernel refuses.
+///
+/// The parent may have a smaller MTU by now, or be in exclusive use. Docker 29 survives such an error here, but if
+/// `Join` fails, it removes the network from the container.
+fn create_link_early(cx: &Context, managers: &Managers, owner: &Owner) -> Result<(), Error> {
+    let Some(id) = find_by_owner(cx, owner).map(|endpoint| endpoint.id) else { return Ok(()) };
+    let _guard = cx.locks.endpoint(&id);
+    let Some((network, endpoint, _)) = persist::find_handoff(cx, &id) else { return Ok(()) };
+    if network.settings.driver.is_overlay() || network.settings.guards(&endpoint.container) {
+        return Ok(());
+    }
+
+    let Err(error) = link::ensure_link(cx, &network, &endpoint, None) else { return Ok(()) };
+    if let Err(undo) = detach::detach(cx, managers, &id) {
+        tracing::warn!(endpoint = %endpoint.display_name(), error = %undo, "failed to remove an unusable endpoint");
+    }
+    Err(error)
 }
 
 /// Attaches `workload` with the DHCP lease that was obtained for it in advance, if any.
@@ -163,7 +197,7 @@ fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoi
     })
 }
 
-/// Creates an endpoint's link on the host, for the runtime to move into the namespace at `sandbox`.
+/// Prepares an endpoint's link on the host, for the runtime to move into the namespace at `sandbox`.
 pub(crate) fn join_endpoint(
     cx: &Context,
     managers: &Managers,
@@ -279,6 +313,23 @@ pub(crate) fn delete_endpoint(cx: &Context, managers: &Managers, endpoint: &str)
         link::restore_shared_routes(cx, &sandbox);
     }
     Ok(())
+}
+
+/// Describes a runtime's endpoint, unless it is unknown or has been live.
+pub(crate) fn unjoined_endpoint(cx: &Context, endpoint: &str) -> Option<UnjoinedEndpoint> {
+    let id = find_by_owner(cx, &owner(endpoint))?.id;
+    let (_, endpoint, handoff) = persist::find_handoff(cx, &id)?;
+    if handoff.attachment.is_some() {
+        return None;
+    }
+
+    let mut static_addresses = Vec::new();
+    if endpoint.fixed {
+        static_addresses.extend(endpoint.ep_iface.addr.map(|address| IpAddr::V4(address.addr())));
+        static_addresses.extend(endpoint.ep_iface.addrv6.map(|address| IpAddr::V6(address.addr())));
+    }
+    let Endpoint { container, created, .. } = endpoint;
+    Some(UnjoinedEndpoint { container, network: handoff.network, static_addresses, created })
 }
 
 /// Returns the local handoff endpoint that belongs to `owner`.

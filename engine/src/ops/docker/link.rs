@@ -15,6 +15,7 @@ use plan::{Concealment, LinkInfo, LinkNameSpec, LinkTag, ObservedKind, Op, Route
 use crate::Error;
 use crate::context::Context;
 use crate::host::{checksums, links, netns, persist, sandbox};
+use crate::managers::overlay::OverlayNamespace;
 use crate::managers::set::Managers;
 use crate::managers::{SandboxNeed, overlay};
 use crate::messages::findings;
@@ -25,6 +26,28 @@ use crate::ops::endpoint::detach;
 use crate::registry::Registry;
 
 /// Creates the endpoint's link in the host's namespace if it does not exist, and returns its name.
+pub(super) fn ensure_link(
+    cx: &Context,
+    network: &Network,
+    endpoint: &Endpoint,
+    segment: Option<&OverlayNamespace>,
+) -> Result<String, Error> {
+    let failed = Error::kernel("attach to network", &network.name);
+    if let Some(link) = links::staged_link(cx, &endpoint.id).map_err(&failed)? {
+        return Ok(link.name);
+    }
+
+    let mut plan = overlay::links::endpoint_plan(cx, network, endpoint, segment);
+    plan.link.name = LinkNameSpec::Exact(links::staged_link_name(&endpoint.id).parse()?);
+    // Leave the link down and unconfigured, because it must not send traffic from the host's namespace. The alias
+    // identifies the link even if its records are lost. dhcpcd brings up any link that it finds.
+    let alias = plan.link.alias.clone();
+    let ops = [Op::AddLink(plan.link), Op::SetAlias(alias), Op::Conceal(Concealment::Endpoint)];
+    let created = cx.kernel.apply(&Netns::Host, LinkTag::of(endpoint.id.as_str()), &ops).map_err(&failed)?;
+    Ok(created.map_or_else(|| links::staged_link_name(&endpoint.id), |link| link.name))
+}
+
+/// Makes the endpoint's link ready for the runtime to move, and returns its name.
 pub(super) fn stage_link(
     cx: &Context,
     managers: &Managers,
@@ -36,19 +59,7 @@ pub(super) fn stage_link(
     let segment = managers.overlay.ensure_segment(cx, network)?;
     let hold = hold::prepare_join(cx, managers, network, endpoint)?;
 
-    let name = match links::staged_link(cx, &endpoint.id).map_err(&failed)? {
-        Some(link) => link.name,
-        None => {
-            let mut plan = overlay::links::endpoint_plan(cx, network, endpoint, segment.as_ref());
-            plan.link.name = LinkNameSpec::Exact(links::staged_link_name(&endpoint.id).parse()?);
-            // Leave the link down and unconfigured, because it must not send traffic from the host's namespace. The
-            // alias identifies the link even if its records are lost. dhcpcd brings up any link that it finds.
-            let alias = plan.link.alias.clone();
-            let ops = [Op::AddLink(plan.link), Op::SetAlias(alias), Op::Conceal(Concealment::Endpoint)];
-            let created = cx.kernel.apply(&Netns::Host, tag, &ops).map_err(&failed)?;
-            created.map_or_else(|| links::staged_link_name(&endpoint.id), |link| link.name)
-        }
-    };
+    let name = ensure_link(cx, network, endpoint, segment.as_ref())?;
 
     if let Some(op) = hold {
         cx.kernel.apply(&Netns::Host, tag, &[op]).map_err(&failed)?;

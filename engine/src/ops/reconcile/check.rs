@@ -83,6 +83,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     for runtime in [Runtime::Docker, Runtime::Podman] {
         found.extend(FailedStarts::new(cx.intents.path(), runtime).findings());
     }
+    found.extend(cx.registry.lock().runtimes.findings.iter().cloned());
     found.extend(binding::check_plugin(cx));
     found.extend(naming::check_conflicts(cx));
 

@@ -39,6 +39,12 @@ trunkline capture --host host2 lan arp or icmp
 trunkline capture -w - web",
     ),
     (
+        "docker-relay",
+        r"
+# Serve Docker's plugins for a daemon that has its own socket
+trunkline docker-relay --socket /srv/trunkline/api.sock",
+    ),
+    (
         "dns",
         r"
 # Use a custom domain for container names

@@ -21,7 +21,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Cluster commands", &["cluster", "host"]),
     ("Inspection commands", &["endpoint", "address", "parent", "peers", "capture", "events"]),
     ("Containers without a runtime", &["run", "ps", "exec", "logs", "stop", "rm"]),
-    ("Setup and maintenance", &["install", "daemon", "dns", "store", "gc", "completions", "version", "bug-report"]),
+    (
+        "Setup and maintenance",
+        &["install", "daemon", "dns", "docker-relay", "store", "gc", "completions", "version", "bug-report"],
+    ),
 ];
 
 /// Clap cannot put subcommands under headings, so the root command passes its own list as `before-help`.

@@ -91,7 +91,7 @@ fn install(items: &[Item], root: &Root, args: &Args) -> Result<(), Error> {
         print_outcome(item, item.create(root)?)?;
     }
     if args.docker && root.has_live_units() {
-        systemd::start_docker_sockets()?;
+        systemd::start_relay()?;
     }
 
     for line in root.advice(args) {
@@ -105,7 +105,7 @@ fn uninstall(items: &[Item], root: &Root, args: &Args) -> Result<(), Error> {
         print_outcome(item, item.remove(root)?)?;
     }
     if args.docker && root.has_live_units() {
-        systemd::stop_docker_sockets()?;
+        systemd::stop_relay()?;
     }
     Ok(())
 }

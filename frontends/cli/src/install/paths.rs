@@ -18,18 +18,17 @@ const NETAVARK_FALLBACKS: [&str; 3] = ["/usr/libexec/netavark", "/usr/local/lib/
 /// repeat the default directories.
 const DROP_IN: &str = "/etc/containers/containers.conf.d/50-trunkline.conf";
 
-/// Directory of units that start together with the daemon. Enabling the sockets under `sockets.target` instead would
-/// start them only at boot, and Docker would lose them after a manual stop and start.
-const WANTS: &str = "/etc/systemd/system/trunkline.service.wants";
+/// The unit that serves Docker's plugin sockets.
+pub(super) const RELAY_UNIT: &str = "trunkline-docker.service";
+
+/// The directories of the units that start at boot and with the daemon. They match the unit's `WantedBy=`.
+const WANTS: [&str; 2] = ["/etc/systemd/system/multi-user.target.wants", "/etc/systemd/system/trunkline.service.wants"];
 
 /// Directory that Docker searches for plugin sockets.
 const SOCKETS: &str = "/run/docker/plugins";
 
-/// Network driver names registered with Docker and netavark.
+/// Network driver names registered with netavark.
 const DRIVERS: [&str; 3] = ["trunkline-macvlan", "trunkline-ipvlan", "trunkline-overlay"];
-
-/// IPAM driver name registered with Docker.
-const IPAM: &str = "trunkline";
 
 /// Root directory of the target system (`--root`).
 #[derive(Debug)]
@@ -119,26 +118,25 @@ impl Root {
         Ok(items)
     }
 
-    /// Returns the symlinks that enable the Docker socket units. Without the units, the daemon creates the sockets.
+    /// Returns the symlinks that enable the Docker relay's unit, if it is installed.
     pub(super) fn docker(&self) -> Vec<Item> {
-        socket_units().iter().filter_map(|unit| self.unit_link(unit)).collect()
+        let mut files = Installation::UNIT_DIRECTORIES.iter().map(|directory| Path::new(directory).join(RELAY_UNIT));
+        let Some(file) = files.rfind(|file| self.inside(file).is_file()) else { return Vec::new() };
+
+        let link = |directory| Item {
+            path: Path::new(directory).join(RELAY_UNIT),
+            content: Content::Link(file.clone()),
+            purpose: "Docker plugin",
+        };
+        WANTS.map(link).into()
     }
 
-    /// Returns the symlink that enables `unit`, if the unit is installed.
-    fn unit_link(&self, unit: &str) -> Option<Item> {
-        let file = Installation::UNIT_DIRECTORIES
-            .iter()
-            .map(|directory| Path::new(directory).join(unit))
-            .rfind(|file| self.inside(file).is_file())?;
-        Some(Item { path: Path::new(WANTS).join(unit), content: Content::Link(file), purpose: "Docker plugin socket" })
-    }
-
-    /// Returns whether the Docker socket units are installed.
+    /// Returns whether the Docker relay's unit is installed.
     fn has_units(&self) -> bool {
         !self.docker().is_empty()
     }
 
-    /// Returns whether the running systemd instance manages the Docker socket units.
+    /// Returns whether the running systemd instance manages the Docker relay.
     pub(super) fn has_live_units(&self) -> bool {
         self.directory == Path::new("/") && Path::new("/run/systemd/system").is_dir() && self.has_units()
     }
@@ -181,19 +179,6 @@ impl Root {
             }
         }
         conflicts
-    }
-}
-
-/// Returns the names of all Docker socket units.
-pub(super) fn socket_units() -> Vec<String> {
-    DRIVERS.into_iter().chain([IPAM]).map(socket_unit).collect()
-}
-
-/// Returns the name of the systemd socket unit for a Docker plugin.
-fn socket_unit(plugin: &str) -> String {
-    match plugin.strip_prefix("trunkline-") {
-        Some(driver) => format!("trunkline-docker-{driver}.socket"),
-        None => "trunkline-docker-ipam.socket".into(),
     }
 }
 

@@ -1,31 +1,21 @@
-//! Applies changes to the Docker socket units on the running system.
+//! Starts and stops the Docker relay's unit on the running system.
 
 use std::io;
 use std::process::Command;
 
-use super::paths;
+use super::paths::RELAY_UNIT;
 use crate::error::Error;
 use crate::output;
 
-/// Starts the enabled Docker plugin sockets, unless they are all listening already.
-pub(super) fn start_docker_sockets() -> Result<(), Error> {
+pub(super) fn start_relay() -> Result<(), Error> {
     systemctl(&["daemon-reload"])?;
-    if paths::socket_units().iter().all(|unit| systemctl(&["is-active", unit]).is_ok()) {
-        return Ok(());
-    }
-
-    // systemd cannot start a socket while its service is running, but a restart pulls in newly enabled sockets.
-    systemctl(&["restart", "trunkline.service"])?;
-    output::line("restarted trunkline.service")
+    systemctl(&["start", RELAY_UNIT])
 }
 
-/// Stops the Docker plugin sockets, which removes them from Docker's plugin directory.
-pub(super) fn stop_docker_sockets() -> Result<(), Error> {
+/// Stops the relay, which removes its sockets from Docker's plugin directory.
+pub(super) fn stop_relay() -> Result<(), Error> {
     systemctl(&["daemon-reload"])?;
-    for unit in paths::socket_units() {
-        systemctl(&["stop", &unit])?;
-    }
-    Ok(())
+    systemctl(&["stop", RELAY_UNIT])
 }
 
 fn systemctl(args: &[&str]) -> Result<(), Error> {

@@ -1,6 +1,6 @@
-//! `trunkline plugin`: the entry point of the Docker managed plugin, which supervises the daemon and the DNS server.
+//! `trunkline plugin`: the entry point of the Docker managed plugin, which supervises Trunkline's services.
 //!
-//! The plugin registers no driver. Docker only starts it before restoring containers, and the daemon then creates its
+//! The plugin registers no driver. Docker only starts it before restoring containers, and the relay then creates its
 //! usual sockets. `packaging/plugin` has the configuration and the root file system that this module expects.
 
 mod mounts;
@@ -40,16 +40,16 @@ pub(crate) fn run() -> Result<u8, Error> {
 
     // An invalid setting makes `docker plugin enable` fail. Other failures may be temporary, so they are retried.
     let flags = ::daemon::Flags { config: config.map(Into::into), ..Default::default() };
-    ::daemon::Config::load(&flags, None, |name| std::env::var(name).ok())?;
+    let settings = ::daemon::Config::load(&flags, None, |name| std::env::var(name).ok())?;
 
-    services(config)
+    services(config, &settings.socket)
         .and_then(supervise)
         .map_err(|source| Error::Process { operation: "run the plugin's services".into(), source })?;
     Ok(0)
 }
 
-/// Returns the commands of the daemon and the DNS server.
-fn services(config: Option<&Path>) -> io::Result<[Command; 2]> {
+/// Returns the commands of the relay, the daemon and the DNS server.
+fn services(config: Option<&Path>, socket: &Path) -> io::Result<[Command; 3]> {
     // Docker would record each line as an error, and stops reading while it restarts.
     let log_path = Path::new(Installation::PLUGIN_LOG);
     if let Some(directory) = log_path.parent() {
@@ -57,7 +57,10 @@ fn services(config: Option<&Path>) -> io::Result<[Command; 2]> {
     }
     let log = File::options().create(true).append(true).mode(0o600).open(log_path)?;
 
-    let mut daemon = service(&["daemon", "--docker-plugins", HOST_SOCKETS], &log)?;
+    let mut relay = service(&["docker-relay", "--docker-plugins", HOST_SOCKETS], &log)?;
+    relay.arg("--socket").arg(socket);
+
+    let mut daemon = service(&["daemon"], &log)?;
     if let Some(file) = config {
         daemon.env("TRUNKLINE_CONFIG", file);
     }
@@ -67,7 +70,7 @@ fn services(config: Option<&Path>) -> io::Result<[Command; 2]> {
     // The daemon's settings can include the store's credentials.
     let own = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"TRUNKLINE_DNS_"));
     dns.env_clear().envs(own).uid(DNS_ID).gid(DNS_ID);
-    Ok([daemon, dns])
+    Ok([relay, daemon, dns])
 }
 
 /// Returns a command that runs this binary and writes its output to `log`.
@@ -78,7 +81,7 @@ fn service(arguments: &[&str], log: &File) -> io::Result<Command> {
 }
 
 /// Starts the services, restarts any that exits, and stops them on SIGTERM or SIGINT.
-fn supervise(mut services: [Command; 2]) -> io::Result<()> {
+fn supervise(mut services: [Command; 3]) -> io::Result<()> {
     let is_stopping = Arc::new(AtomicBool::new(false));
     let (mut signals, sender) = UnixStream::pair()?;
     for signal in [SIGTERM, SIGINT] {

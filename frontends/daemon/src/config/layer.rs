@@ -75,8 +75,9 @@ pub struct Flags {
     /// The port defaults to 53 [env: TRUNKLINE_DNS_LISTEN]
     #[arg(long, value_name = "IP[:PORT]", num_args = 1.., value_delimiter = ',')]
     pub dns_listen: Option<Vec<String>>,
-    /// Directory in which to create the Docker plugin sockets, normally `/run/docker/plugins`. Not needed when systemd
-    /// provides the sockets [env: TRUNKLINE_DOCKER_PLUGINS]
+    /// Start `trunkline docker-relay` with its plugin sockets in this directory, normally `/run/docker/plugins`. The
+    /// relay keeps running when the daemon stops. Not needed with the packages, which run it as a service
+    /// [env: TRUNKLINE_DOCKER_PLUGINS]
     #[arg(long, value_name = "DIR")]
     pub docker_plugins: Option<PathBuf>,
     /// Path to the Docker API socket, or `none` to disable it. The daemon reads container and network names from it

@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
-use engine::{BoundNetwork, Caller, Engine, FailedStarts};
+use engine::{BoundNetwork, Caller, Engine, FailedStarts, UnjoinedEndpoint};
 use model::Runtime::Docker;
 use model::{Container, ErrorCode, Name};
 use parking_lot::Mutex;
@@ -27,6 +27,8 @@ pub(super) enum Message {
     DockerActive,
     /// A container could not be attached. Docker emits no event for that.
     AttachFailed,
+    /// Docker deleted an endpoint that its container may never have joined.
+    Unjoined(Box<UnjoinedEndpoint>),
     /// The event stream was opened. Earlier events were missed.
     Subscribed,
     Event(Event),
@@ -185,6 +187,12 @@ impl docker::Lookup for DockerNames {
 
     fn attach_failed(&self) {
         let _ = self.watcher.send(Message::AttachFailed);
+    }
+
+    fn deleting_endpoint(&self, endpoint: &str) {
+        if let Some(unjoined) = self.engine.unjoined_endpoint(endpoint) {
+            let _ = self.watcher.send(Message::Unjoined(Box::new(unjoined)));
+        }
     }
 
     fn network_created(&self) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::Container;
+use model::{Container, Timestamp};
 use serde::{Deserialize, Deserializer};
 
 /// Deserializes `null`, which Go writes for an empty map or list, as the default value.
@@ -77,6 +77,15 @@ impl ContainerDetails {
         }
     }
 
+    /// Returns when the container was started, if it is running.
+    pub(super) fn running_since(&self) -> Option<Timestamp> {
+        if !matches!(self.state.status.as_str(), "running" | "paused") {
+            return None;
+        }
+        let started: jiff::Timestamp = self.state.started_at.parse().ok()?;
+        u64::try_from(started.as_millisecond()).ok().map(Timestamp)
+    }
+
     /// Returns the error of the last start, if Docker should keep the container running but could not attach it.
     pub(super) fn attach_error(&self) -> Option<&str> {
         let ContainerState { status, error, .. } = &self.state;
@@ -84,7 +93,8 @@ impl ContainerDetails {
 
         let has_code = model::ErrorCode::ALL.iter().any(|code| error.contains(&format!(" [{code}]")));
         // Docker could not reach the plugin, or could not move its interface.
-        let fragments = ["plugin \"trunkline", "plugins/trunkline", "driver trunkline", "add interface tl"];
+        let fragments =
+            ["plugin \"trunkline", "plugins/trunkline", "driver trunkline", "Trunkline", "add interface tl"];
         let is_ours = has_code || fragments.iter().any(|fragment| error.contains(fragment));
         (should_run && is_stopped(status) && is_ours).then_some(error.as_str())
     }
@@ -104,6 +114,7 @@ pub(super) fn is_stopped(state: &str) -> bool {
 #[serde(default, rename_all = "PascalCase")]
 struct ContainerState {
     status: String,
+    started_at: String,
     /// Why the last start failed. Docker clears it when the container starts.
     error: String,
     #[serde(deserialize_with = "or_empty")]

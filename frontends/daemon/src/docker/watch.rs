@@ -1,4 +1,4 @@
-//! Keeps names, health and failed starts current by following Docker's events.
+//! Keeps names, health, failed starts and lost networks current by following Docker's events.
 //!
 //! With socket activation, connecting to Docker's socket starts Docker. The watcher therefore connects only after
 //! Docker has called the plugin, if it was running when the daemon started, or while it has endpoints without a name,
@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use model::ErrorCode;
 
 use crate::docker::directory::Directory;
+use crate::docker::lost::LostNetworks;
 use crate::docker::names::{DockerNames, Message};
 use crate::docker::objects::Event;
 use crate::docker::{client, objects};
@@ -32,10 +34,14 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn start(names: Arc<DockerNames>, messages: mpsc::Receiver<Message>) -> io::Result<Self> {
+    pub(super) fn start(
+        names: Arc<DockerNames>,
+        messages: mpsc::Receiver<Message>,
+        state_dir: &Path,
+    ) -> io::Result<Self> {
         let sender = names.watcher.clone();
-        let thread =
-            thread::Builder::new().name("docker-names".into()).spawn(move || Work::new(names).run(&messages))?;
+        let work = Work::new(names, state_dir);
+        let thread = thread::Builder::new().name("docker-names".into()).spawn(move || work.run(&messages))?;
         Ok(Self { messages: sender, thread: Some(thread) })
     }
 }
@@ -64,6 +70,7 @@ struct Work {
     /// The IDs of the containers to inspect.
     containers: BTreeSet<String>,
     directory: Directory,
+    lost: LostNetworks,
     /// When the last search for abandoned endpoints ran.
     last_sweep: Instant,
     /// The endpoints that Docker did not list in that search.
@@ -73,11 +80,13 @@ struct Work {
 }
 
 impl Work {
-    fn new(names: Arc<DockerNames>) -> Self {
+    fn new(names: Arc<DockerNames>, state_dir: &Path) -> Self {
+        let lost = LostNetworks::load(&names.engine, state_dir);
         // dockerd keeps `docker.pid` next to its socket while it runs.
         let is_running = names.client.socket.with_extension("pid").exists();
         let should_connect = !names.engine.bound_containers().is_empty()
             || !names.failed_starts.ids().is_empty()
+            || !lost.is_empty()
             || (is_running && !names.engine.bound_networks().is_empty());
 
         Self {
@@ -88,6 +97,7 @@ impl Work {
             should_list: false,
             containers: BTreeSet::new(),
             directory: Directory::default(),
+            lost,
             last_sweep: Instant::now(),
             unlisted: BTreeSet::new(),
             warned: false,
@@ -123,6 +133,10 @@ impl Work {
                     Message::AttachFailed => {
                         self.should_connect = self.stream.is_none();
                         self.should_list = true;
+                    }
+                    Message::Unjoined(endpoint) => {
+                        self.should_connect = self.stream.is_none();
+                        self.lost.suspect(*endpoint);
                     }
                     Message::Subscribed => {
                         self.is_subscribed = true;
@@ -163,6 +177,9 @@ impl Work {
             }
         }
         if let Err(error) = self.directory.update(&self.names.engine, &self.names.client) {
+            result = Err(error);
+        }
+        if let Err(error) = self.lost.update(&self.names.engine, &self.names.client) {
             result = Err(error);
         }
 
@@ -214,12 +231,14 @@ impl Work {
         self.names.engine.containers_missing(&removed);
 
         self.containers.extend(self.names.failed_starts.ids());
+        self.lost.queue_all();
         self.should_list = false;
         Ok(())
     }
 
     fn handle_event(&mut self, mut event: Event) {
         self.directory.handle_event(&event);
+        self.lost.handle_event(&event);
 
         let is_own_driver = event.actor.attributes.get("type").is_some_and(|driver| driver.starts_with("trunkline-"));
         // Health events have the form `health_status: STATUS`.
@@ -246,6 +265,7 @@ impl Work {
         self.stream = None;
         self.is_subscribed = false;
         self.directory.clear(&self.names.engine);
+        self.names.engine.set_runtime_findings(Vec::new());
         for id in &self.names.failed_starts.ids() {
             self.names.failed_starts.remove(id);
         }

@@ -30,9 +30,6 @@ impl Limits {
         connection_timeout: None,
     };
 
-    /// Limits for the Docker plugin sockets. The timeout is long because Docker reuses idle connections.
-    pub const DOCKER: Self = Self { request_timeout: Duration::from_secs(600), ..Self::API };
-
     /// Limits for the public socket, which any local user can open. A connection must outlast a viewer's `explain`.
     pub const PUBLIC: Self = Self {
         max_connections: 128,
