@@ -6,9 +6,13 @@
 //! Each interface therefore gets a table with only its default route, and rules select it by source address. They
 //! overrule the main table as little as possible, because the container may add routes to it, such as a VPN's. The
 //! kernel also applies the rules in its reverse path check (`fib_validate_source` in net/ipv4/fib_frontend.c).
+//!
+//! No rule can tell a tunnel's default route, or a deleted one, from that of a runtime's bridge. Only [`Traffic`] that
+//! looks like a reply therefore gets an interface's default route, and the container's own connections never do.
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 
 use ipnet::IpNet;
 use model::RouteSettings;
@@ -25,10 +29,63 @@ const FIRST_TABLE: u32 = 74_000;
 const LAN_CLIENT_PRIORITY: u32 = 32_760;
 const MAIN_TABLE_PRIORITY: u32 = 32_761;
 const OWN_TABLE_PRIORITY: u32 = 32_762;
+/// The priority of the kernel's rule for the main table.
+pub const KERNEL_PRIORITY: u32 = 32_766;
+/// Another program's rule with one of these priorities would be overruled. wg-quick gets them if it runs first.
+pub const OVERRULED_PRIORITIES: Range<u32> = LAN_CLIENT_PRIORITY..KERNEL_PRIORITY;
 
 /// The most interfaces, addresses of an interface, or LAN prefixes to plan for. A container or a router can add any
 /// number of them.
 pub const LIMIT: usize = 8;
+
+/// A kind of packet that a rule can match. The kernel presents an ICMP type and code as the destination port (`union
+/// flowi_uli` in include/net/flow.h).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub enum Traffic {
+    /// TCP from a port below those that the kernel gives to clients.
+    TcpServer,
+    /// UDP from a well-known port. Peer-to-peer programs send their own requests from higher ones.
+    UdpServer,
+    /// ICMP. The kernel routes its IPv4 replies without a type, so they cannot be matched more closely.
+    Icmp,
+    /// ICMP echo requests. Their rule has no table, and jumps to [`KERNEL_PRIORITY`].
+    EchoRequest,
+    /// ICMPv6 echo replies.
+    EchoReplyV6,
+}
+
+impl Traffic {
+    /// All kinds.
+    pub const ALL: [Self; 5] = [Self::TcpServer, Self::UdpServer, Self::Icmp, Self::EchoRequest, Self::EchoReplyV6];
+
+    /// Returns the IP protocol number.
+    pub fn protocol(self) -> u8 {
+        match self {
+            Self::TcpServer => 6,
+            Self::UdpServer => 17,
+            Self::Icmp | Self::EchoRequest => 1,
+            Self::EchoReplyV6 => 58,
+        }
+    }
+
+    /// Returns the end of the range of source ports, which starts at 1.
+    pub fn last_source_port(self) -> Option<u16> {
+        match self {
+            Self::TcpServer => Some(32_767),
+            Self::UdpServer => Some(1023),
+            Self::Icmp | Self::EchoRequest | Self::EchoReplyV6 => None,
+        }
+    }
+
+    /// Returns the destination port.
+    pub fn destination_port(self) -> Option<u16> {
+        match self {
+            Self::EchoRequest => Some(0x0800),
+            Self::EchoReplyV6 => Some(0x8100),
+            Self::TcpServer | Self::UdpServer | Self::Icmp => None,
+        }
+    }
+}
 
 /// A routing rule for the packets that a namespace itself sends (ip-rule(8)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
@@ -45,11 +102,25 @@ pub struct Rule {
     pub ignores_default: bool,
     /// The group of the interfaces whose routes to ignore (`suppress_ifgroup`).
     pub ignored_group: Option<u32>,
+    /// The packets to match, or `None` for all.
+    pub traffic: Option<Traffic>,
+    /// Whether this is another program's rule in [`OVERRULED_PRIORITIES`]. Only its priority and family are known.
+    pub is_foreign: bool,
 }
 
 impl Rule {
-    fn new(priority: u32, from: IpNet, table: u32) -> Self {
-        Self { priority, from, to: None, table, ignores_default: false, ignored_group: None }
+    /// Creates a rule that sends all packets from `from` to `table`.
+    pub fn new(priority: u32, from: IpNet, table: u32) -> Self {
+        Self {
+            priority,
+            from,
+            to: None,
+            table,
+            ignores_default: false,
+            ignored_group: None,
+            traffic: None,
+            is_foreign: false,
+        }
     }
 }
 
@@ -59,6 +130,18 @@ impl fmt::Display for Rule {
         write!(f, "priority {} from {}", self.priority, self.from)?;
         if let Some(to) = self.to {
             write!(f, " to {to}")?;
+        }
+        if let Some(traffic) = self.traffic {
+            write!(f, " ipproto {}", traffic.protocol())?;
+            if let Some(last) = traffic.last_source_port() {
+                write!(f, " sport 1-{last}")?;
+            }
+            if let Some(port) = traffic.destination_port() {
+                write!(f, " dport {port}")?;
+            }
+        }
+        if self.traffic == Some(Traffic::EchoRequest) {
+            return write!(f, " goto {KERNEL_PRIORITY}");
         }
         write!(f, " iif lo lookup {}", self.table)?;
         if self.ignores_default {
@@ -123,6 +206,9 @@ pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
     let mut desired = BTreeSet::new();
     for uplink in uplinks {
         for ipv6 in [false, true] {
+            if observed.iter().any(|rule| rule.is_foreign && rule.from.addr().is_ipv6() == ipv6) {
+                continue;
+            }
             let Some(default) = uplink.default_route(ipv6) else { continue };
             let index = uplink.link.info.index;
             let table = FIRST_TABLE.saturating_add(index);
@@ -137,7 +223,8 @@ pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
 
     // In this order, an interface's table never applies without the rules that limit it.
     ops.extend(desired.iter().filter(|rule| !observed.contains(rule)).copied().map(Op::AddRule));
-    ops.extend(observed.iter().rev().filter(|rule| !desired.contains(rule)).copied().map(Op::DelRule));
+    let obsolete = observed.iter().rev().filter(|rule| !rule.is_foreign && !desired.contains(rule));
+    ops.extend(obsolete.copied().map(Op::DelRule));
     ops
 }
 
@@ -166,11 +253,17 @@ fn rules(uplink: &Uplink<'_>, all: &[Uplink<'_>], table: u32, ipv6: bool) -> Vec
 
         let main = Rule::new(MAIN_TABLE_PRIORITY, from, MAIN_TABLE);
         rules.push(Rule { ignores_default: true, ..main });
-        // This keeps a default route that the container itself has set. A rule can ignore only one group.
+        // Replies follow a default route that the container has set in another group. A rule can ignore only one.
         if groups.len() == 1 {
             rules.push(Rule { ignored_group: groups.first().copied(), ..main });
         }
-        rules.push(Rule::new(OWN_TABLE_PRIORITY, from, table));
+        if !ipv6 {
+            rules.push(Rule { traffic: Some(Traffic::EchoRequest), ..Rule::new(MAIN_TABLE_PRIORITY, from, 0) });
+        }
+        let icmp = if ipv6 { Traffic::EchoReplyV6 } else { Traffic::Icmp };
+        for traffic in [Traffic::TcpServer, Traffic::UdpServer, icmp] {
+            rules.push(Rule { traffic: Some(traffic), ..Rule::new(OWN_TABLE_PRIORITY, from, table) });
+        }
     }
     rules
 }

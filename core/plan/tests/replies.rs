@@ -1,6 +1,8 @@
 //! Tests of the routing rules for a container on several networks.
 
-use trunkline_plan::replies::{self, Rule, Uplink};
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use trunkline_plan::replies::{self, Rule, Traffic, Uplink};
 use trunkline_plan::{Advertised, LinkInfo, ObservedKind, ObservedLink, Op, Route};
 
 fn link(index: u32, group: u32, address: &str) -> ObservedLink {
@@ -48,7 +50,7 @@ fn single_lan_needs_no_rules_and_loses_old_ones() {
     assert_eq!(replies::delta(&both[..1], &[]), []);
 
     let rules = added(&both);
-    assert_eq!(rules.len(), 7);
+    assert_eq!(rules.len(), 13);
     assert!(replies::delta(&both, &rules).iter().all(|op| matches!(op, Op::PutRoute(..))));
     assert_eq!(replies::delta(&both[..1], &rules), Vec::from_iter(rules.iter().rev().copied().map(Op::DelRule)));
 }
@@ -67,6 +69,34 @@ fn router_between_two_lans_still_reaches_both_directly() {
     let lan = link(2, 7, "192.168.1.5/24");
     let vlan = link(3, 9, "192.168.30.5/24");
     let rules = added(&[uplink(&lan, Some("192.168.1.1")), uplink(&vlan, Some("192.168.30.1"))]);
-    assert_eq!(rules.len(), 6);
+    assert_eq!(rules.len(), 12);
     assert!(rules.iter().all(|rule| rule.to.is_none()));
+}
+
+#[test]
+fn only_replies_get_the_default_route_of_an_interface() {
+    let lan = link(2, 7, "192.168.1.5/24");
+    let bridge = link(3, 0, "172.18.0.2/16");
+    let vlan = link(4, 9, "192.168.30.5/24");
+    let all =
+        [uplink(&lan, Some("192.168.1.1")), uplink(&bridge, Some("172.18.0.1")), uplink(&vlan, Some("192.168.30.1"))];
+    for uplinks in [&all[..2], &all[..]] {
+        let rules = added(uplinks);
+        let traffic: Vec<_> = rules.iter().filter(|rule| rule.table == 74_002).map(|rule| rule.traffic).collect();
+        assert_eq!(traffic, [Traffic::TcpServer, Traffic::UdpServer, Traffic::Icmp].map(Some));
+        let pings = "priority 32761 from 192.168.1.5/32 ipproto 1 dport 2048 goto 32766";
+        assert!(rules.iter().any(|rule| rule.to_string() == pings));
+    }
+}
+
+#[test]
+fn rules_of_a_vpn_that_started_first_are_not_overruled() {
+    let lan = link(2, 7, "192.168.1.5/24");
+    let bridge = link(3, 0, "172.18.0.2/16");
+    let both = [uplink(&lan, Some("192.168.1.1")), uplink(&bridge, Some("172.18.0.1"))];
+    let vpn = Rule { is_foreign: true, ..Rule::new(32_765, "0.0.0.0/0".parse().unwrap(), 0) };
+    assert_eq!(replies::delta(&both, &[vpn]), []);
+
+    let own = added(&both)[0];
+    assert_eq!(replies::delta(&both, &[own, vpn]), [Op::DelRule(own)]);
 }

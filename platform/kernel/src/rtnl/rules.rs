@@ -1,16 +1,16 @@
 //! Builds and parses rtnetlink messages for routing rules. Their protocol marks them as Trunkline's.
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use netlink_packet_core::Parseable;
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use plan::replies::Rule;
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
+use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
+use plan::replies::{KERNEL_PRIORITY, OVERRULED_PRIORITIES, Rule, Traffic};
 
 use super::exported::PROTOCOL;
 use super::socket::Socket;
 use crate::Error;
 
-/// Lists Trunkline's rules of both families.
+/// Lists Trunkline's rules of both families, and those of other programs that they would overrule.
 pub(super) fn list(socket: &mut Socket) -> Result<Vec<Rule>, Error> {
     match socket.dump(RouteNetlinkMessage::GetRule(RuleMessage::default()), read) {
         // The kernel was built without policy routing.
@@ -53,7 +53,39 @@ fn message(rule: &Rule) -> RuleMessage {
     if let Some(group) = rule.ignored_group {
         message.attributes.push(RuleAttribute::SuppressIfGroup(group));
     }
+    if let Some(traffic) = rule.traffic {
+        message.attributes.extend(selectors(traffic));
+    }
+    if rule.traffic == Some(Traffic::EchoRequest) {
+        // The reverse path check sees protocols and ports only if a rule with such a selector is not limited to `lo`
+        // (`fib_rule_requires_fldissect` in include/net/fib_rules.h).
+        message.attributes.retain(|attribute| !matches!(attribute, RuleAttribute::Iifname(_)));
+        message.header.action = RuleAction::Goto;
+        message.attributes.push(RuleAttribute::Goto(KERNEL_PRIORITY));
+    }
     message
+}
+
+fn selectors(traffic: Traffic) -> Vec<RuleAttribute> {
+    let mut attributes = vec![RuleAttribute::IpProtocol(IpProtocol::from(traffic.protocol()))];
+    if let Some(end) = traffic.last_source_port() {
+        attributes.push(RuleAttribute::SourcePortRange(RulePortRange { start: 1, end }));
+    }
+    if let Some(port) = traffic.destination_port() {
+        attributes.push(RuleAttribute::DestinationPortRange(RulePortRange { start: port, end: port }));
+    }
+    attributes
+}
+
+fn read_foreign(message: &RuleMessage) -> Option<Rule> {
+    let from = match message.header.family {
+        AddressFamily::Inet => IpNet::V4(Ipv4Net::default()),
+        AddressFamily::Inet6 => IpNet::V6(Ipv6Net::default()),
+        _ => return None,
+    };
+    let mut priorities = OVERRULED_PRIORITIES;
+    let priority = priorities.find(|priority| message.attributes.contains(&RuleAttribute::Priority(*priority)))?;
+    Some(Rule { is_foreign: true, ..Rule::new(priority, from, 0) })
 }
 
 fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
@@ -62,7 +94,7 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
     }
     let message = RuleMessage::parse(payload).ok()?;
     if !message.attributes.contains(&RuleAttribute::Protocol(PROTOCOL)) {
-        return None;
+        return read_foreign(&message);
     }
 
     let mut priority = 0;
@@ -82,5 +114,8 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
             _ => {}
         }
     }
-    Some(Rule { priority, from: from?, to, table: table?, ignores_default, ignored_group })
+    // An echo request's rule also has the selector of all ICMP, which comes earlier in the list.
+    let is_selected = |traffic: &Traffic| selectors(*traffic).iter().all(|one| message.attributes.contains(one));
+    let traffic = Traffic::ALL.into_iter().rfind(is_selected);
+    Some(Rule { to, ignores_default, ignored_group, traffic, ..Rule::new(priority, from?, table?) })
 }

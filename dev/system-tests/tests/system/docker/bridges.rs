@@ -31,6 +31,39 @@ fn start(node: &DockerHost<'_>, port: u16, [first, second]: [&str; 2], is_late: 
     Server { name, pid, port }
 }
 
+/// Checks the routes of connections that `server` makes from its LAN `address`, with a tunnel and with a kill switch.
+fn assert_tunnel_is_not_bypassed(lan: &DualStackLan, server: &Server, address: &str) {
+    let route = |query: &str| {
+        let script = format!("nsenter -t {} -n ip route get {query} 2>&1 || true", server.pid);
+        lan.host.run("sh", ["-c", script.as_str()]).unwrap().stdout
+    };
+    let assert_routes = |expected: &str| {
+        for flow in ["ipproto tcp sport 40000 dport 443", "ipproto udp sport 6881 dport 6881"] {
+            let found = route(&format!("203.0.113.1 from {address} {flow}"));
+            assert!(found.contains(expected), "{flow}: {found}");
+        }
+    };
+
+    // Like a tunnel, this link is in group 0 and has no peer outside the container.
+    server.run(lan, "ip link add tun0 up type bridge");
+    server.run(lan, "ip route replace default dev tun0");
+    assert_routes("dev tun0");
+    server.run(lan, "ip route del default");
+    assert_routes("unreachable");
+    server.run(lan, "ip route add 0.0.0.0/1 dev tun0");
+    server.run(lan, "ip route add 128.0.0.0/1 dev tun0");
+    assert_routes("dev tun0");
+
+    server.run(lan, "ip -6 route flush exact ::/0");
+    let found = route("2001:db8::1 ipproto tcp sport 40000 dport 443");
+    assert!(found.contains("unreachable"), "{found}");
+
+    // This is the priority that wg-quick gets if it runs first. The new address makes the daemon look again.
+    server.run(lan, "ip rule add priority 32765 not fwmark 51820 lookup 51820");
+    server.run(lan, "ip address add 10.99.0.2/32 dev tun0");
+    until!(!server.run(lan, "ip rule").contains("iif lo"));
+}
+
 #[test]
 fn container_answers_on_every_address_and_published_port() {
     let lan = DualStackLan::new();
@@ -61,6 +94,7 @@ fn container_answers_on_every_address_and_published_port() {
     let address = node.docker("inspect -f {{.NetworkSettings.Networks.lan.IPAddress}} lan-backend");
     server.run(&lan, "ip route replace default via 192.168.1.20");
     assert!(server.run(&lan, &format!("ip route get 203.0.113.1 from {address}")).contains("via 192.168.1.20"));
+    assert_tunnel_is_not_bypassed(&lan, server, &address);
 
     for (network, server) in [("lan", &servers[1]), ("proxy", &servers[2])] {
         node.docker(&format!("network disconnect {network} {}", server.name));
