@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kernel::LanInterface;
 use model::view::Finding;
-use model::{Driver, Endpoint, FindingCode, MacAddr, MacvlanMode, Network, Problem};
+use model::{Driver, Endpoint, EndpointId, FindingCode, MacAddr, MacvlanMode, Network, Problem};
 
 use crate::context::Context;
 use crate::host::lan;
@@ -17,6 +17,10 @@ use crate::messages::events::EventKind;
 use crate::registry::runtime_networks;
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_millis(100);
+/// Minimum interval between conflict reports for one endpoint.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a reported conflict is remembered, so that it is not reported again.
+const REPORT_RETENTION: Duration = Duration::from_secs(3600);
 
 impl ProbeManager {
     /// Emits an event for each new address conflict, but at most one per endpoint and minute.
@@ -41,7 +45,7 @@ impl ProbeManager {
         let examined = if review.repeat { candidates } else { record_suspects(cx, lan, review, candidates) };
 
         for (endpoint, problem) in self.conflicts(cx, network, &examined) {
-            if lan.mark_reported(&endpoint.id, &problem.reason) {
+            if self.mark_reported(&endpoint.id, &problem.reason) {
                 let attributes = problem.into_attributes();
                 cx.events.emit(
                     EventKind::ENDPOINT_CONFLICT,
@@ -51,6 +55,19 @@ impl ProbeManager {
                 );
             }
         }
+    }
+
+    /// Marks a conflict as reported. Returns `false` if it already was, or if `endpoint` had another one recently.
+    fn mark_reported(&self, endpoint: &EndpointId, conflict: &str) -> bool {
+        let mut reported = self.reported.lock();
+        reported.retain(|_, (_, at)| at.elapsed() < REPORT_RETENTION);
+
+        let is_new =
+            reported.get(endpoint).is_none_or(|(last, at)| last != conflict && at.elapsed() >= REPORT_INTERVAL);
+        if is_new {
+            reported.insert(endpoint.clone(), (conflict.to_owned(), Instant::now()));
+        }
+        is_new
     }
 
     /// Probes the addresses of `endpoints` and returns a problem for each one that another device also uses.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use kernel::{AddressOwner, LanInterface, LanProber};
-use model::{EndpointId, MacAddr, Network};
+use model::{MacAddr, Network};
 use parking_lot::{Mutex, MutexGuard};
 use plan::LinkInfo;
 
@@ -30,10 +30,6 @@ const MAX_SENDERS: usize = 4096;
 /// Maximum number of devices that one probe tests for proxy ARP, and that a listener remembers as proxies.
 const MAX_PROXY_TESTS: usize = 4;
 const MAX_PROXIES: usize = 256;
-/// Minimum interval between conflict reports for one endpoint.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a reported conflict is remembered, so that it is not reported again.
-const REPORT_RETENTION: Duration = Duration::from_secs(3600);
 /// Minimum interval between log messages about addresses that are in use.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of probes to send between socket reads. The receive buffer holds only about 200 frames.
@@ -80,8 +76,6 @@ struct State {
     senders: Replies,
     /// The external senders that were observed using an endpoint's address.
     suspects: Replies,
-    /// The latest conflict that was reported for each endpoint, and when.
-    reported: BTreeMap<EndpointId, (String, Instant)>,
     last_logged: Option<Instant>,
     /// The number of networks on the parent, as of the last review.
     networks: usize,
@@ -114,7 +108,6 @@ impl LanListener {
             repeat_at: vec![now + STP_REPROBE_DELAY],
             senders: Replies::new(),
             suspects: Replies::new(),
-            reported: BTreeMap::new(),
             last_logged: None,
             networks: 1,
         };
@@ -211,17 +204,6 @@ impl LanListener {
         state.suspects.insert(sender)
     }
 
-    /// Marks a conflict as reported. Returns `false` if it already was, or if `endpoint` had another one recently.
-    pub(crate) fn mark_reported(&self, endpoint: &EndpointId, conflict: &str) -> bool {
-        let reported = &mut self.state.lock().reported;
-        let is_new =
-            reported.get(endpoint).is_none_or(|(last, at)| last != conflict && at.elapsed() >= REPORT_INTERVAL);
-        if is_new {
-            reported.insert(endpoint.clone(), (conflict.to_owned(), Instant::now()));
-        }
-        is_new
-    }
-
     /// Returns `true` at most once per [`LOG_INTERVAL`], so that forged replies cannot flood the log.
     pub(crate) fn may_log(&self) -> bool {
         let mut state = self.state.lock();
@@ -242,7 +224,6 @@ impl LanListener {
         }
 
         state.addresses.retain(|_, status| !matches!(status, Status::Released(at, _) if *at + RELEASE_GRACE <= now));
-        state.reported.retain(|_, (_, at)| now < *at + REPORT_RETENTION);
         Review { idle: state.last_used + LINGER <= now, repeat, senders: std::mem::take(&mut state.senders) }
     }
 

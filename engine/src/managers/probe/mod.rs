@@ -8,6 +8,12 @@ mod lan;
 mod listen;
 mod listeners;
 
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use model::EndpointId;
+use parking_lot::Mutex;
+
 use crate::managers::probe::lan::LanListener;
 use crate::managers::probe::listeners::Listeners;
 
@@ -15,6 +21,8 @@ use crate::managers::probe::listeners::Listeners;
 #[derive(Default)]
 pub(crate) struct ProbeManager {
     listeners: Listeners,
+    /// The latest conflict that was reported for each endpoint, and when. A listener ends with its parent's carrier.
+    reported: Mutex<BTreeMap<EndpointId, (String, Instant)>>,
 }
 
 impl ProbeManager {
