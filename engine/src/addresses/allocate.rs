@@ -165,8 +165,8 @@ pub(crate) fn claim(
     if network.settings.driver.traits().has_own_mac {
         let mac = request
             .mac
-            .or_else(|| restored_mac(registry, network, &interface, previous?))
-            .or_else(|| derived_mac(registry, network, &interface));
+            .or_else(|| derived_mac(registry, network, &interface))
+            .or_else(|| restored_mac(registry, network, &interface, previous?));
         interface.mac = Some(mac.unwrap_or_else(|| MacAddr::from_entropy(random)));
     }
     Ok(interface)
@@ -183,7 +183,7 @@ fn derived_mac(registry: &Registry, network: &Network, interface: &EndpointInter
     request::mac_holder(registry, network, mac).is_none().then_some(mac)
 }
 
-/// Returns the container's `previous` MAC address. It may be derived from an IP address, so those must all match.
+/// Returns the container's `previous` MAC address, if it has the same IP addresses again.
 fn restored_mac(
     registry: &Registry,
     network: &Network,
@@ -193,7 +193,10 @@ fn restored_mac(
     if !previous.addresses.iter().all(|old| interface.addresses().any(|new| new.addr() == *old)) {
         return None;
     }
-    previous::previous_mac(registry, network, previous)
+
+    // An earlier network of the same name may have had another `mac` option.
+    let derived = interface.addr.map(|address| MacAddr::from_ipv4(address.addr()));
+    previous::previous_mac(registry, network, previous).filter(|mac| Some(*mac) != derived)
 }
 
 fn claim_each(
