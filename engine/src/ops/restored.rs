@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::BufReader;
 
 use kernel::Netns;
-use model::{Endpoint, EndpointId, Network};
+use model::{Endpoint, EndpointId, HostId, Network};
 use plan::LinkTag;
 use store::Txn;
 
@@ -18,7 +18,7 @@ use crate::host::{netns, persist};
 use crate::managers::set::Managers;
 use crate::ops::endpoint::detach;
 use crate::registry::network_record;
-use crate::schema::{access, validate};
+use crate::schema::{access, host_addresses, validate};
 use crate::{Error, schema};
 
 /// The name of the copy in the runtime directory. It has the format of [`store::transfer`].
@@ -40,7 +40,7 @@ pub(crate) fn adopt_running_endpoints(cx: &Context) -> Result<(), Error> {
     let Ok(file) = File::open(cx.config.run_dir.join(STORE_COPY)) else { return Ok(()) };
     let Ok(copy) = store::transfer::read(BufReader::new(file)) else { return Ok(()) };
     let (entries, _) = cx.local.list("").map_err(Error::store("list", "the store"))?;
-    let stored: Records = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
+    let mut stored: Records = entries.into_iter().map(|entry| (entry.key, entry.value)).collect();
 
     let mut missing = endpoints(&copy);
     missing.retain(|(_, endpoint)| {
@@ -54,7 +54,7 @@ pub(crate) fn adopt_running_endpoints(cx: &Context) -> Result<(), Error> {
     let running = running_tags(cx)?;
     let recorded = endpoints(&stored);
     for (_, endpoint) in missing.iter().filter(|(_, endpoint)| running.contains(&tag(&endpoint.id))) {
-        let Some(network) = usable_network(&stored, &copy, endpoint) else { continue };
+        let Some(network) = usable_network(&stored, &copy, endpoint, &cx.this_host.id) else { continue };
         let outdated: Vec<&Endpoint> = recorded
             .iter()
             .filter(|(its_network, other)| conflicts((&network, endpoint), (its_network, other)))
@@ -65,9 +65,13 @@ pub(crate) fn adopt_running_endpoints(cx: &Context) -> Result<(), Error> {
         }
 
         let name = endpoint.display_name();
-        let txn = adoption(&stored, &copy, &network, endpoint, &outdated);
+        let displaced = displaced_host_access(&stored, &network, endpoint, &cx.this_host.id);
+        let txn = adoption(&stored, &copy, &network, endpoint, &outdated, &displaced);
         match access::commit_to(&*cx.local, "restore the record of container", &name, txn) {
-            Ok(()) => tracing::info!(endpoint = %name, "restored the record of a running container"),
+            Ok(()) => {
+                stored.retain(|key, _| !displaced.contains(key));
+                tracing::info!(endpoint = %name, "restored the record of a running container");
+            }
             // The interface is then treated like any other that has no record.
             Err(error) => tracing::warn!(%error, "failed to adopt a running container"),
         }
@@ -119,16 +123,29 @@ fn network_of(records: &Records, endpoint: &Endpoint) -> Option<Network> {
 }
 
 /// Returns the stored network of `endpoint`, if the store has everything else that the endpoint depends on.
-fn usable_network(stored: &Records, copy: &Records, endpoint: &Endpoint) -> Option<Network> {
+fn usable_network(stored: &Records, copy: &Records, endpoint: &Endpoint, host: &HostId) -> Option<Network> {
     let network = network_of(stored, endpoint)?;
     let has_subnets = endpoint.ep_iface.addresses().all(|address| network.subnet_of(address.addr()).is_some());
     let sandbox = endpoint.attachment.sandbox.as_ref();
     let has_sandbox = sandbox.is_none_or(|id| stored.contains_key(&format!("{}{id}/", schema::SANDBOXES)));
 
-    // A claim with another value has another kind of owner, such as the host itself.
-    let is_other_claim = |key: &String| stored.get(key).is_some_and(|claim| copy.get(key) != Some(claim));
+    // A claim with another value has another kind of owner. Only this host's own address gives way.
+    let own = host_addresses::owner(&network.id, host);
+    let is_other_claim =
+        |key: &String| stored.get(key).is_some_and(|claim| *claim != own && copy.get(key) != Some(claim));
     let is_claimed = schema::claim_keys(&network, endpoint).iter().any(is_other_claim);
     if has_subnets && has_sandbox && !is_claimed { Some(network) } else { None }
+}
+
+/// Returns the keys of the host's host-access record and claims, if it claims an address that `endpoint` uses.
+fn displaced_host_access(stored: &Records, network: &Network, endpoint: &Endpoint, host: &HostId) -> Vec<String> {
+    let own = host_addresses::owner(&network.id, host);
+    if !schema::claim_keys(network, endpoint).iter().any(|key| stored.get(key) == Some(&own)) {
+        return Vec::new();
+    }
+
+    let claims = stored.iter().filter(|(key, value)| key.starts_with(schema::CLAIMS) && **value == own);
+    claims.map(|(key, _)| key.clone()).chain([host_addresses::key(&network.id, host)]).collect()
 }
 
 /// Returns whether two different endpoints have a name or an address that only one can have.
@@ -144,8 +161,16 @@ fn conflicts((a_network, a): (&Network, &Endpoint), (b_network, b): (&Network, &
             || (a.owner.is_some() && a.owner == b.owner && a.network == b.network))
 }
 
-/// Builds the transaction that replaces the records of the `outdated` endpoints with those of `endpoint`.
-fn adoption(stored: &Records, copy: &Records, network: &Network, endpoint: &Endpoint, outdated: &[&Endpoint]) -> Txn {
+/// Builds the transaction that replaces the records of the `outdated` endpoints with those of `endpoint`, and
+/// deletes the `displaced` keys.
+fn adoption(
+    stored: &Records,
+    copy: &Records,
+    network: &Network,
+    endpoint: &Endpoint,
+    outdated: &[&Endpoint],
+    displaced: &[String],
+) -> Txn {
     let claims = schema::claim_keys(network, endpoint);
     let mut txn = Txn::new();
     let mut written = BTreeSet::new();
@@ -157,7 +182,8 @@ fn adoption(stored: &Records, copy: &Records, network: &Network, endpoint: &Endp
     }
 
     for (key, value) in stored {
-        if !written.contains(key) && outdated.iter().any(|other| belongs_to(key, value, &other.id)) {
+        let is_obsolete = displaced.contains(key) || outdated.iter().any(|other| belongs_to(key, value, &other.id));
+        if is_obsolete && !written.contains(key) {
             txn = txn.delete(key);
         }
     }

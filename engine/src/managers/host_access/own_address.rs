@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::host::addresses;
 use crate::managers::host_access::lan::{self, Lan};
 use crate::managers::host_access::{self, HostAccessManager, link};
-use crate::registry::Registry;
+use crate::registry::{Registry, runtime_networks};
 use crate::{Error, schema};
 
 /// The name of the auxiliary address that the host takes. In a cluster, `host-NAME` is for the host called NAME.
@@ -70,13 +70,19 @@ pub(crate) fn pooled_families(cx: &Context, network: &Network) -> Result<Vec<Fam
 }
 
 /// Returns a few addresses from the start of the network's ranges for which no container is expected back.
+///
+/// Docker's own IPAM driver counts upward, so the range that follows the subnet's last addresses is searched downward.
 fn lowest_free_addresses(registry: &Registry, network: &Network, family: Family) -> Vec<IpAddr> {
     if family == Family::V4 && network.settings.dhcp {
         return Vec::new();
     }
 
     let ranges = choice::family_ranges(registry, network, family);
-    let all = ranges.iter().flat_map(|range| std::iter::successors(Some(range.first()), |last| next_in(range, *last)));
+    let all = ranges.iter().enumerate().flat_map(|(index, range)| {
+        let is_downward = index > 0 && runtime_networks::uses_docker_ipam(network);
+        let start = if is_downward { range.last() } else { range.first() };
+        std::iter::successors(Some(start), move |last| next_in(range, *last, is_downward))
+    });
     let is_free = |address: &IpAddr| {
         registry.addresses.allocator.is_allocatable(&network.name, *address)
             && registry.ledger().is_free(&schema::claim_key(network, *address))
@@ -84,10 +90,11 @@ fn lowest_free_addresses(registry: &Registry, network: &Network, family: Family)
     all.take(MAX_SCANNED).filter(is_free).take(MAX_CANDIDATES).collect()
 }
 
-fn next_in(range: &AddressRange, address: IpAddr) -> Option<IpAddr> {
+fn next_in(range: &AddressRange, address: IpAddr, is_downward: bool) -> Option<IpAddr> {
+    let step: i8 = if is_downward { -1 } else { 1 };
     let next: IpAddr = match address {
-        IpAddr::V4(address) => Ipv4Addr::from_bits(address.to_bits().checked_add(1)?).into(),
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits().checked_add(1)?).into(),
+        IpAddr::V4(address) => Ipv4Addr::from_bits(address.to_bits().checked_add_signed(i32::from(step))?).into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits().checked_add_signed(i128::from(step))?).into(),
     };
     range.contains(&next).then_some(next)
 }
