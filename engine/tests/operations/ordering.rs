@@ -23,7 +23,9 @@ fn macvlan_attach_performs_only_expected_calls() {
     let commits = fixture.process.store.steps();
     fixture.process.take_calls();
     fixture.connect("n", "a", EndpointSpec::default()).unwrap();
-    assert_eq!(fixture.process.take_calls(), ["namespace", "apply", "watch_sandbox", "announce"]);
+    // The last two look for a network of the runtime's own, whose replies would need routing rules.
+    let expected = ["namespace", "apply", "watch_sandbox", "announce", "observe", "routing_rules"];
+    assert_eq!(fixture.process.take_calls(), expected);
     let log = fixture.process.store.log().split_off(commits);
     assert_eq!(log.len(), 1, "{log:?}");
     assert!(log[0].starts_with("submit put endpoint/"), "{log:?}");
@@ -70,7 +72,7 @@ fn links(host: &TestHost, sandbox: &str) -> Vec<plan::ObservedLink> {
 /// A detach must not release an address while its link exists, no matter which kernel step fails.
 #[test]
 fn address_is_released_only_after_link_is_deleted() {
-    for shared in [false, true] {
+    for (shared, uses_gc) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut failed = 0;
         for step in 1.. {
             let fixture = if shared { TestEngine::shared() } else { TestEngine::new() };
@@ -90,16 +92,18 @@ fn address_is_released_only_after_link_is_deleted() {
             if link_exists {
                 failed += 1;
                 assert!(claimed || !shared, "step {step}: claim released while the link exists");
-                assert!(
-                    fixture.connect("n", "b", requested()).is_err(),
-                    "shared {shared}, step {step}: address reallocated"
-                );
-                // `gc` completes the failed detach.
+            }
+
+            // Both `gc` and the next request for an address complete a failed detach.
+            if link_exists && uses_gc {
                 fixture.engine.gc(false).unwrap();
                 assert!(fixture.links_in(&a).is_empty());
             }
-            assert!(fixture.process.claims().is_empty());
+            if !link_exists || uses_gc {
+                assert!(fixture.process.claims().is_empty());
+            }
             fixture.connect("n", "b", requested()).unwrap();
+            assert!(fixture.links_in(&a).is_empty(), "shared {shared}, step {step}: address reallocated");
             if past_last_step {
                 break;
             }

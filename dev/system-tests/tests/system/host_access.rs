@@ -204,7 +204,8 @@ fn host_is_not_a_router_in_either_direction() {
         let mut daemon = daemon;
         daemon.kill9().unwrap();
         sh(host, "nft flush ruleset");
-        until!(leaks() == [true; 3]);
+        // An internal overlay also filters destinations in its own namespace.
+        until!(leaks() == [internal.is_empty(), internal.is_empty(), true]);
     }
 }
 

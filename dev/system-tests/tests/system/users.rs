@@ -71,7 +71,8 @@ fn open_to_others(directory: &Path) -> Vec<String> {
     for entry in fs::read_dir(directory).unwrap().flatten() {
         let path = entry.path();
         let file = entry.path().symlink_metadata().unwrap();
-        if file.file_type().is_socket() {
+        // Any client of the sockets reads the heartbeat, which has only the daemon's process ID and start time.
+        if file.file_type().is_socket() || path.ends_with("trunkline.sock.heartbeat") {
             continue;
         }
         if file.permissions().mode() & 0o077 != 0 {
