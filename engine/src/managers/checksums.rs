@@ -199,9 +199,16 @@ mod tests {
         let network = host.network("overlay", "n", &[]);
         let path = host.kernel.add_namespace(Path::new("/run/netns/a")).path;
 
-        let request = ConnectRequest { target: Target::Path(path.clone()), endpoint: Default::default(), define: None };
+        let request = ConnectRequest { target: Target::Path(path), endpoint: Default::default(), define: None };
         assert_eq!(host.engine.connect("n", &request).unwrap_err().code(), ErrorCode::Unsupported);
-        let joined = host.engine.join_endpoint(&host.attach_docker(&network), &path);
-        assert_eq!(joined.err().map(|error| error.code()), Some(ErrorCode::Unsupported));
+
+        // Docker 29 would remove the network from the container if this failed only in `Join`.
+        let id = "d".repeat(64);
+        let spec = model::NetworkSpec { driver: "overlay".into(), ..Default::default() };
+        let binding = crate::RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
+        host.engine.bind_network(&binding).unwrap();
+        let created = host.engine.create_endpoint(&id, &id, &crate::RuntimeEndpoint::default());
+        assert_eq!(created.unwrap_err().code(), ErrorCode::Unsupported);
+        assert!(host.engine.endpoints().is_empty());
     }
 }

@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 
 use crate::service;
 
-/// How long the main thread may sleep without a break while it starts or stops an engine. All of its waits are shorter.
+/// How long the main thread may sleep or spin while it starts or stops an engine. All of its waits are shorter.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// How long the units that are ordered after the daemon, such as Docker, wait for it to be ready.
 const MAX_BOOT_DELAY: Duration = Duration::from_secs(5);
@@ -89,7 +89,7 @@ struct Pulse {
     has_watchdog: bool,
     /// When to tell systemd that the daemon is ready, unless that has been done.
     ready_at: Option<Instant>,
-    /// The main thread's context switches, as /proc last showed them.
+    /// The main thread's voluntary context switches, as /proc last showed them.
     switches: String,
     last_activity: Instant,
 }
@@ -127,7 +127,8 @@ impl Pulse {
 
         // Without /proc, nothing shows that the daemon is hung.
         let Ok(status) = fs::read_to_string("/proc/self/status") else { return true };
-        let switches: String = status.lines().filter(|line| line.contains("ctxt_switches")).collect();
+        // A thread that spins is preempted too, so only voluntary switches count.
+        let switches: String = status.lines().filter(|line| line.starts_with("voluntary_ctxt_switches")).collect();
         if switches != self.switches || is_any_thread_waiting_for_io() {
             self.switches = switches;
             self.last_activity = Instant::now();

@@ -111,7 +111,7 @@ pub(crate) fn create_endpoint(
         lease::cancel(cx, managers, network, address.addr().into());
     }
     let attached = attached?;
-    create_link_early(cx, managers, &owner)?;
+    prepare_for_join(cx, managers, &owner)?;
 
     let mut interface = EndpointInterface { mac: attached.mac, ..EndpointInterface::default() };
     for address in attached.addresses {
@@ -123,19 +123,23 @@ pub(crate) fn create_endpoint(
     Ok(interface)
 }
 
-/// Creates the link of a new endpoint on a parent interface, or deletes the endpoint if the kernel refuses.
+/// Creates a new endpoint's overlay namespace or its link on a parent interface, or deletes the endpoint if that fails.
 ///
-/// The parent may have a smaller MTU by now, or be in exclusive use. Docker 29 survives such an error here, but if
-/// `Join` fails, it removes the network from the container.
-fn create_link_early(cx: &Context, managers: &Managers, owner: &Owner) -> Result<(), Error> {
+/// The kernel may lack a module, a UDP port may be taken, or the parent may have a smaller MTU by now. Docker 29
+/// survives such an error here, but if `Join` fails, it removes the network from the container.
+fn prepare_for_join(cx: &Context, managers: &Managers, owner: &Owner) -> Result<(), Error> {
     let Some(id) = find_by_owner(cx, owner).map(|endpoint| endpoint.id) else { return Ok(()) };
     let _guard = cx.locks.endpoint(&id);
     let Some((network, endpoint, _)) = persist::find_handoff(cx, &id) else { return Ok(()) };
-    if network.settings.driver.is_overlay() || network.settings.guards(&endpoint.container) {
-        return Ok(());
-    }
+    let prepared = if network.settings.driver.is_overlay() {
+        managers.overlay.ensure_segment(cx, &network).map(drop)
+    } else if network.settings.guards(&endpoint.container) {
+        Ok(())
+    } else {
+        link::ensure_link(cx, &network, &endpoint, None).map(drop)
+    };
 
-    let Err(error) = link::ensure_link(cx, &network, &endpoint, None) else { return Ok(()) };
+    let Err(error) = prepared else { return Ok(()) };
     if let Err(undo) = detach::detach(cx, managers, &id) {
         tracing::warn!(endpoint = %endpoint.display_name(), error = %undo, "failed to remove an unusable endpoint");
     }

@@ -34,6 +34,10 @@ pub(super) fn ensure_link(
 ) -> Result<String, Error> {
     let failed = Error::kernel("attach to network", &network.name);
     if let Some(link) = links::staged_link(cx, &endpoint.id).map_err(&failed)? {
+        // A wrong MTU does less harm than a failed `Join`.
+        if let Err(error) = refresh_mtu(cx, network, endpoint, &link) {
+            tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to update the MTU");
+        }
         return Ok(link.name);
     }
 
@@ -45,6 +49,25 @@ pub(super) fn ensure_link(
     let ops = [Op::AddLink(plan.link), Op::SetAlias(alias), Op::Conceal(Concealment::Endpoint)];
     let created = cx.kernel.apply(&Netns::Host, LinkTag::of(endpoint.id.as_str()), &ops).map_err(&failed)?;
     Ok(created.map_or_else(|| links::staged_link_name(&endpoint.id), |link| link.name))
+}
+
+/// Gives a link from `CreateEndpoint` the network's current MTU, because updates skip links that are on the host.
+fn refresh_mtu(cx: &Context, network: &Network, endpoint: &Endpoint, link: &LinkInfo) -> Result<(), kernel::Error> {
+    if network.settings.driver.is_overlay() || network.settings.guards(&endpoint.container) {
+        return Ok(());
+    }
+
+    let planned = plan::endpoint(network, endpoint).link;
+    let parent_mtu = match &network.parent {
+        Some(parent) => cx.kernel.host_link(parent)?.map(|parent| parent.mtu),
+        None => None,
+    };
+    if let Some(mtu) = planned.mtu.or(parent_mtu)
+        && mtu != link.mtu
+    {
+        cx.kernel.apply(&Netns::Host, planned.tag, &[Op::SetMtu(mtu)])?;
+    }
+    Ok(())
 }
 
 /// Makes the endpoint's link ready for the runtime to move, and returns its name.
@@ -438,6 +461,27 @@ mod tests {
         registry.runtimes.put_handoff(Handoff { stage, since: model::Timestamp(0), ..handoff });
         drop(registry);
         host
+    }
+
+    #[test]
+    fn overlay_namespace_exists_from_the_creation_of_an_endpoint_until_its_deletion() {
+        let host = TestHost::new();
+        let endpoint = host.attach_docker(&host.network("overlay", "n", &[]));
+        assert_eq!(host.namespaces(), 1);
+        host.engine.delete_endpoint(&endpoint).unwrap();
+        assert_eq!(host.namespaces(), 0);
+    }
+
+    #[test]
+    fn join_corrects_an_outdated_mtu() {
+        let host = TestHost::new();
+        let cx = &host.engine.cx;
+        let endpoint = host.attach_docker(&host.network("macvlan", "n", &[("parent", "eth0"), ("mtu", "1400")]));
+        let id = cx.registry.lock().runtimes.handoffs.keys().next().unwrap().clone();
+        cx.kernel.apply(&Netns::Host, LinkTag::of(id.as_str()), &[Op::SetMtu(1300)]).unwrap();
+
+        host.engine.join_endpoint(&endpoint, Path::new("/run/netns/absent")).unwrap();
+        assert_eq!(links::staged_link(cx, &id).unwrap().unwrap().mtu, 1400);
     }
 
     /// Docker starts its containers long before the first audit.

@@ -177,7 +177,7 @@ fn update_endpoint(
     let mut is_final = true;
     if let Some((_, _, handoff)) = persist::find_handoff(cx, id) {
         match handoff.stage {
-            // The next `Join` call reads the new settings.
+            // The next `Join` call reads the new settings, and corrects the MTU of an existing link.
             Stage::Reserved | Stage::Returned => return Ok(true),
             Stage::Staged => return Ok(false),
             Stage::Live => is_final = system::now().0.abs_diff(handoff.since.0) > HANDOFF_SETUP_MS,

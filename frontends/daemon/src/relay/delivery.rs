@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -41,6 +41,8 @@ pub(super) struct Progress {
     pub(super) was_sent: bool,
     /// Whether the current daemon is working on it.
     pub(super) is_in_daemon: bool,
+    /// When the call was last sent.
+    pub(super) sent_at: Option<Instant>,
     /// Why the last attempt failed.
     pub(super) obstacle: Option<String>,
 }
@@ -67,7 +69,8 @@ impl Delivery {
         let path = format!("{}/{plugin}{method}", crate::docker::ROUTE);
         for _ in 0..MAX_LOSSES {
             let mut daemon = self.await_daemon().await;
-            *self.progress.lock() = Progress { was_sent: true, is_in_daemon: true, obstacle: None };
+            let sent_at = Some(Instant::now());
+            *self.progress.lock() = Progress { was_sent: true, is_in_daemon: true, sent_at, obstacle: None };
             match exchange(&mut daemon, Method::POST, &path, body.clone()).await {
                 Ok(reply) => return Some(reply),
                 Err(error) => tracing::warn!(plugin, method, %error, "lost the connection to the daemon; will retry"),

@@ -20,23 +20,25 @@ use crate::relay::delivery::{Call, Delivery, POLL_INTERVAL, Reply};
 
 /// How long a notification waits for a daemon that is not working on it. While it boots, Docker sends its notifications
 /// one by one before it starts any container. Only the first one waits, so this is all that other containers lose.
-const NOTIFICATION_PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const NOTIFICATION_PATIENCE: Duration = Duration::from_secs(3);
 /// How long a notification waits for a daemon that is working on it.
-const NOTIFICATION_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const NOTIFICATION_LIMIT: Duration = Duration::from_secs(30);
 /// How long a request waits without a heartbeat. It holds up only its own container, and at boot Docker's API.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(8);
 /// The same, for a request that is critical or that a daemon has received. This outlasts systemd's watchdog.
 const IN_FLIGHT_PATIENCE: Duration = Duration::from_secs(45);
+/// How long a request waits to be sent, even with a heartbeat. A daemon that polls forever while it starts has one too.
+const STARTUP_LIMIT: Duration = Duration::from_secs(300);
 
 /// The state that all plugins share.
 pub(super) struct Relay {
     /// The daemon's API socket.
     socket: PathBuf,
-    backlog: Backlog,
+    backlog: Arc<Backlog>,
     outage: Mutex<Option<Outage>>,
 }
 
-/// The time from a request that was refused for silence until the daemon answers again.
+/// The time from a request that was refused until the daemon answers again.
 ///
 /// Docker connects the containers of a network one by one, so a wait for each of them would add up.
 struct Outage {
@@ -44,6 +46,8 @@ struct Outage {
     heartbeat: Monitor,
     /// That request, which keeps trying to reach the daemon but is never sent.
     probe: Arc<Delivery>,
+    /// Whether a request has reached [`STARTUP_LIMIT`], after which the heartbeat no longer counts.
+    is_stalled: bool,
 }
 
 impl Relay {
@@ -51,11 +55,11 @@ impl Relay {
     pub(super) fn start(socket: &Path, state_dir: &Path) -> Arc<Self> {
         let relay = Arc::new(Self {
             socket: socket.into(),
-            backlog: Backlog::load(state_dir, socket),
+            backlog: Arc::new(Backlog::load(state_dir, socket)),
             outage: Mutex::default(),
         });
-        let shared = Arc::clone(&relay);
-        tokio::spawn(async move { shared.backlog.deliver().await });
+        tokio::spawn(Arc::clone(&relay.backlog).deliver());
+        tokio::spawn(Arc::clone(&relay.backlog).sync_changes());
         relay
     }
 
@@ -142,8 +146,9 @@ impl Relay {
         Err(reason)
     }
 
-    /// Waits until the daemon has been silent for too long, and returns what is wrong with it.
+    /// Waits until the daemon has been silent or starting for too long, and returns what is wrong with it.
     async fn request_overdue(self: &Arc<Self>, delivery: &Arc<Delivery>, is_critical: bool) -> String {
+        let start = Instant::now();
         let mut heartbeat = Monitor::new(&self.socket);
         loop {
             let is_in_flight = is_critical || delivery.progress().was_sent;
@@ -152,8 +157,9 @@ impl Relay {
             }
 
             let patience = if is_in_flight { IN_FLIGHT_PATIENCE } else { REQUEST_PATIENCE };
-            if heartbeat.silence() >= patience {
-                let outage = Outage { heartbeat, probe: Arc::clone(delivery) };
+            let is_stalled = !delivery.progress().was_sent && start.elapsed() >= STARTUP_LIMIT;
+            if is_stalled || heartbeat.silence() >= patience {
+                let outage = Outage { heartbeat, probe: Arc::clone(delivery), is_stalled };
                 let reason = self.describe(&outage);
                 self.begin_outage(outage);
                 return reason;
@@ -166,12 +172,13 @@ impl Relay {
     fn known_outage(&self) -> Option<String> {
         let mut guard = self.outage.lock();
         let outage = guard.as_mut()?;
-        (outage.heartbeat.silence() >= REQUEST_PATIENCE).then(|| self.describe(outage))
+        (outage.is_stalled || outage.heartbeat.silence() >= REQUEST_PATIENCE).then(|| self.describe(outage))
     }
 
     fn begin_outage(self: &Arc<Self>, outage: Outage) {
         let mut current = self.outage.lock();
-        if current.is_some() {
+        if let Some(known) = current.as_mut() {
+            known.is_stalled |= outage.is_stalled;
             return;
         }
 

@@ -39,8 +39,9 @@ pub fn open_or_recover(path: &Path) -> Result<Redb, Error> {
     };
     tracing::error!(store = %path.display(), reason = damage, "the store is damaged");
 
-    let snapshot = read_snapshot(path);
-    let kept = replace(path, snapshot.as_ref().map(|(_, entries)| entries))?;
+    let mut skipped = Vec::new();
+    let snapshot = read_snapshot(path, &mut skipped);
+    let kept = replace(path, snapshot.as_ref().map(|(_, entries)| entries), &skipped)?;
     let kept = kept.display();
     match snapshot {
         Some((snapshot, _)) => {
@@ -60,14 +61,17 @@ fn is_missing(path: &Path) -> bool {
     fs::symlink_metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }
 
-/// Returns the path and the entries of the latest usable snapshot.
-fn read_snapshot(store: &Path) -> Option<(PathBuf, Entries)> {
+/// Returns the path and the entries of the latest usable snapshot. Adds the newer, unusable ones to `skipped`.
+fn read_snapshot(store: &Path, skipped: &mut Vec<PathBuf>) -> Option<(PathBuf, Entries)> {
     for name in [LATEST, PREVIOUS] {
         let path = super::directory(store).join(name);
         let file = File::open(&path).map_err(|error| file::open_error(&path, &error));
         match file.and_then(|file| transfer::read(BufReader::new(file))) {
             Ok(entries) => return Some((path, entries)),
             Err(error) => tracing::warn!(snapshot = %path.display(), %error, "skipping an unusable snapshot"),
+        }
+        if !is_missing(&path) {
+            skipped.push(path);
         }
     }
     None
@@ -76,7 +80,7 @@ fn read_snapshot(store: &Path) -> Option<(PathBuf, Entries)> {
 /// Puts a new store with `entries` at `path`, and returns where the damaged file is now.
 ///
 /// The new store is complete before it gets its name, so the next start repeats an interrupted recovery.
-fn replace(path: &Path, entries: Option<&Entries>) -> Result<PathBuf, Error> {
+fn replace(path: &Path, entries: Option<&Entries>, skipped: &[PathBuf]) -> Result<PathBuf, Error> {
     let failed = |error: io::Error| file::open_error(path, &error);
     // A symbolic link keeps pointing to the store.
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
@@ -87,6 +91,13 @@ fn replace(path: &Path, entries: Option<&Entries>) -> Result<PathBuf, Error> {
     if let Err(error) = create(&temporary, entries) {
         let _ = fs::remove_file(&temporary);
         return Err(error);
+    }
+
+    // A snapshot that could not be read may be intact, and those of the new store would overwrite it.
+    for snapshot in skipped {
+        let kept = set_aside(snapshot).map_err(|error| file::open_error(snapshot, &error))?;
+        file::sync_directory(&kept).map_err(failed)?;
+        tracing::warn!(file = %kept.display(), "kept an unusable snapshot");
     }
 
     let kept = set_aside(&target).map_err(failed)?;

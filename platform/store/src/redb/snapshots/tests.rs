@@ -57,6 +57,8 @@ fn damaged_snapshots_are_skipped() {
         fs::write(directory(&path).join(snapshot), "{").unwrap();
         fs::write(&path, "").unwrap();
         assert_eq!(keys(&open_or_recover(&path).unwrap()), expected);
+        let kept = directory(&path).join(format!("{snapshot}.damaged-1"));
+        assert_eq!(fs::read_to_string(kept).unwrap(), "{");
     }
 }
 
