@@ -114,7 +114,7 @@ impl HostAccessManager {
         self.claim_addresses(cx, network, &wanted, &lan.own)
     }
 
-    /// Returns the addresses to try first: those that the user has named, the `previous` ones, and the lowest free ones.
+    /// Returns the addresses to try first: those that the user named, the `previous` ones, and the lowest free ones.
     pub(super) fn preferred_addresses(
         &self,
         cx: &Context,

@@ -4,8 +4,8 @@
 //!
 //! Docker adds such an interface after `Join`, and again whenever a container leaves its last network with a gateway.
 //! It does not call the plugin in between, and the daemon may be down. While a container lacks its port, every new port
-//! of the bridge is therefore held until it has arrived in a sandbox, which shows whose it is. That includes a container
-//! whose gateway is on another network, and all isolated ones. Otherwise, Swarm's containers need no daemon.
+//! of the bridge is therefore held until it has arrived in a sandbox, which shows whose it is. The hold also lasts
+//! while a container is isolated, or has another gateway. Otherwise, Swarm's containers need no daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

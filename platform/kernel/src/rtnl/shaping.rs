@@ -132,8 +132,11 @@ fn put_device(
         observe::disable_checksum_offload(socket, name).map_err(|error| error.with_op(op()))?;
     }
 
-    // dhcpcd would give the device a link-local address and a route. A dormant one still takes redirected frames.
-    socket.request(links::set_dormant(index), 0).map_err(|error| error.with_op(op()))?;
+    // dhcpcd would give a shared device a link-local address and a route. A dormant one still takes redirected frames.
+    // A device with a bucket may be a marker's port, which a bridge disables while it is dormant.
+    if bucket.is_none() {
+        socket.request(links::set_dormant(index), 0).map_err(|error| error.with_op(op()))?;
+    }
     socket.request(links::set_up(index), 0).map_err(|error| error.with_op(op()))?;
     Ok(index)
 }
