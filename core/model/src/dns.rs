@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::mdns::{self, MdnsEndpoint};
 use crate::{EndpointId, NamespaceId, Resolver};
 
 /// The DNS server's link-local address (RFC 3927), which is the same on every network and host.
@@ -78,6 +79,9 @@ pub struct DnsEndpoint {
     /// Whether the endpoint is hidden from the host and its LAN.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hidden: bool,
+    /// The endpoint's `.local` names, if its network publishes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mdns: Option<MdnsEndpoint>,
     /// Details that only the endpoint's own host has, or `None` for an endpoint on another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local: Option<LocalDnsEndpoint>,
@@ -99,6 +103,7 @@ impl DnsEndpoint {
             sandbox: None,
             restricted: Vec::new(),
             hidden: false,
+            mdns: None,
             local: None,
         }
     }
@@ -196,6 +201,12 @@ pub struct DnsListener {
 }
 
 impl DnsListener {
+    /// Returns whether this is a network's listener for multicast DNS. Instead of UDP and TCP sockets, it has a packet
+    /// socket, and a Unix socket over which the daemon relays the frames of the host's own responder.
+    pub fn is_mdns(&self) -> bool {
+        self.network.is_some() && self.address.ip() == mdns::GROUP_IPV4
+    }
+
     /// Returns whether devices that are not endpoints can reach this network listener. On an IPv4 LAN, the kernel
     /// drops their packets, but IPv6 has no reverse path filter.
     pub fn is_open_to_lan(&self) -> bool {

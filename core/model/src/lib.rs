@@ -26,6 +26,7 @@ mod lease6;
 mod link;
 pub mod lookup;
 mod mac;
+pub mod mdns;
 mod name;
 mod network;
 pub mod option;

@@ -65,6 +65,9 @@ pub struct Settings {
     /// Whether endpoints use the Trunkline DNS server (`-o dns`). False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dns: bool,
+    /// Whether endpoints have `.local` names, and resolve those of the LAN (`-o mdns`). False if omitted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mdns: bool,
     /// Whether an endpoint may take a requested IP or MAC address from an endpoint on a failed host. False if omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failover: bool,

@@ -196,6 +196,7 @@ impl NetworkSpec {
         // VRRP and the announcements of a floating IP must reach every host.
         let has_floating_ips = !floating_ips.is_empty();
         let dhcp = given.flag(option::DHCP)?;
+        let mdns = given.flag(option::MDNS)?;
 
         Ok(Settings {
             driver,
@@ -210,7 +211,8 @@ impl NetworkSpec {
             probe: given.flag(option::PROBE)?,
             dhcp,
             dhcp_client: dhcp::settings(dhcp, given)?,
-            dns: given.optional_flag(option::DNS)?.unwrap_or(driver.has_stored_peers()),
+            dns: given.optional_flag(option::DNS)?.unwrap_or(mdns || driver.has_stored_peers()),
+            mdns,
             failover: given.flag(option::FAILOVER)?,
             floating_ips,
             routers: overlay::routers(given)?,
@@ -349,15 +351,22 @@ fn check_export_routes(settings: &Settings, parent: &Parent) -> Result<(), Error
     Err(Error::Options(format!("option export_routes requires {needed}")))
 }
 
-/// Rejects the `dns` option if endpoints cannot reach the DNS server or their addresses would be unknown.
+/// Rejects the `dns` and `mdns` options if endpoints cannot reach the DNS server or their addresses would be unknown.
 ///
 /// The server listens on a sibling interface on a LAN, and on the gateway addresses in an overlay.
 fn check_dns(settings: &Settings, parent: &Parent, subnets: &[Subnet]) -> Result<(), Error> {
+    let option = if settings.mdns { "mdns" } else { "dns" };
+    let reject = |reason: &str| Err(Error::Options(format!("option {option} requires {reason}")));
+    if settings.mdns && !settings.dns {
+        return reject("the DNS server; hint: remove dns=false, or set mdns=false");
+    }
+    if settings.mdns && settings.driver.is_routed() {
+        return reject("ipvlan_mode=l2 because the l3 and l3s modes do not carry multicast");
+    }
     if !settings.dns || settings.driver.has_stored_peers() {
         return Ok(());
     }
 
-    let reject = |reason: &str| Err(Error::Options(format!("option dns requires {reason}")));
     match settings.driver {
         Driver::Macvlan { mode: MacvlanMode::Bridge } | Driver::Ipvlan { flag: IpvlanFlag::Bridge, .. } => {
             let automatic = settings.dhcp || (subnets.is_empty() && *parent == Parent::None);

@@ -102,6 +102,13 @@ impl NetworkUpdate {
             self.options.keys().chain(&self.remove_options).map(|key| option::canonical_key(key)).collect();
         network.options.retain(|key, _| !changed.contains(option::canonical_key(key)));
         network.options.extend(self.options.clone());
+
+        // Running containers depend on the DNS server, so it stays when the option that implied it changes.
+        let is_implied = network.settings.mdns && !network.options.contains_key(option::DNS.key);
+        let keeps_mdns = network.options.get(option::MDNS.key).is_some_and(|value| value == "true");
+        if is_implied && !keeps_mdns && changed.contains(option::MDNS.key) && !changed.contains(option::DNS.key) {
+            network.options.insert(option::DNS.key.into(), "true".into());
+        }
         Ok(())
     }
 

@@ -287,6 +287,7 @@ pub(crate) mod tests {
             name: "c1".into(),
             aliases: Vec::new(),
             labels: Default::default(),
+            mdns_names: Vec::new(),
             identity_unknown: false,
             not_ready: false,
             container: model::Container::default(),

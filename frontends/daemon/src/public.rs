@@ -172,6 +172,7 @@ impl Redact for EndpointView {
             id: self.id,
             name: self.name,
             aliases: self.aliases,
+            mdns_names: self.mdns_names,
             container: model::Container { id: None, ..self.container },
             labels: model::Labels::default(),
             identity_unknown: self.identity_unknown,

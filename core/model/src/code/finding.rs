@@ -101,6 +101,9 @@ codes! {
         DnsNameConflict = "dns_name_conflict",
             "A container's alias is also the name of another container on the network.",
             "Change the alias or rename the other container.";
+        MdnsLookupFailed = "mdns_lookup_failed",
+            "A container's `.local` name does not resolve to its address.",
+            "Restart the `trunkline-dns` service.";
 
         // Endpoints and interfaces
         InterfaceMissing = "interface_missing",
@@ -372,6 +375,9 @@ codes! {
         HostAccessShadowed = "host_access_shadowed",
             "Warning: the host reaches a container through a macvlan interface of your own instead of `host_access`.",
             "Run the command in the hint, and remove that interface from the host's configuration.";
+        MdnsNameConflict = "mdns_name_conflict",
+            "Warning: a device or another project has a container's `.local` name.",
+            "Give the container another hostname or alias. It gets the name as soon as that is free.";
         OptionIgnored = "option_ignored",
             "Warning: one of the network's options has no effect.",
             "Remove the option from the network's definition.";

@@ -126,7 +126,11 @@ options! {
 
     /// Let containers resolve each other by name through the Trunkline DNS server
     DNS = declaration::option("dns", ALL, Boolean, Live)
-        .default_note("true for overlays without `remote` or `group`, and false for other networks");
+        .default_note("true with `mdns` and for overlays without `remote` or `group`, and otherwise false");
+
+    /// Publish each container's service name, hostname and aliases as `NAME.local` with multicast DNS, and let
+    /// containers resolve the LAN's `.local` names. Implies `dns`. An internal network publishes nothing
+    MDNS = declaration::option("mdns", LAN, Boolean, Live);
 
     /// Let a container take its static IP or MAC address from a container on a failed host. Containers cannot start on
     /// such a network while the shared store is unreachable

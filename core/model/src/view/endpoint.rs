@@ -23,6 +23,10 @@ pub struct EndpointView {
     /// Additional DNS names, such as the container name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
+    /// The multicast DNS names that the endpoint holds, such as `jellyfin.local`, with the best one for a URL first.
+    /// Reported only by the endpoint's own host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mdns_names: Vec<String>,
     /// ID and names of the container, as reported by its runtime.
     #[serde(default, skip_serializing_if = "Container::is_empty")]
     pub container: Container,

@@ -70,6 +70,7 @@ fn endpoint() -> EndpointView {
         name: "c".into(),
         aliases: Vec::new(),
         labels: Default::default(),
+        mdns_names: Vec::new(),
         identity_unknown: false,
         not_ready: false,
         container: model::Container::default(),

@@ -63,6 +63,7 @@ impl DnsManager {
             sandbox,
             restricted: restricted_names(endpoint),
             hidden: is_internal(network) || !network.settings.dns || !trust::is_accepted(registry, network),
+            mdns: None,
             local: is_local.then(|| self.local_record(registry, network, endpoint, observed.others)),
         })
     }

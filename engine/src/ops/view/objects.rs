@@ -253,6 +253,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         id: endpoint.id.clone(),
         name: endpoint.display_name(),
         aliases: endpoint.aliases.iter().map(ToString::to_string).collect(),
+        mdns_names: Vec::new(),
         container: Container { id: container_id, ..endpoint.container.clone() },
         labels: endpoint.options.labels.clone(),
         identity_unknown: !endpoint.is_identified(),

@@ -1,0 +1,130 @@
+//! The `.local` names of endpoints, which the DNS server publishes with multicast DNS (RFC 6762).
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::{Endpoint, EndpointId, Labels, MacAddr, Name, Timestamp};
+
+/// The UDP port of multicast DNS.
+pub const PORT: u16 = 5353;
+
+/// The IPv4 group of multicast DNS.
+pub const GROUP_IPV4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
+
+/// The IPv6 group of multicast DNS.
+pub const GROUP_IPV6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
+
+/// The suffix of all multicast DNS names.
+pub const SUFFIX: &str = ".local";
+
+/// The length of the longest label, in bytes (RFC 1035 section 2.3.4).
+const MAX_LABEL_BYTES: usize = 63;
+
+/// The lengths of a container's short and full ID, which runtimes use as its default hostname.
+const ID_LENGTHS: [usize; 2] = [12, 64];
+
+const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+const COMPOSE_SERVICE: &str = "com.docker.compose.service";
+
+/// What the DNS server needs to publish an endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MdnsEndpoint {
+    /// The names that the endpoint should have, from [`names`].
+    pub names: Vec<MdnsName>,
+    /// The endpoint's MAC address, unless it shares the parent interface's.
+    pub mac: Option<MacAddr>,
+    /// The subnets of the endpoint's addresses.
+    pub subnets: Vec<IpNet>,
+    /// Creation time. The oldest endpoint gets a name that is free.
+    pub created: Timestamp,
+}
+
+/// A name that an endpoint should have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MdnsName {
+    /// The name in lowercase, without [`SUFFIX`].
+    pub label: String,
+    /// Identifies the project. Endpoints share a name if this is equal, and compete for it otherwise.
+    pub owner: String,
+}
+
+/// The DNS server's report on the names of a local endpoint. Names that it is still probing are in neither list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MdnsStatus {
+    /// Endpoint ID.
+    pub endpoint: EndpointId,
+    /// The labels that the endpoint holds, in the order of [`MdnsEndpoint::names`].
+    pub held: Vec<String>,
+    /// The labels that others hold, each with an address of the holder.
+    pub conflicts: Vec<(String, IpAddr)>,
+}
+
+/// Returns the names that `endpoint` should have: its Compose service, hostname, aliases and container name.
+pub fn names(endpoint: &Endpoint) -> Vec<MdnsName> {
+    // Without its project, the container could share a name with another project's.
+    if !endpoint.is_identified() {
+        return Vec::new();
+    }
+
+    let container = &endpoint.container;
+    let own_name = if endpoint.owner.is_some() { container.name.as_ref() } else { Some(&endpoint.name) };
+    let (service, mut aliases): (Vec<&Name>, Vec<&Name>) =
+        endpoint.aliases.iter().partition(|alias| is_service(endpoint, alias.as_str()));
+    aliases.retain(|alias| Some(*alias) != own_name);
+
+    let mut names: Vec<MdnsName> = Vec::new();
+    for name in service.into_iter().chain(&container.hostname).chain(aliases.iter().copied()).chain(own_name) {
+        let Some(label) = label_of(name.as_str()) else { continue };
+        if names.iter().all(|known| known.label != label) {
+            names.push(MdnsName { label, owner: owner(endpoint, aliases.contains(&name)) });
+        }
+    }
+    names
+}
+
+/// Returns whether `name` is the Compose service of `endpoint`.
+pub fn is_service(endpoint: &Endpoint, name: &str) -> bool {
+    endpoint.options.labels.get(COMPOSE_SERVICE).is_some_and(|service| service.eq_ignore_ascii_case(name))
+}
+
+/// Converts a name to a label. Returns `None` for a name in another domain, and for a container ID.
+pub fn label_of(name: &str) -> Option<String> {
+    let name = name.to_ascii_lowercase();
+    let label = name.strip_suffix(SUFFIX).unwrap_or(&name);
+
+    let is_id = ID_LENGTHS.contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_id || label.is_empty() || label.len() > MAX_LABEL_BYTES || label.contains('.') || label == "localhost" {
+        return None;
+    }
+    Some(label.to_owned())
+}
+
+/// Returns [`MdnsName::owner`]. Outside of projects, containers share only aliases, as they do in Docker's DNS.
+fn owner(endpoint: &Endpoint, is_alias: bool) -> String {
+    let labels = &endpoint.options.labels;
+    let namespace = endpoint.container.namespace.as_ref().map_or("", Name::as_str);
+    let kind = if endpoint.container.rootless { "user" } else { "namespace" };
+
+    match labels.get(COMPOSE_PROJECT) {
+        Some(project) if !project.starts_with(Labels::FROM_IMAGE) => format!("{kind}/{namespace}/project/{project}"),
+        _ if is_alias && labels.get(Labels::UNKNOWN).is_none() => format!("{kind}/{namespace}/alias"),
+        _ => format!("{kind}/{namespace}/container/{}", endpoint.display_name()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_single_labels_that_are_not_ids_are_published() {
+        for (name, label) in [("Web_1", "web_1"), ("nas.LOCAL", "nas"), ("cafe", "cafe")] {
+            assert_eq!(label_of(name).as_deref(), Some(label));
+        }
+        for name in ["0123456789ab", "web.example.com", ".local", "localhost", &"x".repeat(64)] {
+            assert_eq!(label_of(name), None, "{name}");
+        }
+    }
+}
