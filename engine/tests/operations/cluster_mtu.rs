@@ -1,8 +1,9 @@
-//! Tests warnings about a host whose underlay MTU is smaller than that of the other hosts.
+//! Tests warnings and errors about a host whose underlay MTU is smaller than that of the other hosts.
 
-use model::FindingCode;
+use model::{ErrorCode, FindingCode};
 use testkit::until;
 
+use crate::assert_error;
 use crate::fixture::cluster::Cluster;
 use crate::fixture::spec;
 
@@ -41,4 +42,23 @@ fn mtu_mismatch_is_reported_until_fixed() {
     b.kernel.change_host_link("eth0", |link| link.mtu = 1500);
     until("the other hosts observe the MTU", || known(1500));
     assert_eq!((degraded(), a.findings(), warnings_on(c)), (vec![], vec![], vec![]));
+}
+
+#[test]
+fn ipv6_is_rejected_where_the_underlay_leaves_less_than_1280_bytes() {
+    let cluster = Cluster::new(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    b.kernel.change_host_link("eth0", |link| link.mtu = 1280);
+    until!(a.engine().hosts().iter().any(|host| host.underlay_mtu == Some(1280)));
+    let dual_stack = spec("overlay", "n", &["10.9.0.0/24", "fd00:9::/64"], &[]);
+    let details = ["IPv6", "1230"];
+
+    assert_error(&b.engine().plan_network(&dual_stack).unwrap_err(), ErrorCode::InvalidOption, &details);
+    assert_error(&b.engine().create_network(&dual_stack).unwrap_err(), ErrorCode::InvalidOption, &details);
+
+    // Another host can create it, and does not suggest an MTU that IPv6 rules out.
+    let warnings = a.engine().create_network(&dual_stack).unwrap().warnings;
+    assert!(matches!(&warnings[..], [warning] if warning.contains("without IPv6")), "{warnings:?}");
+    cluster.await_network("n");
+    assert_error(&b.attach("n", "c0").unwrap_err(), ErrorCode::InvalidOption, &details);
 }

@@ -3,12 +3,18 @@
 use std::collections::BTreeSet;
 
 use model::view::Finding;
-use model::{Driver, FindingCode, HostId, Network};
+use model::{Driver, FindingCode, HostId, Network, Subnet};
 
+use crate::Error;
 use crate::context::Context;
 use crate::host::addresses::VXLAN_PORT;
 use crate::managers::overlay::OverlayManager;
 use crate::registry::Registry;
+
+/// Returns whether `mtu` bytes are enough for the IP versions of `network`. IPv6 needs 1280 (RFC 8200 section 5).
+fn is_mtu_usable(network: &Network, mtu: u32) -> bool {
+    mtu >= 1280 || !network.subnets.iter().any(Subnet::is_ipv6)
+}
 
 /// Returns a warning for each host whose registered underlay MTU is too small for `network`.
 ///
@@ -34,10 +40,13 @@ pub(crate) fn mtu_warnings(registry: &Registry, local_host: &HostId, network: &N
     for host in too_small {
         let name = &host.name;
         let remote_mtu = host.underlay_mtu;
+        let hint = if is_mtu_usable(network, fits) {
+            format!("run `trunkline network update -o mtu={fits} {}`, or raise the MTU on {name}", network.name)
+        } else {
+            format!("raise the MTU on {name}, or recreate the overlay without IPv6 and with an MTU of {fits}")
+        };
         warnings.push(format!(
-            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: run \
-             `trunkline network update -o mtu={fits} {}`, or raise the MTU on {name}",
-            network.name
+            "host {name} has an underlay MTU of {remote_mtu}, but this overlay needs {sent}; hint: {hint}"
         ));
     }
     warnings
@@ -61,6 +70,24 @@ pub(crate) fn mtu_findings(cx: &Context) -> Vec<Finding> {
 }
 
 impl OverlayManager {
+    /// Fails if `network` is an overlay with IPv6, and this host's underlay leaves too small an MTU for that.
+    pub(crate) fn require_usable_mtu(&self, cx: &Context, network: &Network) -> Result<(), Error> {
+        if !network.settings.driver.is_overlay() {
+            return Ok(());
+        }
+        let mtu = self.mtu(cx, network);
+        if is_mtu_usable(network, mtu) {
+            return Ok(());
+        }
+
+        let message = format!(
+            "overlay {} has IPv6, which requires an MTU of at least 1280, but this host's underlay leaves only {mtu}; \
+             hint: create the overlay without IPv6, or raise the MTU of the interface that connects the hosts",
+            network.name
+        );
+        Err(model::Error::Options(message).into())
+    }
+
     /// Reports if local containers may need more neighbor entries than the host-wide kernel limit.
     ///
     /// Exceeding the limit causes intermittent packet loss that only the kernel log explains.

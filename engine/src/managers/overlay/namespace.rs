@@ -62,6 +62,9 @@ impl OverlayManager {
         // A failed lookup does not prove that the namespace of running containers is gone.
         let is_found = cx.kernel.namespace(&path).is_ok();
         let existed = is_found || !cx.registry.lock().ready_endpoints(&network.id).is_empty();
+        if !existed {
+            self.require_usable_mtu(cx, network)?;
+        }
         if !is_found {
             cx.nftables.forget(&Owner::Overlay(network.id.clone()));
         }

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use kernel::{LinkRef, Netns};
 use model::view::Finding;
 use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Problem, Stage};
-use plan::{Concealment, LinkInfo, LinkNameSpec, LinkTag, ObservedKind, Op, Route};
+use plan::{Concealment, LinkInfo, LinkNameSpec, LinkTag, ObservedKind, ObservedLink, Op, Route};
 
 use crate::Error;
 use crate::context::Context;
@@ -312,6 +312,7 @@ fn reconcile_live(
     };
 
     cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
+    let lowered = lower_overlay_mtu(cx, managers, network, endpoint, &link);
     let configured = hold::configure_moved_link(cx, managers, network, endpoint, &link.info, Duration::ZERO);
     let repaired = managers.run_all(|manager| manager.reconcile_endpoint(cx, network, endpoint));
     if !network.settings.driver.is_overlay()
@@ -319,7 +320,28 @@ fn reconcile_live(
     {
         tracing::warn!(endpoint = %endpoint.display_name(), %error, "failed to record the interface");
     }
-    configured.and(repaired).map_err(findings::repair_failed)
+    lowered.and(configured).and(repaired).map_err(findings::repair_failed)
+}
+
+/// Lowers the MTU of a container's interface to its overlay's, which shrinks if the host moves to another underlay.
+fn lower_overlay_mtu(
+    cx: &Context,
+    managers: &Managers,
+    network: &Network,
+    endpoint: &Endpoint,
+    link: &ObservedLink,
+) -> Result<(), Error> {
+    let Some(segment) = managers.overlay.segment_of(network) else { return Ok(()) };
+    let plan = overlay::links::endpoint_plan(cx, network, endpoint, Some(&segment));
+    let ops = plan::restore(&plan, Some(link));
+    if ops.is_empty() {
+        return Ok(());
+    }
+
+    let failed = Error::kernel("lower the MTU of container", endpoint.display_name());
+    cx.kernel.apply(&netns::netns_of(&endpoint.attachment), plan.link.tag, &ops).map_err(failed)?;
+    cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef { mtu: segment.mtu, ..LinkRef::from(&link.info) });
+    Ok(())
 }
 
 /// Reports a live handoff endpoint whose link is missing or cannot be inspected.

@@ -140,6 +140,7 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
 
     let mut scratch = cx.registry.lock().clone();
     let draft = draft::build_draft(&mut scratch, &*cx.records, host, resolved, &spec)?;
+    managers.overlay.require_usable_mtu(cx, &draft.network)?;
     let mut own = Vec::new();
     if host_access::joins_at_creation(cx, &draft.network) {
         let families = own_address::needed_families(cx, &draft.network)?;
@@ -183,6 +184,7 @@ pub(crate) fn draft_network(
 }
 
 fn apply_draft(cx: &Context, managers: &Managers, draft: &Draft) -> Result<(), Error> {
+    managers.overlay.require_usable_mtu(cx, &draft.network)?;
     managers.policy.on_network_created();
     cx.intents.write(&Intent::network(&draft.network, &draft.new_parents))?;
     if draft.network.requested_parent().is_auto() {

@@ -91,6 +91,7 @@ fn try_edit(
         return Err(rejected(&old, &reason));
     }
     validate_on_host(cx, &old, &new)?;
+    managers.overlay.require_usable_mtu(cx, &new)?;
     warnings.extend(safety::advice(cx, &old, &new, &endpoints));
     warnings.extend(limits::current_mtu_warnings(cx, &new));
 
