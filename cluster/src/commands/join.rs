@@ -22,6 +22,9 @@ use crate::{CLUSTER_PORT, STORE_PORT, system};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+const NAT_HINT: &str = ". If it is behind another network's NAT, run the cluster on a VPN such as Tailscale or \
+    WireGuard, as docs/recipes/office-and-vps.md in the user guide describes";
+
 pub(super) fn join(cluster: &Cluster, token: &Token, advertised: Advertised) -> Result<()> {
     let Advertised { address, local } = advertised;
     drop(server::listen(local, CLUSTER_PORT)?);
@@ -79,7 +82,7 @@ fn reachable(token: &Token) -> Result<Vec<IpAddr>> {
     let refused = others.iter().find(|(_, outcome)| *outcome == Err(ErrorKind::ConnectionRefused));
     let choice = refused.map_or_else(|| "ADDRESS".to_owned(), |(address, _)| address.to_string());
     let fix = format!("run `trunkline cluster leave` and `trunkline cluster init --advertise {choice}` on it");
-    let message = match failure {
+    let mut message = match failure {
         ErrorKind::AddrInUse => {
             format!("the inviting host advertises {advertised}, which this host has too; hint: {fix}")
         }
@@ -88,7 +91,18 @@ fn reachable(token: &Token) -> Result<Vec<IpAddr>> {
             client::connect_error(*advertised, CLUSTER_PORT, *failure)
         ),
     };
+    if is_private(*advertised) {
+        message.push_str(NAT_HINT);
+    }
     Err(Error::new(ErrorCode::ClusterUnreachable, message))
+}
+
+/// Returns whether `address` is for private networks (RFC 1918 and RFC 4193), so that its host may be behind NAT.
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_private(),
+        IpAddr::V6(address) => address.is_unique_local(),
+    }
 }
 
 /// Returns whether the kernel routes `address` to this host.

@@ -24,6 +24,8 @@ pub(crate) enum Need {
     Router,
     /// FRR and BIRD.
     Bgp,
+    /// The reverse proxy of the recipes.
+    Caddy,
     Dhcpcd,
     NetworkManager,
     Iperf,
@@ -76,6 +78,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Browser, &["web::page::"]),
     (Need::Router, &["dhcp::", "matrix::"]),
     (Need::Bgp, &["vm::route_export::"]),
+    (Need::Caddy, &["docs::clusters::proxy_"]),
     (Need::Dhcpcd, &["bystander::"]),
     (Need::NetworkManager, &["bystander::extended::"]),
     (Need::Iperf, &["bandwidth::", "matrix::", "vm::ipvlan::bandwidth_"]),
@@ -125,6 +128,7 @@ impl Need {
             Self::Browser => packages::install(&[&[("chromium", "chromium")]]),
             Self::Router => services::unpack(&[services::ROUTER]),
             Self::Bgp => rootfs::install_bgp(),
+            Self::Caddy => rootfs::download("caddy"),
             Self::Dhcpcd => rootfs::download("dhcpcd-base"),
             Self::NetworkManager => rootfs::download("network-manager"),
             Self::Iperf => services::unpack(&[services::IPERF]),

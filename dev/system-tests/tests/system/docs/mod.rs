@@ -2,6 +2,7 @@
 //!
 //! See [`markdown`] for how to write code blocks on these pages.
 
+mod clusters;
 pub(crate) mod cni;
 mod examples;
 mod lan;
@@ -10,6 +11,7 @@ mod policy;
 mod policy_recipes;
 mod recipes;
 mod runner;
+mod tailnet;
 
 use std::fs;
 use std::path::Path;
@@ -17,9 +19,7 @@ use std::path::Path;
 pub(crate) use lan::Lan;
 use lan::Node;
 use runner::run_page;
-use testkit::{Host, Switch, until};
-
-use crate::fixtures::home;
+use testkit::until;
 
 fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
@@ -95,25 +95,6 @@ fn two_hosts_page_works() {
     }
     run_page("docs/getting-started/two-hosts.md", &[&host1, &host2]);
     until!(host1.ok("trunkline network ls --quiet").is_empty());
-}
-
-#[test]
-fn home_and_vps_recipe_works() {
-    let internet = Switch::plain().unwrap();
-    let public = Host::joined("vps", &internet, "203.0.113.7/24").unwrap();
-    public.add_route("0.0.0.0/0", "203.0.113.1").unwrap();
-    let (private, _router) = home::behind_router("home", &internet, "203.0.113.99/24");
-    // Only the ports that the recipe lists are open.
-    let firewall = "table inet test { chain input { type filter hook input priority 0; tcp dport 7946-7947 accept; \
-                    udp dport { 4799, 7946 } accept; iifname eth0 ct state new drop; }; }";
-    public.run("nft", [firewall]).unwrap();
-
-    let vps = Node::with_package(&public);
-    let home = Node::with_package(&private);
-    for node in [&vps, &home] {
-        node.start_docker();
-    }
-    run_page("docs/recipes/home-and-vps.md", &[&vps, &home]);
 }
 
 #[test]
