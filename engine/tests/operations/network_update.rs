@@ -368,7 +368,8 @@ fn host_access_enabled_elsewhere_needs_permission() {
     let [a, on_lan, other] = &cluster.hosts[..] else { unreachable!() };
     on_lan.kernel.add_host_address("eth0", "10.1.0.201/24".parse().unwrap());
     update(&a.engine(), "opt:host_access=true").unwrap();
-    until("the hosts react", || has_host_access(on_lan.host_links()) && !other.findings().is_empty());
+    let is_refused = || other.findings().iter().any(|finding| finding.contains("the update is incomplete"));
+    until("the hosts react", || has_host_access(on_lan.host_links()) && is_refused());
     assert!(has_host_access(a.host_links()));
     assert!(!has_host_access(other.host_links()));
     let finding = other.engine().check().unwrap().remove(0);

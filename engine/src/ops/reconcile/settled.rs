@@ -19,7 +19,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// This host's networks and endpoints at one moment.
 #[derive(PartialEq)]
 struct Snapshot {
-    networks: Vec<NetworkId>,
+    /// The networks, with the number of updates of each.
+    networks: Vec<(NetworkId, u64)>,
     endpoints: Vec<(EndpointId, Attachment)>,
     is_changing: bool,
 }
@@ -28,10 +29,14 @@ impl Snapshot {
     fn take(cx: &Context) -> Self {
         let registry = cx.registry.lock();
         let endpoints = &registry.endpoints;
+        let networks = registry.ready_networks().map(|network| (network.id.clone(), network.history.generation));
+        // An update that has failed is no longer in progress.
+        let is_updating = registry.updates.iter().any(|(_, update)| update.problem.is_none());
         Self {
-            networks: registry.ready_networks().map(|network| network.id.clone()).collect(),
+            networks: networks.collect(),
             endpoints: endpoints.values().map(|endpoint| (endpoint.id.clone(), endpoint.attachment.clone())).collect(),
-            is_changing: endpoints.values().any(|endpoint| endpoints.is_changing(&endpoint.id))
+            is_changing: is_updating
+                || endpoints.values().any(|endpoint| endpoints.is_changing(&endpoint.id))
                 || registry.networks.values().any(|network| !registry.networks.is_ready(&network.id)),
         }
     }
