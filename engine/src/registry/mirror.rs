@@ -28,6 +28,11 @@ impl<T> Default for EndpointMirror<T> {
 }
 
 impl<T: Clone + PartialEq> EndpointMirror<T> {
+    /// Returns whether the endpoint had a value at the latest update.
+    pub(crate) fn contains(&self, id: &EndpointId) -> bool {
+        self.values.contains_key(id)
+    }
+
     /// Catches up with `endpoints`, from which `value_of` derives the values, and returns the difference.
     pub(crate) fn update(
         &mut self,

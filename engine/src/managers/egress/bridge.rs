@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 use kernel::Netns;
-use model::Endpoint;
+use model::{Endpoint, EndpointId};
 use plan::egress::{EgressRules, HostForwarding};
 use plan::{ObservedLink, Route};
 
@@ -58,12 +58,17 @@ impl EgressManager {
     /// Updates the firewall rules, the bridge's entries and the tracked flows. The caller must hold the bridge lock.
     fn update_rules(&self, cx: &Context, force: bool) -> Result<(), Error> {
         let prefixes = self.prefixes();
-        update::update_rules(cx, &mut self.firewall.lock(), prefixes, force, || self.repair_bridge(cx))
+        // An endpoint that is newer than `users` adds its own entries. If its attach failed before the next update,
+        // nothing would remove entries that were added here.
+        update::update_rules(cx, &mut self.firewall.lock(), prefixes, force, |users| {
+            self.repair_bridge(cx, |id| users.contains(id))
+        })
     }
 
-    /// Repairs the bridge interface, but not its firewall rules. The caller must hold the bridge lock.
-    fn repair_bridge(&self, cx: &Context) -> Result<(), Error> {
-        let Some((plan, ops)) = self.bridge_delta(cx)? else { return Ok(()) };
+    /// Repairs the bridge interface for the endpoints that are `included`, but not its firewall rules. The caller must
+    /// hold the bridge lock.
+    fn repair_bridge(&self, cx: &Context, included: impl Fn(&EndpointId) -> bool) -> Result<(), Error> {
+        let Some((plan, ops)) = self.bridge_delta(cx, included)? else { return Ok(()) };
         cx.kernel.apply(&Netns::Host, plan.link.tag, &ops).map_err(Error::kernel("create", "the egress bridge"))?;
         Ok(())
     }
@@ -122,22 +127,26 @@ impl EgressManager {
     }
 
     /// Returns the bridge's desired state and the operations to reach it, or `None` if it is up to date.
-    fn bridge_delta(&self, cx: &Context) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
+    fn bridge_delta(
+        &self,
+        cx: &Context,
+        included: impl Fn(&EndpointId) -> bool,
+    ) -> Result<Option<(plan::LinkPlan, Vec<plan::Op>)>, Error> {
         let observed = observe_bridge(cx)?;
 
         // Plan after observing, so that the entries of a concurrently attached endpoint are not deleted as stale.
-        let neighbors = {
-            let registry = cx.registry.lock();
-            let known = registry.endpoints.values().flat_map(plan::overlay::gateway_neighbors);
-            known.chain(registry.orphans.egress_neighbors()).collect()
-        };
-        let publishes = !published_ports::publications(&cx.registry.lock()).is_empty();
+        let registry = cx.registry.lock();
+        let endpoints: Vec<Endpoint> =
+            registry.endpoints.with(Key::Egress).filter(|endpoint| included(&endpoint.id)).cloned().collect();
+        let known = endpoints.iter().flat_map(plan::overlay::gateway_neighbors);
+        let neighbors = known.chain(registry.orphans.egress_neighbors()).collect();
+        let publishes = !published_ports::publications(&registry).is_empty();
+        drop(registry);
+
         let Some(mut plan) = plan::overlay::gateway_bridge(&self.prefixes(), neighbors, publishes) else {
             return Ok(None);
         };
 
-        let endpoints: Vec<Endpoint> =
-            cx.registry.lock().endpoints.values().filter(|endpoint| !endpoint.egress.is_empty()).cloned().collect();
         plan.routes = endpoints.iter().flat_map(|endpoint| inbound_routes(cx, endpoint)).collect();
         plan.routes.extend(cx.registry.lock().orphans.gateway_routes());
 
@@ -150,7 +159,7 @@ impl EgressManager {
         if !is_egress_needed(cx) {
             return Ok(None);
         }
-        self.bridge_delta(cx)
+        self.bridge_delta(cx, |_| true)
     }
 
     /// Reapplies the egress bridge and its rules, or removes them if they are unused. Failures are logged.
@@ -177,7 +186,7 @@ impl EgressManager {
 
         let has_rules = self.firewall.lock().rules.is_some();
         let force = false;
-        if has_rules { self.update_rules(cx, force) } else { self.repair_bridge(cx) }
+        if has_rules { self.update_rules(cx, force) } else { self.repair_bridge(cx, |_| true) }
     }
 }
 

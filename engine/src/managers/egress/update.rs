@@ -20,7 +20,7 @@ use crate::managers::egress::{published_ports, rules};
 use crate::nftables::Owner;
 use crate::registry::Registry;
 use crate::registry::index::Key;
-use crate::registry::mirror::Difference;
+use crate::registry::mirror::{Difference, EndpointMirror};
 
 /// Brings the kernel up to date. The caller must hold the bridge lock. `repair_bridge` repairs the bridge interface.
 ///
@@ -31,7 +31,7 @@ pub(super) fn update_rules(
     firewall: &mut FirewallState,
     prefixes: Vec<IpNet>,
     force: bool,
-    repair_bridge: impl FnOnce() -> Result<(), Error>,
+    repair_bridge: impl FnOnce(&EndpointMirror<User>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let failed_before = std::mem::replace(&mut firewall.is_incomplete, true);
     let registry = cx.registry.lock();
@@ -168,14 +168,14 @@ fn replace_rules(
     rules: EgressRules,
     released: bool,
     force: bool,
-    repair_bridge: impl FnOnce() -> Result<(), Error>,
+    repair_bridge: impl FnOnce(&EndpointMirror<User>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let installed = firewall.rules.as_ref();
     let is_same_bridge = installed.is_some_and(|installed| {
         installed.prefixes == rules.prefixes && installed.published.is_empty() == rules.published.is_empty()
     });
     if force || !is_same_bridge {
-        repair_bridge()?;
+        repair_bridge(&firewall.users)?;
     }
 
     let was_missing = install(cx, &rules, &mut firewall.host)?;
