@@ -191,6 +191,7 @@ impl<'h> TestDaemon<'h> {
         if output.success() {
             return Ok(output.stdout.trim_end().to_owned());
         }
+        self.process.ensure_not_crashed()?;
         let stderr = output.stderr.trim().replace('\n', "; ");
         Err(Error::Failed {
             command: output.command,

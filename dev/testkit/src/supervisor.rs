@@ -3,11 +3,12 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, kill_process, pidfd_open, waitid};
 
 use crate::{Error, Host};
 
@@ -86,6 +87,16 @@ impl<'h> Supervisor<'h> {
     /// Returns the log output so far.
     pub(crate) fn log(&self) -> String {
         fs::read(self.log_path()).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+    }
+
+    /// Returns an error if the process has exited although it was not stopped. It is left for [`Self::terminate`].
+    pub(crate) fn ensure_not_crashed(&self) -> Result<(), Error> {
+        let Some(child) = &self.child else { return Ok(()) };
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let Ok(Some(exit)) = waitid(WaitId::Pid(Pid::from_child(child)), options) else { return Ok(()) };
+        // wait(2) has the signal in the low byte, and the exit code in the next.
+        let status = exit.terminating_signal().unwrap_or(0) | (exit.exit_status().unwrap_or(0) << 8);
+        Err(self.exit_error(ExitStatus::from_raw(status)))
     }
 
     /// Builds an error from the exit status and the last log lines.
