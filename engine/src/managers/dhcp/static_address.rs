@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use dhcp::Outcome;
 use ipnet::{IpNet, Ipv4Net};
-use ledger::{Holder, Keep};
+use ledger::{Holder, Keep, Rank};
 use model::{ErrorCode, Network};
 
 use crate::addresses::choice;
@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::host::lan;
 use crate::managers::dhcp::subnet::LanAddress;
 use crate::managers::dhcp::{DhcpManager, routes, server_check, subnet};
+use crate::registry::Registry;
 use crate::registry::request::EndpointRequest;
 use crate::{Error, schema};
 
@@ -45,6 +46,9 @@ pub(crate) fn keep_lease_on_reload(cx: &Context, network: &str, request: &mut En
 }
 
 /// Describes the stopped container whose static address is `address`, unless there is none or it is `claimant`.
+///
+/// A removed container that may return counts too, but only against a container's first lease. The user may have
+/// replaced it with a reservation on the server, which must take effect eventually.
 pub(super) fn stopped_owner(cx: &Context, network: &Network, address: IpAddr, claimant: &Holder) -> Option<String> {
     let registry = cx.registry.lock();
     let key = schema::claim_key(network, address);
@@ -52,7 +56,12 @@ pub(super) fn stopped_owner(cx: &Context, network: &Network, address: IpAddr, cl
     let tenancy = if registry.addresses.is_remote_claim(&key) {
         slot.tenancies().last()?
     } else {
-        slot.owner().filter(|_| slot.is_idle() && slot.keep() != Keep::No)?
+        let is_protected =
+            slot.keep() != Keep::No || (slot.rank() == Rank::Removed && is_new(&registry, network, claimant));
+        if !slot.is_idle() || !is_protected {
+            return None;
+        }
+        slot.owner()?
     };
     let owner = &tenancy.assignment;
     if !owner.fixed || owner.holder.is_same(claimant) {
@@ -63,6 +72,12 @@ pub(super) fn stopped_owner(cx: &Context, network: &Network, address: IpAddr, cl
         Some(name) => format!("address {address} is the static address of container {name}"),
         None => format!("address {address} is the static address of a stopped container"),
     })
+}
+
+/// Returns whether `holder` has never had an address on `network`.
+fn is_new(registry: &Registry, network: &Network, holder: &Holder) -> bool {
+    let is_running = registry.endpoints.on(&network.id).into_iter().any(|endpoint| Holder::of(endpoint) == *holder);
+    !is_running && !choice::assignments(registry, network).any(|(old, _)| old.holder.is_same(holder))
 }
 
 impl DhcpManager {

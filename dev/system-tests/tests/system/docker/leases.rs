@@ -49,6 +49,13 @@ fn static_address_needs_no_server_and_is_never_leased() {
     node.check();
     node.docker("rm -f inside web");
 
+    // The same holds between `docker compose down` and `up`.
+    drop(server);
+    let server = start_router(&router, "192.168.1.100,192.168.1.110", &[]);
+    node.start_container("--net lan --rm", "job");
+    node.start_container("--net lan --ip 192.168.1.100", "inside");
+    node.docker("rm -f inside job");
+
     drop(server);
     node.daemon.restart().unwrap();
     node.dockerd.restart().unwrap();
