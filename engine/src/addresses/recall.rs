@@ -139,9 +139,7 @@ fn ask(cx: &Context, network: &Network, key: &str, recall: Recall) -> Result<Ans
     while let Some(entry) = claims::refresh(cx, key)? {
         let Some(claim) = Claim::read(&entry.value) else { return Ok(Answer::Refused) };
         let host = claim.host.clone();
-        // A host moves out of the way on a LAN, but not on an overlay.
-        let is_fixed = claim.host_access.is_some() && network.settings.driver.is_overlay();
-        if is_fixed || host == cx.this_host.id || (claim.recall.is_none() && asked.is_some()) {
+        if host == cx.this_host.id || (claim.recall.is_none() && asked.is_some()) {
             return Ok(Answer::Refused);
         }
 

@@ -191,6 +191,23 @@ fn await_host_peers(hosts: &[&TestHost]) {
 }
 
 #[test]
+fn host_gives_its_overlay_address_to_a_container_on_any_host() {
+    let cluster = overlay_with_access(2);
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    for (host, name) in [(a, "local"), (b, "remote")] {
+        let before = host_addresses(a)[0];
+        let endpoint = EndpointSpec { name: name.into(), ip: Some(before.to_string()), ..EndpointSpec::default() };
+        let request = ConnectRequest { target: Target::Path(host.sandbox(name).path), endpoint, define: None };
+        assert_eq!(host.engine().connect("lan", &request).unwrap().addresses[0].addr(), before);
+        until!(host_addresses(a).len() == 1 && has_link(a));
+        assert_ne!(host_addresses(a)[0], before);
+    }
+    // Each host has two entries for the other host, and two for its container.
+    until!([a, b].iter().all(|host| host.peers("lan").map(|peers| peers.len()) == Some(4)));
+    assert_consistent(&cluster);
+}
+
+#[test]
 fn overlay_access_survives_restarts_outages_and_lost_records() {
     let cluster = overlay_with_access(3);
     let [a, b, c] = &cluster.hosts[..] else { unreachable!() };

@@ -1,4 +1,4 @@
-//! Moves the host's own address on a LAN out of the way of a container that asks for it, on any host.
+//! Moves the host's own address on a network out of the way of a container that asks for it, on any host.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use store::Txn;
 
 use crate::addresses::{claims, slots};
 use crate::context::Context;
-use crate::managers::host_access::{self, HostAccessManager, addresses, lan, own_address};
+use crate::managers::host_access::{HostAccessManager, addresses, lan, own_address};
 use crate::registry::runtime_networks::{self, DOCKER_IPAM_HINT};
 use crate::schema::claim::Claim;
 use crate::schema::{access, host_addresses};
@@ -21,7 +21,7 @@ const AVOIDANCE: Duration = Duration::from_secs(120);
 impl HostAccessManager {
     /// Moves the host to other addresses if it has one that a local container has `requested` on `network`.
     ///
-    /// Fails on an overlay, and if the user has reserved the address for the host.
+    /// Fails if the user has reserved the address for the host.
     pub(crate) fn make_way(&self, cx: &Context, network: &Network, requested: &[IpAddr]) -> Result<(), Error> {
         for &address in requested {
             let Some(holder) = self.holder_of(cx, network, address) else { continue };
@@ -101,6 +101,7 @@ impl HostAccessManager {
             tracing::warn!(network = %network.name, %error, "failed to allocate another host-access address");
         }
         drop(guard);
+        // On an overlay, the event for the deleted interface causes a new one to be created.
         self.ensure_link(cx, network)
     }
 
@@ -113,7 +114,7 @@ impl HostAccessManager {
     }
 }
 
-/// Returns whether the host may give up `address`. On an overlay, the other hosts know it by that address.
+/// Returns whether the host may give up `address`.
 fn can_move(cx: &Context, network: &Network, address: IpAddr) -> bool {
-    host_access::uses_macvlan(network) && !own_address::named(cx, network).contains(&address)
+    !own_address::named(cx, network).contains(&address)
 }

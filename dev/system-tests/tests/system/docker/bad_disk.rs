@@ -141,6 +141,30 @@ fn running_containers_keep_their_addresses_after_a_restore() {
 }
 
 #[test]
+fn restored_host_gives_its_own_address_to_the_container_that_uses_it() {
+    let (host, _router) = lan();
+    // A parent without any address would first wait two minutes for one.
+    host.add_address("eth0", "192.168.2.250/24").unwrap();
+    let mut node = DockerHost::start(&host);
+    let subnet = "--subnet 192.168.1.0/24 --gateway 192.168.1.254 --ip-range 192.168.1.32/28";
+    node.docker(&format!("{CREATE} {subnet} -o host_access=true lan"));
+    node.start_container("--net lan", "db");
+    assert_eq!(node.inspect("lan")["host_addresses"][0], "192.168.1.32");
+    node.daemon.stop().unwrap();
+    in_state_dir(&node, "tar -cf ../backup.tar .");
+    node.daemon.launch().unwrap();
+    node.start_container("--net lan --ip 192.168.1.32", "web");
+
+    node.daemon.stop().unwrap();
+    in_state_dir(&node, "rm -r ./*; tar -xf ../backup.tar");
+    node.daemon.launch().unwrap();
+    assert_eq!(node.endpoints().len(), 2);
+    assert_ne!(node.inspect("lan")["host_addresses"][0], "192.168.1.32");
+    until!(host.output("ping", ["-c1", "-W1", "192.168.1.32"]).unwrap().success());
+    node.check();
+}
+
+#[test]
 fn check_names_the_docker_networks_of_a_lost_state_directory() {
     let (host, _router) = lan();
     let mut node = DockerHost::start(&host);

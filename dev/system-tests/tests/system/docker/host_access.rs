@@ -194,3 +194,37 @@ fn routing_rule_that_breaks_host_access_is_named() {
     advice::run(&node.daemon, &explained.stdout, "ip neigh replace");
     sh(&host, "ping -c1 -W5 192.168.1.20");
 }
+
+#[test]
+fn host_gives_its_overlay_address_to_a_container() {
+    let (host, _router) = lan();
+    host.add_address("eth0", "192.168.1.250/24").unwrap();
+    let node = DockerHost::start(&host);
+    let options = "--subnet 10.9.0.0/24 -o host_access=true";
+    node.docker(&format!("network create -d trunkline-overlay --ipam-driver trunkline {options} app"));
+    until!(!own_addresses(&host).is_empty());
+    let before = own_addresses(&host).replace("/24", "");
+
+    node.start_container(&format!("--net app --ip {before}"), "web");
+    until!(!own_addresses(&host).is_empty());
+    let after = own_addresses(&host).replace("/24", "");
+    assert_ne!(after, before);
+    await_connected(&node, &after, &before);
+    node.check();
+}
+
+/// Docker's own IPAM driver does not know the host's address, and would assign it next.
+#[test]
+fn host_stays_out_of_the_way_of_dockers_allocator() {
+    let (host, _router) = lan();
+    let node = DockerHost::start(&host);
+    node.docker(&format!("network create -d trunkline-macvlan {STATIC} --ip-range 192.168.1.32/28 lan"));
+    node.start_container("--net lan", "web");
+    let own = own_addresses(&host);
+    assert_ne!(own, "");
+    for name in ["db", "cache", "queue"] {
+        node.start_container("--net lan", name);
+        assert_eq!(own_addresses(&host), own, "{name}");
+    }
+    node.check();
+}
