@@ -36,6 +36,7 @@ cp -a "%{tree}/." "%{buildroot}"
 %post
 # A service that fails to start must not fail the transaction.
 if [ "$1" = 1 ]; then /usr/lib/trunkline/hooks install; else /usr/lib/trunkline/hooks upgrade; fi || true
+[ "$1" != 1 ] || echo "Next, to put containers on your LAN, run: sudo trunkline setup"
 
 %preun
 [ "$1" != 0 ] || /usr/lib/trunkline/hooks remove || true

@@ -29,6 +29,6 @@ pub(crate) fn run(binaries: &dist::Prebuilt) -> Result<(), Error> {
     }
     process::output(&mut sudo::elevate(process::command("/usr/bin/trunkline").arg("status")))
         .map_err(|_| Error::DaemonNotRunning)?;
-    println!("Trunkline is installed and running.");
+    println!("Trunkline is installed and running. Next, to put containers on your LAN, run: sudo trunkline setup");
     Ok(())
 }

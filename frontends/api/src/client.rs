@@ -15,15 +15,24 @@ use crate::http::{self, Response};
 use crate::patience::Connection;
 use crate::{ClientError, ErrorBody, error};
 
-/// Size at which [`get`] truncates the body of an error response.
+/// Size at which [`request`] truncates the body of an error response.
 const MAX_ERROR_BYTES: u64 = 4096;
 
-/// Sends a GET request to any HTTP server on a Unix socket, such as Docker, and returns the response body as a stream.
+/// Sends a GET request with [`request`].
+///
+/// # Errors
+/// Fails like [`request`].
+pub fn get(stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
+    request(stream, &Method::GET, path, &[])
+}
+
+/// Sends a request to any HTTP server on a Unix socket, such as Docker, and returns the response body as a stream.
+/// `body` is JSON, and is ignored for GET and DELETE.
 ///
 /// # Errors
 /// Fails if the response is malformed or the status is not 2xx. The error's kind is `NotFound` for status 404.
-pub fn get(stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
-    let response = http::exchange(stream, &Method::GET, path, &[])?;
+pub fn request(stream: UnixStream, method: &Method, path: &str, body: &[u8]) -> io::Result<impl Read + use<>> {
+    let response = http::exchange(stream, method, path, body)?;
     let status = response.status;
     if (200..300).contains(&status) {
         return Ok(response);
@@ -32,7 +41,11 @@ pub fn get(stream: UnixStream, path: &str) -> io::Result<impl Read + use<>> {
     let mut body = Vec::new();
     response.take(MAX_ERROR_BYTES).read_to_end(&mut body)?;
     let kind = if status == 404 { ErrorKind::NotFound } else { ErrorKind::Other };
-    Err(io::Error::new(kind, format!("HTTP status {status}: {}", String::from_utf8_lossy(&body).trim())))
+    let text = String::from_utf8_lossy(&body);
+    // Docker and Podman wrap their errors in an object.
+    let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let message = json["message"].as_str().unwrap_or(text.trim());
+    Err(io::Error::new(kind, format!("HTTP status {status}: {message}")))
 }
 
 /// A keep-alive connection to the daemon. Reconnects automatically if the daemon closes it between requests.

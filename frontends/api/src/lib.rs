@@ -24,10 +24,11 @@ mod http;
 pub mod path;
 mod patience;
 
-pub use client::{Client, get};
+pub use client::{Client, get, request};
 pub use error::{ClientError, unresponsive_hint};
 use model::ErrorCode;
 use serde::{Deserialize, Serialize};
+pub use ureq_proto::http::Method;
 
 /// Default path of the API socket.
 pub const DEFAULT_SOCKET: &str = "/run/trunkline/trunkline.sock";

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::session::Session;
 use crate::{
     address, check, cluster, daemon, dns, document, endpoint, events, exec, explain, gc, host, install, logs, network,
-    parent, peers, ps, rm, run, stats, status, stop, store, version,
+    parent, peers, ps, rm, run, setup, stats, status, stop, store, version,
 };
 
 /// Connect containers and processes to your LAN, to VLANs and to multi-host overlay networks
@@ -32,6 +32,15 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Set up this host to run containers on your LAN
+    ///
+    /// This command finds the LAN, and creates the network `lan` with DHCP, IPv6, host access and `.local` names. It
+    /// tests the network with a temporary container, and adds it to Docker and Podman. On Wi-Fi, it uses ipvlan, which
+    /// has no host access. It requires root.
+    ///
+    /// If a step fails, nothing is changed. It is safe to repeat, and never modifies an existing network. After `docker
+    /// network prune`, it restores the network and reconnects the stopped containers.
+    Setup(setup::Args),
     /// Run the daemon
     ///
     /// The daemon manages networks and IP addresses and serves the API. Containers stay connected while it is stopped.
@@ -198,6 +207,7 @@ pub(crate) fn dispatch(cli: Cli) -> Result<u8, Error> {
     let session = Session::new(socket.clone());
 
     match cli.command {
+        Command::Setup(args) => setup::run(&args, &session),
         Command::Daemon(args) => daemon::run(&args, socket.as_deref()),
         Command::Dns(args) => dns::run(&args),
         Command::DockerRelay(flags) => daemon::run_relay(&flags, session.socket()),

@@ -124,13 +124,22 @@ pub(crate) enum Error {
          so check the router and the cable, and otherwise the daemon's log"
     )]
     NoResponse { seconds: u64 },
+    /// `setup` cannot continue.
+    #[error("{message}")]
+    Setup { code: ErrorCode, message: String },
+    /// `setup` found a problem with the LAN. The message has the finding's code.
+    #[error("{}", .0.message())]
+    Fault(Box<model::view::Finding>),
+    /// `setup` received the signal with this number.
+    #[error("interrupted")]
+    Interrupted { signal: i32 },
     /// `check` found this number of problems.
     #[error("check found {}", crate::output::count(*.0, "problem"))]
     Problems(usize),
 }
 
 impl Error {
-    /// Returns the stable code, or `None` for a summary of failures that were already printed.
+    /// Returns the stable code, or `None` if the message needs none, as a summary of earlier failures does.
     fn error_code(&self) -> Option<ErrorCode> {
         Some(match self {
             Self::Client(error) => error.code(),
@@ -138,6 +147,7 @@ impl Error {
             Self::Store(error) => engine::store_error_code(error),
             Self::NeedsRoot { .. } => ErrorCode::PermissionDenied,
             Self::Switch(error) => error.code,
+            Self::Setup { code, .. } => *code,
             Self::Value { .. } | Self::Option(_) | Self::NoLog { .. } | Self::NotConfirmed | Self::NoSharedStore => {
                 ErrorCode::InvalidArgument
             }
@@ -159,6 +169,7 @@ impl Error {
             Self::Import { .. } => ErrorCode::StoreError,
             Self::Drift { .. } => ErrorCode::CheckFailed,
             Self::Multiple { .. } | Self::Underlay { .. } | Self::Problems(_) => return None,
+            Self::Fault(_) | Self::Interrupted { .. } => return None,
         })
     }
 
@@ -177,6 +188,7 @@ impl Error {
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 0,
+            Self::Interrupted { signal } => u8::try_from(128 + signal).unwrap_or(1),
             Self::CommandNotFound { .. } => 127,
             Self::CommandNotExecutable { .. } => 126,
             _ => 1,

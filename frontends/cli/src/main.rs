@@ -43,6 +43,7 @@ mod reference;
 mod rm;
 mod run;
 mod session;
+mod setup;
 mod stats;
 mod status;
 mod stop;

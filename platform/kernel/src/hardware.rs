@@ -25,7 +25,7 @@ pub(crate) fn inspect(name: &LinkName) -> Hardware {
 }
 
 /// Returns the machine's DMI vendor and model, cached after the first call.
-fn machine() -> Option<String> {
+pub fn machine() -> Option<String> {
     static MACHINE: OnceLock<Option<String>> = OnceLock::new();
     MACHINE.get_or_init(read_machine).clone()
 }

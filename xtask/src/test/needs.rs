@@ -70,6 +70,7 @@ const USERS: &[(Need, &[&str])] = &[
             "policy_random::",
             "policy_sandbox::",
             "runtimes",
+            "setup::",
             "vm::docker::",
         ],
     ),

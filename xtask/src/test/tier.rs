@@ -36,6 +36,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "podman::macvlan_containers_",
     "podman::overlay_connects_",
     "run::command_",
+    "setup::docker_network_works_",
     // Features.
     "cluster::joining::networks_and_containers_",
     "daemon::",

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::check::Finding;
 use super::endpoint::EndpointView;
 use super::health::Health;
 use crate::{DriverKind, HostId, MacAddr, NetworkId, Settings, Subnet, Timestamp, Vni};
@@ -165,6 +166,10 @@ pub struct DryRun {
     pub commands: Vec<String>,
     /// Subnets of the network, including automatically allocated ones.
     pub subnets: Vec<Subnet>,
+    /// Name of the parent interface on this host. Empty if there is none.
+    pub parent: String,
+    /// The reason that no DHCP server responded. Null if one did, or if none was asked.
+    pub dhcp_problem: Option<Finding>,
     /// Warnings to show to the user.
     pub warnings: Vec<String>,
 }

@@ -63,6 +63,7 @@ mod run;
 mod runtimes;
 mod runtimes_crash;
 mod serf_agent;
+mod setup;
 mod several_addresses;
 mod stats;
 mod store_disasters;

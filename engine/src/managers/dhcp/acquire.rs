@@ -11,7 +11,8 @@ use dhcp::{Goal, Outcome};
 use kernel::{LanInterface, Netns};
 use ledger::Holder;
 use model::{
-    Attachment, Driver, EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Name, Network, Parent, Resolved, VlanStep,
+    Attachment, Driver, EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Name, Network, Parent, Problem, Resolved,
+    VlanStep,
 };
 use plan::LinkInfo;
 use store::Txn;
@@ -39,11 +40,18 @@ const CONCLUSIVE_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_IPV4_MTU: u32 = 576;
 const MIN_IPV6_MTU: u32 = 1280;
 
+/// The result of asking for an offer.
+pub(crate) struct Discovery {
+    pub(crate) outcome: Outcome,
+    /// The most likely cause, if no server responded.
+    pub(crate) silence: Option<Problem>,
+}
+
 /// Asks for a DHCP offer on behalf of a network that is about to be created. The server may be a container that
 /// starts later, so its absence only adds a warning to `resolved`.
 ///
 /// Returns `None` if the network does not use DHCP, or if its parent is down or does not exist yet.
-pub(crate) fn discover_offer(cx: &Context, resolved: &mut Resolved) -> Result<Option<Outcome>, Error> {
+pub(crate) fn discover_offer(cx: &Context, resolved: &mut Resolved) -> Result<Option<Discovery>, Error> {
     let (Parent::Named { name: parent, .. } | Parent::Vlan(VlanStep { name: parent, .. })) = &resolved.parent else {
         return Ok(None);
     };
@@ -63,11 +71,18 @@ pub(crate) fn discover_offer(cx: &Context, resolved: &mut Resolved) -> Result<Op
     let policy = subnet::lease_policy(&resolved.settings, &[]);
     let mut exchange = client::new_exchange(client, Goal::Discover, policy, timeout)?;
     let outcome = client::run_exchange(cx, &lan, &mut exchange, &|| false)?;
-    if !matches!(outcome, Outcome::Lease(_)) {
-        let reason = client::describe_failure(cx, &outcome, &lan, mac_filter::find_gateway(cx, &lan.parent, &[]));
-        resolved.warnings.push(format!("containers cannot start yet: {reason}"));
-    }
-    Ok(Some(outcome))
+
+    let mut silence = None;
+    let reason = match &outcome {
+        Outcome::Lease(_) => return Ok(Some(Discovery { outcome, silence })),
+        Outcome::TimedOut(None) => {
+            let problem = client::silence_problem(cx, &lan, mac_filter::find_gateway(cx, &lan.parent, &[]));
+            client::describe_silence(&lan, silence.insert(problem))
+        }
+        _ => client::describe_failure(cx, &outcome, &lan),
+    };
+    resolved.warnings.push(format!("containers cannot start yet: {reason}"));
+    Ok(Some(Discovery { outcome, silence }))
 }
 
 /// One client's attempt to obtain a lease during an attach.
@@ -287,7 +302,7 @@ impl DhcpManager {
         let reason = if acquisition.is_silence(&outcome) {
             self.report_silence(cx, network, lan)
         } else {
-            client::describe_failure(cx, &outcome, lan, None)
+            client::describe_failure(cx, &outcome, lan)
         };
         Err(client::no_lease(&network.name, reason))
     }

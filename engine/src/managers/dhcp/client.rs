@@ -130,15 +130,15 @@ pub(super) fn no_lease(network: impl ToString, reason: String) -> Error {
     Error::NoLease { network: network.to_string(), reason }
 }
 
-/// Returns a user-facing explanation of why an exchange produced no lease. See [`silence_problem`] for `gateway`.
-pub(super) fn describe_failure(cx: &Context, outcome: &Outcome, lan: &LanInterface, gateway: Option<IpAddr>) -> String {
+/// Returns a user-facing explanation of why an exchange produced no lease.
+pub(super) fn describe_failure(cx: &Context, outcome: &Outcome, lan: &LanInterface) -> String {
     match outcome {
         Outcome::Rejected { server, reason: Some(reason) } => {
             format!("DHCP server {server} rejected the request: {reason}")
         }
         Outcome::Rejected { server, reason: None } => format!("DHCP server {server} rejected the request"),
         Outcome::TimedOut(Some(unusable)) => unusable.to_string(),
-        _ => describe_silence(lan, &silence_problem(cx, lan, gateway)),
+        _ => describe_silence(lan, &silence_problem(cx, lan, None)),
     }
 }
 

@@ -202,7 +202,7 @@ impl DhcpManager {
             return Err(client::no_lease(&network.name, "the network no longer has a parent interface".into()));
         };
         let Outcome::Lease(mut lease) = outcome else {
-            return Err(client::no_lease(&network.name, client::describe_failure(cx, &outcome, &lan, None)));
+            return Err(client::no_lease(&network.name, client::describe_failure(cx, &outcome, &lan)));
         };
 
         let before = &held.lease;

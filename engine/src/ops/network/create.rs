@@ -13,6 +13,7 @@ use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::host::{guard, lan};
 use crate::machine::system;
+use crate::managers::dhcp::acquire::Discovery;
 use crate::managers::dhcp::{acquire, subnet};
 use crate::managers::host_access;
 use crate::managers::host_access::own_address;
@@ -84,6 +85,7 @@ fn try_create(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<N
     managers.wireguard.resolve_encryption(cx, &mut spec, &mut resolved)?;
     cx.records.require_store(&spec.name)?;
     let discovered = if resolved.learns_ipv4() { discover(cx, &mut resolved)? } else { None };
+    let discovered = discovered.map(|discovery| discovery.outcome);
 
     let id = resolved.settings.network_id(system::entropy()?);
     let _guard =
@@ -132,14 +134,17 @@ fn map_name_conflict(network: &Network, error: Error) -> Error {
 pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec) -> Result<DryRun, Error> {
     let (mut spec, mut resolved) = default_subnet::resolve_on_host(cx, spec)?;
     managers.wireguard.resolve_encryption(cx, &mut spec, &mut resolved)?;
-    let offered_ip = match discover(cx, &mut resolved)? {
-        Some(Outcome::Lease(offer)) => Some(offer.address.addr()),
-        _ => None,
+    if resolved.settings.dhcp {
+        // A parent that does not support the driver cannot carry its DHCP request either.
+        scratch_draft(cx, &spec, resolved.clone())?;
+    }
+    let (offered_ip, silence) = match discover(cx, &mut resolved)? {
+        Some(Discovery { outcome: Outcome::Lease(offer), .. }) => (Some(offer.address.addr()), None),
+        Some(Discovery { silence, .. }) => (None, silence),
+        None => (None, None),
     };
-    let host = inspect::inspect_host(cx, NetworkId::from_entropy(system::entropy()?), &spec, &resolved)?;
 
-    let mut scratch = cx.registry.lock().clone();
-    let draft = draft::build_draft(&mut scratch, &*cx.records, host, resolved, &spec)?;
+    let (mut scratch, draft) = scratch_draft(cx, &spec, resolved)?;
     managers.overlay.require_usable_mtu(cx, &draft.network)?;
     let mut own = Vec::new();
     if host_access::joins_at_creation(cx, &draft.network) {
@@ -162,7 +167,17 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
     commands.extend(sample_endpoint(cx, managers, &mut scratch, &draft.network, &own, offered_ip)?);
 
     let warnings = [draft.warnings, limits::current_mtu_warnings(cx, &draft.network)].concat();
-    Ok(DryRun { commands, subnets: draft.network.subnets, warnings })
+    let parent = reference::display_or_empty(draft.network.parent.as_ref());
+    let dhcp_problem = silence.map(|problem| problem.into_finding("network", &draft.network.name));
+    Ok(DryRun { commands, subnets: draft.network.subnets, parent, dhcp_problem, warnings })
+}
+
+/// Drafts a network in a copy of the registry, and returns both.
+fn scratch_draft(cx: &Context, spec: &NetworkSpec, resolved: Resolved) -> Result<(Registry, Draft), Error> {
+    let host = inspect::inspect_host(cx, NetworkId::from_entropy(system::entropy()?), spec, &resolved)?;
+    let mut scratch = cx.registry.lock().clone();
+    let draft = draft::build_draft(&mut scratch, &*cx.records, host, resolved, spec)?;
+    Ok((scratch, draft))
 }
 
 /// Returns the commands that create a link in the namespace `netns`, or on the host.
@@ -253,14 +268,14 @@ fn sample_endpoint(
 }
 
 /// Looks for a new network's DHCP server, and adds its subnet if none was given. Otherwise, the first lease adds it.
-fn discover(cx: &Context, resolved: &mut Resolved) -> Result<Option<Outcome>, Error> {
-    let outcome = acquire::discover_offer(cx, resolved)?;
-    if let Some(Outcome::Lease(offer)) = &outcome
+fn discover(cx: &Context, resolved: &mut Resolved) -> Result<Option<Discovery>, Error> {
+    let discovery = acquire::discover_offer(cx, resolved)?;
+    if let Some(Discovery { outcome: Outcome::Lease(offer), .. }) = &discovery
         && resolved.learns_ipv4()
     {
         let subnet = subnet::subnet_from_offer(&cx.registry.lock(), offer);
         resolved.warnings.push(format!("using subnet {} from DHCP server {}", subnet.prefix, offer.server));
         resolved.subnets.insert(0, subnet);
     }
-    Ok(outcome)
+    Ok(discovery)
 }

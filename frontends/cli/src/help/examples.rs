@@ -5,14 +5,29 @@ pub(super) const EXAMPLES: &[(&str, &str)] = &[
     (
         "trunkline",
         r"
-# Create a network that leases IP addresses from your LAN's DHCP server
-trunkline network create -o parent=auto -o dhcp=true lan
+# Create and test the network `lan` for Docker and Podman
+trunkline setup
 
-# Run a command on that network
-trunkline run --rm --network lan ip address
+# Show the containers and their addresses
+trunkline status
 
 # Diagnose problems
 trunkline check",
+    ),
+    (
+        "setup",
+        r"
+# Create and test the network `lan`
+trunkline setup
+
+# Show what that would do
+trunkline setup --dry-run
+
+# Add a second network, on VLAN 20
+trunkline setup --parent eth0.20 --name iot
+
+# Share the host's MAC address, if a hypervisor blocks others
+trunkline setup --driver ipvlan",
     ),
     (
         "daemon",

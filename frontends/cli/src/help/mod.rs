@@ -17,12 +17,12 @@ use crate::command::Cli;
 
 /// The headings of `trunkline --help` with their commands, everyday ones first.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Everyday commands", &["status", "check", "explain", "network", "policy", "stats", "web"]),
+    ("Everyday commands", &["setup", "status", "check", "explain", "network", "policy", "stats", "web"]),
     ("Cluster commands", &["cluster", "host"]),
     ("Inspection commands", &["endpoint", "address", "parent", "peers", "capture", "events"]),
     ("Containers without a runtime", &["run", "ps", "exec", "logs", "stop", "rm"]),
     (
-        "Setup and maintenance",
+        "Services and maintenance",
         &["install", "daemon", "dns", "docker-relay", "store", "gc", "completions", "version", "bug-report"],
     ),
 ];

@@ -45,7 +45,7 @@ fn root_help_lists_each_command_in_one_group() {
     assert_eq!(grouped, defined);
     for help in ["trunkline", "trunkline -h", "trunkline --help", "trunkline help"].map(help) {
         assert!(defined.iter().all(|name| help.contains(&format!("\n  {name} "))), "{help}");
-        assert!(help.contains("Everyday commands:\n  status "), "{help}");
+        assert!(help.contains("Everyday commands:\n  setup "), "{help}");
         assert!(!help.contains("\n  man "), "{help}");
     }
 }

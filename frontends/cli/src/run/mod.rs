@@ -9,13 +9,14 @@
 //! With `--detach`, a background monitor process performs these steps ([`detach`]).
 
 mod detach;
+pub(crate) mod idle;
 mod job;
 pub(crate) mod launch;
 pub(crate) mod lookup;
 mod report;
 pub(crate) mod resolv_conf;
 pub(crate) mod setup;
-mod signals;
+pub(crate) mod signals;
 mod supervise;
 mod terminal;
 mod user;

@@ -15,5 +15,6 @@ mod policy;
 mod policy_ipvlan;
 mod rootless;
 mod route_export;
+mod setup;
 mod stacked_parents;
 mod trunk;

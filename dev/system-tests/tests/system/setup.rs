@@ -1,0 +1,211 @@
+//! Tests `trunkline setup` with Docker, with Podman, and on LANs on which it must fail.
+
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+use testkit::{DnsServer, Host, Podman, TestDaemon, until};
+
+use crate::fixtures::docker::DockerHost;
+use crate::fixtures::dual_stack::DualStackLan;
+use crate::fixtures::setup::{Setup, dhcp_server, home, state};
+use crate::fixtures::{advice, bin_dir};
+
+fn address(node: &DockerHost<'_>, container: &str) -> String {
+    node.docker(&format!("inspect -f {{{{.NetworkSettings.Networks.lan.IPAddress}}}} {container}"))
+}
+
+fn docker_networks(node: &DockerHost<'_>) -> String {
+    node.docker("network ls -q")
+}
+
+/// Replaces the rules that apply to the frames that `router` receives.
+fn filter(router: &Host, rules: &str) {
+    let chain = format!("chain in {{ type filter hook ingress device eth0 priority 0; {rules}; }}");
+    router
+        .run("nft", [format!("table netdev fault; delete table netdev fault; table netdev fault {{ {chain}; }}")])
+        .unwrap();
+}
+
+#[test]
+fn docker_network_works_and_survives_repeats_and_a_prune() {
+    let lan = DualStackLan::new();
+    let node = DockerHost::start(&lan.host);
+    let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
+    let setup = Setup::new();
+
+    let before = (state(&node.daemon), docker_networks(&node));
+    let plan = setup.report(&node.daemon, "--dry-run");
+    assert_eq!([&plan["parent"], &plan["subnet"], &plan["driver"]], ["eth0", "192.168.1.0/24", "macvlan"]);
+    assert_eq!((state(&node.daemon), docker_networks(&node)), before);
+
+    let output = setup.run(&node.daemon, "");
+    assert!(output.success(), "{output}");
+    assert_eq!(output.stderr, "");
+    assert!(output.stdout.contains(" and fd00:1:"), "{output}");
+    assert!(output.stdout.ends_with("open http://jellyfin.local\n"), "{output}");
+    assert_eq!(node.inspect("lan")["settings"]["mdns"], true);
+
+    let created = (state(&node.daemon), docker_networks(&node));
+    let [second, third] = [(); 2].map(|()| setup.report(&node.daemon, ""));
+    assert_eq!(second["runtimes"], json!([{"runtime": "docker", "created": false, "reconnected": []}]));
+    assert_eq!(second["test"]["addresses"][0], third["test"]["addresses"][0]);
+    assert_eq!((state(&node.daemon), docker_networks(&node)), created);
+    until!(!lan.dhcp.leases().contains("192.168.1."));
+
+    node.start_container("--net lan --network-alias www --stop-timeout 0", "web");
+    node.start_container("--net lan --ip 192.168.1.53 --stop-timeout 0", "dns");
+    let leased = address(&node, "web");
+    node.ping("web", "192.168.1.10");
+
+    node.docker("stop web dns");
+    assert!(node.docker("network prune --force").contains("lan"));
+    node.assert_fails("start web", &["not found"]);
+    let restored = setup.report(&node.daemon, "");
+    assert_eq!(restored["runtimes"], json!([{"runtime": "docker", "created": true, "reconnected": ["dns", "web"]}]));
+    node.docker("start dns web");
+    assert_eq!([address(&node, "web"), address(&node, "dns")], [leased.as_str(), "192.168.1.53"]);
+    node.ping("dns", "www");
+    node.check();
+}
+
+#[test]
+fn docker_network_follows_a_new_router() {
+    let (host, router) = home();
+    let server = dhcp_server(&router, "192.168.1");
+    let node = DockerHost::start(&host);
+    let setup = Setup::new();
+    setup.report(&node.daemon, "");
+
+    drop(server);
+    for (machine, address) in [(&router, "10.7.0.1/24"), (&host, "10.7.0.10/24")] {
+        machine.run("ip", ["-4", "address", "flush", "dev", "eth0"]).unwrap();
+        machine.add_address("eth0", address).unwrap();
+    }
+    host.add_route("0.0.0.0/0", "10.7.0.1").unwrap();
+    let _server = dhcp_server(&router, "10.7.0");
+
+    node.start_container("--net lan", "web");
+    assert_eq!(address(&node, "web"), "10.7.0.100");
+    assert!(node.inside("web", "ip route").contains("default via 10.7.0.1 "));
+    node.ping("web", "10.7.0.10");
+}
+
+#[test]
+fn existing_docker_networks_are_never_changed() {
+    let (host, router) = home();
+    let _server = dhcp_server(&router, "192.168.1");
+    let node = DockerHost::start(&host);
+    let setup = Setup::new();
+
+    node.docker("network create -d macvlan --subnet 192.168.1.0/24 -o parent=eth0 lan");
+    let networks = docker_networks(&node);
+    setup.assert_fails(&node.daemon, "", "[network_exists]");
+    assert_eq!(docker_networks(&node), networks);
+    setup.report(&node.daemon, "--name home");
+    node.start_container("--net home", "first");
+    node.ping("first", "192.168.1.1");
+
+    node.docker("network rm lan");
+    node.docker("network create -d trunkline-macvlan --ipam-driver trunkline -o parent=auto -o dhcp=true lan");
+    until!(node.daemon.cli(["network", "inspect", "lan"]).unwrap().success());
+    let settings = node.inspect("lan")["settings"].clone();
+    let output = setup.run(&node.daemon, "");
+    assert!(output.success(), "{output}");
+    assert!(!output.stdout.contains("jellyfin.local"), "{output}");
+    assert_eq!(node.inspect("lan")["settings"], settings);
+    setup.assert_fails(&node.daemon, "--driver ipvlan", "uses the macvlan driver");
+
+    for option in ["mdns", "host_access", "accept_ra"] {
+        advice::run(&node.daemon, &output.stderr, option);
+        assert_eq!(node.inspect("lan")["settings"][option], true);
+    }
+}
+
+#[test]
+fn podman_shares_the_network_and_its_failure_undoes_dockers() {
+    let (host, router) = home();
+    let _server = dhcp_server(&router, "192.168.1");
+    let node = DockerHost::start(&host);
+    let podman = Podman::start(&node.daemon, &bin_dir().join("trunkline-netavark")).unwrap();
+    let setup = Setup::new();
+
+    let networks = docker_networks(&node);
+    setup.install_podman(&podman, r#"[ "$2" != create ] || { echo "disk full" >&2; exit 125; }"#);
+    setup.assert_fails(&node.daemon, "", "disk full");
+    assert_eq!(docker_networks(&node), networks);
+
+    // The signal arrives during the last step.
+    setup.install_podman(&podman, r#"[ "$2" != create ] || kill -INT $PPID"#);
+    let before = state(&node.daemon);
+    let interrupted = setup.run(&node.daemon, "");
+    assert_eq!(interrupted.code(), Some(130), "{interrupted}");
+    assert_eq!((state(&node.daemon), docker_networks(&node)), (before, networks));
+    assert_eq!(podman.ok("network ls -q").unwrap(), "podman");
+
+    setup.install_podman(&podman, "");
+    assert_eq!(setup.report(&node.daemon, "")["runtimes"][1]["created"], true);
+    assert_eq!(setup.report(&node.daemon, "")["runtimes"][1]["created"], false);
+    podman.ok("run -d --name web --network lan --ip 192.168.1.53 busybox sleep 1000").unwrap();
+    node.start_container("--net lan", "client");
+    node.ping("client", "192.168.1.53");
+    assert_eq!(node.inspect("lan")["endpoints"].as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn missing_dhcp_server_and_mac_filter_are_told_apart() {
+    let (host, router) = home();
+    let daemon = TestDaemon::start(&host).unwrap();
+    let setup = Setup::new();
+
+    let error = setup.assert_fails(&daemon, "", "[dhcp_server_unreachable]");
+    assert!(!error.contains("MAC"), "{error}");
+
+    let _server = dhcp_server(&router, "192.168.1");
+    let foreign = format!("ether saddr != {}", host.mac("eth0").unwrap());
+    filter(&router, &format!("{foreign} drop"));
+    let error = setup.assert_fails(&daemon, "", "[mac_address_filtered]");
+    assert!(error.contains("`trunkline setup --driver ipvlan`"), "{error}");
+
+    // A lease alone proves nothing, because some filters pass DHCP.
+    filter(&router, &format!("udp dport 67 accept; {foreign} drop"));
+    setup.assert_fails(&daemon, "", "gateway 192.168.1.1");
+}
+
+#[test]
+fn host_without_a_usable_runtime_is_told_what_to_do() {
+    let (host, router) = home();
+    let _server = dhcp_server(&router, "192.168.1");
+    host.sysctl("net/ipv6/conf/all/disable_ipv6", "1").unwrap();
+    let daemon = TestDaemon::start(&host).unwrap();
+
+    let stopped = Setup::new();
+    stopped.install("dockerd", "");
+    stopped.assert_fails(&daemon, "", "Docker is installed, but is not running");
+    let outdated = Setup::new();
+    outdated.install("podman", "echo podman version 4.3.1");
+    outdated.assert_fails(&daemon, "", "does not support network plugins");
+
+    // A run that is killed leaves its test container to the next one.
+    let setup = Setup::new();
+    filter(&router, "arp daddr ip 192.168.1.1 drop");
+    let mut command = setup.command(&daemon, "");
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    let mut killed = host.spawn(command).unwrap();
+    until!(daemon.ok(["ps"]).unwrap().contains("trunkline-setup-"));
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+    until!(!daemon.ok(["ps"]).unwrap().contains("trunkline-setup-"));
+    filter(&router, "accept");
+
+    let output = setup.run(&daemon, "");
+    assert!(output.success(), "{output}");
+    assert_eq!(daemon.ok(["ps", "-a", "-q"]).unwrap(), "");
+    let next_step = output.stdout.lines().last().unwrap().trim_start_matches("sudo ");
+    let addresses = daemon.shell(next_step).unwrap();
+    assert!(addresses.stdout.contains("inet 192.168.1.1"), "{addresses}");
+    let networks: Value = serde_json::from_str(&daemon.ok(["network", "inspect", "lan"]).unwrap()).unwrap();
+    assert_eq!(
+        networks[0]["options"],
+        json!({"parent": "auto", "dhcp": "true", "host_access": "true", "mdns": "true"})
+    );
+}

@@ -1,0 +1,225 @@
+//! Manages Docker's network through the socket that the daemon uses. The `docker` command may point at another host.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use api::Method;
+use ipnet::IpNet;
+use model::view::NetworkView;
+use model::{ErrorCode, Installation};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use super::runtime::{self, Presence, Runtime, RuntimeNetwork};
+use crate::error::Error;
+
+/// The time that Docker gets for a request. It looks for a missing plugin for 15 seconds.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The first version that accepts a static address on a network without a subnet.
+const ANY_ADDRESS_VERSION: u32 = 29;
+/// The fields of an endpoint that the user configures. The others describe its last run.
+const CONFIGURED_FIELDS: [&str; 6] = ["IPAMConfig", "Links", "Aliases", "MacAddress", "DriverOpts", "GwPriority"];
+
+/// A running Docker Engine.
+#[derive(Debug, Clone)]
+pub(super) struct Docker {
+    socket: PathBuf,
+    needs_subnet: bool,
+}
+
+/// A stopped container that cannot start, because Docker looks for its network by an ID that no longer exists.
+pub(super) struct Stranded {
+    id: String,
+    pub(super) name: String,
+    network: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Version {
+    version: String,
+    #[serde(default)]
+    components: Vec<Component>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Component {
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Network {
+    id: String,
+    name: String,
+    driver: String,
+    options: Option<BTreeMap<String, String>>,
+    #[serde(rename = "IPAM", default)]
+    ipam: Value,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Container {
+    id: String,
+    /// Only listings have this field.
+    #[serde(default)]
+    names: Vec<String>,
+    network_settings: Option<NetworkSettings>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct NetworkSettings {
+    networks: Option<BTreeMap<String, Map<String, Value>>>,
+}
+
+impl Container {
+    fn endpoint(&self, network: &str) -> Option<&Map<String, Value>> {
+        self.network_settings.as_ref()?.networks.as_ref()?.get(network)
+    }
+}
+
+impl Docker {
+    /// Looks for Docker. Fails if the daemon's configuration, which names the socket, is invalid.
+    pub(super) fn find() -> Result<Presence, Error> {
+        let config = ::daemon::Config::load(&::daemon::Flags::default(), None, |name| std::env::var(name).ok())?;
+        let Some(socket) = config.docker_socket else { return Ok(Presence::Absent) };
+        if starts_on_demand() {
+            return Ok(stopped(&socket));
+        }
+
+        let docker = Self { socket, needs_subnet: false };
+        let version: Version = match docker.send(&Method::GET, "/version", &Value::Null) {
+            Ok(version) => version,
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
+                return Ok(if runtime::is_on_path("dockerd") { stopped(&docker.socket) } else { Presence::Absent });
+            }
+            Err(error) => return Ok(Presence::Unusable(format!("Docker does not respond: {error}"))),
+        };
+
+        // The podman-docker package links Docker's socket to Podman's.
+        if version.components.iter().any(|component| component.name.starts_with("Podman")) {
+            return Ok(Presence::Absent);
+        }
+        let major = version.version.split('.').next().and_then(|major| major.parse::<u32>().ok());
+        let needs_subnet = major.is_none_or(|major| major < ANY_ADDRESS_VERSION);
+        Ok(Presence::Usable(Runtime::Docker(Self { needs_subnet, ..docker })))
+    }
+
+    pub(super) fn networks(&self) -> Result<Vec<RuntimeNetwork>, Error> {
+        let listed: Vec<Network> = self.get("/networks").map_err(failed("list Docker's networks"))?;
+        let mut networks = Vec::new();
+        for Network { id, name, driver, options, ipam } in listed {
+            let pools = ipam["Config"].as_array().into_iter().flatten();
+            let subnets = pools.filter_map(|pool| pool["Subnet"].as_str()?.parse().ok()).collect();
+            networks.push(RuntimeNetwork { id, name, driver, options: options.unwrap_or_default(), subnets });
+        }
+        Ok(networks)
+    }
+
+    /// Creates the network `name`, which refers to `network`. Only Docker learns `subnet`, and only if it must.
+    pub(super) fn create_network(&self, name: &str, network: &NetworkView, subnet: Option<IpNet>) -> Result<(), Error> {
+        let mut pools = Vec::new();
+        if self.needs_subnet
+            && let Some(subnet) = subnet
+        {
+            pools.push(json!({ "Subnet": subnet.to_string() }));
+        }
+
+        let definition = json!({
+            "Name": name,
+            "CheckDuplicate": true,
+            "Driver": format!("trunkline-{}", network.driver),
+            "IPAM": { "Driver": "trunkline", "Config": pools },
+            "Options": { "network": network.name },
+        });
+        match self.send::<Value>(&Method::POST, "/networks/create", &definition) {
+            Ok(_) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let message =
+                    format!("failed to create Docker network {name}: {error}; hint: run `trunkline install --docker`");
+                Err(super::failure(ErrorCode::RuntimeUnavailable, message))
+            }
+            Err(error) => Err(failed(&format!("create Docker network {name}"))(error)),
+        }
+    }
+
+    pub(super) fn remove_network(&self, name: &str) -> Result<(), Error> {
+        let removed = self.send(&Method::DELETE, &format!("/networks/{name}"), &Value::Null);
+        removed.map_err(failed(&format!("remove Docker network {name}")))
+    }
+
+    /// Lists the containers that were on a network called `name` that is not among the current `networks`.
+    pub(super) fn stranded_containers(&self, name: &str, networks: &[RuntimeNetwork]) -> Result<Vec<Stranded>, Error> {
+        let containers: Vec<Container> =
+            self.get("/containers/json?all=true").map_err(failed("list Docker's containers"))?;
+
+        let mut stranded = Vec::new();
+        for container in containers {
+            let Some(id) = container.endpoint(name).and_then(|endpoint| endpoint.get("NetworkID")?.as_str()) else {
+                continue;
+            };
+            // A container that has never run may have only the network's name.
+            if id.is_empty() || id == name || networks.iter().any(|network| network.id == id) {
+                continue;
+            }
+            let own_name = container.names.first().unwrap_or(&container.id).trim_start_matches('/').to_owned();
+            stranded.push(Stranded { id: container.id, name: own_name, network: name.to_owned() });
+        }
+        stranded.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(stranded)
+    }
+
+    /// Connects a container to the new network with its earlier settings. Docker replaces the endpoint of the same
+    /// name (`updateNetworkSettings` in moby), so there is no moment at which the container has none.
+    pub(super) fn reconnect(&self, Stranded { id, network, .. }: &Stranded) -> io::Result<()> {
+        let container: Container = self.get(&format!("/containers/{id}/json"))?;
+        let mut endpoint = container.endpoint(network).cloned().unwrap_or_default();
+        endpoint.retain(|field, _| CONFIGURED_FIELDS.contains(&field.as_str()));
+
+        let request = json!({ "Container": id, "EndpointConfig": endpoint });
+        self.send(&Method::POST, &format!("/networks/{network}/connect"), &request)
+    }
+
+    fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {
+        self.send(&Method::GET, path, &Value::Null)
+    }
+
+    /// Sends a request. An empty response is parsed as `null`.
+    fn send<T: DeserializeOwned>(&self, method: &Method, path: &str, body: &Value) -> io::Result<T> {
+        let stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+
+        let response = io::read_to_string(api::request(stream, method, path, body.to_string().as_bytes())?)?;
+        Ok(serde_json::from_str(if response.trim().is_empty() { "null" } else { &response })?)
+    }
+}
+
+/// Returns whether Docker is stopped, although systemd holds its socket. A request would start it and its containers.
+fn starts_on_demand() -> bool {
+    let states = Command::new("systemctl").args(["is-active", "docker.socket", "docker.service"]).output();
+    states.is_ok_and(|states| states.stdout == b"active\ninactive\n")
+}
+
+fn stopped(socket: &Path) -> Presence {
+    let start = match Installation::detect(Path::exists) {
+        Installation::Systemd => "run `systemctl start docker`",
+        Installation::OpenRc => "run `rc-service docker start`",
+        Installation::Plugin | Installation::Manual => "start Docker",
+    };
+    Presence::Unusable(format!(
+        "Docker is installed, but is not running at {}; hint: {start}, and repeat the setup",
+        socket.display()
+    ))
+}
+
+fn failed(operation: &str) -> impl FnOnce(io::Error) -> Error {
+    move |error| super::failure(ErrorCode::RuntimeUnavailable, format!("failed to {operation}: {error}"))
+}

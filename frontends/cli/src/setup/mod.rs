@@ -1,0 +1,190 @@
+//! `trunkline setup`: creates a LAN network, tests it, and adds it to each container runtime. See `design/setup.md`.
+//!
+//! [`definition`] chooses the network's settings, and [`trial`] tests them with a temporary container. [`docker`] and
+//! [`podman`] then get networks that refer to it. [`changes`] undoes all of that after a failure or a signal.
+
+mod changes;
+mod definition;
+mod docker;
+mod podman;
+mod remedy;
+mod report;
+mod runtime;
+mod trial;
+
+use std::fs::File;
+
+use api::{Client, call};
+use model::view::NetworkView;
+use model::{DriverKind, ErrorCode, Name, NameKind};
+
+use self::changes::Changes;
+use self::report::{Report, RuntimeReport};
+use self::runtime::Installed;
+use self::trial::Trial;
+use crate::cluster::with_progress;
+use crate::error::Error;
+use crate::output::{self, TextOrJson};
+use crate::session::Session;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Interface that leads to the LAN, such as `eth1`, or `eth0.20` for a VLAN [default: selected from the routes]
+    #[arg(long, value_name = "INTERFACE")]
+    parent: Option<String>,
+    /// Network driver [default: macvlan, or ipvlan if the interface does not support it]
+    #[arg(short, long, value_enum)]
+    driver: Option<LanDriver>,
+    /// Network name
+    #[arg(long, default_value = "lan")]
+    name: String,
+    /// Find the LAN and its DHCP server, and print what would be created
+    #[arg(long)]
+    dry_run: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value = "text")]
+    format: TextOrJson,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum LanDriver {
+    Macvlan,
+    Ipvlan,
+}
+
+impl Args {
+    fn driver(&self) -> Option<DriverKind> {
+        self.driver.map(|driver| match driver {
+            LanDriver::Macvlan => DriverKind::Macvlan,
+            LanDriver::Ipvlan => DriverKind::Ipvlan,
+        })
+    }
+}
+
+pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
+    Name::new(NameKind::Network, &args.name)?;
+    if !rustix::process::geteuid().is_root() {
+        return Err(failure(ErrorCode::PermissionDenied, "setup requires root; hint: run the command with sudo"));
+    }
+    let _lock = lock(session)?;
+
+    let mut changes = Changes::new()?;
+    let report = match set_up(args, session, &mut changes) {
+        Ok(report) => report,
+        Err(error) => return Ok(changes.roll_back(session, error)),
+    };
+
+    match args.format {
+        TextOrJson::Json => output::json(&report)?,
+        TextOrJson::Text => report.print()?,
+    }
+    Ok(0)
+}
+
+/// Waits for any other run on this host, which could otherwise roll back a network that this one has reported.
+fn lock(session: &Session) -> Result<File, Error> {
+    let path = with_progress("Waiting for the daemon", || session.run_dir())?.join("setup.lock");
+    let failed = |source| Error::File { operation: "lock", path: path.clone(), source };
+    let file = File::create(&path).map_err(failed)?;
+    with_progress("Waiting for another setup", || file.lock()).map_err(failed)?;
+    Ok(file)
+}
+
+fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Report, Error> {
+    let mut daemon = session.daemon()?;
+    let mut report = Report::new(args);
+    let runtimes = with_progress("Looking for container runtimes", || runtime::find(&args.name, &mut report.warnings))?;
+
+    let network = match existing_network(args, &mut daemon, &runtimes)? {
+        Some(network) => network,
+        None => {
+            let (spec, plan) = definition::choose(args, &mut daemon, changes, &mut report)?;
+            if args.dry_run {
+                report.describe_plan(&spec, &plan)?;
+                report.runtimes = runtimes.iter().map(RuntimeReport::planned).collect();
+                return Ok(report);
+            }
+            report.created = changes.create_network(&mut daemon, &spec)?;
+            daemon.send(&call::network(&spec.name))?
+        }
+    };
+    if !report.created {
+        definition::check_existing(args, &network, &mut report)?;
+    }
+
+    if args.dry_run {
+        report.describe(&network);
+        report.runtimes = runtimes.iter().map(RuntimeReport::planned).collect();
+        return Ok(report);
+    }
+
+    // The container stays until the runtimes have their networks, because it keeps a newly learned subnet in use.
+    let trial = match Trial::run(session, &network, &mut report) {
+        Ok(trial) => Some(trial),
+        // The LAN's DHCP server may be one of the containers that cannot start without the network.
+        Err(error) if !report.created && runtimes.iter().any(|runtime| !runtime.stranded.is_empty()) => {
+            report.warnings.push(format!("the test failed, but stopped containers need the network: {error}"));
+            None
+        }
+        Err(error) => return Err(error),
+    };
+
+    let network = daemon.send(&call::network(network.id.as_str()))?;
+    report.describe(&network);
+    for installed in &runtimes {
+        changes.check_signals()?;
+        add_to_runtime(args, installed, &network, changes, &mut report)?;
+    }
+    drop(trial);
+    changes.check_signals()?;
+
+    // This comes last, because it cannot be undone.
+    for installed in &runtimes {
+        let reconnected = with_progress("Reconnecting containers", || installed.reconnect(&mut report.warnings));
+        report.runtimes.push(RuntimeReport { reconnected, ..RuntimeReport::planned(installed) });
+    }
+    Ok(report)
+}
+
+/// Returns the Trunkline network that the runtimes already use under the requested name, or else the one that has it.
+fn existing_network(args: &Args, daemon: &mut Client, runtimes: &[Installed]) -> Result<Option<NetworkView>, Error> {
+    let networks = daemon.send(&call::networks())?;
+    let mut used: Option<&NetworkView> = None;
+    for installed in runtimes {
+        let Some(network) = installed.network_in_use(&networks)? else { continue };
+        if used.is_some_and(|other| other.id != network.id) {
+            return Err(name_taken(&format!("Docker and Podman have different networks named {}", args.name)));
+        }
+        used = Some(network);
+    }
+    Ok(used.or_else(|| networks.iter().find(|network| network.name == args.name)).cloned())
+}
+
+fn add_to_runtime(
+    args: &Args,
+    installed: &Installed,
+    network: &NetworkView,
+    changes: &mut Changes,
+    report: &mut Report,
+) -> Result<(), Error> {
+    if let Some(existing) = &installed.network {
+        report.warnings.extend(existing.outdated_subnet_warning(installed.runtime.kind(), report.test.as_ref()));
+        return Ok(());
+    }
+
+    let activity = format!("Creating the {} network", installed.runtime.kind().product_name());
+    let subnet = runtime::current_subnet(network, report.test.as_ref());
+    with_progress(&activity, || installed.runtime.create_network(&args.name, network, subnet))?;
+    changes.record_runtime_network(installed.runtime.clone(), &args.name);
+    Ok(())
+}
+
+fn failure(code: ErrorCode, message: impl ToString) -> Error {
+    Error::Setup { code, message: message.to_string() }
+}
+
+/// Returns the error for a network that is in the way. `problem` describes it.
+fn name_taken(problem: &str) -> Error {
+    let message = format!("{problem}; hint: remove it, or choose another name with `trunkline setup --name NAME`");
+    failure(ErrorCode::NetworkExists, message)
+}
