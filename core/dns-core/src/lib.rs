@@ -7,6 +7,7 @@
 
 mod docker;
 mod domain;
+pub mod mdns;
 mod message;
 mod query;
 mod reverse;

@@ -80,7 +80,7 @@ pub fn reply(table: &Table, domain: &Domain, query: &Query, client: Client<'_>) 
 
 /// Returns the records that answer `question`. A name with no record of the requested type gets an empty answer, not
 /// NXDOMAIN (RFC 4074 section 4.2).
-fn answers(question: &op::Query, found: Lookup) -> Vec<Record> {
+pub(crate) fn answers(question: &op::Query, found: Lookup) -> Vec<Record> {
     let (target, data): (_, Vec<RData>) = match found {
         Lookup::Addresses(addresses) => (None, addresses.into_iter().map(address_data).collect()),
         Lookup::Alias(target, addresses) => (dns_name(&target), addresses.into_iter().map(address_data).collect()),
@@ -207,7 +207,7 @@ fn address_of(record: &wire::Record<'_>) -> Option<IpAddr> {
     }
 }
 
-fn address_data(address: IpAddr) -> RData {
+pub(crate) fn address_data(address: IpAddr) -> RData {
     match address {
         IpAddr::V4(address) => RData::A(A(address)),
         IpAddr::V6(address) => RData::AAAA(AAAA(address)),

@@ -20,7 +20,7 @@ pub use announce::{
 pub use checksum::{icmpv6_checksum, internet_checksum};
 pub use frame::{Arp, Frame, FrameTag, Payload};
 pub use ip::{Datagram, Transport};
-pub use udp::{udp_broadcast, udp_multicast, udp_payload};
+pub use udp::{UdpFrame, multicast_mac, udp_broadcast, udp_multicast, udp_payload};
 
 /// EtherTypes (IEEE 802 numbers registry).
 pub mod ethertype {

@@ -4,13 +4,14 @@
 //! queries, so the socket is restricted to root and the DNS server's user.
 
 mod inbox;
+mod mdns_relay;
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -160,6 +161,9 @@ fn send_updates(stream: &UnixStream, source: &Source, mut subscriber: DnsSubscri
     while let Some(updates) = subscriber.next(POLL_INTERVAL) {
         inbox.poll()?;
         subscriber.set_unresponsive(&source.reports.latest().map(|report| report.unresponsive).unwrap_or_default());
+        for status in inbox.take_statuses() {
+            subscriber.set_mdns_status(status);
+        }
 
         // Send listeners before records, because a container can send queries as soon as it starts.
         sync_listeners(stream, source, &subscriber, &mut sent, &mut warned)?;
@@ -211,7 +215,7 @@ fn sync_listeners(
             continue;
         }
         let update = DnsUpdate::Listener(listener.clone());
-        match source.kernel.listen(&netns, &listener) {
+        match open_sockets(source, subscriber, &listener, &netns) {
             Ok(descriptors) => send(stream, &update, &Vec::from_iter(descriptors.iter().map(AsFd::as_fd)))?,
             // Usually, the DNS server still holds this socket from before the daemon restarted.
             Err(error) if error.kind() == ErrorKind::AddrInUse => send(stream, &update, &[])?,
@@ -229,6 +233,22 @@ fn sync_listeners(
         sent.insert(listener);
     }
     Ok(())
+}
+
+fn open_sockets(
+    source: &Source,
+    subscriber: &DnsSubscriber,
+    listener: &DnsListener,
+    netns: &Netns,
+) -> io::Result<Vec<OwnedFd>> {
+    let mut descriptors = source.kernel.listen(netns, listener)?;
+    if listener.is_mdns()
+        && !descriptors.is_empty()
+        && let Some(parent) = subscriber.parent_of(listener)
+    {
+        descriptors.push(mdns_relay::start(parent)?);
+    }
+    Ok(descriptors)
 }
 
 /// Returns the listener description for an address in the host's namespace.

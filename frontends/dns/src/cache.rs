@@ -10,6 +10,7 @@ use std::time::Duration;
 use model::dns::DnsEndpoint;
 
 use crate::Error;
+use crate::mdns::Owners;
 use crate::service::Service;
 
 /// Minimum time between writes of the cache file.
@@ -18,6 +19,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// The cache file, which holds one JSON-encoded endpoint per line.
 pub(crate) struct RecordCache {
     path: PathBuf,
+    /// The file that remembers which project had each contested `.local` name first.
+    owners_path: PathBuf,
 }
 
 impl RecordCache {
@@ -28,7 +31,7 @@ impl RecordCache {
             path: directory.into(),
             source,
         })?;
-        Ok(Self { path: directory.join("names.jsonl") })
+        Ok(Self { path: directory.join("names.jsonl"), owners_path: directory.join("mdns-owners.json") })
     }
 
     /// Reads the cached endpoints. Skips lines that fail to parse, because a newer version may have written them.
@@ -38,6 +41,12 @@ impl RecordCache {
             Err(source) if source.kind() == ErrorKind::NotFound => Ok(Vec::new()),
             Err(source) => Err(Error::Io { operation: "read", path: self.path.clone(), source }),
         }
+    }
+
+    /// Reads the owners of contested names. Without them, the oldest container gets each name.
+    pub(crate) fn read_owners(&self) -> Owners {
+        let text = fs::read(&self.owners_path).unwrap_or_default();
+        serde_json::from_slice(&text).unwrap_or_default()
     }
 
     /// Atomically replaces the cache file with the current records.
@@ -50,17 +59,16 @@ impl RecordCache {
             }
         }
 
-        self.replace_file(&text).map_err(|source| Error::Io { operation: "write", path: self.path.clone(), source })
-    }
+        let failed = |path: &Path, source| Error::Io { operation: "write", path: path.into(), source };
+        replace_file(&self.path, &text).map_err(|source| failed(&self.path, source))?;
 
-    fn replace_file(&self, contents: &[u8]) -> io::Result<()> {
-        let temp_path = self.path.with_extension("new");
-        let mut file = File::create(&temp_path)?;
-        // The records include networks that local users cannot otherwise list.
-        file.set_permissions(Permissions::from_mode(0o600))?;
-        file.write_all(contents)?;
-        file.sync_all()?;
-        fs::rename(&temp_path, &self.path)
+        let mut owners = service.mdns.owners();
+        owners.retain(|_, labels| !labels.is_empty());
+        if owners == self.read_owners() {
+            return Ok(());
+        }
+        let text = serde_json::to_vec(&owners).unwrap_or_default();
+        replace_file(&self.owners_path, &text).map_err(|source| failed(&self.owners_path, source))
     }
 
     /// Rewrites the cache file whenever the records change. Never returns.
@@ -79,4 +87,14 @@ impl RecordCache {
             tokio::time::sleep(WRITE_INTERVAL).await;
         }
     }
+}
+
+fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("new");
+    let mut file = File::create(&temp_path)?;
+    // The records include networks that local users cannot otherwise list.
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    file.write_all(contents)?;
+    file.sync_all()?;
+    fs::rename(&temp_path, path)
 }

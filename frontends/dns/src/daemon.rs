@@ -1,7 +1,7 @@
 //! Receives endpoint records and listening sockets from the daemon, and reports counters to it. The last known state
 //! stays in use while the daemon is unreachable.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use dns_core::DockerDirectory;
 use model::EndpointId;
 use model::dns::{DnsListener, DnsUpdate};
+use model::mdns::MdnsStatus;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags,
@@ -23,14 +24,14 @@ use traffic::dns::Report;
 
 use crate::fd_store::Descriptors;
 use crate::service::Service;
-use crate::{fd_store, listeners};
+use crate::{fd_store, listeners, mdns};
 
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The minimum interval between reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Size of the receive buffer. An endpoint with the maximum number of names needs about 5 KiB.
+/// Size of the receive buffer. An endpoint with the maximum number of names needs about 16 KiB.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The endpoints and listeners received during a connection's initial sync. All others are removed once it completes.
@@ -44,6 +45,7 @@ struct InitialSync {
 /// Sends reports on one connection.
 struct Reporter {
     sent: Option<Report>,
+    statuses: BTreeMap<EndpointId, MdnsStatus>,
     due: Instant,
 }
 
@@ -55,16 +57,32 @@ impl Reporter {
         self.due = Instant::now() + REPORT_INTERVAL;
 
         let report = service.report();
-        if self.sent.as_ref() == Some(&report) {
-            return;
-        }
-
-        let Ok(text) = serde_json::to_vec(&report) else { return };
-        // Never block, because a stalled daemon must not delay this thread.
-        if send(daemon, &text, SendFlags::NOSIGNAL | SendFlags::DONTWAIT).is_ok() {
+        if self.sent.as_ref() != Some(&report) && try_send(daemon, serde_json::to_vec(&report)) {
             self.sent = Some(report);
         }
+        self.send_statuses(daemon, service);
     }
+
+    /// Reports the endpoints whose `.local` names have changed.
+    fn send_statuses(&mut self, daemon: &OwnedFd, service: &Service) {
+        let mut previous = std::mem::take(&mut self.statuses);
+        for status in service.mdns.statuses() {
+            if previous.remove(&status.endpoint).as_ref() != Some(&status) {
+                // A name can change hands without a change of the records.
+                service.changed.notify_one();
+                let is_sent = try_send(daemon, serde_json::to_vec(&status));
+                if !is_sent {
+                    continue;
+                }
+            }
+            self.statuses.insert(status.endpoint.clone(), status);
+        }
+    }
+}
+
+/// Returns whether `message` was sent. Never blocks, because a stalled daemon must not delay this thread.
+fn try_send(daemon: &OwnedFd, message: serde_json::Result<Vec<u8>>) -> bool {
+    message.is_ok_and(|text| send(daemon, &text, SendFlags::NOSIGNAL | SendFlags::DONTWAIT).is_ok())
 }
 
 /// Spawns a thread that receives updates from the daemon and reconnects as needed.
@@ -107,7 +125,7 @@ fn open(path: &Path) -> io::Result<OwnedFd> {
 fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Result<()> {
     let mut buffer = vec![0; MAX_MESSAGE_BYTES];
     let mut initial_sync = Some(InitialSync::default());
-    let mut reporter = Reporter { sent: None, due: Instant::now() };
+    let mut reporter = Reporter { sent: None, statuses: BTreeMap::new(), due: Instant::now() };
 
     loop {
         reporter.send_if_changed(daemon, service);
@@ -121,9 +139,16 @@ fn listen(daemon: &OwnedFd, service: &Arc<Service>, runtime: &Handle) -> io::Res
 
         match serde_json::from_slice(&buffer[..length]) {
             Ok(DnsUpdate::Confirm(batch)) => {
+                mdns::sync(service);
                 send(daemon, batch.to_string().as_bytes(), SendFlags::NOSIGNAL)?;
             }
-            Ok(update) => apply_update(update, sockets, service, runtime, &mut initial_sync),
+            Ok(update) => {
+                // The daemon may have dropped the endpoint's status along with its previous record.
+                if let DnsUpdate::Endpoint(endpoint) = &update {
+                    reporter.statuses.remove(&endpoint.id);
+                }
+                apply_update(update, sockets, service, runtime, &mut initial_sync);
+            }
             // A newer daemon may send message types that this version does not know.
             Err(error) => tracing::debug!(%error, "ignoring an unknown message from the daemon"),
         }
@@ -179,7 +204,7 @@ fn apply_update(
                 initial_sync.listeners.insert(listener);
             }
         }
-        DnsUpdate::ListenerGone(listener) => service.listeners.close(&listener),
+        DnsUpdate::ListenerGone(listener) => close_listener(service, &listener),
         DnsUpdate::Confirm(_) => {}
         DnsUpdate::Complete => {
             if let Some(received) = initial_sync.take() {
@@ -208,11 +233,15 @@ fn finish_sync(service: &Service, received: InitialSync) {
         }
     }
 
-    let all = service.listeners.list();
+    let all = [service.listeners.list(), service.mdns.listeners()].concat();
     for listener in all.iter().filter(|listener| !listeners.contains(listener)) {
-        service.listeners.close(listener);
+        close_listener(service, listener);
     }
     tracing::info!(endpoints = endpoints.len(), listeners = listeners.len(), "DNS records synchronized");
+}
+
+fn close_listener(service: &Service, listener: &DnsListener) {
+    if listener.is_mdns() { service.mdns.close(listener) } else { service.listeners.close(listener) }
 }
 
 /// Starts serving on the sockets received from the daemon. If none were sent, the listener must already be open.
@@ -222,6 +251,10 @@ fn open_listener(
     service: &Arc<Service>,
     runtime: &Handle,
 ) -> io::Result<()> {
+    if listener.is_mdns() {
+        return mdns::open(service, runtime, listener, sockets);
+    }
+
     match Descriptors::sort(sockets) {
         Some(descriptors) => {
             // Close any stale sockets for the same listener first.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use model::NamespaceId;
 use model::dns::DnsListener;
@@ -82,14 +82,18 @@ fn parse_name(name: &str) -> Option<DnsListener> {
 
 /// Saves a listener's sockets in the file descriptor store. Does nothing when not running under systemd.
 pub(crate) fn save(listener: &DnsListener, Descriptors { udp, tcp, sandbox }: &Descriptors) {
-    // If systemd polled an unconnected socket, it would discard it as hung up.
-    let state = [NotifyState::FdStore, NotifyState::FdName(&name(listener)), NotifyState::Custom("FDPOLL=0")];
     let mut all = vec![udp.as_fd(), tcp.as_fd()];
     if let Some((outgoing, directory)) = sandbox {
         all.extend([outgoing.as_fd(), directory.as_fd()]);
     }
+    save_descriptors(listener, &all);
+}
 
-    if let Err(error) = sd_notify::notify_with_fds(&state, &all) {
+/// Like [`save`], for any descriptors.
+pub(crate) fn save_descriptors(listener: &DnsListener, all: &[BorrowedFd<'_>]) {
+    // If systemd polled an unconnected socket, it would discard it as hung up.
+    let state = [NotifyState::FdStore, NotifyState::FdName(&name(listener)), NotifyState::Custom("FDPOLL=0")];
+    if let Err(error) = sd_notify::notify_with_fds(&state, all) {
         tracing::debug!(
             address = %listener.address,
             %error,
@@ -103,14 +107,14 @@ pub(crate) fn remove(listener: &DnsListener) {
     let _ = sd_notify::notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(&name(listener))]);
 }
 
-/// Groups the sockets restored by systemd into listeners, dropping any that lack a UDP or TCP socket.
-pub(crate) fn listeners(restored: Vec<(String, OwnedFd)>) -> Vec<(DnsListener, Descriptors)> {
+/// Groups the sockets restored by systemd by listener.
+pub(crate) fn listeners(restored: Vec<(String, OwnedFd)>) -> BTreeMap<DnsListener, Vec<OwnedFd>> {
     let mut groups: BTreeMap<DnsListener, Vec<OwnedFd>> = BTreeMap::new();
     for (name, descriptor) in restored {
         let Some(listener) = parse_name(&name) else { continue };
         groups.entry(listener).or_default().push(descriptor);
     }
-    groups.into_iter().filter_map(|(listener, all)| Descriptors::sort(all).map(|sorted| (listener, sorted))).collect()
+    groups
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! The server is a separate, unprivileged process. The daemon sends it endpoint records and sockets bound inside each
 //! network's namespace, and the server continues to use both while the daemon is down. Queries for other names are
-//! forwarded to upstream servers.
+//! forwarded to upstream servers. On networks with `mdns`, it also publishes and resolves `.local` names.
 
 #![forbid(unsafe_code)]
 
@@ -17,6 +17,7 @@ mod failover;
 mod fd_store;
 mod health;
 mod listeners;
+mod mdns;
 mod monitor;
 mod quota;
 mod relay;
@@ -24,15 +25,19 @@ mod service;
 mod stats;
 mod upstream;
 
+use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use cache::RecordCache;
 pub use config::Flags;
 pub use error::Error;
+use fd_store::Descriptors;
+use model::dns::DnsListener;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use service::Service;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Serves DNS queries until SIGTERM or SIGINT. `restored` holds the named sockets from systemd's file descriptor store.
@@ -48,9 +53,9 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
         .build()
         .map_err(failed("start the async runtime"))?;
 
-    let service = Arc::new(Service::new(flags, cache.read()?, raise_fd_limit()));
-    for (listener, descriptors) in fd_store::listeners(restored) {
-        listeners::open(&service, runtime.handle(), &listener, descriptors)
+    let service = Arc::new(Service::new(flags, cache.read()?, cache.read_owners(), raise_fd_limit()));
+    for (listener, sockets) in fd_store::listeners(restored) {
+        restore_listener(&service, runtime.handle(), &listener, sockets)
             .map_err(failed("listen on the sockets restored by systemd"))?;
     }
     daemon::subscribe(&flags.records_socket, Arc::clone(&service), runtime.handle().clone())
@@ -74,6 +79,23 @@ pub fn run(flags: &Flags, restored: Vec<(String, OwnedFd)>) -> Result<(), Error>
     })?;
 
     cache.write(&service)
+}
+
+/// Serves the sockets that an earlier process saved. Drops a listener that lacks its UDP or TCP socket.
+fn restore_listener(
+    service: &Arc<Service>,
+    runtime: &Handle,
+    listener: &DnsListener,
+    sockets: Vec<OwnedFd>,
+) -> io::Result<()> {
+    if listener.is_mdns() {
+        // Saved sockets prove that the cached records are from this boot, so they can be published without the daemon.
+        mdns::sync(service);
+        return mdns::open(service, runtime, listener, sockets);
+    }
+
+    let Some(descriptors) = Descriptors::sort(sockets) else { return Ok(()) };
+    listeners::open(service, runtime, listener, descriptors)
 }
 
 /// Raises the soft limit on open files, because each upstream query needs a socket. Returns the new limit.

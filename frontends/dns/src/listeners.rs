@@ -19,11 +19,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::backlog::{Backlog, Blocklist};
 use crate::docker::Container;
-use crate::exchange;
 use crate::fd_store::{self, Descriptors};
 use crate::quota::Permit;
 use crate::relay::Relay;
 use crate::service::{Response, Service};
+use crate::{exchange, mdns};
 
 /// Maximum number of datagrams that are read from a shared socket in one turn.
 const READS_PER_TURN: usize = 64;
@@ -66,10 +66,11 @@ impl Server {
     }
 
     fn respond(&self, query: &Arc<Query>, from: SocketAddr) -> Response {
-        match &self.container {
+        let response = match &self.container {
             Some(container) => container.respond(&self.service, query, from),
             None => self.service.respond(query, &self.listener, from.ip()),
-        }
+        };
+        mdns::lookup::extend(&self.service, query, &self.listener, from.ip(), response)
     }
 }
 

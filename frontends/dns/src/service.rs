@@ -17,6 +17,7 @@ use crate::exchange::Target;
 use crate::failover::{self, Plan};
 use crate::health::Health;
 use crate::listeners::Listeners;
+use crate::mdns::{Mdns, Owners};
 use crate::monitor::Monitor;
 use crate::quota::{Account, Quota};
 use crate::stats::Stats;
@@ -51,12 +52,13 @@ pub(crate) struct Service {
     pub(crate) forwarded_queries: Arc<Quota>,
     pub(crate) connections: Arc<Quota>,
     pub(crate) listeners: Listeners,
+    pub(crate) mdns: Mdns,
     pub(crate) stats: Stats,
 }
 
 impl Service {
     /// Creates the service with an initial set of endpoints. It may open up to `descriptors` files.
-    pub(crate) fn new(flags: &Flags, known: Vec<DnsEndpoint>, descriptors: usize) -> Self {
+    pub(crate) fn new(flags: &Flags, known: Vec<DnsEndpoint>, owners: Owners, descriptors: usize) -> Self {
         let mut table = Table::default();
         for endpoint in known {
             table.put(endpoint);
@@ -73,6 +75,7 @@ impl Service {
             forwarded_queries: Quota::new(MAX_FORWARDED_QUERIES.min(descriptors / DESCRIPTORS_PER_QUERY)),
             connections: Quota::new(MAX_CONNECTIONS),
             listeners: Listeners::default(),
+            mdns: Mdns::new(owners),
             stats: Stats::default(),
         }
     }
@@ -243,7 +246,7 @@ fn client<'a>(table: &'a Table, listener: &'a DnsListener, from: IpAddr) -> Clie
 }
 
 /// Returns the local endpoint that sends queries to `listener` from the address `from`.
-fn sender<'t>(table: &'t Table, listener: &DnsListener, from: IpAddr) -> Option<&'t DnsEndpoint> {
+pub(crate) fn sender<'t>(table: &'t Table, listener: &DnsListener, from: IpAddr) -> Option<&'t DnsEndpoint> {
     match &listener.network {
         Some(network) => table.sender(network, from.to_canonical()),
         None => {

@@ -11,6 +11,7 @@ use hickory_proto::op::{Header, Message, MessageType, OpCode, Query, ResponseCod
 use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 use kernel::Namespace;
+use model::mdns;
 use rustix::event::PollFlags;
 
 use crate::decode::Decoder;
@@ -116,6 +117,31 @@ pub fn uncached_status(namespace: &Namespace, server: IpAddr, limit: Duration) -
     let text = format!("check-{:08x}.example.com.", getrandom::u32().unwrap_or_default());
     let name = Name::from_ascii(text).map_err(|error| io::Error::other(error.to_string()))?;
     namespace.run(|| query_status(server, vec![query(name, RecordType::A)], limit))
+}
+
+/// Sends a one-shot multicast DNS query for `label` from the address `source`. Returns the addresses of that family in
+/// the first response, or none after `limit`.
+///
+/// # Errors
+/// Fails if the namespace cannot be entered or the query cannot be sent.
+pub fn mdns_addresses(namespace: &Namespace, source: IpAddr, label: &str, limit: Duration) -> io::Result<Vec<IpAddr>> {
+    let query = dns_core::mdns::one_shot_query(label, source.is_ipv6()).ok_or(io::ErrorKind::InvalidInput)?;
+    // The source address selects the interface.
+    let socket = namespace.run(|| UdpSocket::bind((source, 0)))?;
+    let group: IpAddr = if source.is_ipv4() { mdns::GROUP_IPV4.into() } else { mdns::GROUP_IPV6.into() };
+    socket.set_read_timeout(Some(REPEAT))?;
+
+    let deadline = Instant::now() + limit;
+    let mut buffer = [0; 1500];
+    while Instant::now() < deadline {
+        socket.send_to(&query, (group, mdns::PORT))?;
+        if let Ok(length) = socket.recv(&mut buffer)
+            && dns_core::is_response_to(&buffer[..length], &query)
+        {
+            return Ok(dns_core::answered_addresses(&buffer[..length]));
+        }
+    }
+    Ok(Vec::new())
 }
 
 fn query_status(server: IpAddr, mut pending: Vec<Message>, limit: Duration) -> io::Result<DnsStatus> {

@@ -16,6 +16,7 @@ pub(crate) const ETCD: List = &[("etcd", "etcd-server")];
 pub(crate) const SERF: List = &[("serf", "serf")];
 pub(crate) const IPERF: List = &[("iperf3", "iperf3")];
 pub(crate) const KEEPALIVED: List = &[("keepalived", "keepalived")];
+pub(crate) const AVAHI: List = &[("avahi-daemon", "avahi-daemon")];
 pub(crate) const ROUTER: List = &[
     ("kea-dhcp4", "kea-dhcp4-server"),
     ("kea-dhcp6", "kea-dhcp6-server"),

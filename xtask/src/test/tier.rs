@@ -47,6 +47,7 @@ pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     "enforcement::bypasses::",
     "hosts::each_host_reaches_",
     "listings::common_commands_",
+    "mdns::avahi_and_resolved_",
     "nftables::",
     "rootless::",
     // The package on systemd, through a reboot and an upgrade.

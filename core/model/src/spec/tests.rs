@@ -173,6 +173,18 @@ fn invalid_subnet_configurations_are_rejected() {
 }
 
 #[test]
+fn mdns_implies_dns_and_needs_a_link_with_multicast() {
+    let mdns = ("mdns", "true");
+    assert!(spec("macvlan", &[mdns]).resolve().unwrap().settings.dns);
+    for (driver, other) in
+        [("macvlan", ("dns", "false")), ("macvlan", ("macvlan_mode", "private")), ("ipvlan", ("ipvlan_mode", "l3"))]
+    {
+        let error = spec(driver, &[mdns, other]).resolve().unwrap_err().to_string();
+        assert!(error.contains("option mdns requires"), "{error}");
+    }
+}
+
+#[test]
 fn host_access_needs_bridge_mode_and_a_parent() {
     let invalid = [
         spec("macvlan", &[("host_access", "true")]),

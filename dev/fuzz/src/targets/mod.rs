@@ -11,6 +11,7 @@ mod docker;
 mod engine;
 mod ipam;
 mod kernel;
+mod mdns;
 mod names;
 mod netavark;
 mod network;
@@ -66,6 +67,7 @@ pub const ALL: &[Target] = &[
     target("dhcp-reply", dhcp::reply, dictionary::DHCP),
     target("dhcp-reply6", dhcp::reply6, dictionary::DHCP6),
     target("names-question", dns::query, dictionary::DNS),
+    target("mdns-responder", mdns::responder, mdns::DICTIONARY),
     target("policy-file", policy::file, policy::DICTIONARY),
     target("ipam-space", ipam::space, &[]),
     target("serf-datagram", serf::datagram, dictionary::GOSSIP),

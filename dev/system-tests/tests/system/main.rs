@@ -45,6 +45,7 @@ mod lan_access;
 mod lifecycle;
 mod listings;
 mod matrix;
+mod mdns;
 mod multicast;
 mod netavark;
 mod nftables;

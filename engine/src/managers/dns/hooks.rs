@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::view::Finding;
+use model::view::{EndpointView, Finding};
 use model::{Endpoint, Network};
 
 use crate::Error;
@@ -42,6 +42,12 @@ impl Manager for DnsManager {
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        // The DNS server's interface goes with the last endpoint, whose goodbye must be sent first.
+        if network.settings.mdns && cx.registry.lock().endpoints.count_on(&network.id) == 0 {
+            self.await_confirmation(cx.changes.cursor());
+        }
+        self.mdns.lock().remove(&endpoint.id);
+
         link::update_dns_entries(cx, network, endpoint);
         self.sync_redirect(cx, &endpoint.id);
         self.upstreams.lock().remove(&endpoint.id);
@@ -52,6 +58,20 @@ impl Manager for DnsManager {
         let endpoints = cx.registry.lock().ready_endpoints(&network.id);
         for endpoint in &endpoints {
             self.sync_redirect(cx, &endpoint.id);
+        }
+
+        if previous.settings.mdns != network.settings.mdns {
+            let registry = cx.registry.lock();
+            for endpoint in &endpoints {
+                registry.endpoints.republish(&endpoint.id);
+            }
+        }
+        if previous.settings.mdns && !network.settings.mdns {
+            // The interface may be removed next, so wait for the goodbyes.
+            self.await_confirmation(cx.changes.cursor());
+            for endpoint in &endpoints {
+                self.mdns.lock().remove(&endpoint.id);
+            }
         }
         link::update_dns_link(cx, previous, network)
     }
@@ -81,6 +101,10 @@ impl Manager for DnsManager {
 
     fn check_network(&self, cx: &Context, _network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
         Ok(self.check_redirects(cx, endpoints))
+    }
+
+    fn describe_endpoint(&self, view: &mut EndpointView) {
+        view.mdns_names = self.mdns_names(&view.id);
     }
 }
 

@@ -5,6 +5,7 @@ mod directory;
 mod down_hosts;
 mod hooks;
 pub(crate) mod link;
+mod mdns;
 pub(crate) mod names;
 mod presence;
 mod records;
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
 use model::dns::DockerContainer;
+use model::mdns::MdnsStatus;
 use model::{Endpoint, EndpointId, HostId, Network};
 use parking_lot::{Condvar, Mutex};
 
@@ -60,6 +62,8 @@ pub(crate) struct DnsManager {
     upstreams: Mutex<BTreeMap<EndpointId, Vec<RangeInclusive<IpAddr>>>>,
     /// Docker's containers by ID. No other lock is taken while this is held.
     directory: Mutex<BTreeMap<String, DockerContainer>>,
+    /// What the connected DNS server reports about `.local` names. No other lock is taken while this is held.
+    mdns: Mutex<BTreeMap<EndpointId, MdnsStatus>>,
     redirects: Mutex<redirect::Redirects>,
     /// Notified when a redirect is scheduled, and at shutdown.
     scheduled: Condvar,
@@ -93,6 +97,7 @@ impl DnsManager {
             down_hosts: Mutex::default(),
             upstreams: Mutex::default(),
             directory: Mutex::default(),
+            mdns: Mutex::default(),
             redirects: Mutex::default(),
             scheduled: Condvar::new(),
         }
@@ -143,7 +148,8 @@ impl DnsManager {
 
 /// Returns whether DNS was enabled with an option, rather than by default.
 fn is_requested(network: &Network) -> bool {
-    network.settings.dns && network.options.keys().any(|key| model::option::canonical_key(key) == "dns")
+    let has_option = network.options.keys().any(|key| model::option::canonical_key(key) == "dns");
+    network.settings.mdns || (network.settings.dns && has_option)
 }
 
 /// Returns whether a network has no egress, in which case its queries must not leave the host.

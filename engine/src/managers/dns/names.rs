@@ -10,7 +10,7 @@ use model::{Endpoint, Network};
 
 use crate::context::Context;
 use crate::host::namespaces;
-use crate::managers::dns::is_internal;
+use crate::managers::dns::{is_internal, mdns};
 use crate::registry::{Registry, in_use};
 
 /// Returns the names and addresses of the endpoints on all hosts, oldest first.
@@ -71,13 +71,19 @@ pub(super) fn listeners_of(cx: &Context, names: Option<&BTreeSet<String>>) -> Ve
         let path = namespaces::namespace_path(cx, &network);
         // Skip a namespace that is still being created or was just removed.
         let Ok(id) = cx.kernel.namespace(&path) else { continue };
-        for address in plan::dns::listen_addresses(&network) {
+        let unicast = plan::dns::listen_addresses(&network).into_iter();
+        let mut addresses: Vec<SocketAddr> = unicast.map(|address| (address, plan::dns::PORT).into()).collect();
+        if mdns::is_enabled(&cx.registry.lock(), &network) {
+            addresses.push((model::mdns::GROUP_IPV4, model::mdns::PORT).into());
+        }
+
+        for address in addresses {
             let listener = DnsListener {
                 network: Some(network.name.to_string()),
                 internal: is_internal(&network),
                 namespace: Some(id.clone()),
                 sandbox: None,
-                address: SocketAddr::new(address, plan::dns::PORT),
+                address,
             };
             listeners.push((listener, Netns::Sandbox(SandboxPath { path: path.clone(), id: id.clone() })));
         }

@@ -7,7 +7,7 @@ use model::dns::{Availability, DnsEndpoint, LocalDnsEndpoint};
 use model::{Container, Endpoint, Name, Network, Runtime};
 
 use crate::host::netns;
-use crate::managers::dns::{DnsManager, is_internal, resolver};
+use crate::managers::dns::{DnsManager, is_internal, mdns, resolver};
 use crate::registry::{Registry, trust};
 
 /// The IPv6 addresses that were last observed on an endpoint's interface.
@@ -41,6 +41,7 @@ impl DnsManager {
         }
         addresses.extend(observed.autoconfigured);
 
+        let mdns = if mdns::is_enabled(registry, network) { Some(mdns::record(endpoint, &addresses)) } else { None };
         let availability = self.availability(endpoint);
         let is_local = registry.endpoints.contains_key(&endpoint.id);
         let sandbox = if is_local && netns::netns_of(&endpoint.attachment) != Netns::Host {
@@ -63,7 +64,7 @@ impl DnsManager {
             sandbox,
             restricted: restricted_names(endpoint),
             hidden: is_internal(network) || !network.settings.dns || !trust::is_accepted(registry, network),
-            mdns: None,
+            mdns,
             local: is_local.then(|| self.local_record(registry, network, endpoint, observed.others)),
         })
     }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 use kernel::Netns;
 use model::dns::{DnsEndpoint, DnsListener, DnsUpdate};
-use model::{Endpoint, EndpointId, HostId, Network, NetworkId, Settings};
+use model::mdns::MdnsStatus;
+use model::{Endpoint, EndpointId, HostId, LinkName, Network, NetworkId, Settings};
 
 use crate::context::Context;
 use crate::host::{netns, sandbox};
@@ -160,6 +161,16 @@ impl DnsSubscriber {
         servers.clone_into(&mut self.manager.subscribers.lock().unresponsive);
     }
 
+    /// Records which `.local` names the DNS server holds for an endpoint.
+    pub fn set_mdns_status(&self, status: MdnsStatus) {
+        self.manager.set_mdns_status(&self.cx, status);
+    }
+
+    /// Returns the parent interface of a listener's network.
+    pub fn parent_of(&self, listener: &DnsListener) -> Option<LinkName> {
+        self.cx.registry.lock().networks.named(listener.network.as_ref()?)?.parent.clone()
+    }
+
     fn record(&self, registry: &Registry, endpoint: &Endpoint) -> Option<DnsEndpoint> {
         self.manager.endpoint_record(registry, endpoint, self.observed.get(&endpoint.id).cloned().unwrap_or_default())
     }
@@ -265,6 +276,9 @@ impl Drop for DnsSubscriber {
     fn drop(&mut self) {
         let mut subscribers = self.manager.subscribers.lock();
         subscribers.count -= 1;
+        if subscribers.count == 0 {
+            self.manager.mdns.lock().clear();
+        }
         subscribers.last_seen = Instant::now();
         self.manager.progressed.notify_all();
     }

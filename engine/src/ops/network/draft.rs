@@ -204,7 +204,7 @@ pub(super) fn check_ipvlan_dns(registry: &Registry, parent: &LinkName, settings:
         ErrorCode::ParentInUse,
         format!(
             "network {} already has DNS enabled on {parent}, and ipvlan supports only one such network per parent \
-             interface; hint: omit -o dns=true",
+             interface; hint: omit -o dns=true and -o mdns=true",
             other.name
         ),
     ))

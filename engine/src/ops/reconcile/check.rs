@@ -44,6 +44,7 @@ pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
         found.extend(route_export::check_withdrawn(cx, network));
     }
     found.extend(others);
+    found.extend(managers.dns.mdns_conflicts(cx));
     found.extend(cx.repairs.findings(Instant::now()));
     found.extend(ports::check(cx));
     found.extend(managers.host_access.warnings(cx));

@@ -106,6 +106,18 @@ fn examine(app: &App, Suspect { subject, promise, failure }: &Suspect<'_>, may_d
         return Conclusion::Untested("the container's firewall drops even its own packets".into());
     }
 
+    // `explain` does not follow multicast DNS.
+    if *promise == Promise::LocalName {
+        if (failure.retry)() {
+            return Conclusion::Works;
+        }
+        return if has_stopped(app, subject, None) {
+            Conclusion::Untested(STOPPED.into())
+        } else {
+            Conclusion::Broken(None)
+        };
+    }
+
     let report = if may_diagnose { crate::explain::run(app, &failure.request, TIME_LIMIT).ok() } else { None };
     let is_complete = report.as_ref().is_some_and(|report| !report.partial);
     let step = report.and_then(failed_step);

@@ -9,6 +9,7 @@ mod diagnose;
 mod dns;
 mod gateway;
 mod host;
+mod mdns;
 mod parallel;
 mod reach;
 mod sample;
@@ -154,6 +155,11 @@ fn try_promises<'a>(subject: &'a Subject<'a>, findings: &[Finding]) -> Vec<Trial
     let name = dns::try_own_name(subject, &resolver);
     let has_server = !name.as_ref().is_some_and(Trial::has_failed);
     trials.extend(name);
+    if subject.network.settings.mdns && !subject.network.internal {
+        let outcome =
+            if has_server { mdns::try_name(subject) } else { Outcome::Untested(coverage::OTHER_PROBLEM.into()) };
+        trials.push(Trial { subject, promise: Promise::LocalName, outcome });
+    }
     if !subject.network.internal {
         let outcome = if has_lan && has_server {
             dns::try_upstream(subject, &resolver)

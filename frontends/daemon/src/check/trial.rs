@@ -17,6 +17,7 @@ pub(super) enum Promise {
     Egress,
     Peer,
     Name,
+    LocalName,
     Upstream,
 }
 
@@ -29,6 +30,7 @@ impl Promise {
             Self::Egress => "egress",
             Self::Peer => "overlay traffic",
             Self::Name => "container name",
+            Self::LocalName => ".local name",
             Self::Upstream => "upstream DNS",
         }
     }
@@ -40,6 +42,7 @@ impl Promise {
             Self::Egress => Code::EgressBlocked,
             Self::Peer => Code::OverlayTrafficLost,
             Self::Name => Code::DnsLookupFailed,
+            Self::LocalName => Code::MdnsLookupFailed,
             Self::Upstream => Code::DnsUpstreamUnreachable,
         }
     }
@@ -52,7 +55,7 @@ impl Promise {
             Self::HostAccess => &[Code::HostInterfaceDrift, Code::HostAccessRuleMissing],
             Self::Egress => &[Code::HostInterfaceDrift, Code::EgressRuleMissing, Code::EgressBlocked],
             Self::Peer => &[Code::PeerEntryMissing, Code::MtuMismatch, Code::StoreUnreachable],
-            Self::Name => &[Code::DnsNotRunning],
+            Self::Name | Self::LocalName => &[Code::DnsNotRunning],
             Self::Upstream => &[Code::DnsNotRunning, Code::DnsUpstreamUnreachable, Code::UnderlayDown],
         }
     }

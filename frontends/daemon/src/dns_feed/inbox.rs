@@ -1,17 +1,19 @@
 //! Reads the messages from a DNS server: confirmations of updates, and reports of its state.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
 
+use model::mdns::MdnsStatus;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use traffic::dns::Report;
 
-/// The size of the receive buffer. A report needs less than 2 KiB.
-const MAX_MESSAGE_BYTES: usize = 4096;
+/// The size of the receive buffer. A report needs less than 2 KiB, and the status of an endpoint's names less than 5.
+const MAX_MESSAGE_BYTES: usize = 8192;
 
 /// The maximum number of messages to read at a time, so that a flood cannot hold up updates forever.
 const MAX_MESSAGES: usize = 1024;
@@ -31,11 +33,17 @@ impl Reports {
 pub(super) struct Inbox<'a> {
     stream: &'a UnixStream,
     reports: &'a Reports,
+    statuses: RefCell<Vec<MdnsStatus>>,
 }
 
 impl<'a> Inbox<'a> {
     pub(super) fn new(stream: &'a UnixStream, reports: &'a Reports) -> Self {
-        Self { stream, reports }
+        Self { stream, reports, statuses: RefCell::default() }
+    }
+
+    /// Returns the reports on `.local` names that have arrived since the last call.
+    pub(super) fn take_statuses(&self) -> Vec<MdnsStatus> {
+        self.statuses.take()
     }
 
     /// Reads the pending messages without blocking. Fails with [`ErrorKind::BrokenPipe`] if the server disconnected.
@@ -64,7 +72,9 @@ impl<'a> Inbox<'a> {
             }
 
             // Anything else is a late confirmation, or comes from a newer version.
-            if let Ok(mut report) = serde_json::from_slice::<Report>(message) {
+            if let Ok(status) = serde_json::from_slice(message) {
+                self.statuses.borrow_mut().push(status);
+            } else if let Ok(mut report) = serde_json::from_slice::<Report>(message) {
                 report.unresponsive.truncate(Report::MAX_SERVERS);
                 self.reports.0.lock().insert(self.stream.as_raw_fd(), report);
             }

@@ -552,6 +552,12 @@ impl Kernel for Rtnl {
     }
 
     fn listen(&self, netns: &Netns, listener: &DnsListener) -> std::io::Result<Vec<OwnedFd>> {
+        if listener.is_mdns() {
+            let socket =
+                self.within(netns, || Ok(crate::sys::mdns::open_lan_socket())).map_err(std::io::Error::other)?;
+            return Ok(vec![socket?.into()]);
+        }
+
         let directory = match netns.namespace() {
             Some(sandbox) if listener.sandbox.is_some() => sandbox.path.parent(),
             _ => None,

@@ -1,7 +1,7 @@
 //! Packet sockets (packet(7)).
 
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::{io, ptr};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::{io, mem, ptr};
 
 use libc::{c_int, sockaddr_ll};
 use model::MacAddr;
@@ -11,12 +11,26 @@ use super::socket::{self, Instruction};
 
 const ETHERTYPE_OFFSET: usize = 12;
 
+/// From asm-generic/socket.h.
+const SO_LOCK_FILTER: c_int = 44;
+
 /// A non-blocking packet socket. It never makes an interface promiscuous.
 ///
 /// The socket keeps its namespace alive, and closing it waits 10-20 ms for an RCU grace period (af_packet.c,
 /// `packet_release`).
 #[derive(Debug)]
 pub struct PacketSocket(OwnedFd);
+
+/// The state of an Ethernet interface.
+#[derive(Debug, Clone, Copy)]
+pub struct Interface {
+    /// The interface's index.
+    pub index: u32,
+    /// Its MAC address.
+    pub mac: MacAddr,
+    /// Whether it is up and has a carrier.
+    pub is_running: bool,
+}
 
 /// A received frame.
 #[derive(Debug, Default)]
@@ -92,6 +106,34 @@ impl PacketSocket {
         // SAFETY: the kernel writes at most `length` bytes to `at`.
         let result = unsafe { libc::getsockname(self.0.as_raw_fd(), ptr::from_mut(&mut at).cast(), &raw mut length) };
         result == 0 && at.sll_ifindex as u32 == link
+    }
+
+    /// Describes the interface `name` in the socket's namespace. This needs no privileges.
+    ///
+    /// # Errors
+    /// Fails with ENODEV if the interface does not exist.
+    pub fn interface(&self, name: &str) -> io::Result<Interface> {
+        let index = rustix::net::netdevice::name_to_index(self, name)?;
+        // SAFETY: all zeros is a valid `ifreq`.
+        let mut request: libc::ifreq = unsafe { mem::zeroed() };
+        for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
+            *to = from as libc::c_char;
+        }
+
+        // SAFETY: each request writes only to `request`, and sets the member of the union that is read after it.
+        let (flags, address) = unsafe {
+            socket::check(libc::ioctl(self.as_raw_fd(), libc::SIOCGIFFLAGS as _, &raw mut request))?;
+            let flags = request.ifr_ifru.ifru_flags;
+            socket::check(libc::ioctl(self.as_raw_fd(), libc::SIOCGIFHWADDR as _, &raw mut request))?;
+            (flags, request.ifr_ifru.ifru_hwaddr.sa_data)
+        };
+        let mac = MacAddr(std::array::from_fn(|at| address[at].to_ne_bytes()[0]));
+        Ok(Interface { index, mac, is_running: c_int::from(flags) & libc::IFF_RUNNING != 0 })
+    }
+
+    /// Prevents any holder of the socket from changing its filter.
+    pub(crate) fn lock_filter(&self) -> io::Result<()> {
+        self.set_option(libc::SOL_SOCKET, SO_LOCK_FILTER, &1)
     }
 
     /// Sets the size of the kernel's buffer. In a user namespace, the kernel caps it at net.core.rmem_max.
@@ -179,6 +221,25 @@ impl PacketSocket {
 impl AsFd for PacketSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
+    }
+}
+
+impl AsRawFd for PacketSocket {
+    fn as_raw_fd(&self) -> RawFd {
+        self.0.as_raw_fd()
+    }
+}
+
+/// Adopts a packet socket that another process has opened.
+impl From<OwnedFd> for PacketSocket {
+    fn from(socket: OwnedFd) -> Self {
+        Self(socket)
+    }
+}
+
+impl From<PacketSocket> for OwnedFd {
+    fn from(socket: PacketSocket) -> Self {
+        socket.0
     }
 }
 

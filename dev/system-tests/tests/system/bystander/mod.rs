@@ -8,6 +8,7 @@ use std::time::Duration;
 use testkit::{DhcpClient, DhcpServer, Host, Machine, Port, Switch, until};
 
 use self::traffic::Client;
+use crate::fixtures::mdns::{self, Avahi};
 
 const ROUTER: &str = "192.168.1.1";
 const DOCKER_RESOLVER: &str = "127.0.0.11";
@@ -38,6 +39,12 @@ fn start_containers(machine: &Machine<'_>) {
     machine.ok(CONTAINERS).unwrap();
 }
 
+/// Starts a container that wants the host's `.local` name, and one of its own.
+fn start_namesake(machine: &Machine<'_>) {
+    machine.ok("trunkline network update -o mdns=true fixed").unwrap();
+    machine.ok("docker run -d --name namesake --hostname host1 --network fixed busybox sleep 3600").unwrap();
+}
+
 fn namespace_of(machine: &Machine<'_>, container: &str) -> PathBuf {
     let pid = machine.ok(&format!("docker inspect -f '{{{{.State.Pid}}}}' {container}")).unwrap();
     machine.host_path(&format!("/proc/{pid}/ns/net"))
@@ -66,7 +73,9 @@ fn host_is_unharmed(dhcp_client: DhcpClient) {
     dhcp_client.start(&machine).unwrap();
     until!(dhcp.leases().contains(" host1 "));
     let before = identity(&machine, &dhcp);
+    let avahi = Avahi::start(&host.path(), "host1");
     start_containers(&machine);
+    start_namesake(&machine);
 
     let on_router = traffic::serve(&router, ROUTER);
     let on_host = traffic::serve(&host, &before.0);
@@ -95,6 +104,10 @@ fn host_is_unharmed(dhcp_client: DhcpClient) {
     for word in ["repair", "orphan", "missing"] {
         assert!(!log.contains(word), "{log}");
     }
+
+    until!(avahi.resolve("IPV4", "namesake.local").is_some());
+    until!(mdns::ask(&router, ROUTER, "host1") == [before.0.parse::<std::net::IpAddr>().unwrap()]);
+    avahi.assert_undisturbed();
 
     assert_eq!(identity(&machine, &dhcp), before);
     assert_eq!(dhcp.leases().lines().count(), 3, "only the host and two containers have leases: {}", dhcp.leases());

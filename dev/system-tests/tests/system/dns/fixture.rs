@@ -30,7 +30,8 @@ pub(super) const NXDOMAIN: Behavior = Behavior::Code(3);
 pub(super) const REFUSED: Behavior = Behavior::Code(5);
 
 /// The names that exist, in addition to everything below `wild.test`. Queries below `dead.test` are dropped.
-const ZONE: [&str; 5] = ["www.example.test", "nas.home.test", "nas.internal", "tv.lan.internal", "db.corp.internal"];
+const ZONE: [&str; 6] =
+    ["www.example.test", "dc.local", "nas.home.test", "nas.internal", "tv.lan.internal", "db.corp.internal"];
 
 /// An upstream server whose names resolve to 203.0.113.N and 2001:db8::N. It stops when dropped.
 pub(crate) struct Upstream(Arc<State>);

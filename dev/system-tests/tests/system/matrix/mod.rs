@@ -80,6 +80,7 @@ const FEATURES: &[Feature] = &[
     feature("Hostname in the DHCP lease", names::dhcp_hostname),
     feature("DNS servers from the DHCP lease", names::lease_dns),
     feature("Container names in DNS", names::container_names).options(&["dns"]),
+    feature("Names in .local", names::local_names).options(&["mdns"]),
     feature("MTU", interface::mtu).options(&["mtu"]),
     feature("Bandwidth limits", bandwidth::limits).options(&["ingress_rate", "egress_rate"]),
     feature("macvlan modes", interface::macvlan_mode).options(&["macvlan_mode"]),

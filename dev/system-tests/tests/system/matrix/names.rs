@@ -2,7 +2,8 @@
 
 use testkit::until;
 
-use super::scene::{DHCP, LAN, Outcome, Scene};
+use super::scene::{DHCP, IPV6, LAN, Outcome, Scene};
+use crate::fixtures::mdns::{self, Avahi};
 use crate::fixtures::testbed::{EXTERNAL_NAME, Runtime};
 
 pub(super) fn dhcp_hostname(scene: &Scene<'_>) -> Outcome {
@@ -26,6 +27,19 @@ pub(super) fn container_names(scene: &Scene<'_>) -> Outcome {
     resolves_names(scene, "macvlan", &format!("{LAN} --opt=dns=true"))?;
     scene.reset();
     resolves_names(scene, "overlay", "--subnet=10.9.0.0/24")
+}
+
+pub(super) fn local_names(scene: &Scene<'_>) -> Outcome {
+    let printer = Avahi::start(&scene.router.path(), "printer");
+    let web = scene.start_on_lan(&format!("{LAN} {IPV6} --opt=mdns=true"), "--network-alias=shop")?;
+    let addresses = web.interface().addresses;
+    for (family, address) in ["IPV4", "IPV6"].into_iter().zip(addresses) {
+        until!(printer.resolve(family, "web.local") == Some(address.addr()));
+    }
+    until!(mdns::ask(scene.router, "192.168.1.1", "shop") == [web.address()]);
+    until!(!web.resolve("printer.local").is_empty());
+    until!(scene.trunkline("check").is_ok_and(|report| report.contains(".local")));
+    Ok(())
 }
 
 fn resolves_names(scene: &Scene<'_>, driver: &'static str, flags: &str) -> Outcome {

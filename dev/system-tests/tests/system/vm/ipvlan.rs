@@ -7,9 +7,10 @@ use testkit::{DhcpServer, DnsServer, Host, until};
 
 use crate::fixtures::host::{
     TestHost, assert_no_route, cases, default_routes, host_with_dummy, ip, lan, mask_link_state, no_ping, ping,
-    ping_both,
+    ping_both, unwrapped,
 };
 use crate::fixtures::iperf::{Direction, Iperf};
+use crate::fixtures::mdns;
 
 #[test]
 fn ipvlan_persistence() {
@@ -329,6 +330,24 @@ fn names_resolve_in_all_modes() {
         fixture.ok("rm -f a b");
         fixture.remove("n");
     }
+}
+
+#[test]
+fn local_names_resolve_on_the_lan_the_host_and_in_containers() {
+    let (_switch, host, router) = lan();
+    router.add_address("eth0", "192.168.1.1/24").unwrap();
+    host.add_address("eth0", "192.168.1.250/24").unwrap();
+    let fixture = TestHost::start(&host);
+    let _server = DnsServer::start(&fixture.daemon, &[]).unwrap();
+    fixture.ok("network create -d ipvlan -o parent=eth0 -o mdns=true --subnet 192.168.1.0/24 lan");
+    fixture.ok("run -d --net lan --name web --ip 192.168.1.20 sleep 3600");
+
+    for (client, address) in [(&router, "192.168.1.1"), (&host, "192.168.1.250")] {
+        until!(mdns::ask(client, address, "web") == [Ipv4Addr::new(192, 168, 1, 20)]);
+    }
+    until!(fixture.cli("exec web getent -s dns ahostsv4 web.local").success());
+    until!(fixture.ok("endpoint ls --format json").contains("web.local"));
+    assert!(unwrapped(&fixture.ok("check")).contains(".local name (1)"));
 }
 
 /// All endpoints share the parent's MAC address, so the DHCP server distinguishes them by client ID.

@@ -1,0 +1,77 @@
+//! Tests who gets a name that several want.
+
+use testkit::{until, until_eq};
+
+use super::{LAN, ROUTER, await_names, check, create_network, names, service, start};
+use crate::fixtures::mdns::{self, Avahi};
+use crate::fixtures::testbed::{Runtime, Testbed};
+
+#[test]
+fn devices_and_the_host_keep_their_names_in_either_order() {
+    Testbed::run(Runtime::Docker, |bed| {
+        create_network(bed, "lan", LAN);
+        let early = [Avahi::start(&bed.router.path(), "printer"), Avahi::start(&bed.host.path(), "server")];
+        start(bed, "web", "--network-alias=printer --network-alias=server --network-alias=tv --network-alias=nas");
+        await_names(bed, "web", "nas.local tv.local web.local");
+        until!(check(bed).contains("server.local belongs to the device at "));
+        assert!(check(bed).contains("mdns_name_conflict"));
+        for avahi in early {
+            avahi.assert_undisturbed();
+        }
+
+        let late = [Avahi::start(&bed.router.path(), "tv"), Avahi::start(&bed.host.path(), "nas")];
+        await_names(bed, "web", "printer.local server.local web.local");
+        for avahi in late {
+            avahi.assert_undisturbed();
+        }
+    });
+}
+
+#[test]
+fn image_with_its_own_responder_keeps_its_name_in_either_order() {
+    Testbed::run(Runtime::Docker, |bed| {
+        create_network(bed, "lan", LAN);
+        let (container, _, ipv6) = start(bed, "hub", "--hostname=hub");
+        await_names(bed, "hub", "hub.local");
+
+        // Avahi then has an address that Trunkline does not publish, and lacks one that it does.
+        container.ip("address add fd00:1::77/64 dev eth0 nodad");
+        container.ip(&format!("address delete {ipv6}/64 dev eth0"));
+        let own = Avahi::start(&container.netns.path(), "hub");
+        assert_eq!(names(bed, "hub"), "hub.local");
+        container.ip(&format!("address add {ipv6}/64 dev eth0 nodad"));
+
+        bed.trunkline("network update -o mdns=false lan").unwrap();
+        await_names(bed, "hub", "");
+        bed.trunkline("network update -o mdns=true lan").unwrap();
+        await_names(bed, "hub", "hub.local");
+        own.assert_undisturbed();
+    });
+}
+
+#[test]
+fn replicas_share_a_name_and_another_project_waits_for_it() {
+    Testbed::run(Runtime::Docker, |bed| {
+        create_network(bed, "lan", LAN);
+        let resolve = || mdns::ask(bed.router, ROUTER, "web");
+        let (_, first, _) = start(bed, "shop-web-1", &service("shop", "web"));
+        await_names(bed, "shop-web-1", "web.local shop-web-1.local");
+        let (_, other, _) = start(bed, "blog-web-1", &service("blog", "web"));
+        let (_, second, _) = start(bed, "shop-web-2", &service("shop", "web"));
+        until_eq("the addresses of web.local", &[first, second], resolve);
+        await_names(bed, "blog-web-1", "blog-web-1.local");
+        assert!(check(bed).contains("web.local belongs to container shop-web-1"));
+
+        // The other project is now the older one.
+        bed.runtime.remove("shop-web-1").unwrap();
+        until_eq("the addresses of web.local", &[second], resolve);
+
+        bed.runtime.remove("shop-web-2").unwrap();
+        until_eq("the addresses of web.local", &[other], resolve);
+        await_names(bed, "blog-web-1", "web.local blog-web-1.local");
+
+        start(bed, "wiki-web-1", &format!("{} --hostname=wiki", service("wiki", "web")));
+        await_names(bed, "wiki-web-1", "wiki.local wiki-web-1.local");
+        assert!(!check(bed).contains("mdns_name_conflict"));
+    });
+}
