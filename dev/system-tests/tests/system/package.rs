@@ -34,7 +34,8 @@ impl<'h> PackageFixture<'h> {
         let machine = Machine::boot(host).unwrap();
         machine.put(&package(), "/root/trunkline.deb").unwrap();
         let fixture = Self { machine, router };
-        fixture.ok("dpkg -i /root/trunkline.deb");
+        let installed = fixture.ok("dpkg -i /root/trunkline.deb");
+        assert!(installed.contains("sudo trunkline setup"), "{installed}");
         fixture
     }
 
@@ -75,7 +76,8 @@ fn package_installs_upgrades_and_uninstalls() {
     let mut pings = fixture.router.command("ping", ["-i", "0.01", "-q", "192.168.1.20"]);
     pings.stdout(Stdio::piped());
     let pings = fixture.router.spawn(pings).unwrap();
-    fixture.ok("dpkg -i /root/trunkline.deb");
+    let upgraded = fixture.ok("dpkg -i /root/trunkline.deb");
+    assert!(!upgraded.contains("trunkline setup"), "{upgraded}");
     assert_eq!(fixture.ok("systemctl is-active trunkline.socket trunkline.service"), "active\nactive");
     assert_ne!(fixture.property("MainPID"), before);
     assert!(fixture.ok("trunkline ps").contains("web"));

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use testkit::{DnsServer, Host, Podman, TestDaemon, until};
 
+use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
 use crate::fixtures::setup::{Setup, dhcp_server, home, state};
@@ -57,11 +58,17 @@ fn docker_network_works_and_survives_repeats_and_a_prune() {
     let leased = address(&node, "web");
     node.ping("web", "192.168.1.10");
 
-    node.docker("stop web dns");
+    node.docker("network create project");
+    node.docker("network connect project web");
+    node.start_container(&format!("--net {} --stop-timeout 0", node.docker("network inspect -f {{.Id}} lan")), "by-id");
+    node.docker("stop web dns by-id");
     assert!(node.docker("network prune --force").contains("lan"));
     node.assert_fails("start web", &["not found"]);
     let restored = setup.report(&node.daemon, "");
     assert_eq!(restored["runtimes"], json!([{"runtime": "docker", "created": true, "reconnected": ["dns", "web"]}]));
+    assert!(restored["warnings"][0].as_str().unwrap().contains("container by-id: "), "{restored}");
+    // Compose creates the project's own networks again.
+    node.docker("network create project");
     node.docker("start dns web");
     assert_eq!([address(&node, "web"), address(&node, "dns")], [leased.as_str(), "192.168.1.53"]);
     node.ping("dns", "www");
@@ -69,11 +76,13 @@ fn docker_network_works_and_survives_repeats_and_a_prune() {
 }
 
 #[test]
-fn docker_network_follows_a_new_router() {
+fn docker_and_podman_follow_a_new_router() {
     let (host, router) = home();
     let server = dhcp_server(&router, "192.168.1");
     let node = DockerHost::start(&host);
+    let podman = Podman::start(&node.daemon, &bin_dir().join("trunkline-netavark")).unwrap();
     let setup = Setup::new();
+    setup.install_podman(&podman, "");
     setup.report(&node.daemon, "");
 
     drop(server);
@@ -88,6 +97,19 @@ fn docker_network_follows_a_new_router() {
     assert_eq!(address(&node, "web"), "10.7.0.100");
     assert!(node.inside("web", "ip route").contains("default via 10.7.0.1 "));
     node.ping("web", "10.7.0.10");
+    podman.ok("run --rm --network lan --ip 10.7.0.53 busybox ping -c 1 -w 30 10.7.0.1").unwrap();
+
+    // Docker before 29 needs a new network for static addresses.
+    node.docker("kill web");
+    let output = setup.run(&node.daemon, "");
+    assert!(output.success(), "{output}");
+    if !node.try_docker("run --rm --net lan --ip 10.7.0.54 busybox true").success() {
+        node.docker(&advice::arguments(&output.stderr, "docker network rm"));
+        setup.report(&node.daemon, "");
+    }
+    node.start_container("--net lan --ip 10.7.0.54", "dns");
+    node.docker("start web");
+    node.ping("dns", "10.7.0.100");
 }
 
 #[test]
@@ -149,6 +171,29 @@ fn podman_shares_the_network_and_its_failure_undoes_dockers() {
     node.start_container("--net lan", "client");
     node.ping("client", "192.168.1.53");
     assert_eq!(node.inspect("lan")["endpoints"].as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn hosts_of_a_cluster_share_one_network_even_if_they_run_it_together() {
+    let underlay = Underlay::new(2);
+    let _server = dhcp_server(&underlay.store, "192.168.56");
+    let etcd = underlay.etcd(1);
+    let cluster = Cluster::start(&underlay, &etcd);
+    let setup = Setup::new();
+
+    let runs = [0, 1].map(|host| {
+        let mut command = setup.command(&cluster.daemons[host], "--format json");
+        command.stdout(Stdio::piped());
+        underlay.hosts[host].spawn(command).unwrap()
+    });
+    let [first, second] = runs.map(|run| {
+        let output = run.wait_with_output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()
+    });
+    assert_ne!(first["created"], second["created"]);
+    assert_ne!(first["test"]["addresses"], second["test"]["addresses"]);
+    assert_eq!(cluster.json(0, "network ls").as_array().unwrap().len(), 1);
 }
 
 #[test]

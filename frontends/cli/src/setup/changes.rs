@@ -1,7 +1,7 @@
 //! Records what setup has created, and removes it again after a failure or a signal.
 
 use api::{Client, call};
-use model::{ErrorCode, NetworkId, NetworkSpec};
+use model::{NetworkId, NetworkSpec};
 use rustix::process::Signal;
 
 use super::runtime::Runtime;
@@ -36,15 +36,10 @@ impl Changes {
         Ok(())
     }
 
-    /// Creates the Trunkline network. Returns `false` if another host of the cluster has just done so.
-    pub(super) fn create_network(&mut self, daemon: &mut Client, spec: &NetworkSpec) -> Result<bool, Error> {
-        match with_progress("Creating the network", || daemon.send(&call::create_network(spec))) {
-            Ok(created) => self.network = Some(created.id),
-            Err(error) if error.code() == ErrorCode::NetworkExists => {}
-            Err(error) => return Err(error.into()),
-        }
-        self.check_signals()?;
-        Ok(self.network.is_some())
+    pub(super) fn create_network(&mut self, daemon: &mut Client, spec: &NetworkSpec) -> Result<(), Error> {
+        let created = with_progress("Creating the network", || daemon.send(&call::create_network(spec)))?;
+        self.network = Some(created.id);
+        self.check_signals()
     }
 
     pub(super) fn record_runtime_network(&mut self, runtime: Runtime, name: &str) {

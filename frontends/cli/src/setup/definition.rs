@@ -33,7 +33,7 @@ pub(super) fn choose(
     changes.check_signals()?;
 
     if let Some(problem) = plan.dhcp_problem.take() {
-        return Err(remedy::explain(daemon, &plan.parent, problem));
+        return Err(remedy::explain(args, daemon, &plan.parent, problem));
     }
     if !has_ipv6() {
         report.notes.push("IPv6 is disabled on this host, so the network does not use it.".into());
@@ -54,18 +54,23 @@ fn choose_driver(args: &Args, daemon: &mut Client, report: &mut Report) -> Resul
                        from `trunkline parent ls`, and run `trunkline setup --parent INTERFACE`";
         return Err(super::failure(ErrorCode::ParentRequired, message));
     }
-    if args.driver.is_none() && matches!(rejection.code(), ErrorCode::InvalidParent | ErrorCode::ParentInUse) {
+    if args.driver.is_none() && is_driver_rejected(&rejection) {
         let fallback = spec(args, DriverKind::Ipvlan);
         match request_plan(daemon, &fallback) {
             Ok(plan) => {
                 report.notes.push(format!("Using ipvlan: {}.", model::split_hint(&rejection.to_string()).0));
                 return Ok((fallback, plan));
             }
-            Err(error) if error.code() == ErrorCode::KernelModuleMissing => return Err(error.into()),
+            Err(error) if !is_driver_rejected(&error) => return Err(error.into()),
             Err(_) => {}
         }
     }
     Err(rejection.into())
+}
+
+/// Returns whether `error` may mean that the parent interface needs the other driver.
+pub(super) fn is_driver_rejected(error: &ClientError) -> bool {
+    matches!(error.code(), ErrorCode::InvalidParent | ErrorCode::ParentInUse)
 }
 
 fn request_plan(daemon: &mut Client, spec: &NetworkSpec) -> Result<DryRun, ClientError> {

@@ -22,6 +22,8 @@ use crate::error::Error;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The first version that accepts a static address on a network without a subnet.
 const ANY_ADDRESS_VERSION: u32 = 29;
+/// The length of the IDs that Docker prints.
+const SHORT_ID_LEN: usize = 12;
 /// The fields of an endpoint that the user configures. The others describe its last run.
 const CONFIGURED_FIELDS: [&str; 6] = ["IPAMConfig", "Links", "Aliases", "MacAddress", "DriverOpts", "GwPriority"];
 
@@ -36,7 +38,10 @@ pub(super) struct Docker {
 pub(super) struct Stranded {
     id: String,
     pub(super) name: String,
-    network: String,
+    /// The names of its removed networks. A prune also takes those of its Compose project.
+    networks: Vec<String>,
+    /// Whether its network mode is the ID of one of them, as older versions of Compose set it.
+    is_bound_by_id: bool,
 }
 
 #[derive(Deserialize)]
@@ -71,6 +76,8 @@ struct Container {
     /// Only listings have this field.
     #[serde(default)]
     names: Vec<String>,
+    #[serde(default)]
+    host_config: Value,
     network_settings: Option<NetworkSettings>,
 }
 
@@ -81,8 +88,9 @@ struct NetworkSettings {
 }
 
 impl Container {
-    fn endpoint(&self, network: &str) -> Option<&Map<String, Value>> {
-        self.network_settings.as_ref()?.networks.as_ref()?.get(network)
+    /// Returns the container's endpoints by network name.
+    fn endpoints(&self) -> impl Iterator<Item = (&String, &Map<String, Value>)> {
+        self.network_settings.iter().filter_map(|settings| settings.networks.as_ref()).flatten()
     }
 }
 
@@ -163,29 +171,46 @@ impl Docker {
 
         let mut stranded = Vec::new();
         for container in containers {
-            let Some(id) = container.endpoint(name).and_then(|endpoint| endpoint.get("NetworkID")?.as_str()) else {
-                continue;
-            };
-            // A container that has never run may have only the network's name.
-            if id.is_empty() || id == name || networks.iter().any(|network| network.id == id) {
-                continue;
+            let mut removed = Vec::new();
+            let mut is_bound_by_id = false;
+            for (network, endpoint) in container.endpoints() {
+                // A container that has never run may have only the network's name.
+                let id = endpoint.get("NetworkID").and_then(Value::as_str).unwrap_or_default();
+                if !id.is_empty() && id != network && networks.iter().all(|current| current.id != id) {
+                    removed.push(network.clone());
+                    let mode = container.host_config["NetworkMode"].as_str().unwrap_or(network);
+                    is_bound_by_id |= mode.len() >= SHORT_ID_LEN && id.starts_with(mode);
+                }
             }
-            let own_name = container.names.first().unwrap_or(&container.id).trim_start_matches('/').to_owned();
-            stranded.push(Stranded { id: container.id, name: own_name, network: name.to_owned() });
+
+            if removed.iter().any(|network| network == name) {
+                let name = container.names.first().unwrap_or(&container.id).trim_start_matches('/').to_owned();
+                stranded.push(Stranded { id: container.id, name, networks: removed, is_bound_by_id });
+            }
         }
         stranded.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(stranded)
     }
 
-    /// Connects a container to the new network with its earlier settings. Docker replaces the endpoint of the same
-    /// name (`updateNetworkSettings` in moby), so there is no moment at which the container has none.
-    pub(super) fn reconnect(&self, Stranded { id, network, .. }: &Stranded) -> io::Result<()> {
-        let container: Container = self.get(&format!("/containers/{id}/json"))?;
-        let mut endpoint = container.endpoint(network).cloned().unwrap_or_default();
-        endpoint.retain(|field, _| CONFIGURED_FIELDS.contains(&field.as_str()));
+    /// Makes a container refer to its removed networks by name, with its earlier settings.
+    ///
+    /// Docker replaces the endpoint of the same name, so there is no moment at which the container has none. It also
+    /// accepts a network that Compose has yet to create again (`ConnectToNetwork` in moby).
+    pub(super) fn reconnect(&self, Stranded { id, networks, is_bound_by_id, .. }: &Stranded) -> io::Result<()> {
+        if *is_bound_by_id {
+            return Err(io::Error::other("it was created with the ID of the removed network, which cannot be changed"));
+        }
 
-        let request = json!({ "Container": id, "EndpointConfig": endpoint });
-        self.send(&Method::POST, &format!("/networks/{network}/connect"), &request)
+        let container: Container = self.get(&format!("/containers/{id}/json"))?;
+        for (network, endpoint) in container.endpoints() {
+            if networks.contains(network) {
+                let mut endpoint = endpoint.clone();
+                endpoint.retain(|field, _| CONFIGURED_FIELDS.contains(&field.as_str()));
+                let request = json!({ "Container": id, "EndpointConfig": endpoint });
+                self.send::<Value>(&Method::POST, &format!("/networks/{network}/connect"), &request)?;
+            }
+        }
+        Ok(())
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> io::Result<T> {

@@ -13,6 +13,7 @@ mod runtime;
 mod trial;
 
 use std::fs::File;
+use std::time::{Duration, Instant};
 
 use api::{Client, call};
 use model::view::NetworkView;
@@ -27,6 +28,10 @@ use crate::error::Error;
 use crate::output::{self, TextOrJson};
 use crate::session::Session;
 
+const DEFAULT_NAME: &str = "lan";
+/// Time for another host's network to reach this one.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Interface that leads to the LAN, such as `eth1`, or `eth0.20` for a VLAN [default: selected from the routes]
@@ -36,7 +41,7 @@ pub(crate) struct Args {
     #[arg(short, long, value_enum)]
     driver: Option<LanDriver>,
     /// Network name
-    #[arg(long, default_value = "lan")]
+    #[arg(long, default_value = DEFAULT_NAME)]
     name: String,
     /// Find the LAN and its DHCP server, and print what would be created
     #[arg(long)]
@@ -58,6 +63,18 @@ impl Args {
             LanDriver::Macvlan => DriverKind::Macvlan,
             LanDriver::Ipvlan => DriverKind::Ipvlan,
         })
+    }
+
+    /// Returns the command line that sets up the same network, for a hint to extend.
+    fn command(&self) -> String {
+        let mut command = "trunkline setup".to_owned();
+        if self.name != DEFAULT_NAME {
+            command = format!("{command} --name {}", self.name);
+        }
+        if let Some(parent) = &self.parent {
+            command = format!("{command} --parent {parent}");
+        }
+        command
     }
 }
 
@@ -97,16 +114,13 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
 
     let network = match existing_network(args, &mut daemon, &runtimes)? {
         Some(network) => network,
-        None => {
+        None if args.dry_run => {
             let (spec, plan) = definition::choose(args, &mut daemon, changes, &mut report)?;
-            if args.dry_run {
-                report.describe_plan(&spec, &plan)?;
-                report.runtimes = runtimes.iter().map(RuntimeReport::planned).collect();
-                return Ok(report);
-            }
-            report.created = changes.create_network(&mut daemon, &spec)?;
-            daemon.send(&call::network(&spec.name))?
+            report.describe_plan(&spec, &plan)?;
+            report.runtimes = runtimes.iter().map(RuntimeReport::planned).collect();
+            return Ok(report);
         }
+        None => create_network(args, &mut daemon, changes, &mut report)?,
     };
     if !report.created {
         definition::check_existing(args, &network, &mut report)?;
@@ -119,12 +133,17 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
     }
 
     // The container stays until the runtimes have their networks, because it keeps a newly learned subnet in use.
-    let trial = match Trial::run(session, &network, &mut report) {
+    let trial = match Trial::run(args, session, &network, &mut report) {
         Ok(trial) => Some(trial),
         // The LAN's DHCP server may be one of the containers that cannot start without the network.
         Err(error) if !report.created && runtimes.iter().any(|runtime| !runtime.stranded.is_empty()) => {
             report.warnings.push(format!("the test failed, but stopped containers need the network: {error}"));
             None
+        }
+        // Another host of the cluster may have chosen a driver that this one cannot use.
+        Err(Error::Client(error)) if !report.created && definition::is_driver_rejected(&error) => {
+            let problem = format!("network {} does not fit this host: {error}", network.name);
+            return Err(name_taken(model::split_hint(&problem).0));
         }
         Err(error) => return Err(error),
     };
@@ -160,6 +179,31 @@ fn existing_network(args: &Args, daemon: &mut Client, runtimes: &[Installed]) ->
     Ok(used.or_else(|| networks.iter().find(|network| network.name == args.name)).cloned())
 }
 
+/// Creates the Trunkline network, or returns the one that another host of the cluster creates at the same time.
+fn create_network(
+    args: &Args,
+    daemon: &mut Client,
+    changes: &mut Changes,
+    report: &mut Report,
+) -> Result<NetworkView, Error> {
+    let chosen = definition::choose(args, daemon, changes, report);
+    match chosen.and_then(|(spec, _)| changes.create_network(daemon, &spec)) {
+        Ok(()) => report.created = true,
+        Err(Error::Client(error)) if error.code() == ErrorCode::NetworkExists => {}
+        Err(error) => return Err(error),
+    }
+
+    let started = Instant::now();
+    loop {
+        match daemon.send(&call::network(&args.name)) {
+            Err(error) if error.code() == ErrorCode::NetworkNotFound && started.elapsed() < SYNC_TIMEOUT => {
+                std::thread::sleep(trial::POLL_INTERVAL);
+            }
+            found => return Ok(found?),
+        }
+    }
+}
+
 fn add_to_runtime(
     args: &Args,
     installed: &Installed,
@@ -168,7 +212,7 @@ fn add_to_runtime(
     report: &mut Report,
 ) -> Result<(), Error> {
     if let Some(existing) = &installed.network {
-        report.warnings.extend(existing.outdated_subnet_warning(installed.runtime.kind(), report.test.as_ref()));
+        report.warnings.extend(existing.subnet_warning(report.test.as_ref()));
         return Ok(());
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 
-use ipnet::IpNet;
 use model::ErrorCode;
 use model::view::NetworkView;
 use serde::Deserialize;
@@ -20,12 +19,6 @@ struct Network {
     name: String,
     driver: String,
     options: Option<BTreeMap<String, String>>,
-    subnets: Option<Vec<Subnet>>,
-}
-
-#[derive(Deserialize)]
-struct Subnet {
-    subnet: IpNet,
 }
 
 pub(super) fn find() -> Presence {
@@ -72,8 +65,9 @@ pub(super) fn networks() -> Result<Vec<RuntimeNetwork>, Error> {
     })?;
 
     let mut networks = Vec::new();
-    for Network { id, name, driver, options, subnets } in listed {
-        let subnets = subnets.into_iter().flatten().map(|entry| entry.subnet).collect();
+    for Network { id, name, driver, options } in listed {
+        // Podman checks static addresses only for its own IPAM driver.
+        let subnets = Vec::new();
         networks.push(RuntimeNetwork { id, name, driver, options: options.unwrap_or_default(), subnets });
     }
     Ok(networks)

@@ -4,6 +4,7 @@ use api::{Client, call};
 use model::FindingCode;
 use model::view::Finding;
 
+use super::Args;
 use crate::error::Error;
 
 /// Parts of the DMI vendor and model of cloud instances.
@@ -30,17 +31,17 @@ const HYPERVISORS: [(&str, &str); 4] = [
 ];
 
 /// Returns the error for `finding`, which is about the LAN of the interface `parent`.
-pub(super) fn explain(daemon: &mut Client, parent: &str, finding: Finding) -> Error {
+pub(super) fn explain(args: &Args, daemon: &mut Client, parent: &str, finding: Finding) -> Error {
     // The veth interface of a system container leads to its host's bridge, whatever machine that runs on.
     let parents = daemon.send(&call::parents()).unwrap_or_default();
     let is_veth = parents.iter().any(|known| known.name == parent && known.kind == "veth");
     let machine = if is_veth { None } else { kernel::machine() };
 
-    let hint = hint(&finding, machine.as_deref().unwrap_or_default());
+    let hint = hint(args, &finding, machine.as_deref().unwrap_or_default());
     Error::Fault(Box::new(Finding { hint, ..finding }))
 }
 
-fn hint(finding: &Finding, machine: &str) -> Option<String> {
+fn hint(args: &Args, finding: &Finding, machine: &str) -> Option<String> {
     if let Some(cloud) = CLOUDS.iter().find(|cloud| machine.contains(*cloud)) {
         return Some(format!(
             "this host is a cloud instance ({cloud}), whose network usually accepts only the addresses that the \
@@ -48,15 +49,16 @@ fn hint(finding: &Finding, machine: &str) -> Option<String> {
         ));
     }
 
+    let command = args.command();
     match finding.code {
         FindingCode::MacAddressFiltered => {
             let hypervisor = HYPERVISORS.iter().find(|(name, _)| machine.contains(name));
             let setting = hypervisor.map_or("allow more MAC addresses on the switch port or hypervisor", |it| it.1);
-            Some(format!("{setting}, or run `trunkline setup --driver ipvlan` to share the host's MAC address"))
+            Some(format!("{setting}, or run `{command} --driver ipvlan` to share the host's MAC address"))
         }
-        FindingCode::DhcpServerUnreachable => {
+        FindingCode::DhcpServerUnreachable if args.parent.is_none() => {
             let advice = finding.hint.as_deref().unwrap_or("check the DHCP server");
-            Some(format!("{advice}; if the LAN is on another interface, run `trunkline setup --parent INTERFACE`"))
+            Some(format!("{advice}; if the LAN is on another interface, run `{command} --parent INTERFACE`"))
         }
         _ => finding.hint.clone(),
     }
@@ -65,16 +67,18 @@ fn hint(finding: &Finding, machine: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::TextOrJson;
 
     fn hint_for(code: FindingCode, machine: &str) -> String {
-        hint(&Finding::new(code, "network", "lan", "silence; hint: start the server"), machine).unwrap()
+        let args = Args { parent: None, driver: None, name: "iot".into(), dry_run: false, format: TextOrJson::Text };
+        hint(&args, &Finding::new(code, "network", "lan", "silence; hint: start the server"), machine).unwrap()
     }
 
     #[test]
     fn hypervisor_is_named_only_for_a_mac_filter() {
         let filtered = hint_for(FindingCode::MacAddressFiltered, "innotek GmbH VirtualBox");
         assert!(filtered.starts_with("in VirtualBox, "), "{filtered}");
-        assert!(filtered.contains("--driver ipvlan"), "{filtered}");
+        assert!(filtered.contains(" setup --name iot --driver ipvlan`"), "{filtered}");
 
         let silent = hint_for(FindingCode::DhcpServerUnreachable, "innotek GmbH VirtualBox");
         assert!(silent.starts_with("start the server; "), "{silent}");

@@ -153,10 +153,7 @@ impl Report {
             );
         };
         if !first.reconnected.is_empty() {
-            return format!(
-                "Start the containers with Compose as usual, or with:\n\nsudo docker start {}",
-                first.reconnected.join(" ")
-            );
+            return "Next, start the containers with `docker compose up -d` or `docker start`.".into();
         }
 
         let place = if self.driver == Some(DriverKind::Ipvlan) { " on another device" } else { "" };

@@ -1,7 +1,6 @@
 //! Finds the container runtimes of this host, and the networks that they already have.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use ipnet::IpNet;
 use model::ErrorCode;
@@ -71,7 +70,7 @@ pub(super) fn find(name: &str, warnings: &mut Vec<String>) -> Result<Vec<Install
 /// Returns whether `program` is in a directory of `PATH`.
 pub(super) fn is_on_path(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|directory| Path::is_file(&directory.join(program)))
+    std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }
 
 /// Returns the IPv4 subnet that a DHCP network's containers get their addresses from on this host.
@@ -156,7 +155,8 @@ impl Installed {
             match docker.reconnect(container) {
                 Ok(()) => reconnected.push(container.name.clone()),
                 Err(error) => warnings.push(format!(
-                    "failed to reconnect container {}: {error}; hint: recreate the container",
+                    "failed to reconnect container {}: {error}; hint: recreate it, for example with `docker compose up \
+                     -d --force-recreate`",
                     container.name
                 )),
             }
@@ -166,8 +166,8 @@ impl Installed {
 }
 
 impl RuntimeNetwork {
-    /// Returns a warning if the LAN has left the subnet that the runtime recorded.
-    pub(super) fn outdated_subnet_warning(&self, runtime: model::Runtime, test: Option<&TestResult>) -> Option<String> {
+    /// Returns a warning if the runtime would reject a static address on the LAN, as Docker does after a new router.
+    pub(super) fn subnet_warning(&self, test: Option<&TestResult>) -> Option<String> {
         let address = test?.addresses.first()?;
         if self.subnets.is_empty() || self.subnets.iter().any(|subnet| subnet.contains(&address.addr())) {
             return None;
@@ -175,9 +175,8 @@ impl RuntimeNetwork {
 
         let name = &self.name;
         Some(format!(
-            "{} network {name} has an earlier subnet, so it rejects static addresses in {}; hint: if you need them, \
-             stop its containers, run `{runtime} network rm {name}`, and repeat the setup",
-            runtime.product_name(),
+            "Docker network {name} does not have the subnet {}, so Docker rejects static addresses in it; hint: if you \
+             need them, stop its containers, run `docker network rm {name}`, and repeat the setup",
             address.trunc()
         ))
     }

@@ -9,8 +9,8 @@ use model::FindingCode;
 use model::view::{EndpointView, Finding, NetworkView};
 use serde::Serialize;
 
-use super::remedy;
 use super::report::Report;
+use super::{Args, remedy};
 use crate::cluster::with_progress;
 use crate::error::Error;
 use crate::run::idle::IdleContainer;
@@ -18,7 +18,7 @@ use crate::session::Session;
 
 /// Time for a router advertisement and duplicate address detection.
 const IPV6_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The findings that make the network useless. Any other leaves containers reachable from the LAN, and is a warning.
 const FATAL: [FindingCode; 5] = [
@@ -47,7 +47,12 @@ pub(super) struct Trial {
 
 impl Trial {
     /// Tests `network`, and adds the result and any warnings to `report`.
-    pub(super) fn run(session: &Session, network: &NetworkView, report: &mut Report) -> Result<Self, Error> {
+    pub(super) fn run(
+        args: &Args,
+        session: &Session,
+        network: &NetworkView,
+        report: &mut Report,
+    ) -> Result<Self, Error> {
         let mut daemon = session.daemon()?;
         // The name determines the DHCP identity, so every run on this host is the same client.
         let host = daemon.send(&call::status())?.host;
@@ -64,7 +69,7 @@ impl Trial {
         if let Some(fatal) =
             findings.iter().find(|finding| finding.object == "network" && FATAL.contains(&finding.code))
         {
-            return Err(remedy::explain(&mut daemon, &network.parent, fatal.clone()));
+            return Err(remedy::explain(args, &mut daemon, &network.parent, fatal.clone()));
         }
 
         report.warnings.extend(findings.iter().map(Finding::message));
