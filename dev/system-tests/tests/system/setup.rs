@@ -3,12 +3,12 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
-use testkit::{DnsServer, Host, Podman, TestDaemon, until};
+use testkit::{DnsServer, Podman, TestDaemon, until};
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
-use crate::fixtures::setup::{Setup, dhcp_server, home, state};
+use crate::fixtures::setup::{Setup, dhcp_server, filter, home, state};
 use crate::fixtures::{advice, bin_dir};
 
 fn address(node: &DockerHost<'_>, container: &str) -> String {
@@ -19,17 +19,11 @@ fn docker_networks(node: &DockerHost<'_>) -> String {
     node.docker("network ls -q")
 }
 
-/// Replaces the rules that apply to the frames that `router` receives.
-fn filter(router: &Host, rules: &str) {
-    let chain = format!("chain in {{ type filter hook ingress device eth0 priority 0; {rules}; }}");
-    router
-        .run("nft", [format!("table netdev fault; delete table netdev fault; table netdev fault {{ {chain}; }}")])
-        .unwrap();
-}
-
 #[test]
 fn docker_network_works_and_survives_repeats_and_a_prune() {
     let lan = DualStackLan::new();
+    let resolv_conf = "echo nameserver 192.168.1.1 >/run/resolv.conf && mount --bind /run/resolv.conf /etc/resolv.conf";
+    lan.host.run("sh", ["-c", resolv_conf]).unwrap();
     let node = DockerHost::start(&lan.host);
     let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
     let setup = Setup::new();
