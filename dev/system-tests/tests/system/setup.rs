@@ -60,7 +60,7 @@ fn docker_network_works_and_survives_repeats_and_a_prune() {
     node.assert_fails("start web", &["not found"]);
     let restored = setup.report(&node.daemon, "");
     assert_eq!(restored["runtimes"], json!([{"runtime": "docker", "created": true, "reconnected": ["dns", "web"]}]));
-    assert!(restored["warnings"][0].as_str().unwrap().contains("container by-id: "), "{restored}");
+    assert!(restored["warnings"].to_string().contains("container by-id: "), "{restored}");
     // Compose creates the project's own networks again.
     node.docker("network create project");
     node.docker("start dns web");
@@ -194,6 +194,7 @@ fn hosts_of_a_cluster_share_one_network_even_if_they_run_it_together() {
 fn missing_dhcp_server_and_mac_filter_are_told_apart() {
     let (host, router) = home();
     let daemon = TestDaemon::start(&host).unwrap();
+    let _dns = DnsServer::start(&daemon, &[]).unwrap();
     let setup = Setup::new();
 
     let error = setup.assert_fails(&daemon, "", "[dhcp_server_unreachable]");

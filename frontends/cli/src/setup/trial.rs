@@ -73,6 +73,10 @@ impl Trial {
         }
 
         report.warnings.extend(findings.iter().map(Finding::message));
+        // A check sends no probes on a network that already has a problem.
+        if findings.iter().any(|finding| !finding.code.is_warning()) {
+            report.warnings.push("the test is incomplete; hint: fix the problems above, and repeat the setup".into());
+        }
         report.test = Some(TestResult {
             addresses: [endpoint.addresses, endpoint.advertised].concat(),
             dhcp_server: endpoint.lease.map(|lease| lease.server),
