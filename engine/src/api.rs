@@ -435,6 +435,14 @@ impl Engine {
         runtime_names::name_endpoint(&self.cx, &self.managers, endpoint, container, aliases, labels)
     }
 
+    /// Publishes ports on the addresses of a runtime's macvlan or ipvlan endpoint. Ignores all other endpoints.
+    ///
+    /// # Errors
+    /// Fails like [`Self::name_endpoint`].
+    pub fn publish_ports(&self, endpoint: &str, published: &[model::PublishedPorts]) -> Result<(), Error> {
+        crate::ops::docker::ports::publish(&self.cx, &self.managers, endpoint, published)
+    }
+
     /// Returns the container ID of each local endpoint whose labels Podman may have.
     pub fn unlabeled_containers(&self) -> BTreeMap<model::EndpointId, model::Name> {
         runtime_names::unlabeled_containers(&self.cx)

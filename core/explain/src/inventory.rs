@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::lookup::Lookup;
 use model::view::{EndpointView, NetworkView};
-use model::{DriverKind, HostId, NetworkId, PortProtocol};
+use model::{DriverKind, HostId, NetworkId, PortMap, PortProtocol};
 
 use crate::observation::{Mac, Space};
 use crate::{Error, Family, Place, Protocol};
@@ -85,7 +85,26 @@ fn forwarded_to(endpoint: &EndpointView, protocol: PortProtocol, at: SocketAddr)
     Some(SocketAddr::new(address, ports.endpoint.saturating_add(at.port() - ports.host)))
 }
 
+fn port_protocol(protocol: Protocol) -> Option<PortProtocol> {
+    match protocol {
+        Protocol::Tcp => Some(PortProtocol::Tcp),
+        Protocol::Udp => Some(PortProtocol::Udp),
+        Protocol::Icmp => None,
+    }
+}
+
 impl Inventory {
+    /// Returns the socket that a request for `at` reaches in `side`, which may publish ports on its own addresses.
+    pub(crate) fn socket_behind(&self, side: &Side<'_>, protocol: Protocol, at: SocketAddr) -> SocketAddr {
+        let owner = side.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == at.ip()));
+        match (owner, port_protocol(protocol)) {
+            (Some(endpoint), Some(protocol)) if !self.is_overlay(&endpoint.network_id) => {
+                SocketAddr::new(at.ip(), PortMap::new(&endpoint.published).target(protocol, at.port()))
+            }
+            _ => at,
+        }
+    }
+
     /// Returns the public address of `host` if it is behind a NAT that `observer` is outside of.
     pub(crate) fn public_address(&self, host: &HostId, observer: &HostId) -> Option<IpAddr> {
         let (_, public) = self.nat.iter().find(|(id, _)| id == host)?;
@@ -218,12 +237,7 @@ impl Inventory {
         protocol: Protocol,
         at: SocketAddr,
     ) -> Option<(&EndpointView, SocketAddr)> {
-        let protocol = match protocol {
-            Protocol::Tcp => PortProtocol::Tcp,
-            Protocol::Udp => PortProtocol::Udp,
-            Protocol::Icmp => return None,
-        };
-
+        let protocol = port_protocol(protocol)?;
         for endpoint in self.endpoints() {
             if endpoint.host == *host
                 && let Some(to) = forwarded_to(endpoint, protocol, at)

@@ -107,7 +107,9 @@ pub(crate) fn predict(case: &Case<'_>, side: &Side<'_>, direction: Direction, fl
         Direction::Egress => (flow.source, flow.destination.ip()),
         Direction::Ingress => (None, flow.source?),
     };
-    let decision = evaluate_side(case, side, direction, flow.protocol, own, other, flow.destination.port())?;
+    let destination = case.inventory.socket_behind(side, flow.protocol, flow.destination);
+    let port = if direction == Direction::Ingress { destination.port() } else { flow.destination.port() };
+    let decision = evaluate_side(case, side, direction, flow.protocol, own, other, port)?;
     decision.step(case)
 }
 
@@ -134,6 +136,7 @@ fn decide<'a>(leg: &Leg<'a>, direction: Direction, protocol: Protocol) -> Option
         }
         Direction::Ingress => {
             let (source, destination) = arrival(leg)?;
+            let destination = leg.case.inventory.socket_behind(leg.to, protocol, destination);
             (leg.to, Some(destination.ip()), source, destination.port())
         }
     };

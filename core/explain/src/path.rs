@@ -124,7 +124,8 @@ impl<'a> Path<'a> {
     fn delivery(&self, case: &Case<'_>, round: &Round, request: &[Hop<'_>]) -> Vec<Step> {
         let arrival = request.last().filter(|hop| !hop.seen.outgoing);
         let place = arrival.map(|hop| case.place(hop.at.site)).unwrap_or_default();
-        let port = arrival.map_or(self.to, |hop| hop.seen.destination).port();
+        let asked = arrival.map_or(self.to, |hop| hop.seen.destination);
+        let port = case.inventory.socket_behind(&self.destination, round.flow.protocol, asked).port();
         let name = arrival.map_or_else(|| self.destination.name.clone(), |hop| case.name(hop.at.site));
 
         let before = match arrival {
@@ -136,7 +137,14 @@ impl<'a> Path<'a> {
             Protocol::Tcp => format!("{name} completes the TCP handshake on port {port}"),
             Protocol::Udp => format!("{name} answers on UDP port {port}"),
         };
-        vec![before, Step::ok(StepKind::Socket, place, summary)]
+
+        let mut steps = vec![before];
+        if port != asked.port() {
+            let published = format!("Port {} is forwarded to port {port} of {name}", asked.port());
+            steps.push(Step::ok(StepKind::Nat, place.clone(), published));
+        }
+        steps.push(Step::ok(StepKind::Socket, place, summary));
+        steps
     }
 
     /// Appends the steps of the reply. Returns whether the probe completed.

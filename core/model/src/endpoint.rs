@@ -196,7 +196,7 @@ pub struct Endpoint {
     /// Bandwidth limits, labels, and an explicit metric that overrides `route_priority`.
     #[serde(flatten)]
     pub options: EndpointOptions,
-    /// Ports published on the host.
+    /// Ports that the user has published. Docker itself publishes those of its overlay containers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
     /// Additional DNS names. Several endpoints can share an alias.
@@ -245,6 +245,11 @@ impl Endpoint {
     /// Docker's requests carry neither, so they arrive later or never. Until then, the name is at best a guess.
     pub fn is_identified(&self) -> bool {
         self.identified || !self.is_docker()
+    }
+
+    /// Returns whether ports of the host lead to the endpoint's egress interface.
+    pub fn publishes_on_host(&self) -> bool {
+        !self.published.is_empty() && !self.egress.is_empty()
     }
 
     /// Returns whether the endpoint belongs to a Docker container.

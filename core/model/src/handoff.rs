@@ -47,9 +47,6 @@ pub struct Handoff {
     /// Whether the user has chosen the container's DNS servers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_dns_servers: bool,
-    /// Whether the user has published ports of the container.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_published_ports: bool,
     /// Whether the addresses came from Trunkline's IPAM driver.
     pub is_from_ipam: bool,
     /// Whether the runtime named the container when it requested the addresses, as Docker 29 does.

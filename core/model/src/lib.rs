@@ -71,7 +71,7 @@ pub use network::{Advertise, BroadcastQueue, Network, Settings};
 pub use overlay::Resolution;
 pub use owner::{Owner, Runtime};
 pub use parent::{Parent, ProvisionedKind, ProvisionedLink, VlanStep};
-pub use port::{PortProtocol, PublishedPorts};
+pub use port::{PortMap, PortProtocol, PublishedPorts};
 pub use problem::Problem;
 pub use range::AddressRange;
 pub use resolver::{ResolvConf, Resolver};

@@ -1,5 +1,6 @@
-//! Ports of an endpoint that are published on its host.
+//! Published ports: on the host for an overlay, and on the container's own addresses for macvlan and ipvlan.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -23,14 +24,15 @@ pub enum PortProtocol {
     Sctp,
 }
 
-/// A range of consecutive ports published on the endpoint's host.
+/// A range of consecutive published ports. They are on the host for an overlay, and on the container's own addresses
+/// for macvlan and ipvlan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PublishedPorts {
     /// Host IP address to publish on. Defaults to all addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
-    /// First host port.
+    /// First port to which clients connect.
     pub host: u16,
     /// First container port.
     pub endpoint: u16,
@@ -39,6 +41,53 @@ pub struct PublishedPorts {
     /// Transport protocol.
     #[serde(default)]
     pub protocol: PortProtocol,
+}
+
+/// The container's port for each published port that differs from it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PortMap(BTreeMap<(PortProtocol, u16), u16>);
+
+impl PortMap {
+    /// Expands `published`, whatever its addresses. The first mapping of a port wins.
+    pub fn new(published: &[PublishedPorts]) -> Self {
+        let mut targets = BTreeMap::new();
+        for ports in published {
+            for (host, endpoint) in ports.host_ports().zip(ports.endpoint..=u16::MAX) {
+                targets.entry((ports.protocol, host)).or_insert(endpoint);
+            }
+        }
+        targets.retain(|(_, host), endpoint| host != endpoint);
+        Self(targets)
+    }
+
+    /// Returns whether no port is translated.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the container's port that a connection to `port` reaches.
+    pub fn target(&self, protocol: PortProtocol, port: u16) -> u16 {
+        self.0.get(&(protocol, port)).copied().unwrap_or(port)
+    }
+
+    /// Returns the translated ports of `protocol` in ascending order, each with the container's port.
+    pub fn pairs(&self, protocol: PortProtocol) -> impl Iterator<Item = (u16, u16)> {
+        self.0.range((protocol, 0)..=(protocol, u16::MAX)).map(|((_, host), endpoint)| (*host, *endpoint))
+    }
+}
+
+impl PortProtocol {
+    /// All protocols.
+    pub const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
+
+    /// Returns the IANA protocol number.
+    pub fn number(self) -> u8 {
+        match self {
+            Self::Tcp => 6,
+            Self::Udp => 17,
+            Self::Sctp => 132,
+        }
+    }
 }
 
 impl PublishedPorts {
@@ -50,6 +99,34 @@ impl PublishedPorts {
             return None;
         }
         Some(Self { address, host, endpoint, count, protocol })
+    }
+
+    /// Maps one port as a runtime describes it. An empty or unspecified `address` stands for all addresses. Returns
+    /// `None` if `address` is invalid or a port is 0.
+    pub fn single(address: &str, host: u16, endpoint: u16, protocol: PortProtocol) -> Option<Self> {
+        let address: Option<IpAddr> = if address.is_empty() { None } else { Some(address.parse().ok()?) };
+        Self::new(address.filter(|address| !address.is_unspecified()), host, endpoint, 1, protocol)
+    }
+
+    /// Sorts `all`, removes duplicates, and joins consecutive ports into ranges.
+    pub fn merged(mut all: Vec<Self>) -> Vec<Self> {
+        all.sort_by_key(|ports| (ports.protocol, ports.address, ports.host, ports.endpoint));
+        all.dedup();
+
+        let mut merged: Vec<Self> = Vec::new();
+        for next in all {
+            match merged.last_mut() {
+                Some(last) if last.is_continued_by(&next) => last.count += next.count,
+                _ => merged.push(next),
+            }
+        }
+        merged
+    }
+
+    fn is_continued_by(&self, next: &Self) -> bool {
+        (self.protocol, self.address) == (next.protocol, next.address)
+            && self.host.checked_add(self.count) == Some(next.host)
+            && self.endpoint.checked_add(self.count) == Some(next.endpoint)
     }
 
     /// Returns the range of host ports.
@@ -182,6 +259,25 @@ mod tests {
         for text in ["80", "0:80", "80:0", "8000-8001:80", "8001-8000:81-80", "eth0:80:80", "80:80/icmp", "", ":80"] {
             assert!(text.parse::<PublishedPorts>().is_err(), "{text:?}");
         }
+    }
+
+    fn parse_all(text: &str) -> Vec<PublishedPorts> {
+        text.split(' ').map(|word| word.parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn consecutive_ports_are_merged() {
+        let all = parse_all("81:91 80:90 80:90 82:93 82:92/udp 127.0.0.1:83:94 65535:1 65534:65535");
+        let expected = "80-81:90-91 82:93 65534:65535 65535:1 127.0.0.1:83:94 82:92/udp";
+        assert_eq!(PublishedPorts::merged(all), parse_all(expected));
+    }
+
+    #[test]
+    fn port_map_has_only_the_first_translation_of_each_port() {
+        let map = PortMap::new(&parse_all("53:53 53:54 80-81:81-82 81:80 514:5514/udp"));
+        assert_eq!(Vec::from_iter(map.pairs(PortProtocol::Tcp)), [(80, 81), (81, 82)]);
+        assert_eq!([PortProtocol::Tcp, PortProtocol::Udp].map(|protocol| map.target(protocol, 514)), [514, 5514]);
+        assert!(PortMap::new(&parse_all("53:53 53:53/udp")).is_empty());
     }
 
     #[test]

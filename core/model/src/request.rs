@@ -45,7 +45,7 @@ pub struct EndpointSpec {
     pub namespace_routes: Vec<NamespaceRoute>,
     /// Bandwidth limits, labels and the metric of the default route.
     pub options: EndpointOptions,
-    /// Ports to publish on the host. Overlay networks only.
+    /// Ports to publish: on the host for an overlay, and on the endpoint's own addresses for macvlan and ipvlan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub publish: Vec<PublishedPorts>,
     /// Additional DNS names.

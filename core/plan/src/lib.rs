@@ -23,6 +23,7 @@ pub mod overlay_access;
 pub mod parent;
 mod peer;
 mod peer_table;
+pub mod ports;
 mod readdress;
 pub mod replies;
 pub mod shaping;

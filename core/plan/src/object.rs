@@ -388,6 +388,8 @@ pub enum Op {
     AddLink(Link),
     /// Writes a sysctl.
     SetSysctl(Sysctl),
+    /// Writes a sysctl for `all` links in the link's namespace, even if the link no longer exists.
+    SetNamespaceSysctl(Sysctl),
     /// Sets the MTU, in bytes.
     SetMtu(u32),
     /// Attaches the link to a bridge and configures the port.

@@ -7,17 +7,19 @@
 //! overrule the main table as little as possible, because the container may add routes to it, such as a VPN's. The
 //! kernel also applies the rules in its reverse path check (`fib_validate_source` in net/ipv4/fib_frontend.c).
 //!
-//! No rule can tell a tunnel's default route, or a deleted one, from that of a runtime's bridge. Only [`Traffic`] that
-//! looks like a reply therefore gets an interface's default route, and the container's own connections never do.
+//! No rule can tell a tunnel's default route, or a deleted one, from that of a runtime's bridge. Only the replies that
+//! [an nftables table](crate::nft::replies) has marked therefore get an interface's default route, and the container's
+//! own connections never do.
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::Range;
 
 use ipnet::IpNet;
 use model::RouteSettings;
 
-use crate::object::{Op, Route};
+use crate::object::{Op, Route, Sysctl};
 use crate::observed::{ObservedLink, is_link_local};
 
 /// The ID of the main routing table (`RT_TABLE_MAIN`).
@@ -30,7 +32,7 @@ const LAN_CLIENT_PRIORITY: u32 = 32_760;
 const MAIN_TABLE_PRIORITY: u32 = 32_761;
 const OWN_TABLE_PRIORITY: u32 = 32_762;
 /// The priority of the kernel's rule for the main table.
-pub const KERNEL_PRIORITY: u32 = 32_766;
+const KERNEL_PRIORITY: u32 = 32_766;
 /// Another program's rule with one of these priorities would be overruled. wg-quick gets them if it runs first.
 pub const OVERRULED_PRIORITIES: Range<u32> = LAN_CLIENT_PRIORITY..KERNEL_PRIORITY;
 
@@ -38,54 +40,8 @@ pub const OVERRULED_PRIORITIES: Range<u32> = LAN_CLIENT_PRIORITY..KERNEL_PRIORIT
 /// number of them.
 pub const LIMIT: usize = 8;
 
-/// A kind of packet that a rule can match. The kernel presents an ICMP type and code as the destination port (`union
-/// flowi_uli` in include/net/flow.h).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
-pub enum Traffic {
-    /// TCP from a port below those that the kernel gives to clients.
-    TcpServer,
-    /// UDP from a well-known port. Peer-to-peer programs send their own requests from higher ones.
-    UdpServer,
-    /// ICMP. The kernel routes its IPv4 replies without a type, so they cannot be matched more closely.
-    Icmp,
-    /// ICMP echo requests. Their rule has no table, and jumps to [`KERNEL_PRIORITY`].
-    EchoRequest,
-    /// ICMPv6 echo replies.
-    EchoReplyV6,
-}
-
-impl Traffic {
-    /// All kinds.
-    pub const ALL: [Self; 5] = [Self::TcpServer, Self::UdpServer, Self::Icmp, Self::EchoRequest, Self::EchoReplyV6];
-
-    /// Returns the IP protocol number.
-    pub fn protocol(self) -> u8 {
-        match self {
-            Self::TcpServer => 6,
-            Self::UdpServer => 17,
-            Self::Icmp | Self::EchoRequest => 1,
-            Self::EchoReplyV6 => 58,
-        }
-    }
-
-    /// Returns the end of the range of source ports, which starts at 1.
-    pub fn last_source_port(self) -> Option<u16> {
-        match self {
-            Self::TcpServer => Some(32_767),
-            Self::UdpServer => Some(1023),
-            Self::Icmp | Self::EchoRequest | Self::EchoReplyV6 => None,
-        }
-    }
-
-    /// Returns the destination port.
-    pub fn destination_port(self) -> Option<u16> {
-        match self {
-            Self::EchoRequest => Some(0x0800),
-            Self::EchoReplyV6 => Some(0x8100),
-            Self::TcpServer | Self::UdpServer | Self::Icmp => None,
-        }
-    }
-}
+/// The packet mark of a reply. It avoids the bits of Tailscale (0xff0000) and of wg-quick's table numbers.
+pub const MARK: u32 = 0x7400_0000;
 
 /// A routing rule for the packets that a namespace itself sends (ip-rule(8)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
@@ -102,8 +58,8 @@ pub struct Rule {
     pub ignores_default: bool,
     /// The group of the interfaces whose routes to ignore (`suppress_ifgroup`).
     pub ignored_group: Option<u32>,
-    /// The packets to match, or `None` for all.
-    pub traffic: Option<Traffic>,
+    /// Whether to match only packets with [`MARK`].
+    pub is_for_replies: bool,
     /// Whether this is another program's rule in [`OVERRULED_PRIORITIES`]. Only its priority and family are known.
     pub is_foreign: bool,
 }
@@ -118,7 +74,7 @@ impl Rule {
             table,
             ignores_default: false,
             ignored_group: None,
-            traffic: None,
+            is_for_replies: false,
             is_foreign: false,
         }
     }
@@ -131,17 +87,8 @@ impl fmt::Display for Rule {
         if let Some(to) = self.to {
             write!(f, " to {to}")?;
         }
-        if let Some(traffic) = self.traffic {
-            write!(f, " ipproto {}", traffic.protocol())?;
-            if let Some(last) = traffic.last_source_port() {
-                write!(f, " sport 1-{last}")?;
-            }
-            if let Some(port) = traffic.destination_port() {
-                write!(f, " dport {port}")?;
-            }
-        }
-        if self.traffic == Some(Traffic::EchoRequest) {
-            return write!(f, " goto {KERNEL_PRIORITY}");
+        if self.is_for_replies {
+            write!(f, " fwmark {MARK:#x}")?;
         }
         write!(f, " iif lo lookup {}", self.table)?;
         if self.ignores_default {
@@ -173,6 +120,11 @@ impl Uplink<'_> {
     fn default_route(&self, ipv6: bool) -> Option<&Route> {
         let mut all = self.routes().chain(&self.offered);
         all.find(|route| route.destination.prefix_len() == 0 && route.destination.addr().is_ipv6() == ipv6)
+    }
+
+    fn addresses(&self, ipv6: bool) -> impl Iterator<Item = IpAddr> {
+        let all = self.link.addresses.iter().chain(&self.link.advertised.addresses);
+        all.filter(move |address| is_routable(address, ipv6)).take(LIMIT).map(IpNet::addr)
     }
 
     /// Returns its addresses. Whole prefixes stand for SLAAC addresses, because temporary ones come and go.
@@ -225,7 +177,27 @@ pub fn delta(uplinks: &[Uplink<'_>], observed: &[Rule]) -> Vec<Op> {
     ops.extend(desired.iter().filter(|rule| !observed.contains(rule)).copied().map(Op::AddRule));
     let obsolete = observed.iter().rev().filter(|rule| !rule.is_foreign && !desired.contains(rule));
     ops.extend(obsolete.copied().map(Op::DelRule));
+
+    if desired.iter().any(|rule| rule.is_for_replies && rule.from.addr().is_ipv4()) {
+        // The reverse path check otherwise ignores the mark.
+        ops.push(Op::SetNamespaceSysctl(Sysctl::ipv4("src_valid_mark", "1")));
+    }
     ops
+}
+
+/// Pairs each of a sandbox's LAN addresses with each of its addresses of that family on a network with a gateway on the
+/// host. A packet between the two is a connection to the container's own published port.
+pub fn hairpins(uplinks: &[Uplink<'_>]) -> BTreeSet<[IpAddr; 2]> {
+    let mut pairs = BTreeSet::new();
+    for ipv6 in [false, true] {
+        let on_lan = uplinks.iter().filter(|uplink| uplink.is_lan).flat_map(|uplink| uplink.addresses(ipv6));
+        for source in on_lan {
+            for bridge in uplinks.iter().filter(|uplink| !uplink.is_lan && !uplink.offered.is_empty()) {
+                pairs.extend(bridge.addresses(ipv6).map(|destination| [source, destination]));
+            }
+        }
+    }
+    pairs
 }
 
 /// Returns the rules for the addresses of `uplink` in one family.
@@ -257,13 +229,7 @@ fn rules(uplink: &Uplink<'_>, all: &[Uplink<'_>], table: u32, ipv6: bool) -> Vec
         if groups.len() == 1 {
             rules.push(Rule { ignored_group: groups.first().copied(), ..main });
         }
-        if !ipv6 {
-            rules.push(Rule { traffic: Some(Traffic::EchoRequest), ..Rule::new(MAIN_TABLE_PRIORITY, from, 0) });
-        }
-        let icmp = if ipv6 { Traffic::EchoReplyV6 } else { Traffic::Icmp };
-        for traffic in [Traffic::TcpServer, Traffic::UdpServer, icmp] {
-            rules.push(Rule { traffic: Some(traffic), ..Rule::new(OWN_TABLE_PRIORITY, from, table) });
-        }
+        rules.push(Rule { is_for_replies: true, ..Rule::new(OWN_TABLE_PRIORITY, from, table) });
     }
     rules
 }

@@ -21,7 +21,8 @@ fn command(op: &Op, name: &str, sandbox: Option<&str>) -> String {
 
     match op {
         Op::AddLink(link) => add_link(link, &new_name(&link.name, sandbox), sandbox),
-        Op::SetSysctl(sysctl) => {
+        Op::SetSysctl(sysctl) | Op::SetNamespaceSysctl(sysctl) => {
+            let name = if matches!(op, Op::SetSysctl(_)) { name } else { "all" };
             let key = format!("net.{}.{}.{}.{}", sysctl.family, sysctl.table(), name.replace('.', "/"), sysctl.key);
             let setting = format!("sysctl -w {key}={}", sysctl.value);
             match sandbox {

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use trunkline_plan::replies::{self, Rule, Traffic, Uplink};
+use trunkline_plan::replies::{self, Rule, Uplink};
 use trunkline_plan::{Advertised, LinkInfo, ObservedKind, ObservedLink, Op, Route};
 
 fn link(index: u32, group: u32, address: &str) -> ObservedLink {
@@ -50,8 +50,8 @@ fn single_lan_needs_no_rules_and_loses_old_ones() {
     assert_eq!(replies::delta(&both[..1], &[]), []);
 
     let rules = added(&both);
-    assert_eq!(rules.len(), 13);
-    assert!(replies::delta(&both, &rules).iter().all(|op| matches!(op, Op::PutRoute(..))));
+    assert_eq!(rules.len(), 7);
+    assert!(replies::delta(&both, &rules).iter().all(|op| matches!(op, Op::PutRoute(..) | Op::SetNamespaceSysctl(_))));
     assert_eq!(replies::delta(&both[..1], &rules), Vec::from_iter(rules.iter().rev().copied().map(Op::DelRule)));
 }
 
@@ -69,7 +69,7 @@ fn router_between_two_lans_still_reaches_both_directly() {
     let lan = link(2, 7, "192.168.1.5/24");
     let vlan = link(3, 9, "192.168.30.5/24");
     let rules = added(&[uplink(&lan, Some("192.168.1.1")), uplink(&vlan, Some("192.168.30.1"))]);
-    assert_eq!(rules.len(), 12);
+    assert_eq!(rules.len(), 6);
     assert!(rules.iter().all(|rule| rule.to.is_none()));
 }
 
@@ -82,10 +82,8 @@ fn only_replies_get_the_default_route_of_an_interface() {
         [uplink(&lan, Some("192.168.1.1")), uplink(&bridge, Some("172.18.0.1")), uplink(&vlan, Some("192.168.30.1"))];
     for uplinks in [&all[..2], &all[..]] {
         let rules = added(uplinks);
-        let traffic: Vec<_> = rules.iter().filter(|rule| rule.table == 74_002).map(|rule| rule.traffic).collect();
-        assert_eq!(traffic, [Traffic::TcpServer, Traffic::UdpServer, Traffic::Icmp].map(Some));
-        let pings = "priority 32761 from 192.168.1.5/32 ipproto 1 dport 2048 goto 32766";
-        assert!(rules.iter().any(|rule| rule.to_string() == pings));
+        let own: Vec<_> = rules.iter().filter(|rule| rule.table == 74_002).map(Rule::to_string).collect();
+        assert_eq!(own, ["priority 32762 from 192.168.1.5/32 fwmark 0x74000000 iif lo lookup 74002"]);
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
+use model::PortMap;
 
 use crate::disjoint::{Block, BlockBuilder};
 use crate::policy::{Direction, Peer, Policy, Rule, Subnets};
@@ -51,6 +52,20 @@ impl Compiled {
         }
 
         Self { policies, subnets, selectors }
+    }
+
+    /// Returns the policies for a firewall that sees an endpoint's incoming packets before `map` translates them.
+    ///
+    /// Ingress rules name the container's own ports, so a published port is allowed exactly if its target is.
+    pub fn behind(&self, map: &PortMap) -> Self {
+        let mut policies = self.policies.clone();
+        for rules in policies.iter_mut().filter_map(|policy| policy.ingress.as_mut()) {
+            for rule in rules.iter_mut() {
+                rule.services = rule.services.iter().flat_map(|services| services.behind(map)).collect();
+            }
+            rules.retain(|rule| !rule.services.is_empty());
+        }
+        Self { policies, subnets: self.subnets.clone(), selectors: self.selectors.clone() }
     }
 
     /// Returns the policies.

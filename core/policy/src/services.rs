@@ -1,7 +1,10 @@
 //! Sets of IP protocols and destination ports.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
+
+use model::{PortMap, PortProtocol};
 
 /// The protocols that have a name in policy files, with their IANA numbers. `ICMP` also stands for ICMPv6.
 pub(crate) const PROTOCOLS: [(&str, u8); 9] = [
@@ -38,6 +41,33 @@ impl Services {
     /// Returns whether the set contains a packet's protocol and destination port.
     pub fn contains(&self, protocol: u8, port: u16) -> bool {
         self.protocols.contains(&protocol) && self.ports.contains(&port)
+    }
+
+    /// Returns the services to which clients connect to reach these ones, if `map` translates their ports.
+    pub(crate) fn behind(&self, map: &PortMap) -> Vec<Self> {
+        let protocol = PortProtocol::ALL.into_iter().find(|protocol| self.protocols.contains(&protocol.number()));
+        let Some(protocol) = protocol else { return vec![self.clone()] };
+        if self.ports == ALL_PORTS {
+            return vec![self.clone()];
+        }
+
+        let mut ports: BTreeSet<u16> = self.ports.clone().collect();
+        for (published, own) in map.pairs(protocol) {
+            if self.ports.contains(&own) {
+                ports.insert(published);
+            } else {
+                ports.remove(&published);
+            }
+        }
+
+        let mut runs: Vec<Self> = Vec::new();
+        for port in ports {
+            match runs.last_mut() {
+                Some(run) if *run.ports.end() == port - 1 => run.ports = *run.ports.start()..=port,
+                _ => runs.push(Self { protocols: self.protocols.clone(), ports: port..=port }),
+            }
+        }
+        runs
     }
 
     /// Returns the bounds, for use as a sort key.
@@ -84,5 +114,24 @@ impl fmt::Display for Services {
         } else {
             write!(f, "{name}/{first}-{last}")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn published_port_is_allowed_exactly_if_its_target_is() {
+        let map = PortMap::new(&["80:81", "81:80", "90-92:8000-8002", "85:9/udp"].map(|text| text.parse().unwrap()));
+        for ports in [80..=80, 81..=91, 8001..=9000, 90..=92, 0..=9, ALL_PORTS] {
+            let own = Services { protocols: TCP..=TCP, ports };
+            let outside = own.behind(&map);
+            for port in ALL_PORTS {
+                let is_allowed = outside.iter().any(|services| services.contains(TCP, port));
+                assert_eq!(is_allowed, own.contains(TCP, map.target(PortProtocol::Tcp, port)), "{own} {port}");
+            }
+        }
+        assert_eq!(Services::ALL.behind(&map), [Services::ALL]);
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod multicast;
 pub(crate) mod overlay;
 pub(crate) mod overlay_access;
 pub(crate) mod policy;
+pub(crate) mod ports;
 pub(crate) mod probe;
 pub(crate) mod route_export;
 pub(crate) mod routes;

@@ -23,6 +23,7 @@ use crate::managers::multicast::MulticastManager;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay_access::OverlayAccessManager;
 use crate::managers::policy::{PolicyManager, record};
+use crate::managers::ports::PortManager;
 use crate::managers::probe::ProbeManager;
 use crate::managers::route_export::RouteExportManager;
 use crate::managers::routes::RouteManager;
@@ -85,6 +86,7 @@ impl Managers {
             wireguard.clone(),
             // Policies must be in force before a path is restored.
             policy.clone(),
+            Arc::new(PortManager),
             egress.clone(),
             Arc::new(MssClampManager::default()),
             overlay.clone(),

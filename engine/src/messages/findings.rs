@@ -59,7 +59,7 @@ pub(crate) fn changes(ops: &[plan::Op]) -> String {
 fn describe_drift(op: &plan::Op) -> String {
     match op {
         plan::Op::AddLink(_) => "interface is missing".to_owned(),
-        plan::Op::SetSysctl(s) => format!("{} is not {}", s.key, s.value),
+        plan::Op::SetSysctl(s) | plan::Op::SetNamespaceSysctl(s) => format!("{} is not {}", s.key, s.value),
         plan::Op::SetMtu(mtu) => format!("MTU is not {mtu}"),
         plan::Op::SetPort(port) => format!("interface is not correctly attached to bridge {}", port.bridge),
         plan::Op::PutNeighbor(neighbor) => format!("neighbor entry {} is missing", neighbor.address),

@@ -28,6 +28,8 @@ pub(crate) enum Owner {
     Endpoint(EndpointId),
     /// A container, for a table that its endpoints share.
     Sandbox(NamespaceId),
+    /// The routing of a container on several networks.
+    Routing(NamespaceId),
 }
 
 impl Owner {
@@ -37,7 +39,7 @@ impl Owner {
             Self::Host | Self::Tunnel => table.to_owned(),
             Self::Overlay(id) => format!("{table} of network {}", id.short()),
             Self::Endpoint(id) => format!("{table} of endpoint {}", id.short()),
-            Self::Sandbox(id) => format!("{table} of namespace {}", id.inode),
+            Self::Sandbox(id) | Self::Routing(id) => format!("{table} of namespace {}", id.inode),
         }
     }
 }

@@ -141,7 +141,7 @@ impl LocalEndpoints {
         }
     }
 
-    /// Updates an existing endpoint's addresses, routes, aliases, identity and readiness.
+    /// Updates an existing endpoint's addresses, routes, aliases, identity, readiness and published ports.
     pub(crate) fn update(&mut self, endpoint: &Endpoint) {
         self.unindex(&endpoint.id);
         let Some(local) = self.all.get_mut(&endpoint.id) else { return };
@@ -153,6 +153,7 @@ impl LocalEndpoints {
         local.endpoint.options.labels.clone_from(&endpoint.options.labels);
         local.endpoint.identified = endpoint.identified;
         local.endpoint.not_ready = endpoint.not_ready;
+        local.endpoint.published.clone_from(&endpoint.published);
 
         self.reindex();
         self.changes.publish(Change::LocalEndpoint(endpoint.id.clone()));
@@ -351,6 +352,7 @@ fn differs_from_stored(own: &Endpoint, stored: &Endpoint) -> bool {
         || own.options.labels != stored.options.labels
         || own.identified != stored.identified
         || own.not_ready != stored.not_ready
+        || own.published != stored.published
 }
 
 fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<EndpointId>>, key: &K, id: &EndpointId) {

@@ -65,7 +65,7 @@ pub(super) fn local_keys(endpoint: &Endpoint) -> Vec<Key> {
     if !endpoint.egress.is_empty() {
         keys.extend([Key::Egress, Key::Tag(plan::overlay::egress_tag(endpoint))]);
     }
-    if !endpoint.published.is_empty() {
+    if endpoint.publishes_on_host() {
         keys.push(Key::Publishes);
     }
     keys

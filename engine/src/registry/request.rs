@@ -367,19 +367,13 @@ fn check_published(
     attachment: &Attachment,
 ) -> Result<(), Error> {
     let Some(first) = request.publish.first() else { return Ok(()) };
+    if !network.settings.driver.is_overlay() {
+        // A runtime sends a container's ports to all of its networks, and another one may publish them.
+        return if request.owner.is_some() { Ok(()) } else { check_own_ports(network, request) };
+    }
     if !plan::overlay::has_egress(network) {
-        let name = &network.name;
-        return Err(Error::Invalid(
-            ErrorCode::Unsupported,
-            if network.settings.driver.is_overlay() {
-                format!("cannot publish port {first} because network {name} is internal")
-            } else {
-                format!(
-                    "cannot publish port {first} because network {name} is not an overlay; hint: connect to the \
-                     container's IP address directly"
-                )
-            },
-        ));
+        let message = format!("cannot publish port {first} because network {} is internal", network.name);
+        return Err(Error::Invalid(ErrorCode::Unsupported, message));
     }
 
     let orphaned =
@@ -406,6 +400,22 @@ fn check_published(
                 ),
             ));
         }
+    }
+    Ok(())
+}
+
+/// Rejects ports that cannot be published on the addresses of a macvlan or ipvlan container.
+fn check_own_ports(network: &Network, request: &EndpointRequest) -> Result<(), Error> {
+    for ports in &request.publish {
+        let reason = if !plan::ports::is_supported(network) {
+            "is internal or uses ipvlan's L3S mode; hint: connect to the container's own port"
+        } else if ports.address.is_some() {
+            "publishes ports only on the container's own addresses; hint: omit the address"
+        } else {
+            continue;
+        };
+        let message = format!("cannot publish port {ports} because network {} {reason}", network.name);
+        return Err(Error::Invalid(ErrorCode::Unsupported, message));
     }
     Ok(())
 }

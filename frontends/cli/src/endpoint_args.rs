@@ -23,7 +23,7 @@ pub(crate) struct EndpointArgs {
     /// Set a label by which network policies can select the container
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Publish a port on this host (overlay networks only)
+    /// Publish a port on the container's own address, or on this host if the network is an overlay
     #[arg(short, long, value_name = "[ADDRESS:]HOST_PORT:PORT[/udp]")]
     publish: Vec<PublishedPorts>,
     /// Limit incoming traffic, as in `20mbit`. `0` removes the network's default limit

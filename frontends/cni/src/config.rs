@@ -175,6 +175,23 @@ pub struct RuntimeConfig {
     pub dns: Option<RuntimeDns>,
     /// Additional DNS names for the container.
     pub aliases: Option<Vec<String>>,
+    /// Ports to publish.
+    pub port_mappings: Option<Vec<PortMapping>>,
+}
+
+/// One argument of the `portMappings` capability.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PortMapping {
+    /// The port to which clients connect, or 0 if the port is not published.
+    pub host_port: u16,
+    /// The container's port.
+    pub container_port: u16,
+    /// `tcp`, `udp` or `sctp`, in any case. The default is TCP.
+    pub protocol: String,
+    /// The address to publish on, or an empty string for all addresses.
+    #[serde(rename = "hostIP")]
+    pub host_ip: String,
 }
 
 /// The arguments of the `bandwidth` capability. Zero means that a value is not set.

@@ -141,11 +141,13 @@ const DNS: &Keys = &Keys { plain: &["nameservers", "domain", "search", "options"
 /// Schema for `runtimeConfig`, which can also contain fields for other plugins in the chain.
 const RUNTIME: &Keys = &Keys {
     plain: &["ips", "mac", "aliases"],
-    nested: &[("ipRanges", RANGE), ("bandwidth", BANDWIDTH), ("dns", RUNTIME_DNS)],
+    nested: &[("ipRanges", RANGE), ("bandwidth", BANDWIDTH), ("dns", RUNTIME_DNS), ("portMappings", PORT_MAPPING)],
     ..LENIENT
 };
 
 const BANDWIDTH: &Keys = &Keys { plain: &["ingressRate", "ingressBurst", "egressRate", "egressBurst"], ..STRICT };
+
+const PORT_MAPPING: &Keys = &Keys { plain: &["hostPort", "containerPort", "protocol", "hostIP"], ..LENIENT };
 
 const RUNTIME_DNS: &Keys = &Keys { plain: &["servers", "searches", "options"], ..LENIENT };
 

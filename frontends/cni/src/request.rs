@@ -4,11 +4,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use model::request::EndpointSpec;
-use model::{Container, EndpointOptions, EndpointRoute, Labels, Name, Owner, RouteSettings, Runtime};
+use model::{
+    Container, EndpointOptions, EndpointRoute, Labels, Name, Owner, PortProtocol, PublishedPorts, RouteSettings,
+    Runtime,
+};
 use serde_json::Value;
 
 use crate::address::StaticAddress;
-use crate::config::{Config, RouteConfig};
+use crate::config::{Config, PortMapping, RouteConfig};
 use crate::environment::Arguments;
 use crate::{Environment, Error, definition, subnets};
 
@@ -60,6 +63,7 @@ pub fn endpoint_spec(
         owner: Some(owner(&request.container, &request.ifname)),
         routes,
         aliases: aliases(&container, config),
+        publish: published_ports(config)?,
         options: EndpointOptions {
             bandwidth: crate::bandwidth::requested(arguments.options.bandwidth, config)?,
             labels: labels(&arguments, config, &container)?,
@@ -129,6 +133,31 @@ fn aliases(container: &Container, config: &Config) -> Vec<String> {
         aliases.extend_from_slice(names);
     }
     aliases
+}
+
+/// Returns the ports of the `portMappings` capability.
+fn published_ports(config: &Config) -> Result<Vec<PublishedPorts>, Error> {
+    let mappings = config.runtime_config.as_ref().and_then(|runtime| runtime.port_mappings.as_deref());
+    let mut published = Vec::new();
+    for (n, mapping) in mappings.unwrap_or_default().iter().enumerate() {
+        if mapping.host_port == 0 {
+            continue;
+        }
+        let Some(ports) = port_mapping(mapping) else {
+            return Err(Error::Config(format!(
+                "runtimeConfig.portMappings[{n}]: expected a containerPort, the protocol tcp, udp or sctp, and an IP \
+                 address or nothing as hostIP"
+            )));
+        };
+        published.push(ports);
+    }
+    Ok(PublishedPorts::merged(published))
+}
+
+fn port_mapping(mapping: &PortMapping) -> Option<PublishedPorts> {
+    let protocol =
+        if mapping.protocol.is_empty() { PortProtocol::Tcp } else { mapping.protocol.to_lowercase().parse().ok()? };
+    PublishedPorts::single(&mapping.host_ip, mapping.host_port, mapping.container_port, protocol)
 }
 
 /// Returns the labels from `CNI_ARGS` and `args.cni.labels`, which takes precedence.
@@ -303,6 +332,18 @@ mod tests {
         assert_eq!(read("", "").unwrap().routes, Some(Vec::new()));
         let config = Config::read(br#"{"name": "n", "network": "m"}"#).unwrap();
         assert_eq!(endpoint_spec(&request(""), &config, &[], false).unwrap().routes, None);
+    }
+
+    #[test]
+    fn port_mappings_are_parsed_and_validated() {
+        let ports = |list: &str| read("", &format!(r#", "runtimeConfig": {{"portMappings": [{list}]}}"#));
+        // containerd capitalizes the keys.
+        let valid = r#"{"HostPort": 53, "ContainerPort": 5353, "Protocol": "UDP", "HostIP": ""},
+            {"hostPort": 80, "containerPort": 8080, "hostIP": "0.0.0.0"}, {"containerPort": 9}"#;
+        assert_eq!(ports(valid).unwrap().publish, ["80:8080", "53:5353/udp"].map(|text| text.parse().unwrap()));
+        for invalid in [r#"{"hostPort": 80}"#, r#"{"hostPort": 80, "containerPort": 80, "protocol": "icmp"}"#] {
+            assert!(matches!(ports(invalid), Err(Error::Config(_))), "{invalid}");
+        }
     }
 
     #[test]

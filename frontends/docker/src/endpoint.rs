@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use engine::{Engine, JoinedLink, RuntimeEndpoint};
 use ipnet::IpNet;
-use model::{Container, DriverKind, EndpointOptions, MacAddr};
+use model::{Container, DriverKind, EndpointOptions, MacAddr, PortProtocol, PublishedPorts};
 use serde_json::{Map, Value, json};
 
 use crate::wire::{
@@ -36,10 +36,8 @@ pub(super) fn create_endpoint(
     body: &[u8],
 ) -> Result<Response, Error> {
     let request: CreateEndpoint = read(body)?;
-    let published = matches!(request.options.get(PORT_MAP), Some(Value::Array(ports)) if !ports.is_empty());
-    if published && kind != DriverKind::Overlay {
-        tracing::warn!(endpoint = request.endpoint, "{kind} driver does not support port mappings");
-    }
+    // Docker itself publishes the ports of an overlay container, on `docker_gwbridge`.
+    let published = if kind == DriverKind::Overlay { Vec::new() } else { published_ports(&request.options) };
 
     let interface = request.interface;
     let ifname = match request.options.get(IFNAME) {
@@ -64,7 +62,7 @@ pub(super) fn create_endpoint(
         ifname,
         sysctls: request.options.get(SYSCTLS).and_then(Value::as_str).unwrap_or_default().into(),
         has_dns_servers: request.options.contains_key(DNS_SERVERS),
-        has_published_ports: published,
+        published,
         mac: from_docker.mac.or(mac_option),
         is_named: named.is_some(),
         candidates: match named {
@@ -89,6 +87,19 @@ pub(super) fn create_endpoint(
         reported.mac = mac.to_string();
     }
     Ok(response(&json!({ "Interface": reported })))
+}
+
+/// Returns the container's port mappings, except those for which Docker would choose a random port.
+fn published_ports(options: &Map<String, Value>) -> Vec<PublishedPorts> {
+    let bindings = options.get(PORT_MAP).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    PublishedPorts::merged(bindings.iter().filter_map(port_binding).collect())
+}
+
+/// Reads libnetwork's `types.PortBinding`. If it offers a range of ports for one of the container's, the first is free.
+fn port_binding(binding: &Value) -> Option<PublishedPorts> {
+    let port = |key: &str| u16::try_from(binding[key].as_u64()?).ok();
+    let protocol = PortProtocol::ALL.into_iter().find(|protocol| binding["Proto"] == protocol.number())?;
+    PublishedPorts::single(binding["HostIP"].as_str().unwrap_or_default(), port("HostPort")?, port("Port")?, protocol)
 }
 
 /// Returns the container that Docker named when it requested the endpoint's addresses, and forgets both addresses.

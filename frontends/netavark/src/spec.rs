@@ -317,7 +317,7 @@ fn range_sets(network: &Network) -> Vec<Vec<AddressRange>> {
 /// Returns whether the network supports published ports. Podman sends the same port mappings to all of a container's
 /// networks.
 pub fn publishes(network: &Network) -> bool {
-    driver(&network.driver) == Some(DriverKind::Overlay) && network.internal != Some(true)
+    network.internal != Some(true)
 }
 
 fn published(attachment: &Attachment) -> Result<Vec<PublishedPorts>, String> {

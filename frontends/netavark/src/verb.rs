@@ -108,8 +108,8 @@ impl Plugin<'_> {
     /// Fails if the input is invalid or the request to the daemon fails.
     pub fn setup(&self, path: &Path, input: &[u8]) -> Result<Status, Error> {
         let mut attachment: Attachment = read("setup", input)?;
-        // Rootless Podman publishes ports itself, with the user's privileges.
-        if self.rootless.is_some() {
+        // Rootless Podman publishes ports on the host itself, with the user's privileges.
+        if self.rootless.is_some() && self.driver == DriverKind::Overlay {
             attachment.port_mappings = None;
         }
 
@@ -124,11 +124,8 @@ impl Plugin<'_> {
 
         let has_ports = attachment.port_mappings.as_ref().is_some_and(|mappings| !mappings.is_empty());
         if has_ports && !spec::publishes(&attachment.network) {
-            let why = match self.driver {
-                DriverKind::Overlay => "the network is internal",
-                _ => "containers are directly reachable at their own IP addresses",
-            };
-            eprintln!("warning: network {}: published ports have no effect: {why}", attachment.network.name);
+            let name = &attachment.network.name;
+            eprintln!("warning: network {name}: published ports have no effect: the network is internal");
         }
         Ok(spec::status(&attachment, &endpoint))
     }

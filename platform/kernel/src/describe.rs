@@ -38,6 +38,9 @@ pub(crate) fn op(op: &Op, name: &str) -> String {
         Op::SetSysctl(sysctl) => {
             format!("sysctl net.{}.{}.{name}.{}={}", sysctl.family, sysctl.table(), sysctl.key, sysctl.value)
         }
+        Op::SetNamespaceSysctl(sysctl) => {
+            format!("sysctl net.{}.conf.all.{}={}", sysctl.family, sysctl.key, sysctl.value)
+        }
         Op::SetMtu(mtu) => format!("link set {name} mtu {mtu}"),
         Op::SetPort(port) => format!("link set {name} master {}", port.bridge),
         Op::PutNeighbor(n) => format!("neigh replace {} lladdr {} dev {name}", n.address, n.mac),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use model::PortProtocol;
+use model::{PortMap, PortProtocol};
 use plan::egress::{EgressRules, Publication};
 
 /// The addresses of the packets in one direction of a flow. The ports are 0 for protocols that have none.
@@ -41,6 +41,16 @@ impl Flow {
 /// Returns whether source NAT gave a UDP flow one of `ports`.
 pub fn is_masqueraded_from(flow: &Flow, ports: &BTreeSet<u16>) -> bool {
     flow.protocol == Some(PortProtocol::Udp) && flow.is_masqueraded() && ports.contains(&flow.reply.destination.port())
+}
+
+/// Returns whether `flow` goes to a port that `map` translates on the `own` addresses of a container, but started before
+/// the rules existed. An established TCP connection is left alone.
+pub fn bypasses_map(flow: &Flow, map: &PortMap, own: &[IpAddr]) -> bool {
+    let Some(protocol) = flow.protocol else { return false };
+    let asked = flow.original.destination;
+    let is_established = protocol == PortProtocol::Tcp && flow.assured;
+    let is_untranslated = flow.reply.source == asked && map.target(protocol, asked.port()) != asked.port();
+    own.contains(&asked.ip()) && is_untranslated && !is_established
 }
 
 /// Returns whether `flow` must be deleted. `active` holds the egress addresses whose flows are valid, and `local` holds

@@ -43,7 +43,7 @@ pub(super) fn deliver(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 
     let summary = format!(
         "The datagram reaches UDP port {} of {}, but nothing replies",
-        hop.seen.destination.port(),
+        wanted(leg, hop).port(),
         case.name(site)
     );
     let silent = Step::failed(StepKind::Socket, Cause::NoReply, case.place(site), summary)
@@ -51,6 +51,11 @@ pub(super) fn deliver(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         .note("A socket is bound to the port. Most UDP services ignore an empty datagram")
         .with_fix("Test with the service's own client");
     Some(silent)
+}
+
+/// Returns the socket that the request is for. A tap sees it before the container translates a published port.
+fn wanted(leg: &Leg<'_>, hop: Hop<'_>) -> SocketAddr {
+    leg.case.inventory.socket_behind(leg.to, leg.flow.protocol, hop.seen.destination)
 }
 
 fn echo(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
@@ -81,7 +86,7 @@ fn unresponsive_listener(leg: &Leg<'_>, hop: Hop<'_>, refused: bool) -> Option<S
     let site = hop.at.site;
     let name = leg.case.name(site);
     let place = leg.case.place(site);
-    let port = hop.seen.destination.port();
+    let port = wanted(leg, hop).port();
 
     if hop.at.state.drops.contains_key("TcpExtListenOverflows") && leg.flow.protocol == Protocol::Tcp {
         let summary = format!("The service on port {port} of {name} does not accept its connections");
@@ -104,7 +109,7 @@ fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let case = leg.case;
     let site = hop.at.site;
     let state = hop.at.state;
-    let wanted = hop.seen.destination;
+    let wanted = wanted(leg, hop);
     let name = case.name(site);
     let port = wanted.port();
     let protocol = leg.flow.protocol;
@@ -147,7 +152,7 @@ fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 fn container_advice(leg: &Leg<'_>, host: &Site) -> &'static str {
     let inventory = leg.case.inventory;
     if inventory.endpoints().any(|endpoint| endpoint.host == host.host && !inventory.is_overlay(&endpoint.network_id)) {
-        ". Published ports have no effect on macvlan and ipvlan, so connect to such a container's own address"
+        ". A macvlan or ipvlan container publishes its ports on its own address, so connect to that"
     } else {
         ", or publish the container's port"
     }

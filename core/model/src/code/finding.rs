@@ -136,6 +136,12 @@ codes! {
         PublishedPortInUse = "published_port_in_use",
             "Another process is listening on a published port.",
             "Find the process with `ss -lntup` and stop it, or publish a different port.";
+        PortMappingBroken = "port_mapping_broken",
+            "The nftables table with a macvlan or ipvlan container's published ports is missing or was modified.",
+            "The daemon restores it. If it cannot, check that the kernel has the modules `nft_nat` and `nft_fib_inet`.";
+        ReplyRoutingBroken = "reply_routing_broken",
+            "An nftables table that routes the replies of a container on several networks is missing or was modified.",
+            "The daemon restores it. If it cannot, check that the kernel has the modules `nft_ct` and `nft_fib_inet`.";
         BandwidthLimitDrift = "bandwidth_limit_drift",
             "A qdisc, filter or ifb interface that enforces a bandwidth limit is missing or was modified.",
             "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
@@ -370,8 +376,8 @@ codes! {
             "Warning: a DHCP server on the LAN may lease the network's addresses to other devices.",
             "Choose a range outside the DHCP pool with `trunkline network update --ip-range`, or use DHCP.";
         PublishedPortsIgnored = "published_ports_ignored",
-            "Warning: a Docker container publishes ports, which has no effect on macvlan and ipvlan.",
-            "Connect to the container's own address, and remove `-p` or `ports`.";
+            "Warning: a macvlan or ipvlan container's published port is not available on the host, or not at all.",
+            "Connect to the container's own address. For a port on the host, give a bridge network the default route.";
         HostAccessShadowed = "host_access_shadowed",
             "Warning: the host reaches a container through a macvlan interface of your own instead of `host_access`.",
             "Run the command in the hint, and remove that interface from the host's configuration.";

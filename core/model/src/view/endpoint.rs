@@ -83,7 +83,7 @@ pub struct EndpointView {
     /// Bandwidth limits, including those inherited from the network.
     #[serde(default, skip_serializing_if = "crate::Bandwidth::is_empty")]
     pub bandwidth: crate::Bandwidth,
-    /// Ports published on the host.
+    /// Published ports: on the host for an overlay, and on the endpoint's own addresses for macvlan and ipvlan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub published: Vec<PublishedPorts>,
     /// Egress interface, for traffic that leaves the overlay. Overlay networks only.

@@ -14,6 +14,8 @@ pub mod lan_access;
 pub mod mss_clamp;
 pub mod multicast;
 pub mod policy;
+pub mod ports;
+pub mod replies;
 pub mod senders;
 pub mod store;
 mod text;

@@ -8,6 +8,7 @@ mod identity;
 mod leases;
 mod mistakes;
 mod outage;
+mod ports;
 
 use testkit::{DhcpServer, DnsServer, until};
 
@@ -70,9 +71,6 @@ fn running_container_joins_dual_stack_and_internal_networks() {
     assert!(!node.inside("c1", "ip route").contains("default"));
     assert!(node.inside("c0", "ip route").contains("default via 192.168.1.254"));
     assert_eq!(node.inside("c1", "ls /sys/class/net").split_whitespace().collect::<Vec<_>>(), ["eth0", "lo"]);
-    // Port mappings are ignored, with the same warning that Docker's macvlan driver logs.
-    node.docker("run --rm --net dual -p 8080:80 busybox true");
-    assert!(node.daemon.log().contains("macvlan driver does not support port mappings"), "{}", node.daemon.log());
     node.check();
     node.docker("network disconnect inner c0");
     node.no_ping("c1", "10.7.0.9");

@@ -411,7 +411,7 @@ fn plugin_rejects_invalid_input() {
     };
     let output = fixture.run("trunkline-macvlan", &["setup", &path], &published);
     assert!(output.status.success());
-    assert!(String::from_utf8_lossy(&output.stderr).starts_with("warning: network mcv: published ports"));
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
     let info = json!({"version": env!("CARGO_PKG_VERSION"), "api_version": "1.0.0"});
     assert_eq!(fixture.ok("trunkline-macvlan", &["info"], &Value::Null), info);
     assert_eq!(fixture.ok("trunkline-macvlan", &[], &Value::Null), info);

@@ -392,7 +392,6 @@ pub(crate) mod tests {
             interface: None,
             sysctls: String::new(),
             has_dns_servers: false,
-            has_published_ports: false,
             is_from_ipam: false,
             is_named: false,
             since: system::now(),

@@ -78,7 +78,7 @@ impl EgressManager {
 
     /// Returns whether the daemon still has to reserve the endpoint's published ports.
     pub(super) fn needs_port_reservation(&self, endpoint: &Endpoint) -> bool {
-        let is_managed = !endpoint.published.is_empty() && endpoint.owner.is_none();
+        let is_managed = endpoint.publishes_on_host() && endpoint.owner.is_none();
         is_managed && self.held_ports.lock().get(&endpoint.id).is_none_or(Option::is_none)
     }
 }

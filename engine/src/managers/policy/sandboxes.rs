@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kernel::Netns;
-use model::{Driver, Endpoint, EndpointId, ErrorCode, IpvlanMode, MacvlanMode, Network, NetworkId, Stage};
+use model::{Driver, Endpoint, EndpointId, ErrorCode, IpvlanMode, MacvlanMode, Network, NetworkId, PortMap, Stage};
 use plan::LinkTag;
 use plan::nft::InterfaceName;
 use plan::nft::policy::elements::Subject;
@@ -25,6 +25,8 @@ use crate::registry::Registry;
 #[derive(Default)]
 pub(super) struct SandboxFirewalls {
     guarded: BTreeMap<EndpointId, (NetworkId, Ruleset)>,
+    /// The published ports for which the rulesets were compiled, if they translate any.
+    ports: BTreeMap<EndpointId, PortMap>,
     /// The endpoints whose identity, policies or sandbox may have changed since the last commit.
     stale: BTreeSet<EndpointId>,
     /// The random key from which the secrets of the seals are derived.
@@ -209,6 +211,16 @@ impl SandboxFirewalls {
         }
 
         if let Some((_, ruleset)) = self.guarded.get_mut(id) {
+            // Both kinds of firewall see the ports that are on the wire.
+            let ports = PortMap::new(&plan::ports::on_own_addresses(&network, &endpoint));
+            let previous = self.ports.remove(id).unwrap_or_default();
+            if ports != previous || (!ports.is_empty() && !ruleset.is_needed()) {
+                ruleset.recompile(Arc::new(compiled.behind(&ports)));
+            }
+            if !ports.is_empty() {
+                self.ports.insert(id.clone(), ports);
+            }
+
             if !ruleset.is_needed() {
                 add_peers(cx, &network, ruleset);
             }
@@ -266,6 +278,7 @@ impl SandboxFirewalls {
         ruleset.install(cx)?;
         self.drops += ruleset.take_drops(cx);
         self.guarded.remove(id);
+        self.ports.remove(id);
         Ok(())
     }
 }

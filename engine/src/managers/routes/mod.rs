@@ -17,12 +17,14 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::netns;
 use crate::host::sandbox::SandboxLinks;
+use crate::managers::routes::replies::Hairpins;
 use crate::managers::{Manager, Repair, SandboxNeed};
+use crate::nftables::Owner;
 
 #[derive(Default)]
 pub(crate) struct RouteManager {
     /// Held while a sandbox's routing rules are read and changed, so that an older view cannot undo a newer one.
-    replies: Mutex<()>,
+    replies: Mutex<Hairpins>,
 }
 
 impl Manager for RouteManager {
@@ -58,12 +60,25 @@ impl Manager for RouteManager {
 
     fn reconcile_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         let protected = if endpoint.is_docker() { Ok(()) } else { advertised::protect_subnets(cx, endpoint) };
+        cx.nftables.repair(&Owner::Routing(endpoint.attachment.namespace.clone()));
         let routed = self.route_replies(cx, network, endpoint);
         protected.and(routed)
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
-        Ok(via::check(cx, network, endpoints))
+        let mut findings = via::check(cx, network, endpoints);
+        for endpoint in endpoints {
+            let problems = cx.nftables.check(&Owner::Routing(endpoint.attachment.namespace.clone()));
+            findings.extend(problems.into_iter().map(|it| it.into_finding("endpoint", endpoint.display_name())));
+        }
+        Ok(findings)
+    }
+
+    fn collect(&self, cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> {
+        if !dry_run {
+            self.replies.lock().remove_leftovers(cx);
+        }
+        Ok(Vec::new())
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {

@@ -1,15 +1,59 @@
 //! Keeps the rules of [`plan::replies`] in each sandbox that has a LAN interface and another network.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
 use ipnet::IpNet;
 use kernel::Netns;
 use model::{Endpoint, NamespaceId, Network};
+use plan::nft::Table;
 use plan::replies::{self, Uplink};
-use plan::{LinkTag, ObservedKind, ObservedLink, Route};
+use plan::{LinkTag, ObservedKind, ObservedLink, Op, Route};
 
 use super::RouteManager;
 use crate::Error;
 use crate::context::Context;
 use crate::host::netns;
+use crate::nftables::Owner;
+
+/// The contents of the host's table for [`replies::hairpins`].
+#[derive(Default)]
+pub(super) struct Hairpins {
+    pairs: BTreeMap<NamespaceId, BTreeSet<[IpAddr; 2]>>,
+    /// Whether this process has declared the table.
+    is_declared: bool,
+}
+
+impl Hairpins {
+    fn set(&mut self, cx: &Context, namespace: &NamespaceId, pairs: BTreeSet<[IpAddr; 2]>) {
+        let has_changed = self.pairs.remove(namespace).unwrap_or_default() != pairs;
+        if !pairs.is_empty() {
+            self.pairs.insert(namespace.clone(), pairs);
+        }
+        if has_changed {
+            self.declare(cx);
+        }
+    }
+
+    /// Removes the table of an earlier process, if no container needs it.
+    pub(super) fn remove_leftovers(&mut self, cx: &Context) {
+        if !self.is_declared {
+            self.declare(cx);
+        }
+    }
+
+    fn declare(&mut self, cx: &Context) {
+        self.is_declared = true;
+        declare(cx, &Owner::Host, &Netns::Host, plan::nft::replies::host(self.pairs.values().flatten().copied()));
+    }
+}
+
+/// Declares a table. Audits retry after a failure, and `check` reports it.
+fn declare(cx: &Context, owner: &Owner, netns: &Netns, table: Table) {
+    if let Err(error) = cx.nftables.set(owner, netns, table) {
+        tracing::debug!(%error, "failed to update a table for the replies of containers");
+    }
+}
 
 impl RouteManager {
     /// Brings the rules in the sandbox of `endpoint` up to date, if it is or was on a LAN.
@@ -19,12 +63,20 @@ impl RouteManager {
             return Ok(());
         }
 
-        let attached = endpoints_inside(cx, &endpoint.attachment.namespace);
-        let _guard = self.replies.lock();
-        match converge(cx, &netns, &attached, LinkTag::of(endpoint.id.as_str())) {
-            Err(error) if error.is_namespace_gone() => Ok(()),
-            result => result.map_err(Error::kernel("route the replies of container", endpoint.display_name())),
+        let namespace = &endpoint.attachment.namespace;
+        let mut hairpins = self.replies.lock();
+        let attached = endpoints_inside(cx, namespace);
+        let result = converge(cx, &netns, &attached, endpoint, &mut hairpins);
+
+        let is_gone = result.as_ref().is_err_and(kernel::Error::is_namespace_gone);
+        if is_gone || attached.is_empty() {
+            cx.nftables.forget(&Owner::Routing(namespace.clone()));
+            hairpins.set(cx, namespace, BTreeSet::new());
         }
+        if is_gone {
+            return Ok(());
+        }
+        result.map_err(Error::kernel("route the replies of container", endpoint.display_name()))
     }
 
     /// Works like [`Self::route_replies`] where a failure must not stop the caller. The audit retries and reports it.
@@ -50,7 +102,13 @@ fn endpoints_inside(cx: &Context, namespace: &NamespaceId) -> Vec<(Network, Endp
     inside.into_iter().filter_map(|endpoint| registry.endpoint_with_network(&endpoint.id)).collect()
 }
 
-fn converge(cx: &Context, netns: &Netns, attached: &[(Network, Endpoint)], tag: LinkTag) -> Result<(), kernel::Error> {
+fn converge(
+    cx: &Context,
+    netns: &Netns,
+    attached: &[(Network, Endpoint)],
+    caller: &Endpoint,
+    hairpins: &mut Hairpins,
+) -> Result<(), kernel::Error> {
     let mut links = cx.kernel.observe(netns, None)?;
     // The other links are the container's own, such as its tunnels.
     links.retain(|link| link.info.up && link.info.lower_elsewhere);
@@ -58,7 +116,7 @@ fn converge(cx: &Context, netns: &Netns, attached: &[(Network, Endpoint)], tag: 
 
     let mut uplinks = Vec::new();
     // The caller's interface may be gone.
-    let mut tag = tag;
+    let mut tag = LinkTag::of(caller.id.as_str());
     for link in &links {
         let owner = attached.iter().find(|(_, endpoint)| link.info.has_tag(LinkTag::of(endpoint.id.as_str())));
         if let Some((network, endpoint)) = owner {
@@ -72,7 +130,16 @@ fn converge(cx: &Context, netns: &Netns, attached: &[(Network, Endpoint)], tag: 
     }
 
     let ops = replies::delta(&uplinks, &cx.kernel.routing_rules(netns)?);
+    let namespace = &caller.attachment.namespace;
+    // Without root, a container could otherwise choose the addresses in the host's table.
+    if !caller.has_user_namespace() {
+        hairpins.set(cx, namespace, replies::hairpins(&uplinks));
+    }
+
     if !ops.is_empty() {
+        let is_needed = ops.iter().any(|op| matches!(op, Op::PutRoute(..)));
+        let table = Table { is_needed, ..plan::nft::replies::container() };
+        declare(cx, &Owner::Routing(namespace.clone()), netns, table);
         cx.kernel.apply(netns, tag, &ops)?;
     }
     Ok(())

@@ -74,7 +74,6 @@ fn record_handoff(cx: &Context, request: &HandoffRequest, reservation: &Reservat
                 || (reservation.network.settings.dhcp && request.assigned.addr.is_some()),
             is_named: request.is_named,
             has_dns_servers: request.has_dns_servers,
-            has_published_ports: request.has_published_ports,
             since: system::now(),
         },
     )

@@ -45,8 +45,6 @@ pub(crate) struct HandoffRequest {
     pub(crate) lease: Option<HeldLease>,
     /// See [`model::Handoff::has_dns_servers`].
     pub(crate) has_dns_servers: bool,
-    /// See [`model::Handoff::has_published_ports`].
-    pub(crate) has_published_ports: bool,
 }
 
 impl Workload {

@@ -140,7 +140,6 @@ fn handoff_rollback_removes_overlay_namespace_after_last_detach() {
         is_named: false,
         lease: None,
         has_dns_servers: false,
-        has_published_ports: false,
     });
     let workload =
         Workload { request: EndpointRequest::default(), namespace: host_attachment(&host.engine.cx), handoff };

@@ -11,7 +11,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use model::view::EndpointView;
 use model::{
     Attachment, Container, Endpoint, EndpointId, EndpointInterface, EndpointOptions, ErrorCode, Handoff, LinkName,
-    MacAddr, Name, NameKind, Network, Owner, Runtime, Stage, Timestamp,
+    MacAddr, Name, NameKind, Network, Owner, PublishedPorts, Runtime, Stage, Timestamp,
 };
 use plan::Route;
 
@@ -46,8 +46,8 @@ pub struct RuntimeEndpoint {
     pub sysctls: String,
     /// See [`Handoff::has_dns_servers`].
     pub has_dns_servers: bool,
-    /// See [`Handoff::has_published_ports`].
-    pub has_published_ports: bool,
+    /// The ports to publish on the endpoint's own addresses.
+    pub published: Vec<PublishedPorts>,
     /// The endpoint's driver options.
     pub options: EndpointOptions,
     /// The containers for which the runtime may be creating the endpoint. Empty if that is unknown.
@@ -86,7 +86,7 @@ pub struct UnjoinedEndpoint {
     pub created: Timestamp,
 }
 
-fn owner(endpoint: &str) -> Owner {
+pub(super) fn owner(endpoint: &str) -> Owner {
     Owner { runtime: Runtime::Docker, container: endpoint.into(), ifname: String::new() }
 }
 
@@ -180,6 +180,7 @@ fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoi
             mac: request.mac,
             ifname: request.ifname.clone(),
             options: request.options.clone(),
+            publish: request.published.clone(),
             aliases: container.name.iter().cloned().collect(),
             container,
             candidates: request.candidates.clone(),
@@ -194,7 +195,6 @@ fn workload(cx: &Context, network: &str, endpoint: &str, request: &RuntimeEndpoi
             assigned,
             sysctls: request.sysctls.clone(),
             has_dns_servers: request.has_dns_servers,
-            has_published_ports: request.has_published_ports,
             is_named: request.is_named,
             lease: None,
         }),
@@ -337,7 +337,7 @@ pub(crate) fn unjoined_endpoint(cx: &Context, endpoint: &str) -> Option<Unjoined
 }
 
 /// Returns the local handoff endpoint that belongs to `owner`.
-fn find_by_owner(cx: &Context, owner: &Owner) -> Option<Endpoint> {
+pub(super) fn find_by_owner(cx: &Context, owner: &Owner) -> Option<Endpoint> {
     let registry = cx.registry.lock();
     registry
         .runtimes

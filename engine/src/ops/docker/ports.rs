@@ -1,43 +1,28 @@
-//! Warns about published ports that have no effect. Docker gives a plugin no way to show a warning itself.
+//! Records the ports that Docker did not pass to the plugin, because another network had already published them.
 
-use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, PublishedPorts};
 
+use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox;
-use crate::messages::findings;
+use crate::managers::set::Managers;
+use crate::ops::docker::{endpoint, link};
+use crate::ops::runtime_names;
 
-/// Returns a warning for each container whose ports Docker leaves to a macvlan or ipvlan network.
-pub(crate) fn check(cx: &Context) -> Vec<Finding> {
-    let registry = cx.registry.lock();
-    let publishing = registry.runtimes.handoffs.values().filter(|handoff| handoff.has_published_ports);
-    let endpoints: Vec<(Network, Endpoint)> =
-        publishing.filter_map(|handoff| registry.endpoint_with_network(&handoff.endpoint)).collect();
-    drop(registry);
-
-    let mut found = Vec::new();
-    for (network, endpoint) in &endpoints {
-        let Some(address) = endpoint.ep_iface.addr else { continue };
-        // Docker publishes ports only on the network that provides the default route.
-        if network.settings.driver.is_overlay() || !has_default_route(cx, endpoint) {
-            continue;
-        }
-
-        let problem = format!(
-            "its published ports have no effect on {} network {}; hint: connect to the container's own port at {}, or \
-             give a bridge network its default route, with a higher gw_priority or a name that sorts first",
-            network.settings.driver.kind(),
-            network.name,
-            address.addr()
-        );
-        found.push(findings::endpoint_finding(FindingCode::PublishedPortsIgnored, endpoint, problem));
+/// Publishes ports on the addresses of a runtime's endpoint. Ignores unknown endpoints, and those on overlays.
+pub(crate) fn publish(
+    cx: &Context,
+    managers: &Managers,
+    endpoint: &str,
+    published: &[PublishedPorts],
+) -> Result<(), Error> {
+    let Some(known) = endpoint::find_by_owner(cx, &endpoint::owner(endpoint)) else { return Ok(()) };
+    let is_on_lan = cx.registry.lock().networks.get(&known.network).is_some_and(|it| !it.settings.driver.is_overlay());
+    if !is_on_lan || known.published == published {
+        return Ok(());
     }
-    found
-}
 
-/// Reads the container's routes, because Docker moves the default route when it connects another network.
-fn has_default_route(cx: &Context, endpoint: &Endpoint) -> bool {
-    // Other checks report a sandbox that cannot be inspected.
-    let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { return false };
-    links.routes.iter().any(|route| route.destination.prefix_len() == 0 && route.destination.addr().is_ipv4())
+    let published = published.to_vec();
+    runtime_names::identify(cx, managers, &known.id, None, |current| Endpoint { published, ..current })?;
+    link::follow_handoff(cx, managers, &known.id);
+    Ok(())
 }

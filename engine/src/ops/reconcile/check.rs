@@ -10,11 +10,11 @@ use plan::LinkInfo;
 use crate::Error;
 use crate::context::Context;
 use crate::host::{drift, persist};
-use crate::managers::route_export;
 use crate::managers::set::Managers;
+use crate::managers::{ports, route_export};
 use crate::messages::findings;
 use crate::nftables::Owner;
-use crate::ops::docker::{binding, link, naming, ports, swaps};
+use crate::ops::docker::{binding, link, naming, swaps};
 use crate::ops::endpoint::evicted;
 use crate::ops::failed_starts::FailedStarts;
 use crate::ops::integrity::scan;
@@ -46,7 +46,7 @@ pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
     found.extend(others);
     found.extend(managers.dns.mdns_conflicts(cx));
     found.extend(cx.repairs.findings(Instant::now()));
-    found.extend(ports::check(cx));
+    found.extend(ports::warnings(cx));
     found.extend(managers.host_access.warnings(cx));
     found.extend(managers.wireguard.warning(cx));
     found

@@ -9,6 +9,10 @@ use crate::registry::request::EndpointRequest;
 
 /// The maximum number of static routes, which become part of the endpoint's record.
 const MAX_ROUTES: usize = 32;
+/// The maximum number of port mappings, which do too. A range counts as one.
+const MAX_MAPPINGS: usize = 128;
+/// The maximum number of published ports that differ from the container's. Every audit reads them from the kernel.
+const MAX_TRANSLATED_PORTS: usize = 4096;
 
 pub(super) const NOT_PODMAN: &str = "permission denied: this socket serves only rootless Podman";
 
@@ -66,6 +70,7 @@ pub(super) fn restricted_spec(
         routes: given.routes.clone(),
         namespace_routes: given.namespace_routes.clone(),
         options: EndpointOptions { bandwidth, metric, ..EndpointOptions::default() },
+        publish: given.publish.clone(),
         aliases: given.aliases.clone(),
         container: Container { id, name, namespace, group: None, hostname, rootless: true },
         ..EndpointSpec::default()
@@ -77,6 +82,8 @@ fn forbidden_action(network: &Network, given: &EndpointSpec) -> Option<&'static 
     let EndpointOptions { bandwidth, labels, metric: _, ip, vendor_class } = &given.options;
     let limits = network.settings.bandwidth;
     let routes = given.routes.as_ref().map_or(0, Vec::len) + given.namespace_routes.len();
+    let translating = given.publish.iter().filter(|ports| ports.host != ports.endpoint);
+    let translated: usize = translating.map(|ports| usize::from(ports.count)).sum();
 
     if given.mac_address.is_some() {
         Some("choose a MAC address")
@@ -92,8 +99,10 @@ fn forbidden_action(network: &Network, given: &EndpointSpec) -> Option<&'static 
         Some("have labels, by which policies grant access")
     } else if exceeds(bandwidth.ingress, limits.ingress) || exceeds(bandwidth.egress, limits.egress) {
         Some("raise a rate limit")
-    } else if !given.publish.is_empty() {
+    } else if !given.publish.is_empty() && network.settings.driver.is_overlay() {
         Some("publish ports through the daemon")
+    } else if given.publish.len() > MAX_MAPPINGS || translated > MAX_TRANSLATED_PORTS {
+        Some("publish that many ports")
     } else if routes > MAX_ROUTES {
         Some("have that many routes")
     } else {

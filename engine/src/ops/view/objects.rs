@@ -248,6 +248,11 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
     let container_id = endpoint.container.id.clone().or(sandbox_id);
     let sandbox = endpoint.attachment.sandbox.as_ref().and_then(|s| registry.sandboxes.get(s));
     let link = registry.endpoints.link(&endpoint.id);
+    let published = if network.settings.driver.is_overlay() {
+        endpoint.published.clone()
+    } else {
+        plan::ports::on_own_addresses(network, endpoint)
+    };
 
     Some(EndpointView {
         id: endpoint.id.clone(),
@@ -278,7 +283,7 @@ pub(super) fn recorded_endpoint_view(registry: &Registry, endpoint: &Endpoint) -
         link_mac: link.and_then(|l| l.mac),
         mtu: link.map(|l| l.mtu),
         bandwidth: endpoint.options.bandwidth.effective(network.settings.bandwidth),
-        published: endpoint.published.clone(),
+        published,
         egress: egress_view(network, endpoint),
         policy: None,
         lease: None,

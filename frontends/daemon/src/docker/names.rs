@@ -76,7 +76,7 @@ impl DockerNames {
         }
     }
 
-    /// Records the names, labels and health of the container `id`, or why it is stopped. Waits until it has started.
+    /// Records the names, labels, ports and health of the container `id`, or why it is stopped. Waits for its start.
     pub(super) fn update_container(&self, id: &str) -> io::Result<()> {
         let found = match self.client.container(id) {
             // A missing socket must be retried, because policies isolate the container until it is identified.
@@ -97,11 +97,14 @@ impl DockerNames {
         }
 
         let labels = self.client.own_labels(&found.image, &found.config.labels)?;
+        let published = found.host_config.published_ports();
         for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
             // Health comes first, so that a starting replica never has its service's name without it.
             if let Some(ready) = found.is_healthy() {
                 self.set_ready(&settings.endpoint, ready)?;
             }
+
+            self.engine.publish_ports(&settings.endpoint, &published).map_err(io::Error::other)?;
 
             let aliases: Vec<String> =
                 settings.aliases.iter().filter(|alias| !found.is_short_id(alias)).cloned().collect();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Container, Timestamp};
+use model::{Container, PublishedPorts, Timestamp};
 use serde::{Deserialize, Deserializer};
 
 /// Deserializes `null`, which Go writes for an empty map or list, as the default value.
@@ -135,6 +135,36 @@ pub(super) struct HostConfig {
     pub(super) dns: Vec<String>,
     #[serde(deserialize_with = "or_empty")]
     restart_policy: RestartPolicy,
+    /// Keyed by the container's port, such as `80/tcp`.
+    #[serde(deserialize_with = "or_empty")]
+    port_bindings: BTreeMap<String, Option<Vec<PortBinding>>>,
+}
+
+impl HostConfig {
+    /// Returns the port mappings, except those for which Docker would choose a random port.
+    pub(super) fn published_ports(&self) -> Vec<PublishedPorts> {
+        let mut published = Vec::new();
+        for (target, bindings) in &self.port_bindings {
+            published.extend(bindings.iter().flatten().filter_map(|binding| binding.to(target)));
+        }
+        PublishedPorts::merged(published)
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct PortBinding {
+    host_ip: String,
+    /// A port, a range from which to choose one, or an empty string.
+    host_port: String,
+}
+
+impl PortBinding {
+    fn to(&self, target: &str) -> Option<PublishedPorts> {
+        let (port, protocol) = target.split_once('/').unwrap_or((target, "tcp"));
+        let host = self.host_port.split('-').next()?.parse().ok()?;
+        PublishedPorts::single(&self.host_ip, host, port.parse().ok()?, protocol.to_lowercase().parse().ok()?)
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]

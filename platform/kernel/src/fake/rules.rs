@@ -68,6 +68,9 @@ impl State {
         if let Op::AddLink(link) = op {
             return self.add_link(key, link, op);
         }
+        if let Op::SetNamespaceSysctl(_) = op {
+            return Ok(());
+        }
         if let Op::AddRule(rule) | Op::DelRule(rule) = op
             && let Some(network) = self.networks.get_mut(&key)
         {
@@ -220,7 +223,12 @@ impl State {
             // The fake keeps routes per link, and the `Kernel` trait has no way to observe other routes.
             Op::AddNamespaceRoute(_) | Op::DelNamespaceRoute(_) | Op::PutRoute(..) => {}
             // These operations were handled earlier.
-            Op::AddLink(_) | Op::DelLink | Op::SetPort(_) | Op::AddRule(_) | Op::DelRule(_) => {}
+            Op::AddLink(_)
+            | Op::DelLink
+            | Op::SetPort(_)
+            | Op::SetNamespaceSysctl(_)
+            | Op::AddRule(_)
+            | Op::DelRule(_) => {}
         }
 
         self.refresh_carriers(key, index);

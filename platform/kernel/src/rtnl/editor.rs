@@ -110,6 +110,10 @@ impl<'a> LinkEditor<'a> {
                 self.enter()?;
                 sysctl::set(setting, &link.name, || describe::op(op, &link.name))
             }
+            Op::SetNamespaceSysctl(setting) => {
+                self.enter()?;
+                sysctl::set(setting, "all", || describe::op(op, ""))
+            }
             Op::AddNamespaceRoute(route) => self.change_namespace(op, routes::add_unbound(route), NLM_F_CREATE),
             Op::DelNamespaceRoute(route) => self.change_namespace(op, routes::delete_unbound(route), 0),
             Op::AddRule(rule) => self.change_namespace(op, rules::add(rule), NLM_F_CREATE | NLM_F_EXCL),
@@ -184,6 +188,7 @@ impl<'a> LinkEditor<'a> {
             Op::PutRoute(link, route) => (routes::add(*link, route), NLM_F_CREATE | NLM_F_REPLACE),
             Op::AddLink(_)
             | Op::SetSysctl(_)
+            | Op::SetNamespaceSysctl(_)
             | Op::AddNamespaceRoute(_)
             | Op::DelNamespaceRoute(_)
             | Op::AddRule(_)

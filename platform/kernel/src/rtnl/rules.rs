@@ -2,9 +2,9 @@
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use netlink_packet_core::Parseable;
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
-use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
-use plan::replies::{KERNEL_PRIORITY, OVERRULED_PRIORITIES, Rule, Traffic};
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use plan::replies::{MARK, OVERRULED_PRIORITIES, Rule};
 
 use super::exported::PROTOCOL;
 use super::socket::Socket;
@@ -53,28 +53,10 @@ fn message(rule: &Rule) -> RuleMessage {
     if let Some(group) = rule.ignored_group {
         message.attributes.push(RuleAttribute::SuppressIfGroup(group));
     }
-    if let Some(traffic) = rule.traffic {
-        message.attributes.extend(selectors(traffic));
-    }
-    if rule.traffic == Some(Traffic::EchoRequest) {
-        // The reverse path check sees protocols and ports only if a rule with such a selector is not limited to `lo`
-        // (`fib_rule_requires_fldissect` in include/net/fib_rules.h).
-        message.attributes.retain(|attribute| !matches!(attribute, RuleAttribute::Iifname(_)));
-        message.header.action = RuleAction::Goto;
-        message.attributes.push(RuleAttribute::Goto(KERNEL_PRIORITY));
+    if rule.is_for_replies {
+        message.attributes.push(RuleAttribute::FwMark(MARK));
     }
     message
-}
-
-fn selectors(traffic: Traffic) -> Vec<RuleAttribute> {
-    let mut attributes = vec![RuleAttribute::IpProtocol(IpProtocol::from(traffic.protocol()))];
-    if let Some(end) = traffic.last_source_port() {
-        attributes.push(RuleAttribute::SourcePortRange(RulePortRange { start: 1, end }));
-    }
-    if let Some(port) = traffic.destination_port() {
-        attributes.push(RuleAttribute::DestinationPortRange(RulePortRange { start: port, end: port }));
-    }
-    attributes
 }
 
 fn read_foreign(message: &RuleMessage) -> Option<Rule> {
@@ -114,8 +96,6 @@ fn read(kind: u16, payload: &[u8]) -> Option<Rule> {
             _ => {}
         }
     }
-    // An echo request's rule also has the selector of all ICMP, which comes earlier in the list.
-    let is_selected = |traffic: &Traffic| selectors(*traffic).iter().all(|one| message.attributes.contains(one));
-    let traffic = Traffic::ALL.into_iter().rfind(is_selected);
-    Some(Rule { to, ignores_default, ignored_group, traffic, ..Rule::new(priority, from?, table?) })
+    let is_for_replies = message.attributes.contains(&RuleAttribute::FwMark(MARK));
+    Some(Rule { to, ignores_default, ignored_group, is_for_replies, ..Rule::new(priority, from?, table?) })
 }

@@ -1,17 +1,20 @@
 //! Containers that are on both a LAN and one of Docker's bridges.
 
-use testkit::{until, until_eq};
+use std::net::{SocketAddr, UdpSocket};
+
+use testkit::{Sandbox, until, until_eq};
 
 use super::MACVLAN;
 use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::docker::DockerHost;
 use crate::fixtures::dual_stack::DualStackLan;
+use crate::fixtures::exchange::{self, ATTEMPT};
 use crate::fixtures::two_networks::{self, Server};
 
 /// Starts a container on the first of two `networks`, and connects the second before or after that.
 fn start(node: &DockerHost<'_>, port: u16, [first, second]: [&str; 2], is_late: bool) -> Server {
     let name = format!("{first}-{second}");
-    let create = format!("create --name {name} --net {first} -p {port}:80");
+    let create = format!("create --name {name} --net {first} -p {port}:80 -p {port}:51820/udp");
     node.dockerd.docker_ok(create.split(' ').map(str::to_owned).chain(Server::command(&name))).unwrap();
 
     let connect = format!("network connect {second} {name}");
@@ -31,6 +34,27 @@ fn start(node: &DockerHost<'_>, port: u16, [first, second]: [&str; 2], is_late: 
     Server { name, pid, port }
 }
 
+/// Checks high TCP and UDP ports, and the `published` one on the LAN addresses, with a strict reverse path filter.
+fn assert_all_ports_answer(lan: &DualStackLan, server: &Server, published: u16) {
+    server.run(lan, "sysctl -w net.ipv4.conf.all.rp_filter=1");
+    let inside = exchange::namespace(&server.pid);
+    let on_host = ["192.168.1.10", "fd00:1::10"].map(|host| host.parse().unwrap());
+
+    for client in [&lan.laptop, &lan.visitor] {
+        let client = Sandbox::open(&client.path()).unwrap();
+        for address in server.lan_addresses(lan) {
+            until!(exchange::tcp(&client, (address, 50_000).into(), &inside, 50_000).is_some());
+            for port in [51820, published] {
+                until!(exchange::udp(&client, (address, port).into(), &inside, 51820).is_some());
+            }
+        }
+        for address in on_host {
+            let Some(port) = server.port else { continue };
+            until!(exchange::udp(&client, SocketAddr::new(address, port), &inside, 51820).is_some());
+        }
+    }
+}
+
 /// Checks the routes of connections that `server` makes from its LAN `address`, with a tunnel and with a kill switch.
 fn assert_tunnel_is_not_bypassed(lan: &DualStackLan, server: &Server, address: &str) {
     let route = |query: &str| {
@@ -38,7 +62,7 @@ fn assert_tunnel_is_not_bypassed(lan: &DualStackLan, server: &Server, address: &
         lan.host.run("sh", ["-c", script.as_str()]).unwrap().stdout
     };
     let assert_routes = |expected: &str| {
-        for flow in ["ipproto tcp sport 40000 dport 443", "ipproto udp sport 6881 dport 6881"] {
+        for flow in ["ipproto tcp sport 40000 dport 443", "ipproto udp sport 123 dport 123"] {
             let found = route(&format!("203.0.113.1 from {address} {flow}"));
             assert!(found.contains(expected), "{flow}: {found}");
         }
@@ -48,6 +72,12 @@ fn assert_tunnel_is_not_bypassed(lan: &DualStackLan, server: &Server, address: &
     server.run(lan, "ip link add tun0 up type bridge");
     server.run(lan, "ip route replace default dev tun0");
     assert_routes("dev tun0");
+    let ntp = exchange::namespace(&server.pid).enter(|| UdpSocket::bind((address, 123))).unwrap().unwrap();
+    let outside = lan.visitor.enter(|| UdpSocket::bind("0.0.0.0:123")).unwrap().unwrap();
+    outside.set_read_timeout(Some(ATTEMPT)).unwrap();
+    ntp.send_to(b"?", "198.51.100.7:123").unwrap();
+    assert!(outside.recv(&mut [0]).is_err(), "a client with a server's port bypasses the tunnel");
+
     server.run(lan, "ip route del default");
     assert_routes("unreachable");
     server.run(lan, "ip route add 0.0.0.0/1 dev tun0");
@@ -87,7 +117,12 @@ fn container_answers_on_every_address_and_published_port() {
     assert!(!servers[0].run(&lan, "ip route show default").contains("192.168.1.1"));
     assert!(servers[2].run(&lan, "ip route show default").contains("192.168.1.1"));
     two_networks::assert_reachable(&lan, &servers, &neighbor);
+    for (server, port) in servers.iter().zip(8001..) {
+        assert_all_ports_answer(&lan, server, port);
+    }
     node.check();
+    let report = node.ok("check");
+    assert_eq!(report.matches("published_ports_ignored").count(), 1, "{report}");
 
     // A container's own routes stay in force, such as those to a VPN gateway.
     let [server, ..] = &servers;
@@ -100,7 +135,10 @@ fn container_answers_on_every_address_and_published_port() {
         node.docker(&format!("network disconnect {network} {}", server.name));
         until_eq("IPv4 rules", &3, || server.run(&lan, "ip rule").lines().count());
         until!(!server.run(&lan, "ip -6 rule").contains("iif lo"));
+        until!(!server.run(&lan, "nft list tables").contains("trunkline-replies"));
     }
+    node.docker("rm -f lan-backend");
+    until!(!lan.host.run("nft", ["list", "tables"]).unwrap().stdout.contains("trunkline-hairpin"));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use testkit::{DhcpServer, DnsServer, Host, until, wait_for};
 
 use crate::dns::fixture::{Behavior, Upstream};
-use crate::fixtures::advice;
 use crate::fixtures::docker::{DockerHost, lan};
+use crate::fixtures::{advice, exchange};
 
 /// Docker before 29 accepts `--ip` only with a subnet.
 const CREATE: &str = "network create -d trunkline-macvlan --ipam-driver trunkline --subnet 192.168.1.0/24 \
@@ -73,7 +73,7 @@ fn container_and_its_names_move_to_a_new_reservation() {
     let node = DockerHost::start(&host);
     let _dns = DnsServer::start(&node.daemon, &[]).unwrap();
     node.docker(CREATE);
-    node.start_container("--net lan --network-alias www --stop-timeout 0", "web");
+    node.start_container("--net lan --network-alias www --stop-timeout 0 -p 80:8096", "web");
     node.start_container("--net lan --ip 192.168.1.51", "client");
     node.start_container("--net lan --ip 192.168.1.52 --dns 192.168.1.254", "own-dns");
     until!(resolves(&node, "client", "web", "192.168.1.100"));
@@ -82,6 +82,8 @@ fn container_and_its_names_move_to_a_new_reservation() {
     let reservation = format!("--dhcp-host={},192.168.1.60", node.inside("web", "cat /sys/class/net/eth0/address"));
     let _server = start_router(&router, pool, &[&reservation]);
     until!(has_address(&node, "web", "192.168.1.60"));
+    let [client, web] = ["client", "web"].map(|name| super::ports::container(&node, name));
+    until!(exchange::tcp(&client, ([192, 168, 1, 60], 80).into(), &web, 8096).is_some());
     let events = node.ok("events --since 1h --until now --filter action=refused");
     assert!(events.contains("static lease available"), "{events}");
     for (client, name) in [("client", "web"), ("client", "www"), ("client", "web.lan"), ("own-dns", "web")] {

@@ -31,11 +31,11 @@ fn wrong_driver_parent_and_published_port_are_explained() {
     node.docker("network rm lan");
 
     node.docker(&format!("{MACVLAN} {LAN} -o parent=auto lan"));
-    node.start_container("--net lan --ip 192.168.1.5 -p 8080:80", "web");
+    node.start_container("--net lan --ip 192.168.1.5 -p 192.168.1.250:8080:80", "web");
     node.ping("web", "192.168.1.254");
     assert!(reported(&node, "published_ports_ignored").contains("at 192.168.1.5"));
     let report = node.daemon.cli("explain --format json host 192.168.1.250:8080".split(' ')).unwrap();
-    assert!(report.stdout.contains("no effect on macvlan"), "{report}");
+    assert!(report.stdout.contains("publishes its ports on its own address"), "{report}");
 
     node.docker(&format!("{MACVLAN} --internal --subnet 10.7.0.0/24 -o parent=eth0 inner"));
     assert!(!node.ok("status").contains("dummy"));

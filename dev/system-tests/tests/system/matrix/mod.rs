@@ -14,6 +14,7 @@ mod options;
 mod overlay;
 mod overlay_policy;
 mod parent;
+mod ports;
 mod routing;
 mod scene;
 mod traffic;
@@ -126,6 +127,7 @@ const FEATURES: &[Feature] = &[
     feature("Routers on an overlay", overlay::routers)
         .options(&["routers"])
         .except(&[(Rootless, Rejected("router addresses"))]),
+    feature("Published ports on macvlan", ports::on_macvlan),
     feature("Published ports on an overlay", overlay::published_ports),
     feature("Traffic statistics", traffic::statistics),
     feature("Join an existing network", options::existing_network),
