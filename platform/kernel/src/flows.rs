@@ -43,8 +43,8 @@ pub fn is_masqueraded_from(flow: &Flow, ports: &BTreeSet<u16>) -> bool {
     flow.protocol == Some(PortProtocol::Udp) && flow.is_masqueraded() && ports.contains(&flow.reply.destination.port())
 }
 
-/// Returns whether `flow` goes to a port that `map` translates on the `own` addresses of a container, but started before
-/// the rules existed. An established TCP connection is left alone.
+/// Returns whether `flow` goes to a port that `map` translates on the `own` addresses of a container, but started
+/// before the rules existed. An established TCP connection is left alone.
 pub fn bypasses_map(flow: &Flow, map: &PortMap, own: &[IpAddr]) -> bool {
     let Some(protocol) = flow.protocol else { return false };
     let asked = flow.original.destination;
