@@ -194,7 +194,6 @@ fn hosts_of_a_cluster_share_one_network_even_if_they_run_it_together() {
 fn missing_dhcp_server_and_mac_filter_are_told_apart() {
     let (host, router) = home();
     let daemon = TestDaemon::start(&host).unwrap();
-    let _dns = DnsServer::start(&daemon, &[]).unwrap();
     let setup = Setup::new();
 
     let error = setup.assert_fails(&daemon, "", "[dhcp_server_unreachable]");
@@ -206,7 +205,7 @@ fn missing_dhcp_server_and_mac_filter_are_told_apart() {
     let error = setup.assert_fails(&daemon, "", "[mac_address_filtered]");
     assert!(error.contains("`trunkline setup --driver ipvlan`"), "{error}");
 
-    // A lease alone proves nothing, because some filters pass DHCP.
+    // A lease alone proves nothing, because some filters pass DHCP. The gateway is probed without the DNS server, too.
     filter(&router, &format!("udp dport 67 accept; {foreign} drop"));
     setup.assert_fails(&daemon, "", "gateway 192.168.1.1");
 }

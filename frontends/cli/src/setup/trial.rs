@@ -73,7 +73,7 @@ impl Trial {
         }
 
         report.warnings.extend(findings.iter().map(Finding::message));
-        // A check sends no probes on a network that already has a problem.
+        // A check skips the probes that a known problem would prevent.
         if findings.iter().any(|finding| !finding.code.is_warning()) {
             report.warnings.push("the test is incomplete; hint: fix the problems above, and repeat the setup".into());
         }

@@ -148,6 +148,10 @@ fn try_promises<'a>(subject: &'a Subject<'a>, findings: &[Finding]) -> Vec<Trial
         for promise in [Promise::Name, Promise::Upstream] {
             trials.push(Trial { subject, promise, outcome: Outcome::Untested(coverage::OTHER_PROBLEM.into()) });
         }
+        if subject.network.settings.mdns && !subject.network.internal {
+            let outcome = Outcome::Untested(coverage::OTHER_PROBLEM.into());
+            trials.push(Trial { subject, promise: Promise::LocalName, outcome });
+        }
         return trials;
     }
 

@@ -157,7 +157,8 @@ fn usable_endpoints<'a>(
 }
 
 fn concerns(finding: &Finding, network: &NetworkView, endpoint: &EndpointView) -> bool {
-    if finding.code.is_warning() {
+    // A stopped DNS server prevents only the lookups, which `try_promises` skips.
+    if finding.code.is_warning() || finding.code == FindingCode::DnsNotRunning {
         return false;
     }
     match finding.object.as_str() {
