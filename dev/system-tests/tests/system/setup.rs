@@ -165,6 +165,15 @@ fn podman_shares_the_network_and_its_failure_undoes_dockers() {
     node.start_container("--net lan", "client");
     node.ping("client", "192.168.1.53");
     assert_eq!(node.inspect("lan")["endpoints"].as_array().unwrap().len(), 2);
+
+    // Podman's network and its stopped containers outlive Trunkline's network.
+    podman.ok("stop -t 0 web").unwrap();
+    node.docker("rm -f client");
+    node.docker("network rm lan");
+    until!(node.daemon.cli(["network", "rm", "--force", "lan"]).unwrap().success());
+    assert_eq!(setup.report(&node.daemon, "")["runtimes"][1]["created"], false);
+    podman.ok("start web").unwrap();
+    podman.ok("exec web ping -c 1 -w 30 192.168.1.1").unwrap();
 }
 
 #[test]

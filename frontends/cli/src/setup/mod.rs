@@ -212,6 +212,12 @@ fn add_to_runtime(
     report: &mut Report,
 ) -> Result<(), Error> {
     if let Some(existing) = &installed.network {
+        // Podman's network may have outlived a Trunkline network with another driver.
+        if report.created && existing.driver != format!("trunkline-{}", network.driver) {
+            let product = installed.runtime.kind().product_name();
+            let problem = format!("{product} already has a network {} with the {} driver", args.name, existing.driver);
+            return Err(name_taken(&problem));
+        }
         report.warnings.extend(existing.subnet_warning(report.test.as_ref()));
         return Ok(());
     }

@@ -123,7 +123,7 @@ impl Installed {
     }
 
     /// Returns the one of Trunkline's `networks` that the runtime's network uses, or `None` if the runtime has no such
-    /// network. Fails if it has one that does not use Trunkline.
+    /// network or setup can create its target again. Fails if it has one that does not use Trunkline.
     pub(super) fn network_in_use<'a>(&self, networks: &'a [NetworkView]) -> Result<Option<&'a NetworkView>, Error> {
         let Some(RuntimeNetwork { id, name, driver, options, .. }) = &self.network else { return Ok(None) };
         let kind = self.runtime.kind();
@@ -138,6 +138,10 @@ impl Installed {
         let named = networks.iter().find(|network| network.name == *target || network.id.as_str() == target);
         if let Some(network) = created.or(named) {
             return Ok(Some(network));
+        }
+        // Podman looks up its target by name at each start, and removes a network only with all of its containers.
+        if kind == model::Runtime::Podman && options.get("network") == Some(name) {
+            return Ok(None);
         }
 
         let message = format!(
