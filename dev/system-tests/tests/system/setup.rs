@@ -200,6 +200,41 @@ fn hosts_of_a_cluster_share_one_network_even_if_they_run_it_together() {
 }
 
 #[test]
+fn hosts_that_both_ran_it_form_a_cluster_by_following_the_hint() {
+    let underlay = Underlay::new(2);
+    let _server = dhcp_server(&underlay.store, "192.168.56");
+    for host in &underlay.hosts {
+        host.add_route("0.0.0.0/0", "192.168.56.5").unwrap();
+    }
+    let first = TestDaemon::start_with(&underlay.hosts[0], &["--host-name", "h0"]).unwrap();
+    let node = DockerHost::start_with(&underlay.hosts[1], &["--host-name", "h1"]);
+    let setup = Setup::new();
+    for daemon in [&first, &node.daemon] {
+        daemon.ok(["cluster", "update", "--encrypted=false"]).unwrap();
+        setup.report(daemon, "");
+    }
+    node.start_container("--net lan --ip 192.168.56.53 --stop-timeout 0", "dns");
+
+    let token = first.ok(["cluster", "init", "-q"]).unwrap();
+    let join = format!("cluster join {token}");
+    let refused = node.daemon.cli(join.split_whitespace()).unwrap();
+    assert!(refused.stderr.contains("store_conflict"), "{refused}");
+
+    node.docker("stop dns");
+    node.docker(&advice::arguments(&refused.stderr, "docker network rm"));
+    advice::run(&node.daemon, &refused.stderr, "trunkline network rm");
+    node.ok(&join);
+    assert_eq!(advice::command(&refused.stderr, "trunkline setup"), "trunkline setup");
+    let report = setup.report(&node.daemon, "");
+    assert_eq!(report["created"], false);
+    assert_eq!(report["runtimes"][0]["reconnected"], json!(["dns"]));
+
+    node.docker("start dns");
+    assert_eq!(address(&node, "dns"), "192.168.56.53");
+    node.ping("dns", "192.168.56.5");
+}
+
+#[test]
 fn missing_dhcp_server_and_mac_filter_are_told_apart() {
     let (host, router) = home();
     let daemon = TestDaemon::start(&host).unwrap();

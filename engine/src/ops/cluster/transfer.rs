@@ -5,15 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::Record;
-use model::{Endpoint, ErrorCode, HostId, Network, NetworkId};
+use model::{Endpoint, ErrorCode, HostId, Name, Network, NetworkId, Runtime};
 use store::{Change, Entry, MAX_OPERATIONS, Store, Txn};
 
-use crate::machine::this_host;
+use crate::machine::{podman, this_host};
 use crate::managers::policy::record;
 use crate::ops::docker::binding;
 use crate::records::cluster::local_copies;
 use crate::records::cluster::local_copies::COMPLETE;
-use crate::registry::runtime_networks::Binding;
+use crate::registry::runtime_networks::{Binding, BindingState};
 use crate::schema::claim::Claim;
 use crate::schema::{SNAPSHOT, access, export, host_addresses, sticky};
 use crate::{Error, schema};
@@ -41,7 +41,7 @@ pub fn host_id(local: &dyn Store) -> Result<HostId, Error> {
 /// Fails with a list of the conflicting names, VNIs, subnets, IP addresses or policies.
 pub fn check(local: &dyn Store, shared: &[Entry]) -> Result<(), Error> {
     let ours = outgoing(local)?;
-    check_records(&ours, shared)?;
+    check_records(local, &ours, shared)?;
     record::check_policies_survive_join(&ours, shared)
 }
 
@@ -53,7 +53,7 @@ pub fn to_cluster(local: &dyn Store, shared: &dyn Store) -> Result<(), Error> {
     schema::epoch::check_store_format(shared).map_err(Error::store("join", "the cluster"))?;
     let ours = outgoing(local)?;
     let theirs = list(shared)?;
-    check_records(&ours, &theirs)?;
+    check_records(local, &ours, &theirs)?;
 
     // The first host's settings become those of the cluster.
     let is_first = !theirs.iter().any(|entry| entry.key.starts_with(schema::KNOWN_HOSTS));
@@ -230,7 +230,7 @@ fn puts(txn: Txn) -> impl Iterator<Item = (String, Vec<u8>)> {
     })
 }
 
-fn check_records(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
+fn check_records(store: &dyn Store, ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
     let local = networks(ours);
     let shared = networks(theirs);
     let mut conflicts = Vec::new();
@@ -254,10 +254,51 @@ fn check_records(ours: &[Entry], theirs: &[Entry]) -> Result<(), Error> {
 
     conflicts.truncate(MAX_LISTED);
     let list = conflicts.join(", ");
-    let hint = "remove them on this host or in the cluster, then try again";
+    let twin = local.values().map(|(network, _)| network).find(|network| {
+        !shared.contains_key(&network.id) && shared.values().any(|(other, _)| can_replace(other, network))
+    });
+    let hint = match twin {
+        Some(network) => replacement_hint(store, network)?,
+        None => "remove them on this host or in the cluster, then try again".to_owned(),
+    };
     Err(Error::Conflict(
         ErrorCode::StoreConflict,
         format!("this host's networks conflict with the cluster's: {list}; hint: {hint}"),
+    ))
+}
+
+/// Returns whether `trunkline setup` can move this host's containers from `network` to the cluster's `other`.
+fn can_replace(other: &Network, network: &Network) -> bool {
+    // A network that Docker created disappears with Docker's, and may belong to a Compose project.
+    let is_from_docker = network.labels.contains_key(&Runtime::Docker.network_label());
+    other.name == network.name
+        && other.settings.driver.kind() == network.settings.driver.kind()
+        && other.settings.dhcp
+        && network.settings.dhcp
+        && !is_from_docker
+}
+
+/// Returns the steps that replace `network` with the cluster's network of the same name. They delete no container.
+fn replacement_hint(local: &dyn Store, network: &Network) -> Result<String, Error> {
+    let name = network.name.as_str();
+    let mut commands = Vec::new();
+    for entry in local.list(binding::PREFIX).map_err(Error::store("list", binding::PREFIX))?.0 {
+        let Ok(bound) = schema::read::<Binding>(&entry.key, &entry.value) else { continue };
+        if bound.network == network.id && bound.runtime == Runtime::Docker && bound.state != BindingState::Removed {
+            let reference = bound.name.as_ref().map_or(bound.id.as_str(), Name::as_str);
+            commands.push(format!("`docker network rm {reference}`"));
+        }
+    }
+
+    // Podman's network stays, because it finds its target by name and can be removed only with its containers.
+    let force = if podman::networks()?.contains_key(name) { " --force" } else { "" };
+    commands.push(format!("`trunkline network rm{force} {name}`"));
+
+    let setup = if name == "lan" { "trunkline setup".to_owned() } else { format!("trunkline setup --name {name}") };
+    Ok(format!(
+        "to use the cluster's {name}, stop this host's containers on it, run {}, and repeat the join; then run \
+         `{setup}`, and start the containers again",
+        commands.join(" and ")
     ))
 }
 
