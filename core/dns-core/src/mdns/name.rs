@@ -228,6 +228,8 @@ impl Name {
         if !received.is_from_trunkline() {
             // A device that meets a defense renames itself, often for good, so it gets the name even if it is late.
             self.give_way(records.keys().next().copied(), now, outbox);
+            // It would also rename itself after losing a tie-break, so no probe may overlap with its own.
+            self.probe_at(self.next_probe.max(now + FIRST_RETRY));
         } else if matches!(self.state, State::Probing(_)) && self.claim.addresses.iter().lt(records.keys()) {
             // Addresses are ordered like their records: by type, and then by their bytes (section 8.2).
             self.probe_at(self.next_probe.max(now + DEFERRAL));

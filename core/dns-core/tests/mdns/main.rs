@@ -105,6 +105,21 @@ fn device_gets_the_name_until_it_says_goodbye() {
 }
 
 #[test]
+fn restarting_device_meets_no_probe_while_it_probes() {
+    let mut host = Host::holding(&[endpoint(2, "web", "shop")]);
+    host.receive(DEVICE, &response("web", ip(1), 120));
+    host.run(100);
+
+    host.receive(DEVICE, &response("web", ip(1), 0));
+    assert!(host.run(600).is_empty());
+    for _ in 0..3 {
+        host.receive(DEVICE, &probe("web", ip(1)));
+        assert!(host.run(250).is_empty());
+    }
+    assert!(host.run(2000).is_empty());
+}
+
+#[test]
 fn containers_own_responder_is_neither_a_rival_nor_contradicted() {
     let mut dual = endpoint(2, "web", "shop");
     dual.addresses.push("fd00::2".parse().unwrap());
