@@ -182,6 +182,7 @@ impl Name {
     }
 
     /// Answers a question from port 5353. `is_on_link` tells whether the client may get a unicast response.
+    /// Returns whether a response was sent or scheduled, which covers all other questions about the name.
     pub(super) fn answer(
         &mut self,
         question: &Question,
@@ -189,20 +190,21 @@ impl Name {
         is_on_link: bool,
         now: Duration,
         outbox: &mut Outbox,
-    ) {
+    ) -> bool {
         if !self.is_held() || self.is_known(question, received) {
-            return;
+            return false;
         }
 
         let multicasts = &mut self.multicasts[usize::from(frame.source.is_ipv6())];
         let is_recent = multicasts.last.is_some_and(|last| now < last + RECENT);
         if received.proposed.contains_key(&self.label) {
             multicasts.schedule(now, PROBE_INTERVAL);
-        } else if !(question.wants_unicast && is_recent && is_on_link) {
-            multicasts.schedule(now, MULTICAST_INTERVAL);
-        } else if outbox.admit_reply(frame.source.ip(), now) {
+        } else if question.wants_unicast && is_recent && is_on_link && outbox.admit_reply(frame.source.ip(), now) {
             outbox.reply(&self.sender(), frame, self.response());
+        } else {
+            multicasts.schedule(now, MULTICAST_INTERVAL);
         }
+        true
     }
 
     /// Returns whether the client has all answers, with at least half of their lifetime left (section 7.1).

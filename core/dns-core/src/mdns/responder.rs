@@ -175,9 +175,14 @@ impl Responder {
         }
 
         let is_on_link = self.is_on_link(frame);
-        for question in received.questions.iter().filter(|question| !handled.contains(&question.label)) {
-            if let Some(name) = self.names.get_mut(&question.label) {
-                name.answer(question, (frame, received), is_on_link, now, &mut self.outbox);
+        for question in &received.questions {
+            if handled.contains(&question.label) {
+                continue;
+            }
+            let Some(name) = self.names.get_mut(&question.label) else { continue };
+            let is_answered = name.answer(question, (frame, received), is_on_link, now, &mut self.outbox);
+            if is_answered {
+                handled.insert(&question.label);
             }
         }
     }

@@ -58,6 +58,20 @@ fn flood_of_queries_gets_one_multicast_per_second_and_bounded_unicasts() {
 }
 
 #[test]
+fn repeated_questions_get_one_unicast_and_a_flood_leaves_the_multicast() {
+    let mut host = Host::holding(&[endpoint(2, "web", "shop")]);
+    let mut message = query("web", 0x8001);
+    message.queries = vec![message.queries[0].clone(); 100];
+    host.receive(DEVICE, &message);
+    assert_eq!(host.run(0).len(), 1);
+
+    for _ in 0..300 {
+        host.receive(DEVICE, &query("web", 0x8001));
+    }
+    assert_eq!(host.run(0).pop().unwrap().to, "224.0.0.251:5353");
+}
+
+#[test]
 fn known_answer_suppresses_the_response_for_half_of_its_lifetime() {
     let mut host = Host::holding(&[endpoint(2, "web", "shop")]);
     for (ttl, responses) in [(60, 0), (59, 1)] {
