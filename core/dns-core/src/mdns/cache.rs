@@ -112,6 +112,14 @@ impl Cache {
         self.unicast.insert(label.to_owned(), now + UNICAST_MEMORY);
     }
 
+    pub(super) fn forget_unicast(&mut self, label: &str) {
+        self.unicast.remove(label);
+    }
+
+    pub(super) fn is_unicast(&self, label: &str, now: Duration) -> bool {
+        self.unicast.get(label).is_some_and(|expires| now < *expires)
+    }
+
     /// Returns the addresses of `label` that have not expired.
     pub(super) fn addresses(&self, label: &str, now: Duration) -> Vec<IpAddr> {
         let known = self.names.get(label).into_iter().flatten();
@@ -130,7 +138,7 @@ impl Cache {
         if addresses.iter().any(|address| address.is_ipv6() == *is_ipv6) {
             return Resolution::Found(addresses);
         }
-        if addresses.is_empty() && self.unicast.get(label).is_some_and(|expires| now < *expires) {
+        if addresses.is_empty() && self.is_unicast(label, now) {
             return Resolution::Unicast;
         }
 

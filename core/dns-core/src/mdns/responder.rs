@@ -235,6 +235,16 @@ impl Responder {
         self.cache.note_unicast(label, now);
     }
 
+    /// Records that unicast DNS no longer has `label`, so that the LAN is asked again.
+    pub fn forget_unicast(&mut self, label: &str) {
+        self.cache.forget_unicast(label);
+    }
+
+    /// Returns whether unicast DNS has recently had `label`.
+    pub fn is_unicast(&self, label: &str, now: Duration) -> bool {
+        self.cache.is_unicast(label, now)
+    }
+
     /// Returns the state of the names of each local endpoint.
     pub fn statuses(&self) -> Vec<MdnsStatus> {
         self.endpoints

@@ -75,4 +75,9 @@ fn name_in_a_unicast_zone_does_not_wait_for_the_lan() {
     host.responder.note_unicast("dc", now);
     assert_eq!(resolve(&mut host, "dc", true), Resolution::Unicast);
     assert!(host.run(2000).is_empty());
+    assert!(host.responder.is_unicast("dc", host.time()));
+
+    host.responder.forget_unicast("dc");
+    assert_eq!(resolve(&mut host, "dc", false), Resolution::Pending);
+    assert_eq!(host.run(0).len(), 1);
 }

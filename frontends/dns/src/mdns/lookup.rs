@@ -9,12 +9,15 @@ use std::time::Duration;
 use dns_core::mdns::{LocalQuestion, Resolution, Sender, unicast_response};
 use dns_core::{Outcome, Query, outcome};
 use model::dns::DnsListener;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::service::{self, Response, Service};
 
 /// How long unicast servers have before the LAN is asked too.
 const HEAD_START: Duration = Duration::from_millis(300);
+
+/// The longest wait for the LAN. Forged probes can keep a container's own name pending forever.
+const MAX_WAIT: Duration = Duration::from_secs(3);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -77,6 +80,8 @@ impl Lookup {
         let mut unicast = pin!(unicast);
         let response = match timeout(HEAD_START, &mut unicast).await {
             Ok(response) => response,
+            // A device or container with the same name must not win just because the server is slow.
+            Err(_) if self.is_unicast() => unicast.await,
             Err(_) => tokio::select! {
                 response = &mut unicast => response,
                 Resolution::Found(addresses) = self.resolve() => return answer(&query, addresses),
@@ -90,6 +95,8 @@ impl Lookup {
                 return response;
             }
             Some(Outcome::NoData) => return response,
+            // Some servers deny a name that only lacks an IPv6 address.
+            Some(Outcome::NxDomain) if !self.question.is_ipv6 => self.forget_unicast(),
             Some(Outcome::NxDomain | Outcome::Failure) | None => {}
         }
 
@@ -118,18 +125,33 @@ impl Lookup {
         }
     }
 
+    fn forget_unicast(&self) {
+        for (network, _) in &self.lans {
+            self.service.mdns.with(network, |responder, _| responder.forget_unicast(&self.question.label));
+        }
+    }
+
+    fn is_unicast(&self) -> bool {
+        let label = &self.question.label;
+        self.lans.iter().any(|(network, _)| {
+            self.service.mdns.with(network, |responder, now| responder.is_unicast(label, now)) == Some(true)
+        })
+    }
+
     async fn resolve(&self) -> Resolution {
         if let Some(addresses) = self.held() {
             return Resolution::Found(addresses);
         }
 
-        loop {
+        let deadline = Instant::now() + MAX_WAIT;
+        while Instant::now() < deadline {
             let resolution = self.poll();
             if resolution != Resolution::Pending {
                 return resolution;
             }
             sleep(POLL_INTERVAL).await;
         }
+        Resolution::Missing
     }
 
     /// Returns the first LAN's result that ends the lookup, or whether any LAN may still answer.
