@@ -153,7 +153,11 @@ async function lan() {
   const fixed = { ...structuredClone(lan), id: "fixed", name: "fixed", dhcp: false };
   topology.networks.push(fixed);
   topology.hosts[1]!.address = "192.168.0.12";
-  attach(topology, "pihole", topology.hosts[0]!, fixed);
+  Object.assign(attach(topology, "pihole", topology.hosts[0]!, fixed), {
+    mdns_names: ["pihole.local", HOSTILE],
+    urls: ["http://pihole.local", "javascript:alert(1)"],
+    published: [{ host: 80, endpoint: 8080, count: 1, protocol: "tcp" }],
+  });
   for (const host of topology.hosts) attach(topology, `api on ${host.name}`, host, app).name = "api";
   const db = attach(topology, "db", topology.hosts[1]!, app);
   db.policy = { policies: ["database"], ingress: true, egress: false };
@@ -187,6 +191,19 @@ async function lan() {
     for (const name of ["192.168.0.12: Host host2", "192.168.0.2: pihole", "192.168.0.1: Gateway"]) {
       await shown(page.getByRole("button", { name, exact: true }));
     }
+  });
+
+  await step(session, "a container shows its names and mapped ports, and links only to HTTP URLs", async () => {
+    await page.getByRole("link", { name: "List" }).click();
+    await page.getByLabel("Filter").fill("pihole.local");
+    await shown(page.getByRole("table").getByRole("link", { name: "http://pihole.local" }));
+    await page.getByRole("table").getByRole("link", { name: "pihole", exact: true }).click();
+    for (const text of ["pihole.local", HOSTILE, "80:8080/tcp", "javascript:alert(1)"]) {
+      await shown(section("Details").getByText(text, { exact: true }));
+    }
+    const links = section("Details").locator("a[target=_blank][rel~=noopener]");
+    assert.equal(await links.getAttribute("href"), "http://pihole.local");
+    assert.equal(await page.locator("a[href^=javascript], img[onerror]").count(), 0);
   });
   await page.close();
   server.close();

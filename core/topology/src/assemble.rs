@@ -7,7 +7,7 @@ use model::{DriverKind, HostId, NetworkId};
 
 use crate::map::{Attachment, Endpoint, Host, Network, Store, Topology};
 use crate::report::{Inventory, Report};
-use crate::{Purpose, events, findings};
+use crate::{Purpose, events, findings, urls};
 
 /// The outcome of querying one host.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +58,9 @@ impl Topology {
         let mut networks = merge_networks(sources, &reports);
         let mut endpoints = merge_endpoints(sources, &reports);
         endpoints.retain(|endpoint| networks.contains_key(&endpoint.network));
+        for endpoint in &mut endpoints {
+            endpoint.urls = urls::of(endpoint, &networks[&endpoint.network]);
+        }
 
         let users: BTreeSet<_> = endpoints.iter().map(|endpoint| (&endpoint.network, &endpoint.host)).collect();
         for network in networks.values_mut() {

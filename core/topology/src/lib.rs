@@ -14,6 +14,7 @@ mod report;
 mod subnet;
 #[cfg(test)]
 mod tests;
+mod urls;
 
 pub use assemble::{Reply, Sources};
 pub use events::MAX_EVENTS;

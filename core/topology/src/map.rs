@@ -162,6 +162,13 @@ pub struct Endpoint {
     pub name: String,
     /// Additional DNS names.
     pub aliases: Vec<String>,
+    /// The multicast DNS names that the container holds, such as `jellyfin.local`. Empty if its host has not reported.
+    #[serde(default)]
+    pub mdns_names: Vec<String>,
+    /// The URLs of the mapped ports that are usually a web server's, such as `http://jellyfin.local`. Only for LAN
+    /// networks. The host that serves the request derives them from the other fields.
+    #[serde(default)]
+    pub urls: Vec<String>,
     /// Network ID.
     pub network: NetworkId,
     /// Host ID.
@@ -176,7 +183,7 @@ pub struct Endpoint {
     pub interface: Option<String>,
     /// MTU in bytes.
     pub mtu: Option<u32>,
-    /// Ports published on the host.
+    /// Published ports: on the host for an overlay, and on the container's own addresses for macvlan and ipvlan.
     pub published: Vec<PublishedPorts>,
     /// The network's floating IPs that the endpoint holds.
     #[serde(default)]

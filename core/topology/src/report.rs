@@ -73,6 +73,8 @@ fn endpoint(observer: &HostId, view: &EndpointView) -> Endpoint {
         id: view.id.clone(),
         name: view.name.clone(),
         aliases: view.aliases.clone(),
+        mdns_names: view.mdns_names.clone(),
+        urls: Vec::new(),
         network: view.network_id.clone(),
         host: view.host.clone(),
         runtime: view.owner.as_ref().map(|owner| owner.runtime),

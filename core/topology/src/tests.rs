@@ -51,6 +51,8 @@ fn endpoint(id: u8, name: &str, host: u8) -> Endpoint {
         id: EndpointId::from_entropy([id; 32]),
         name: name.into(),
         aliases: vec![],
+        mdns_names: vec![],
+        urls: vec![],
         network: NetworkId::from_entropy([1; 32]),
         host: host_id(host),
         runtime: None,
@@ -231,4 +233,39 @@ fn events_use_the_names_that_docker_reveals_later() {
     ];
     assert_eq!(history(&reports), ["create shop_lan", "connect shop-web-1", "disconnect shop-web-1"]);
     assert_eq!(of_reports(&reports).events[1].event.attributes["network"], "shop_lan");
+}
+
+/// Returns the URLs of a container at 10.0.0.5 on `network`, whose host reports a URL of its own.
+fn urls(network: Network, name: &str, ports: &str) -> Vec<String> {
+    let reported = Endpoint {
+        mdns_names: vec![name.into()],
+        urls: vec!["javascript:alert(1)".into()],
+        addresses: vec!["10.0.0.5/24".parse().unwrap()],
+        published: ports.split(' ').map(|ports| ports.parse().unwrap()).collect(),
+        ..endpoint(1, "tv", 1)
+    };
+    of_reports(&[report(network.clone(), vec![]), report(network, vec![reported])]).endpoints.remove(0).urls
+}
+
+#[test]
+fn only_web_ports_on_a_lan_have_urls() {
+    let lan = || network("eth0", 1);
+    for (ports, expected) in [
+        ("8096:8096 80:8096", "http://tv.local http://tv.local:8096"),
+        ("80:2283 443:8920", "http://tv.local https://tv.local"),
+        ("2222:80 80:443", "https://tv.local:80 http://tv.local:2222"),
+        ("53:53 53:53/udp 80:80/udp 22:22 8022:22 5432:5432 8000-8009:8000-8009 127.0.0.1:80:80", ""),
+    ] {
+        assert_eq!(urls(lan(), "tv.local", ports).join(" "), expected, "{ports}");
+    }
+    for other in [Network { driver: DriverKind::Overlay, ..lan() }, Network { internal: true, ..lan() }] {
+        assert_eq!(urls(other, "tv.local", "80:80"), [""; 0]);
+    }
+}
+
+#[test]
+fn url_has_the_address_if_the_name_could_lead_elsewhere() {
+    for name in ["example.com", "example.com/.local", "a@b.local", "example.com#.local", "\u{1b}[2J.local", ".local"] {
+        assert_eq!(urls(network("eth0", 1), name, "80:8096"), ["http://10.0.0.5"], "{name:?}");
+    }
 }

@@ -197,7 +197,8 @@ impl Redact for EndpointView {
             link_mac: None,
             mtu: None,
             bandwidth: self.bandwidth,
-            published: Vec::new(),
+            // Any local user can connect to these ports, and `status` derives its URLs from them.
+            published: self.published,
             egress: None,
             policy: None,
             lease: None,

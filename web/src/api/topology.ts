@@ -100,6 +100,10 @@ export interface Endpoint {
   id: string;
   name: string;
   aliases: string[];
+  /** Multicast DNS names, such as `jellyfin.local`. */
+  mdns_names: string[];
+  /** The URLs of the mapped ports that are usually a web server's. */
+  urls: string[];
   network: string;
   host: string;
   runtime: "docker" | "podman" | "cni" | null;

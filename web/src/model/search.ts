@@ -12,7 +12,14 @@ function fields(item: Item): { own: (string | null)[]; context: (string | null)[
       return { own: [item.name, ...item.data.subnets.map((subnet) => subnet.prefix)], context: [item.data.driver] };
     case "endpoint":
       return {
-        own: [item.name, ...item.addresses, ...item.data.floating_ips, ...item.data.aliases, item.data.mac],
+        own: [
+          item.name,
+          ...item.addresses,
+          ...item.data.floating_ips,
+          ...item.data.aliases,
+          ...item.data.mdns_names,
+          item.data.mac,
+        ],
         context: [item.host.name, item.network.name, item.data.runtime],
       };
   }

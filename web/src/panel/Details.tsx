@@ -13,6 +13,7 @@ import { HealthBadge, HealthDot, HealthIcon, linkState } from "../ui/Health";
 import { ItemIcon, ItemLink, KIND_LABELS } from "../ui/Item";
 import { PoolUsage } from "../ui/PoolUsage";
 import { Throughput } from "../ui/Traffic";
+import { Url } from "../ui/Url";
 import { EndpointList, Events, Facts, PanelHeader, Problems, Section } from "./Sections";
 import { TrafficSection } from "./TrafficChart";
 
@@ -219,6 +220,8 @@ function EndpointDetails({ endpoint }: { endpoint: EndpointItem }) {
     <>
       <Facts
         facts={{
+          URL: data.urls.map((url) => <Url key={url} url={url} />),
+          "LAN name": copyable(data.mdns_names),
           "IP address": copyable(endpoint.addresses),
           "Floating IP": copyable(data.floating_ips),
           "MAC address": data.mac && <Copyable text={data.mac} />,

@@ -13,6 +13,7 @@ import { Empty } from "../ui/Controls";
 import { HealthBadge, PolicyIcon } from "../ui/Health";
 import { ItemLink } from "../ui/Item";
 import { Throughput } from "../ui/Traffic";
+import { Url } from "../ui/Url";
 import { type Column, Table } from "./Table";
 
 const link = <T,>(title: string, itemOf: (row: T) => Item, className?: string): Column<T> => ({
@@ -50,9 +51,13 @@ const SIZE: Column<HostItem | NetworkItem> = {
 };
 const RATES = [rate("Received", "rx"), rate("Sent", "tx")];
 
-/** Shows a container's name and policies, and its host and network if the screen has no room for their columns. */
+/**
+ * Shows a container's name, its policies, and its URL or `.local` name. Adds its host and network if the screen has no
+ * room for their columns.
+ */
 function ContainerName({ item }: { item: EndpointItem }) {
-  const { policy } = item.data;
+  const { policy, urls, mdns_names } = item.data;
+  const lanName = urls[0] ? <Url url={urls[0]} /> : mdns_names[0];
   return (
     <>
       <span className="name-line">
@@ -60,6 +65,7 @@ function ContainerName({ item }: { item: EndpointItem }) {
         {policy && <PolicyIcon policy={policy} />}
         {policy && <span className="visually-hidden">{policyLabel(policy)}</span>}
       </span>
+      {lanName && <span className="name-lan">{lanName}</span>}
       <span className="name-place">
         {item.host.name} · {item.network.name}
       </span>

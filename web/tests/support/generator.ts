@@ -63,6 +63,8 @@ export function attach(topology: Topology, name: string, host: Host, network: Ne
     runtime: "docker",
     addresses,
     mac,
+    mdns_names: [],
+    urls: [],
     floating_ips: [],
     bandwidth: network.bandwidth,
     policy: null,

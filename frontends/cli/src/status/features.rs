@@ -12,6 +12,8 @@ use crate::style::Tone;
 const MAX_NAMES: usize = 36;
 /// The maximum number of floating IPs that are listed for a network.
 const MAX_FLOATING: usize = 4;
+/// The maximum number of `.local` names that are listed for a container, besides the one in its URLs.
+const MAX_LOCAL_NAMES: usize = 4;
 
 fn reserved(network: &Network, purpose: Purpose) -> impl Iterator<Item = &Reserved> {
     network.subnets.iter().flat_map(|subnet| &subnet.reserved).filter(move |reserved| reserved.purpose == purpose)
@@ -46,6 +48,24 @@ pub(super) fn add_host_details(node: &mut Node, network: &Network, host: &HostId
         Some(MulticastMode::Flood) => node.detail(Tone::Dim, "multicast: flooded"),
         None if network.multicast => node.detail(Tone::Dim, "multicast"),
         None => {}
+    }
+}
+
+/// Adds a container's URLs, and the `.local` names that they do not already show.
+///
+/// The URLs are plain text, which terminals turn into links.
+pub(super) fn add_names(node: &mut Node, endpoint: &Endpoint) {
+    let mut names: Vec<&str> = endpoint.mdns_names.iter().map(String::as_str).collect();
+    for url in &endpoint.urls {
+        node.detail(Tone::Accent, url);
+        names.retain(|name| url.split(['/', ':']).all(|part| part != *name));
+    }
+
+    for name in names.iter().take(MAX_LOCAL_NAMES) {
+        node.detail(Tone::Plain, style::truncate(name, MAX_NAMES));
+    }
+    if names.len() > MAX_LOCAL_NAMES {
+        node.detail(Tone::Dim, format!("and {} more", names.len() - MAX_LOCAL_NAMES));
     }
 }
 

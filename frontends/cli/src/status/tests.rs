@@ -144,6 +144,21 @@ fn features_are_shown_where_they_apply() {
 }
 
 #[test]
+fn container_shows_its_url_or_else_its_name() {
+    let mut all = small();
+    let camera = &mut all["endpoints"][1];
+    camera["mdns_names"] = json!(["camera.local", "door.local"]);
+    assert!(show(&all, &Selection::default()).contains("10.20.0.2  camera.local  door.local  docker\n"));
+
+    let camera = &mut all["endpoints"][1];
+    camera["urls"] = json!(["http://camera.local"]);
+    camera["published"] = json!([{"host": 80, "endpoint": 81, "count": 1}]);
+    let text = show(&all, &Selection::default());
+    assert!(text.contains("10.20.0.2  http://camera.local  door.local  docker"), "{text}");
+    assert!(text.contains("80:81/tcp"), "{text}");
+}
+
+#[test]
 fn each_problem_is_shown_once_in_place() {
     let mut all = small();
     let blocked = "VXLAN packets from h1 (10.0.0.1) do not reach h2 (10.0.0.2)";
@@ -197,6 +212,7 @@ fn flags_expand_a_folded_tree() {
 fn hostile_names_and_interface_cycles_keep_the_layout() {
     let mut all = small();
     all["endpoints"][0]["name"] = json!(format!("\u{1b}[2J\n{}", "界".repeat(200)));
+    all["endpoints"][0]["mdns_names"] = json!(vec![format!("\u{1b}]8;;{}", "界".repeat(200)); 100]);
     all["networks"][1]["subnets"][0]["prefix"] = json!("2001:db8:aaaa:bbbb:cccc:dddd:eeee:0/120");
     all["hosts"][0]["interfaces"][0]["lower"] = json!("eth0.20");
     let text = show(&all, &Selection::default());

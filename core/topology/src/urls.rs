@@ -1,0 +1,58 @@
+//! Derives the URLs of a LAN container from its name and its mapped ports.
+
+use model::{DriverKind, PortProtocol, PublishedPorts};
+
+use crate::map::{Endpoint, Network};
+
+/// Returns a URL for each mapping of `endpoint` that looks like a web server's, with the shortest first.
+///
+/// The host is the container's first `.local` name, or else its IPv4 address. Another host may have reported the name,
+/// so it is used only if it cannot change the meaning of a URL.
+pub(crate) fn of(endpoint: &Endpoint, network: &Network) -> Vec<String> {
+    if network.driver == DriverKind::Overlay || network.internal {
+        return Vec::new();
+    }
+    let name = endpoint.mdns_names.iter().find(|name| is_local_name(name)).cloned();
+    let address = endpoint.addresses.iter().map(ipnet::IpNet::addr).find(std::net::IpAddr::is_ipv4);
+    let Some(host) = name.or(address.map(|address| address.to_string())) else { return Vec::new() };
+
+    let mut urls: Vec<String> = endpoint.published.iter().filter_map(|ports| url(&host, ports)).collect();
+    urls.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
+    urls.dedup();
+    urls
+}
+
+fn is_local_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    name.strip_suffix(".local").is_some_and(|labels| labels.split('.').all(is_label))
+}
+
+fn url(host: &str, ports: &PublishedPorts) -> Option<String> {
+    if ports.protocol != PortProtocol::Tcp || ports.count != 1 || ports.address.is_some() {
+        return None;
+    }
+
+    // The container's port says most about the protocol. A system port that is not a web server's, such as 22, is
+    // another protocol's whatever it is mapped to.
+    let scheme = match web_scheme(ports.endpoint) {
+        Some(scheme) => scheme,
+        None if ports.endpoint < 1024 => return None,
+        None => web_scheme(ports.host)?,
+    };
+    match (scheme, ports.host) {
+        ("http", 80) | ("https", 443) => Some(format!("{scheme}://{host}")),
+        (_, port) => Some(format!("{scheme}://{host}:{port}")),
+    }
+}
+
+/// Returns the scheme that servers on a TCP port use by convention, or `None` if they are not usually web servers.
+fn web_scheme(port: u16) -> Option<&'static str> {
+    match port {
+        443 | 8443 | 9443 => Some("https"),
+        80 | 3000 | 5000 | 8000..=8199 | 8888 => Some("http"),
+        _ => None,
+    }
+}
