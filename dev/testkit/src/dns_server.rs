@@ -21,7 +21,11 @@ impl<'h> DnsServer<'h> {
         let program = daemon.program();
         let socket = daemon.run_dir().join("dns-records.sock");
         let [program, socket, directory] = [program, &socket, state.path()].map(|path| path.display().to_string());
-        let args = ["--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", &program, "dns", "--records-socket"];
+        // If this machine has the package, the daemon gives its socket to the package's user.
+        let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+        let has_user = passwd.lines().any(|line| line.starts_with("trunkline-dns:"));
+        let capabilities = if has_user { "--bounding-set=-all,+dac_override" } else { "--bounding-set=-all" };
+        let args = ["--inh-caps=-all", capabilities, "--no-new-privs", &program, "dns", "--records-socket"];
         let args = args.into_iter().chain([socket.as_str(), "--state-dir", &directory]).chain(flags.iter().copied());
         let args = args.map(str::to_owned).collect();
         let mut server = Self { host: daemon.host(), args, process: None, _state: state };
