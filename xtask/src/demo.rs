@@ -24,7 +24,7 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Demo {
-    /// A short tour of DHCP, DNS, a daemon crash, an overlay between two hosts and `explain`
+    /// A short tour of a container's URL, a daemon crash, an overlay between two hosts and `explain`
     Tour,
     /// macvlan, ipvlan and VLAN trunks in depth; uses a virtual machine if this kernel lacks them
     Lan,

@@ -9,6 +9,7 @@ mod fixture;
 mod ipam;
 mod ipvlan;
 mod macvlan;
+mod mdns;
 mod overlay;
 mod player;
 mod prerequisites;
@@ -32,7 +33,7 @@ use testkit::TestDaemon;
 #[derive(Debug, Parser)]
 #[command(name = "trunkline-demo", version, about = "Run a Trunkline demo in private network namespaces")]
 enum Command {
-    /// A short tour of DHCP, DNS, a daemon crash, an overlay between two hosts and `explain`
+    /// A short tour of a container's URL, a daemon crash, an overlay between two hosts and `explain`
     Tour {
         /// Also save the output as an SVG image
         #[arg(long, value_name = "FILE")]

@@ -1,4 +1,4 @@
-//! The default demo: DHCP, DNS, a daemon crash, an overlay and `explain`, on a simulated home LAN.
+//! The default demo: a URL for a container, a daemon crash, an overlay and `explain`, on a simulated home LAN.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::Instant;
 use testkit::{DhcpServer, DnsServer, Error, Host, Ping, Switch, TestDaemon};
 
 use crate::player::{Player, no_packet_loss, print_line};
-use crate::{prerequisites, svg};
+use crate::{mdns, prerequisites, svg};
 
 const PROGRAMS: &[(&str, &str)] = &[
     ("ping", "iputils-ping"),
@@ -42,7 +42,7 @@ pub(super) fn run(svg_path: Option<&Path>) -> Result<u8, Box<dyn std::error::Err
     print_line(TOPOLOGY);
     let switch = Switch::plain()?;
     let router = Host::joined("router", &switch, "192.168.1.1/24")?;
-    let laptop = Host::joined("laptop", &switch, "192.168.1.50/24")?;
+    let laptop = add_host("laptop", &switch, "192.168.1.50/24")?;
     let host1 = add_host("host1", &switch, "192.168.1.10/24")?;
     let host2 = add_host("host2", &switch, "192.168.1.11/24")?;
     let _dhcp = DhcpServer::dnsmasq_with_defaults(&router, "192.168.1.100,192.168.1.199,12h")?;
@@ -78,23 +78,20 @@ fn play(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
 }
 
 fn serve_lan(player: &mut Player<'_>, laptop: &Host) -> Result<(), Error> {
-    player.section("Start a web server with its own IP address from the router");
-    let create = "trunkline network create -o parent=eth0 -o dhcp=true -o dns=true lan";
+    player.section("Give a web server its own address, name and port 80");
+    let create = "trunkline network create -o parent=eth0 -o dhcp=true -o mdns=true lan";
     player.expect_id(create, "the network is created")?;
-    player.expect_id("trunkline run -d --name web --net lan busybox httpd -f -h /run/www", "the server starts")?;
+    let server = "trunkline run -d --name web --net lan -p 80:8096 busybox httpd -f -p 8096 -h /run/www";
+    player.expect_id(server, "the server starts")?;
     let address = leased_address(player)?;
 
-    player.section("Reach it from the LAN and by name");
-    let fetch = format!("curl -sS http://{address}");
+    let is_resolved = mdns::resolve(laptop, "web", &address)?;
+    player.expect("the laptop finds web.local with multicast DNS", is_resolved);
+    let fetch = "curl -sS http://web.local";
     // `run -d` returns before the server listens.
     laptop.run("sh", ["-c", &format!("{fetch} --retry 10 --retry-delay 1 --retry-connrefused")])?;
-    let response = player.run_on(laptop, &fetch)?;
-    player.expect("another machine reaches the container without a published port", response.stdout.contains(PAGE));
-    player.expect_output(
-        "trunkline run --rm --net lan curl -sS http://web",
-        "other containers resolve its name",
-        &[PAGE],
-    )?;
+    let response = player.run_on(laptop, fetch)?;
+    player.expect("another machine opens http://web.local", response.stdout.contains(PAGE));
 
     player.section("Kill the daemon while the laptop pings the container");
     let mut ping = Ping::start(laptop, &address, PING_TIMEOUT_SECONDS)?;
