@@ -12,5 +12,6 @@ networks:
     driver_opts:
       parent: auto
       dhcp: "true"
+      host_access: "true"
     ipam:
       driver: trunkline

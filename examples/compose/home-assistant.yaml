@@ -1,5 +1,5 @@
 # Home Assistant and a Matter server on the LAN, with discovery (mDNS and SSDP) and routes to Thread devices.
-# Create the network first: see docs/recipes/lan.md.
+# Run `sudo trunkline setup` first, which creates the network.
 services:
   homeassistant:
     image: ghcr.io/home-assistant/home-assistant:stable
@@ -8,6 +8,7 @@ services:
     volumes:
       - config:/config
     networks: [lan]
+    ports: ["80:8123"] # Port 8123 stays open, for apps and devices that expect it.
 
   matter:
     image: ghcr.io/matter-js/python-matter-server:stable

@@ -1,5 +1,5 @@
 # Pi-hole with its own address on the LAN, so that it sees each client and the host's ports 53 and 80 stay free.
-# Create the network first: see docs/recipes/lan.md.
+# Run `sudo trunkline setup` first, which creates the network.
 services:
   pihole:
     image: pihole/pihole

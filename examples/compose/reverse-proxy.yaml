@@ -1,12 +1,15 @@
 # A reverse proxy with its own address on the LAN, in front of an application that only the proxy can reach.
-# Create the network first: see docs/recipes/lan.md.
+# Run `sudo trunkline setup` first, which creates the network.
 services:
   proxy:
     image: caddy
     command: caddy reverse-proxy --from :80 --to app:80
     restart: unless-stopped
     hostname: proxy
-    networks: [lan, backend]
+    networks:
+      lan:
+        aliases: [whoami] # Each alias is another .local name of the proxy.
+      backend:
 
   app:
     image: traefik/whoami

@@ -26,6 +26,8 @@ pub(crate) enum Need {
     Bgp,
     /// The reverse proxy of the recipes.
     Caddy,
+    /// The module with which glibc asks systemd-resolved.
+    NssResolve,
     Dhcpcd,
     NetworkManager,
     Iperf,
@@ -82,6 +84,7 @@ const USERS: &[(Need, &[&str])] = &[
     (Need::Router, &["dhcp::", "matrix::"]),
     (Need::Bgp, &["vm::route_export::"]),
     (Need::Caddy, &["docs::clusters::proxy_"]),
+    (Need::NssResolve, &["docs::"]),
     (Need::Dhcpcd, &["bystander::"]),
     (Need::NetworkManager, &["bystander::extended::"]),
     (Need::Iperf, &["bandwidth::", "matrix::", "vm::ipvlan::bandwidth_"]),
@@ -133,6 +136,7 @@ impl Need {
             Self::Router => services::unpack(&[services::ROUTER]),
             Self::Bgp => rootfs::install_bgp(),
             Self::Caddy => rootfs::download("caddy"),
+            Self::NssResolve => rootfs::download("libnss-resolve"),
             Self::Dhcpcd => rootfs::download("dhcpcd-base"),
             Self::NetworkManager => rootfs::download("network-manager"),
             Self::Iperf => services::unpack(&[services::IPERF]),

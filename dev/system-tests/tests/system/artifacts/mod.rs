@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use testkit::{Host, Machine, Ping, cached, until};
 
-use crate::docs::{Lan, readme_compose_file};
+use crate::docs::{Lan, read};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Init {
@@ -30,7 +30,7 @@ impl<'h> Server<'h> {
         };
         write("/root/steps.sh", include_str!("steps.sh"));
         write("/etc/resolv.conf", "nameserver 192.168.1.1\n");
-        write("/root/compose.yaml", &readme_compose_file());
+        write("/root/compose.yaml", &read("examples/compose/dhcp.yaml"));
         let tools = cached("openrc-rpm").display().to_string();
         let disk = machine.disk_path("");
         let init_name = if init == Init::OpenRc { "openrc" } else { "systemd" };

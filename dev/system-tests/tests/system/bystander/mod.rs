@@ -16,8 +16,15 @@ const PUBLIC_NAME: &str = "www.example.com";
 /// Long enough for dhcpcd to give up on an interface, and to assign it a link-local address instead.
 const IDLE_TIME: Duration = Duration::from_secs(12);
 
-/// Adds the README's overlay, a plain bridge, and the other kinds of host access.
+/// The README's file, with an image that the tests have.
+const COMPOSE_FILE: &str = "
+services:
+  web: { image: busybox, command: httpd -f -p 8096, init: true, networks: [lan], ports: ['80:8096'] }
+networks: { lan: { external: true } }";
+
+/// Adds the README's LAN and overlay, a plain bridge, and the other kinds of host access.
 const CONTAINERS: &str = "set -e
+    trunkline setup
     docker compose -p readme -f /root/compose.yaml up -d --scale web=2
     docker network create -d trunkline-overlay --ipam-driver trunkline app
     docker run -d --name db --network app busybox sleep 3600
@@ -33,9 +40,7 @@ fn start_containers(machine: &Machine<'_>) {
     machine.ok("dpkg -i /root/trunkline.deb && systemctl start docker").unwrap();
     machine.import_busybox("docker").unwrap();
 
-    let (_, example) = include_str!("../../../../../README.md").split_once("# compose.yaml\n").unwrap();
-    let (compose, _) = example.split_once("```").unwrap();
-    std::fs::write(machine.host_path("/root/compose.yaml"), compose).unwrap();
+    std::fs::write(machine.host_path("/root/compose.yaml"), COMPOSE_FILE).unwrap();
     machine.ok(CONTAINERS).unwrap();
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use testkit::{DhcpServer, Host, Machine, Output, Switch};
 
 use super::repository;
+use crate::fixtures::recipes;
 
 /// Prefixes of the environment variables that are passed to the test host so that Cargo does not rebuild xtask.
 const BUILD_VARIABLES: [&str; 5] =
@@ -51,8 +52,16 @@ impl<'h> Node<'h> {
     /// Boots a machine and installs the package.
     pub(super) fn with_package(host: &'h Host) -> Self {
         let node = Self::boot(host);
-        node.machine.put(&required_path("TRUNKLINE_DEB"), "/root/trunkline.deb").unwrap();
-        node.ok("dpkg -i trunkline.deb && rm trunkline.deb");
+        node.install_package();
+        node
+    }
+
+    /// Boots a machine without Trunkline whose programs resolve `.local` names, through systemd-resolved.
+    pub(super) fn with_mdns(host: &'h Host) -> Self {
+        let node = Self::boot(host);
+        recipes::start_resolved(&node.machine);
+        node.ok("dpkg -x /var/cache/lab/libnss-resolve/libnss-resolve_*.deb /");
+        node.ok("sed -i 's/^hosts:.*/hosts: files resolve/' /etc/nsswitch.conf");
         node
     }
 
@@ -84,6 +93,11 @@ impl<'h> Node<'h> {
         let node = Self { name: host.name(), machine, directory: Path::new("/root"), environment: Vec::new() };
         node.write("/etc/resolv.conf", "nameserver 192.168.1.1\n");
         node
+    }
+
+    pub(super) fn install_package(&self) {
+        self.machine.put(&required_path("TRUNKLINE_DEB"), "/root/trunkline.deb").unwrap();
+        self.ok("dpkg -i /root/trunkline.deb && rm /root/trunkline.deb");
     }
 
     /// Starts Docker and preloads the `busybox` image, because the LAN has no registry.

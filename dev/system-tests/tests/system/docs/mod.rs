@@ -30,16 +30,6 @@ pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap_or_else(|error| panic!("failed to read {path}: {error}"))
 }
 
-/// Returns the Compose file in the README.
-pub(crate) fn readme_compose_file() -> String {
-    let mut actions = markdown::parse(&read("README.md")).unwrap().into_iter().flat_map(|block| block.actions);
-    let file = actions.find_map(|action| match action {
-        markdown::Action::Write { path, content } if path == "compose.yaml" => Some(content),
-        _ => None,
-    });
-    file.expect("the README has no compose.yaml")
-}
-
 /// Lists the files under a directory of the repository, recursively.
 fn list_files(directory: &str) -> Vec<String> {
     let mut files = Vec::new();
@@ -54,15 +44,20 @@ fn list_files(directory: &str) -> Vec<String> {
 fn readme_works_without_restarting_docker() {
     let lan = Lan::new();
     let host = Node::with_checkout(&lan.host1);
-    let laptop = Node::boot(&lan.laptop);
+    let laptop = Node::with_mdns(&lan.laptop);
     let host2 = Node::with_package(&lan.host2);
     for node in [&host, &host2] {
         node.start_docker();
     }
+    crate::fixtures::recipes::import_jellyfin(&host.machine);
     let docker_pid = || host.ok("systemctl show docker -P MainPID");
     let before = docker_pid();
+    // The page starts on a host that has the package, and then installs it again.
+    host.install_package();
     run_page("README.md", &[&host, &host2, &laptop]);
     assert_eq!(docker_pid(), before);
+    until!(laptop.shell("curl -m 5 http://jellyfin.local/health").stdout == "Healthy\n");
+    until!(host.ok("setpriv --reuid nobody trunkline status").contains("http://jellyfin.local"));
 }
 
 #[test]
@@ -77,7 +72,7 @@ fn install_page_works() {
 fn first_container_page_works() {
     let lan = Lan::new();
     let host = Node::with_package(&lan.host1);
-    let laptop = Node::boot(&lan.laptop);
+    let laptop = Node::with_mdns(&lan.laptop);
     host.start_docker();
     host.machine.import_busybox("podman").unwrap();
     run_page("docs/getting-started/first-container.md", &[&host, &laptop]);

@@ -42,7 +42,7 @@ fn home_server_recipes_work_together() {
     let host = Node::with_package(&lan.host1);
     host.start_docker();
     recipes::import_images(&host.machine);
-    host.ok(&recipes::create_lan_command(&host.machine));
+    host.ok("trunkline setup");
     compose_up(&host, "dns", "examples/compose/pihole.yaml");
     compose_up(&host, "home", "examples/compose/home-assistant.yaml");
     compose_up(&host, "web", "examples/compose/reverse-proxy.yaml");
@@ -54,6 +54,10 @@ fn home_server_recipes_work_together() {
         until!(client.run("dig", query).is_ok_and(|answer| answer.stdout.trim() == PIHOLE_ANSWER));
         assert_eq!(fetch(client, source, &format!("{assistant}:8123")), "homeassistant");
         assert_eq!(fetch(client, source, &proxy), "app");
+    }
+    let laptop = Node::with_mdns(&lan.laptop);
+    for (url, page) in [("pihole.local", "pihole"), ("homeassistant.local", "homeassistant"), ("whoami.local", "app")] {
+        until!(laptop.shell(&format!("curl -m 5 http://{url}")).stdout.trim() == page);
     }
     // A client beyond the router gets the proxy's replies.
     lan.router.add_address("lo", "198.51.100.7/32").unwrap();

@@ -14,6 +14,8 @@ const TEST_COMMAND: &str = "cargo xtask test";
 
 /// The address that the pages show for a DHCP lease. Like a reader, the test continues with the one that it got.
 const EXAMPLE_LEASE: &str = "192.168.1.190";
+/// Matches an address from the router's pool in a command's output.
+const ANY_LEASE: &str = "192.168.1.1...";
 
 /// Runs a page on `nodes`, and panics at the first command that fails or prints unexpected output.
 pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
@@ -30,11 +32,12 @@ pub(super) fn run_page(page: &str, nodes: &[&Node<'_>]) {
                 match action {
                     Action::Write { path, content } => node.write(path, content),
                     Action::Run { script, expected } if expected.trim() == EXAMPLE_LEASE => {
-                        lease = run(node, &location, script, "192.168.1.1...\n", block.retry).trim().to_owned();
+                        lease = run(node, &location, script, ANY_LEASE, block.retry).trim().to_owned();
                     }
                     Action::Run { script, expected } => {
                         let script = markdown::complete_abbreviations(script, &printed).replace(EXAMPLE_LEASE, &lease);
-                        printed += &run(node, &location, &script, expected, block.retry);
+                        let expected = expected.replace(EXAMPLE_LEASE, ANY_LEASE);
+                        printed += &run(node, &location, &script, &expected, block.retry);
                     }
                 }
             }

@@ -14,15 +14,25 @@ pub(super) struct Service {
     pub(super) name: &'static str,
     pub(super) port: u16,
     pub(super) page: &'static str,
+    /// The name in the recipe's URL, which may be an alias.
+    pub(super) local_name: &'static str,
+    /// The port of the recipe's URL, which `ports` maps to [`Self::port`] if they differ.
+    pub(super) url_port: u16,
 }
 
-pub(super) const PIHOLE: Service = Service { project: "pihole", name: "pihole", port: 80, page: "pihole" };
+impl Service {
+    const fn new(project: Project, name: &'static str, port: u16) -> Self {
+        Self { project, name, port, page: name, local_name: name, url_port: port }
+    }
+}
+
+pub(super) const PIHOLE: Service = Service::new("pihole", "pihole", 80);
 
 /// The services for which the recipes have no static address.
 pub(super) const LEASED: [Service; 3] = [
-    Service { project: "home-assistant", name: "homeassistant", port: 8123, page: "homeassistant" },
-    Service { project: "home-assistant", name: "matter", port: 5580, page: "matter" },
-    Service { project: "reverse-proxy", name: "proxy", port: 80, page: "app" },
+    Service { url_port: 80, ..Service::new("home-assistant", "homeassistant", 8123) },
+    Service::new("home-assistant", "matter", 5580),
+    Service { page: "app", local_name: "whoami", ..Service::new("reverse-proxy", "proxy", 80) },
 ];
 
 /// Network options that a user might add, and that change nothing about who reaches whom.
@@ -30,7 +40,7 @@ const OPTIONS: [&str; 4] = ["mtu=1400", "dns=true", "dhcp_timeout=45", "vendor_c
 
 #[derive(Debug, Clone)]
 pub(super) enum Step {
-    /// Installs the package, creates the network and starts all projects.
+    /// Installs the package, runs `trunkline setup` and starts all projects.
     Install,
     Down(Project),
     Up(Project),
@@ -44,8 +54,10 @@ pub(super) enum Step {
     UpdateNetwork(&'static str),
     /// Turns host access off and on again.
     ToggleHostAccess,
-    /// Takes all projects down, and creates the network anew with another option.
+    /// Takes all projects down, removes the network, repeats the setup and adds an option.
     ReplaceNetwork(&'static str),
+    /// Takes all projects down, prunes Docker's networks and repeats the setup.
+    PruneNetworks,
     /// Reserves 192.168.1.N for [`Plan::leased`] on the router.
     Reserve(u8),
     KillDaemon,
@@ -99,6 +111,7 @@ fn draw(dice: &mut Dice, kind: usize, running: &[Project]) -> Step {
         2 => Step::Jobs(dice.pick(&[2, 5, 18])),
         3 if dice.below(3) == 0 => Step::ToggleHostAccess,
         3 => Step::UpdateNetwork(option),
+        4 if dice.below(2) == 0 => Step::PruneNetworks,
         4 => Step::ReplaceNetwork(option),
         5 => Step::Reserve(dice.pick(&[60, 200])),
         6 if dice.below(2) == 0 => Step::KillDaemon,

@@ -82,8 +82,13 @@ impl<'h> Server<'h> {
             }
             Step::ReplaceNetwork(option) => {
                 self.compose_all("down")?;
-                self.run("docker network rm lan")?;
-                self.create_network(&format!("-o {option}"))?;
+                self.run("docker network rm lan && podman network rm lan && trunkline network rm lan")?;
+                self.run(&format!("trunkline setup && trunkline network update -o {option} lan"))?;
+                self.compose_all("up -d")
+            }
+            Step::PruneNetworks => {
+                self.compose_all("down")?;
+                self.run("docker network prune -f && trunkline setup")?;
                 self.compose_all("up -d")
             }
             Step::Reserve(number) => self.reserve(IpAddr::from([192, 168, 1, number])),
@@ -106,6 +111,7 @@ impl<'h> Server<'h> {
         self.node.write("/etc/systemd/system/web.service", WEB_UNIT);
         self.node.write("/srv/www/index.html", "h0");
         self.node.set_up_with(&["docker"], "web")?;
+        recipes::start_resolved(&self.node.machine);
         recipes::import_images(&self.node.machine);
         for project in PROJECTS {
             self.node.write(
@@ -119,7 +125,7 @@ impl<'h> Server<'h> {
             self.add_static_addresses();
         }
 
-        self.create_network("")?;
+        self.run("trunkline setup")?;
         self.running.extend(PROJECTS);
         self.compose_all("up -d")
     }
@@ -136,11 +142,6 @@ impl<'h> Server<'h> {
         for (project, file) in files {
             self.node.write(&format!("/srv/{project}/compose.override.yaml"), &file);
         }
-    }
-
-    /// Runs the command on the network's page, with additional `flags`.
-    fn create_network(&self, flags: &str) -> Result<(), String> {
-        self.run(&format!("{} {flags}", recipes::create_lan_command(&self.node.machine)))
     }
 
     /// Reserves `address` on the router. If the service runs, waits for it to move, and does what `check` then says.

@@ -1,6 +1,8 @@
 //! What the user of a home server must see after each step.
 //!
 //! - The laptop, a visitor, the host and each container reach every service, at all of its addresses and by name.
+//! - All but the visitor open each recipe's `.local` URL through its mapped port, the host over IPv4 and the others
+//!   in both address families. The laptop and the host use systemd-resolved, whose cache lasts between the steps.
 //! - No address of a service changes, unless the user has reserved another one on the router.
 //! - `check` passes without a warning, the daemon does not crash by itself, and no endpoint is left over.
 
@@ -11,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::plan::{LEASED, PIHOLE, Service};
 use super::server::Server;
 use crate::fixtures::dual_stack::{self, Requests};
-use crate::fixtures::recipes::PIHOLE_ANSWER;
+use crate::fixtures::recipes::{PIHOLE_ANSWER, RESOLVED};
 use crate::lifecycle::verify::require;
 
 /// Covers a boot and a lease's renewal, on a busy machine.
@@ -155,11 +157,14 @@ fn check_traffic(
     let mut failures = String::new();
     for machine in [&server.lan.laptop, &server.lan.visitor, &server.lan.host] {
         let is_visitor = machine.name() == server.lan.visitor.name();
+        // The daemon relays the host's mDNS only over IPv4, and systemd-resolved asks for AAAA records only over IPv6.
+        let records: &[&str] = if machine.name() == server.lan.host.name() { &["A"] } else { &["A", "AAAA"] };
         let mut requests = Requests::new(machine.name());
         for (service, container) in services {
             fetch_all(&mut requests, service, container);
             if !is_visitor {
                 resolve_on_router(&mut requests, server, service, container, ROUTER);
+                open_url(&mut requests, service, container, RESOLVED, records);
             }
         }
         failures += &requests.send(machine, None);
@@ -189,12 +194,15 @@ fn requests_of(server: &Server<'_>, client: &Container, services: &[(Service, &C
         resolve_on_router(&mut requests, server, service, container, "");
         if is_on_lan {
             fetch_all(&mut requests, service, container);
+            open_url(&mut requests, service, container, "", &["A", "AAAA"]);
+            requests.fetch(format!("{}.local:{}", service.local_name, service.url_port), service.page);
             // Docker has written a container's own name to its /etc/hosts.
             if !(server.awaits_restart && service.name == client.name) {
                 requests.fetch(format!("{}:{}", service.name, service.port), service.page);
             }
         } else if let Some(address) = container.address(IPV4) {
             requests.fetch(SocketAddr::new(address, service.port), service.page);
+            requests.fetch(SocketAddr::new(address, service.url_port), service.page);
         }
     }
     requests
@@ -203,9 +211,23 @@ fn requests_of(server: &Server<'_>, client: &Container, services: &[(Service, &C
 fn fetch_all(requests: &mut Requests, service: &Service, container: &Container) {
     for &address in &container.addresses {
         requests.fetch(SocketAddr::new(address, service.port), service.page);
+        if service.url_port != service.port {
+            requests.fetch(SocketAddr::new(address, service.url_port), service.page);
+        }
         if *service == PIHOLE {
             requests.resolve("example.com", PIHOLE_ANSWER.parse().unwrap(), &address.to_string());
         }
+    }
+}
+
+/// Expects a service's `.local` name to have exactly its IPv4 address, and those in `records` to serve its page.
+fn open_url(requests: &mut Requests, service: &Service, container: &Container, dns: &str, records: &[&str]) {
+    let name = format!("{}.local", service.local_name);
+    if let Some(address) = container.address(IPV4) {
+        requests.resolve(&name, address, dns);
+    }
+    for record in records {
+        requests.fetch_at_each_address(record, &name, service.url_port, service.page, dns);
     }
 }
 
