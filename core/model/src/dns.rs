@@ -217,6 +217,7 @@ impl DnsListener {
 /// An update sent to the DNS server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "most updates are endpoints, so a box would save nothing")]
 pub enum DnsUpdate {
     /// An endpoint was added or changed.
     Endpoint(DnsEndpoint),

@@ -120,7 +120,7 @@ fn docker_containers_resolve_the_lan_unless_they_are_isolated() {
         bed.runtime.start("safe", "vault", &[]).unwrap();
         let safe = bed.runtime.container("safe");
         until!(!safe.resolve("safe.vault.internal").is_empty());
-        assert_eq!(safe.resolve("printer.local"), [address("::"); 0]);
+        assert_eq!(safe.resolve("printer.local"), Vec::<std::net::IpAddr>::new());
         let own = safe.interface().addresses[0].addr();
         assert_eq!(wire.count(|frame| mdns::sender(frame) == Some(own)), 0);
 
