@@ -436,11 +436,17 @@ impl Engine {
     }
 
     /// Publishes ports on the addresses of a runtime's macvlan or ipvlan endpoint. Ignores all other endpoints.
+    /// `is_lan_only` says that the container's other networks are internal, and thus cannot publish them on the host.
     ///
     /// # Errors
     /// Fails like [`Self::name_endpoint`].
-    pub fn publish_ports(&self, endpoint: &str, published: &[model::PublishedPorts]) -> Result<(), Error> {
-        crate::ops::docker::ports::publish(&self.cx, &self.managers, endpoint, published)
+    pub fn publish_ports(
+        &self,
+        endpoint: &str,
+        published: &[model::PublishedPorts],
+        is_lan_only: bool,
+    ) -> Result<(), Error> {
+        crate::ops::docker::ports::publish(&self.cx, &self.managers, endpoint, published, is_lan_only)
     }
 
     /// Returns the container ID of each local endpoint whose labels Podman may have.

@@ -84,7 +84,8 @@ pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
     for (network, endpoint) in endpoints.iter().filter(|(network, _)| !network.settings.driver.is_overlay()) {
         // Other checks report a sandbox that cannot be inspected.
         let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
-        if let Some(problem) = missing_ports(network, endpoint, &links) {
+        let is_lan_only = cx.registry.lock().runtimes.is_lan_only(&endpoint.id);
+        if let Some(problem) = missing_ports(network, endpoint, &links, is_lan_only) {
             found.push(findings::endpoint_finding(FindingCode::PublishedPortsIgnored, endpoint, problem));
         }
     }
@@ -92,9 +93,10 @@ pub(crate) fn warnings(cx: &Context) -> Vec<Finding> {
 }
 
 /// Describes the ports of a macvlan or ipvlan endpoint that no network publishes on the host, if that is surprising.
-fn missing_ports(network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -> Option<String> {
+fn missing_ports(network: &Network, endpoint: &Endpoint, links: &SandboxLinks, is_lan_only: bool) -> Option<String> {
     let address = endpoint.ep_iface.addresses().next()?.addr();
-    let has_bridge = links.others.iter().any(|link| link.kind == ObservedKind::Veth && link.lower_elsewhere);
+    let has_bridge =
+        !is_lan_only && links.others.iter().any(|link| link.kind == ObservedKind::Veth && link.lower_elsewhere);
     // Docker publishes ports only on the network with the default route, which it moves when it connects another.
     let has_default_route =
         links.routes.iter().any(|it| it.destination.prefix_len() == 0 && it.destination.addr().is_ipv4());
@@ -125,10 +127,13 @@ fn missing_ports(network: &Network, endpoint: &Endpoint, links: &SandboxLinks) -
         ));
     }
 
+    // Docker connects a container's networks in a random order, and binds the ports if the bridge comes first.
+    let hint = "replace its bridge with an internal network, or Docker will sometimes fail to start it when one of these \
+                ports is in use on the host; if you do need them on the host, give the bridge the default route";
     has_bridge.then(|| {
         format!(
             "its ports are published at {address} but not on the host, because network {} has its default route; \
-             hint: if you also need them on the host, {advice}",
+             hint: {hint}",
             network.name
         )
     })

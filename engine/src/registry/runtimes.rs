@@ -1,6 +1,6 @@
 //! The objects that container runtimes hold on this host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use model::view::Finding;
@@ -72,6 +72,8 @@ pub(crate) struct RuntimeObjects {
     pub(crate) handoffs: BTreeMap<EndpointId, Handoff>,
     /// When each handoff entered its stage, or was loaded.
     stage_started: BTreeMap<EndpointId, Instant>,
+    /// The handoffs whose containers publish ports, and whose other networks are all internal.
+    lan_only: BTreeSet<EndpointId>,
     /// The claim keys of the addresses that Docker is about to release, and when it deleted their endpoints.
     pub(crate) awaited_releases: BTreeMap<String, Instant>,
     /// The pools that do not belong to a network yet, by pool ID.
@@ -93,6 +95,21 @@ impl RuntimeObjects {
     pub(crate) fn remove_handoff(&mut self, id: &EndpointId) {
         self.handoffs.remove(id);
         self.stage_started.remove(id);
+        self.lan_only.remove(id);
+    }
+
+    /// Records whether Docker cannot publish the ports of a handoff's container on the host.
+    pub(crate) fn set_lan_only(&mut self, id: &EndpointId, is_lan_only: bool) {
+        if is_lan_only && self.handoffs.contains_key(id) {
+            self.lan_only.insert(id.clone());
+        } else {
+            self.lan_only.remove(id);
+        }
+    }
+
+    /// Returns whether Docker is known to be unable to publish the ports of a handoff's container on the host.
+    pub(crate) fn is_lan_only(&self, id: &EndpointId) -> bool {
+        self.lan_only.contains(id)
     }
 
     /// Returns for how long this process has seen a handoff in its current stage.

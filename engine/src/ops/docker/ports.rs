@@ -14,10 +14,16 @@ pub(crate) fn publish(
     managers: &Managers,
     endpoint: &str,
     published: &[PublishedPorts],
+    is_lan_only: bool,
 ) -> Result<(), Error> {
     let Some(known) = endpoint::find_by_owner(cx, &endpoint::owner(endpoint)) else { return Ok(()) };
     let is_on_lan = cx.registry.lock().networks.get(&known.network).is_some_and(|it| !it.settings.driver.is_overlay());
-    if !is_on_lan || known.published == published {
+    if !is_on_lan {
+        return Ok(());
+    }
+
+    cx.registry.lock().runtimes.set_lan_only(&known.id, is_lan_only);
+    if known.published == published {
         return Ok(());
     }
 

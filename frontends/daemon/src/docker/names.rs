@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::docker::client::Client;
 use crate::docker::configuration::DataRoot;
-use crate::docker::objects::Event;
+use crate::docker::objects::{ContainerDetails, Event};
 use crate::docker::starting::StartingContainers;
 
 /// A message to the watcher thread.
@@ -48,6 +48,8 @@ pub(crate) struct DockerNames {
     data_root: DataRoot,
     /// The IDs of the containers that Docker removes when they stop.
     auto_removed: Mutex<BTreeSet<String>>,
+    /// The IDs of the containers with port mappings, for which it matters what other networks they are on.
+    pub(super) publishing: Mutex<BTreeSet<String>>,
 }
 
 impl DockerNames {
@@ -58,8 +60,9 @@ impl DockerNames {
         let failed_starts = FailedStarts::new(engine.run_dir(), Docker);
         let starting = StartingContainers::default();
         let auto_removed = Mutex::default();
+        let publishing = Mutex::default();
         let data_root = DataRoot { record: state_dir.join("docker-root") };
-        (Self { engine, client, watcher, failed_starts, starting, data_root, auto_removed }, messages)
+        (Self { engine, client, watcher, failed_starts, starting, data_root, auto_removed, publishing }, messages)
     }
 
     /// Returns Docker's name of `network`, or `None` if it is unusable or Docker does not have the network.
@@ -98,13 +101,17 @@ impl DockerNames {
 
         let labels = self.client.own_labels(&found.image, &found.config.labels)?;
         let published = found.host_config.published_ports();
+        if !published.is_empty() {
+            self.publishing.lock().insert(found.id.clone());
+        }
+        let is_lan_only = !published.is_empty() && self.has_only_internal_bridges(&found);
         for settings in found.network_settings.networks.values().filter(|settings| !settings.endpoint.is_empty()) {
             // Health comes first, so that a starting replica never has its service's name without it.
             if let Some(ready) = found.is_healthy() {
                 self.set_ready(&settings.endpoint, ready)?;
             }
 
-            self.engine.publish_ports(&settings.endpoint, &published).map_err(io::Error::other)?;
+            self.engine.publish_ports(&settings.endpoint, &published, is_lan_only).map_err(io::Error::other)?;
 
             let aliases: Vec<String> =
                 settings.aliases.iter().filter(|alias| !found.is_short_id(alias)).cloned().collect();
@@ -113,6 +120,21 @@ impl DockerNames {
                 .map_err(io::Error::other)?;
         }
         Ok(())
+    }
+
+    /// Returns whether all of a container's bridges and overlays are internal, so that Docker publishes no port.
+    fn has_only_internal_bridges(&self, container: &ContainerDetails) -> bool {
+        let joined = &container.network_settings.networks;
+        if joined.len() < 2 {
+            return false;
+        }
+
+        // The answer only affects a warning, so a failure must not delay the container's names.
+        let Ok(mut networks) = self.client.networks() else { return false };
+        networks.retain(|network| joined.contains_key(&network.name) || joined.contains_key(&network.id));
+        networks
+            .iter()
+            .all(|network| network.internal || !(network.driver == "bridge" || network.driver.contains("overlay")))
     }
 
     fn set_ready(&self, endpoint: &str, ready: bool) -> io::Result<()> {
@@ -125,6 +147,7 @@ impl DockerNames {
 
     /// Reports that Docker has removed the container `id`.
     pub(super) fn container_removed(&self, id: &str) {
+        self.publishing.lock().remove(id);
         let is_automatic = self.auto_removed.lock().remove(id);
         self.engine.container_removed(id, is_automatic);
     }

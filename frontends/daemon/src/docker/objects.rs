@@ -244,6 +244,7 @@ pub(super) struct NetworkSummary {
     pub(super) name: String,
     pub(super) driver: String,
     pub(super) scope: String,
+    pub(super) internal: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -256,6 +256,13 @@ impl Work {
                     self.containers.insert(id);
                 }
             }
+            ("network", "connect" | "disconnect") if !is_own_driver => {
+                if let Some(id) = event.actor.attributes.remove("container")
+                    && self.names.publishing.lock().contains(&id)
+                {
+                    self.containers.insert(id);
+                }
+            }
             _ => {}
         }
     }

@@ -104,6 +104,30 @@ fn ports_are_published_on_every_address_of_the_container() {
     until!(tcp(&laptop, at(WEB, 80), &web, 8096).is_some());
 }
 
+/// This is the guide's layout for an application with a database.
+#[test]
+fn containers_on_an_internal_bridge_share_a_port_without_a_warning() {
+    let lan = DualStackLan::new();
+    set_resolv_conf(&lan.host, "nameserver 192.168.1.1");
+    let node = DockerHost::start(&lan.host);
+    let laptop = open(&lan.laptop);
+    node.docker(&format!("{MACVLAN} {LAN} lan"));
+    node.docker("network create --internal backend");
+    for (name, address) in [("blog", WEB), ("wiki", "192.168.1.6")] {
+        node.docker(&format!("create --name {name} --net backend -p 80:8096 busybox sleep 100000"));
+        node.docker(&format!("network connect --ip {address} lan {name}"));
+        node.docker(&format!("start {name}"));
+        let server = container(&node, name);
+        until!(tcp(&laptop, at(address, 80), &server, 8096).is_some());
+    }
+    until!(!report(&node).contains("published_ports_ignored"));
+
+    // An ordinary bridge would bind the port on the host at some starts.
+    node.docker("network create other");
+    node.docker("network connect other wiki");
+    until!(report(&node).contains("replace its bridge with an internal network"));
+}
+
 #[test]
 fn policy_names_the_port_of_the_container_with_and_without_a_guard() {
     let lan = DualStackLan::new();
