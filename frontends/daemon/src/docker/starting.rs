@@ -2,7 +2,7 @@
 //!
 //! Docker emits no event and changes no listing before it requests an address. However, it holds the container's lock
 //! until the container has started, and inspecting a container needs that lock (`containerStart` and
-//! `ContainerInspect` in moby). The daemon therefore inspects every container that could be connecting, and eliminates
+//! `ContainerInspect` in moby). The daemon therefore inspects the containers that could be connecting, and eliminates
 //! those for which Docker responds.
 
 use std::io;
@@ -17,6 +17,9 @@ use crate::docker::objects::ContainerSummary;
 
 /// The maximum number of containers to inspect at once.
 const MAX_INSPECTIONS: usize = 256;
+/// How many rounds of how many running containers a stopped one must outlast to count as locked.
+const ROUNDS: usize = 3;
+const ROUND_SIZE: usize = 4;
 /// How long to wait for another response before concluding that several containers are starting.
 const LONG_WAIT: Duration = Duration::from_millis(250);
 /// Replaces [`LONG_WAIT`] if no address depends on the result, or if the same containers were just found starting.
@@ -40,18 +43,54 @@ impl StartingContainers {
     ) -> io::Result<Vec<Container>> {
         let include_stopped = true;
         let listed = client.containers(include_stopped)?;
-        let possible = possible_containers(&listed, networks);
-        if possible.len() < 2 {
-            return Ok(possible);
+        let (stopped, running) = possible_containers(&listed, networks);
+        if stopped.len() + running.len() < 2 {
+            return Ok([stopped, running].concat());
         }
 
-        let mut pending: Vec<(Container, PendingRequest)> = Vec::new();
-        for container in possible.into_iter().take(MAX_INSPECTIONS) {
-            let Some(id) = &container.id else { continue };
-            let inspection = client.start_inspection(id)?;
-            pending.push((container, inspection));
+        let starting = self.find_locked(client, &stopped, &running, decides_address)?;
+        if decides_address {
+            *self.batch.lock() = Some((Instant::now(), starting.clone()));
+        }
+        Ok(starting)
+    }
+
+    /// Inspects the `stopped` containers, and all `running` ones only if none of those is locked.
+    ///
+    /// Most calls are for a container that starts, and must not cost more on a host with many containers. A few running
+    /// ones show how fast Docker responds, so that a slow response is not mistaken for a lock.
+    fn find_locked(
+        &self,
+        client: &Client,
+        stopped: &[Container],
+        running: &[Container],
+        decides_address: bool,
+    ) -> io::Result<Vec<Container>> {
+        let mut pending = Vec::new();
+        inspect(client, stopped, &mut pending)?;
+
+        let mut remaining = running;
+        for _ in 0..ROUNDS {
+            let (round, later) = remaining.split_at(remaining.len().min(ROUND_SIZE));
+            remaining = later;
+            inspect(client, round, &mut pending)?;
+            self.eliminate(&mut pending, decides_address);
+            // Several containers are left only after a full wait.
+            if pending.len() > 1 || remaining.is_empty() {
+                break;
+            }
         }
 
+        let is_start = pending.iter().any(|(container, _)| stopped.contains(container));
+        if !is_start && !remaining.is_empty() {
+            inspect(client, remaining, &mut pending)?;
+            self.eliminate(&mut pending, decides_address);
+        }
+        Ok(pending.into_iter().map(|(container, _)| container).collect())
+    }
+
+    /// Removes the inspections that Docker answers, until at most one is left or it stops answering.
+    fn eliminate(&self, pending: &mut Vec<(Container, PendingRequest)>, decides_address: bool) {
         let batch = self.recent_batch();
         let mut last_response = Instant::now();
         while pending.len() > 1 {
@@ -69,12 +108,6 @@ impl StartingContainers {
                 std::thread::sleep(POLL_INTERVAL);
             }
         }
-
-        let starting: Vec<Container> = pending.into_iter().map(|(container, _)| container).collect();
-        if decides_address {
-            *self.batch.lock() = Some((Instant::now(), starting.clone()));
-        }
-        Ok(starting)
     }
 
     /// Returns the containers that were just found starting together.
@@ -86,19 +119,30 @@ impl StartingContainers {
     }
 }
 
+/// Starts inspecting `containers`, and adds them to `pending`.
+fn inspect(
+    client: &Client,
+    containers: &[Container],
+    pending: &mut Vec<(Container, PendingRequest)>,
+) -> io::Result<()> {
+    for container in containers.iter().take(MAX_INSPECTIONS.saturating_sub(pending.len())) {
+        let Some(id) = &container.id else { continue };
+        pending.push((container.clone(), client.start_inspection(id)?));
+    }
+    Ok(())
+}
+
 /// Returns whether `key` is the name of `network` or a prefix of its ID.
 pub(super) fn refers_to(key: &str, network: &BoundNetwork) -> bool {
     let is_id_prefix = !key.is_empty() && network.id.starts_with(key);
     is_id_prefix || (network.name.is_some() && network.name == Container::sanitized_field(key))
 }
 
-/// Returns the stopped containers on `networks`, followed by the running containers that could be connected to them.
-fn possible_containers(listed: &[ContainerSummary], networks: &[BoundNetwork]) -> Vec<Container> {
-    let stopped = listed.iter().filter(|container| !is_running(container) && is_member(container, networks));
-    let running = listed.iter().filter(|container| is_running(container) && !is_member(container, networks));
-
-    let mut possible = Vec::new();
-    for container in stopped.chain(running) {
+/// Returns the stopped containers on `networks`, and the running containers that could be connected to them.
+fn possible_containers(listed: &[ContainerSummary], networks: &[BoundNetwork]) -> (Vec<Container>, Vec<Container>) {
+    let mut stopped = Vec::new();
+    let mut running = Vec::new();
+    for container in listed {
         let name = container.name().and_then(Container::field);
         // A container that is still starting may already have its endpoint.
         if let [network] = networks
@@ -107,9 +151,15 @@ fn possible_containers(listed: &[ContainerSummary], networks: &[BoundNetwork]) -
         {
             continue;
         }
-        possible.push(Container { id: Container::field(&container.id), name, ..Container::default() });
+
+        let possible = Container { id: Container::field(&container.id), name, ..Container::default() };
+        match (is_running(container), is_member(container, networks)) {
+            (false, true) => stopped.push(possible),
+            (true, false) => running.push(possible),
+            _ => {}
+        }
     }
-    possible
+    (stopped, running)
 }
 
 fn is_member(container: &ContainerSummary, networks: &[BoundNetwork]) -> bool {
@@ -126,9 +176,54 @@ fn is_running(container: &ContainerSummary) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::os::unix::net::{UnixListener, UnixStream};
+
     use serde_json::json;
 
     use super::*;
+
+    fn names(containers: &[Container]) -> Vec<String> {
+        containers.iter().map(|container| container.name.as_ref().unwrap().to_string()).collect()
+    }
+
+    /// Answers every inspection except that of `locked`, until it gets an empty request. Returns their number.
+    fn serve(listener: &UnixListener, locked: &str) -> usize {
+        let mut unanswered = Vec::new();
+        let mut count = 0;
+        loop {
+            let (stream, _) = listener.accept().unwrap();
+            let mut request = String::new();
+            if BufReader::new(&stream).read_line(&mut request).unwrap() == 0 {
+                return count;
+            }
+            count += 1;
+            if request.contains(&format!("/{locked}/")) {
+                unanswered.push(stream);
+            }
+        }
+    }
+
+    #[test]
+    fn all_running_containers_are_inspected_only_if_no_stopped_one_is_locked() {
+        let container =
+            |name: &str| Container { id: Container::field(name), name: Container::field(name), ..Container::default() };
+        let stopped = [container("old"), container("new")];
+        let running: Vec<Container> = (0..50).map(|number| container(&format!("c{number}"))).collect();
+
+        for (locked, inspects_all) in [("new", false), ("c0", true), ("c49", true)] {
+            let directory = tempfile::tempdir().unwrap();
+            let socket = directory.path().join("docker.sock");
+            let listener = UnixListener::bind(&socket).unwrap();
+            let server = std::thread::spawn(move || serve(&listener, locked));
+
+            let client = Client::new(socket.clone());
+            let found = StartingContainers::default().find_locked(&client, &stopped, &running, true).unwrap();
+            drop(UnixStream::connect(&socket).unwrap());
+            assert!(names(&found).contains(&locked.to_owned()), "{locked}: {found:?}");
+            assert_eq!(server.join().unwrap() == stopped.len() + running.len(), inspects_all, "{locked}");
+        }
+    }
 
     #[test]
     fn only_stopped_members_and_running_non_members_can_be_connecting() {
@@ -158,7 +253,8 @@ mod tests {
             has_previous_addresses: true,
             attached: Container::field("attached").into_iter().collect(),
         };
-        let found = possible_containers(&listed, &[network]).into_iter().map(|found| found.name.unwrap().to_string());
-        assert_eq!(found.collect::<Vec<_>>(), ["stopped", "by-id", "guest"]);
+        let (stopped, running) = possible_containers(&listed, &[network]);
+        assert_eq!(names(&stopped), ["stopped", "by-id"]);
+        assert_eq!(names(&running), ["guest"]);
     }
 }
