@@ -16,7 +16,7 @@ pub(super) const UNKNOWN_PRIORITY: u32 = 0x7473_0000;
 /// The rules for the VXLAN packets of this host's overlays.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VxlanPolicy {
-    /// The UDP ports that containers behind other software's NAT must not send from or to.
+    /// The UDP ports that containers behind other software's NAT must not use with the `members`.
     pub ports: BTreeSet<u16>,
     /// The overlays that use the underlay directly, by UDP port and VNI.
     pub overlays: BTreeMap<(u16, Vni), VxlanSenders>,
@@ -54,6 +54,7 @@ impl VxlanPolicy {
         let mut vnis = Vec::new();
         let mut restricted = Vec::new();
         let mut peers = Vec::new();
+        let mut closed_peers = Vec::new();
         for (&(overlay_port, vni), &senders) in &self.overlays {
             if overlay_port != port {
                 continue;
@@ -63,7 +64,8 @@ impl VxlanPolicy {
                 restricted.push(vni.get());
             }
             if let VxlanSenders::MembersAnd(peer) = senders {
-                peers.push(accept_peer(peer, vni));
+                peers.push(peer_rule("${ip} saddr ${peer} @th,96,24 ${vni} accept", peer).with("vni", vni.get()));
+                closed_peers.push(peer_rule("${ip} daddr ${peer} counter drop", peer));
             }
         }
 
@@ -75,7 +77,9 @@ impl VxlanPolicy {
         let untracked = if self.tracked.contains(&port) { Vec::new() } else { vnis.clone() };
         Text::new(include_str!("vxlan.nft"))
             .with("peers", Text::from_iter(peers))
+            .with("closed_peers", Text::from_iter(closed_peers))
             .with("port", port)
+            .with("egress_bridge", crate::overlay::GATEWAY_BRIDGE)
             .with("host_priority", HOST_PRIORITY)
             .with("unknown_priority", UNKNOWN_PRIORITY)
             .when("if_vxlan", !trusted_headers.is_empty())
@@ -89,10 +93,7 @@ impl VxlanPolicy {
     }
 }
 
-/// Builds the rule that accepts an overlay's packets from its configured peer.
-fn accept_peer(peer: IpAddr, vni: Vni) -> Text {
-    Text::new("${ip} saddr ${peer} @th,96,24 ${vni} accept")
-        .with("ip", element::for_family(["ip", "ip6"], peer))
-        .with("peer", peer)
-        .with("vni", vni.get())
+/// Fills in a rule about an overlay's configured peer.
+fn peer_rule(template: &'static str, peer: IpAddr) -> Text {
+    Text::new(template).with("ip", element::for_family(["ip", "ip6"], peer)).with("peer", peer)
 }

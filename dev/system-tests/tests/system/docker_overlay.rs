@@ -145,8 +145,11 @@ fn namespace(node: &DockerHost<'_>, container: &str) -> Sandbox {
 fn docker_containers_cannot_use_vxlan_port() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
+    let store = format!("etcd://{}", etcd.addresses());
+    let flags = ["--store", &store, "--advertise", "eth0", "--host-name", "h1"];
+    let _other = testkit::TestDaemon::start_with(&underlay.hosts[1], &flags).unwrap();
     let node = node(&underlay, &etcd, 0);
-    // These sockets simulate another host's VXLAN device, which sends from a different port for each flow.
+    // These sockets simulate the other host's VXLAN device, which sends from a different port for each flow.
     let [first, second, peer_vxlan] = [40000, 40001, 4789]
         .map(|port| underlay.hosts[1].enter(|| UdpSocket::bind(("192.168.56.12", port)).unwrap()).unwrap());
     let bind =
@@ -174,10 +177,11 @@ fn docker_containers_cannot_use_vxlan_port() {
             assert!(socket.recv(&mut [0; 16]).is_err(), "{container}: {socket:?}");
         }
     }
-    // The rules disappear with the last overlay endpoint.
+    // The rules disappear with the cluster's last overlay.
     let is_guarded = || node.host.output("nft", ["list table inet trunkline-vxlan"]).unwrap().success();
     assert!(is_guarded());
     node.docker("rm -f late");
+    node.docker("network rm app");
     until!(!is_guarded());
 }
 

@@ -66,8 +66,7 @@ impl OverlayManager {
     /// Updates the allowed senders if `changes` may affect them.
     pub(super) fn follow_members(&self, cx: &Context, changes: &[Change]) {
         let guard = self.vxlan_guard.lock();
-        let has_rules = !guard.policy.overlays.is_empty() || !guard.policy.trusted.is_empty();
-        if !has_rules {
+        if guard.policy.ports.is_empty() {
             return;
         }
         let is_affected = changes.iter().any(|change| match change {

@@ -202,6 +202,14 @@ fn users_and_bridge_containers_cannot_send_as_a_host() {
     assert!(sh(&containers[1], &forgery.send()).success());
     assert_eq!(victim.accepted(vtep, &[(idle, "192.168.56.13")]), [0]);
 
+    // The host still routes VXLAN between other machines, even with the overlay's VNI.
+    let stranger = underlay.store.enter(|| UdpSocket::bind("192.168.56.6:4789").unwrap()).unwrap();
+    stranger.set_nonblocking(true).unwrap();
+    until!({
+        victim.inject(&containers[1], "172.20.0.2", "192.168.56.6", 9);
+        stranger.recv(&mut [0]).is_ok()
+    });
+
     // Routing can still be asymmetric.
     let other_way =
         format!("ip link add out up type veth peer name end; ip link set end up; ip route add {member} dev out");
