@@ -511,10 +511,18 @@ impl Kernel for Rtnl {
 
     fn configure_wireguard(&self, link: &WireguardLink, changes: &[plan::wireguard::Change]) -> Result<(), Error> {
         if link.userspace {
-            wireguard_go::set(&link.name, changes)
-        } else {
-            self.in_namespace_of(link, || wireguard::set(&link.name, changes))
+            return wireguard_go::set(&link.name, changes);
         }
+
+        self.in_namespace_of(link, || {
+            // Every new interface gets a key.
+            if changes.iter().any(|change| matches!(change, plan::wireguard::Change::SetPrivateKey(_)))
+                && let Err(error) = wireguard::delay_gro_flush(&link.name)
+            {
+                tracing::warn!(%error, "failed to set gro_flush_timeout, which speeds up encrypted overlays");
+            }
+            wireguard::set(&link.name, changes)
+        })
     }
 
     fn probe_wireguard(

@@ -15,9 +15,31 @@ use netlink_packet_wireguard::{
     WireguardCmd, WireguardMessage, WireguardPeer, WireguardPeerAttribute as PeerAttribute, WireguardPeerFlags,
 };
 use plan::wireguard::{Change, Device, PrivateKey, PublicKey};
+use rustix::fs::{Mode, OFlags};
+use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags};
 
 use super::socket::{NetlinkError, Socket};
 use crate::Error;
+
+/// How long a decrypted TCP segment may wait for the next one of its flow, in nanoseconds.
+const GRO_FLUSH_TIMEOUT: &[u8] = b"100000";
+
+/// Lets generic receive offload (GRO) merge the packets that an interface decrypts.
+///
+/// WireGuard finishes its poll as soon as the next packet is not decrypted yet, which flushes the previous ones. Each
+/// segment then passes the overlay on its own. A segment with the PSH flag, such as the end of a request, never waits.
+pub(super) fn delay_gro_flush(name: &LinkName) -> rustix::io::Result<()> {
+    // Only sysfs has the setting, and it shows the interfaces of the namespace that mounts it. This mount is never
+    // attached, so it ends with the descriptor.
+    let context = mount::fsopen("sysfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
+    mount::fsconfig_create(&context)?;
+    let root = mount::fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
+
+    let path = format!("class/net/{name}/gro_flush_timeout");
+    let file = rustix::fs::openat(&root, path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
+    rustix::io::write(&file, GRO_FLUSH_TIMEOUT)?;
+    Ok(())
+}
 
 /// Reads an interface's configuration.
 pub(super) fn get(name: &LinkName) -> Result<Device, Error> {
