@@ -195,8 +195,10 @@ fn decide(state: &State, invitation: &Invitation, application: &Application, now
         revoked: false,
     };
 
-    let Some(other) =
-        state.hosts().find(|other| ids_collide(other, &new) || other.name == new.name || other.key == new.key)
+    // The short ID must be unique, because it marks the host's endpoints.
+    let Some(other) = state
+        .hosts()
+        .find(|other| other.id.short() == new.id.short() || other.name == new.name || other.key == new.key)
     else {
         return Ok(new);
     };
@@ -205,7 +207,7 @@ fn decide(state: &State, invitation: &Invitation, application: &Application, now
     }
 
     let remove = format!("run `trunkline cluster remove --force {}` on {}", other.name, state.host.name);
-    let message = if ids_collide(other, &new) {
+    let message = if other.id.short() == new.id.short() {
         format!(
             "this host, or a clone of it, is already in the cluster as {}; hint: if it is not a clone, {remove}",
             other.name
@@ -215,12 +217,6 @@ fn decide(state: &State, invitation: &Invitation, application: &Application, now
         format!("the cluster already has a host named {}; hint: {hint}", other.name)
     };
     Err(Error::new(ErrorCode::HostExists, message))
-}
-
-/// Returns whether two IDs start with the same 32 bits, which identify the sender of a frame on an encrypted overlay.
-/// This also keeps the short ID unique, which marks a host's endpoints.
-fn ids_collide(a: &Enrollment, b: &Enrollment) -> bool {
-    a.id.as_str().get(..8) == b.id.as_str().get(..8)
 }
 
 /// Returns the members whose silence is the only reason that `invitation` is not for a client. They may just have been
@@ -285,7 +281,6 @@ mod tests {
         let first = application("a", 1);
         let used = token(1, NOW + 1);
         let fresh = token(2, NOW + 1);
-        let similar = HostId::from_entropy(std::array::from_fn(|index| u8::from(index < 4)));
         let at = |time| Application { time, ..application("b", 2) };
         for (case, removed, token, applicant, expected) in [
             ("new host", false, &fresh, at(NOW + MAX_CLOCK_SKEW), Ok(fresh.serial)),
@@ -307,7 +302,6 @@ mod tests {
             ("removed host, old token", true, &used, first.clone(), Err(InvalidToken)),
             ("removed host, new token", true, &fresh, first.clone(), Ok(fresh.serial)),
             ("same name", false, &fresh, application("a", 2), Err(HostExists)),
-            ("same first 32 bits", false, &fresh, Application { id: similar, ..at(NOW) }, Err(HostExists)),
             ("same ID", false, &fresh, application("b", 1), Err(HostExists)),
             ("name that injects a setting", false, &fresh, application("b\nETCD_X=", 2), Err(InvalidArgument)),
         ] {

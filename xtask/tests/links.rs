@@ -116,8 +116,9 @@ fn each_statement_about_outages_names_existing_tests() {
 #[test]
 fn each_security_promise_names_existing_tests_and_has_no_footnote() {
     let page = fs::read_to_string(repository().join("SECURITY.md")).unwrap();
-    let promises: Vec<&str> = page.split("\n  - ").filter(|item| item.starts_with("*Cannot*")).collect();
-    assert_eq!(promises.len(), page.matches("Cannot").count());
+    let section = page.split("\n## ").find(|section| section.starts_with("Promises")).unwrap();
+    let promises: Vec<&str> = section.split(". **").skip(1).collect();
+    assert_eq!(promises.len(), 4);
     assert_tested(&promises);
     for mark in ["¹", "[^"] {
         assert!(!page.contains(mark), "{mark}");

@@ -29,7 +29,8 @@ pub struct PeerTable {
     peers: BTreeMap<EndpointId, Peer>,
     by_address: BTreeMap<IpAddr, BTreeSet<(u64, EndpointId)>>,
     by_mac: BTreeMap<MacAddr, BTreeSet<(u64, EndpointId)>>,
-    by_vtep: BTreeMap<IpAddr, BTreeSet<EndpointId>>,
+    /// The number of peers behind each VTEP.
+    by_vtep: BTreeMap<IpAddr, usize>,
 }
 
 /// The neighbor and FDB keys affected by a change.
@@ -72,18 +73,6 @@ impl PeerTable {
         self.latest(self.by_mac.get(&mac)).map(|peer| peer.vtep)
     }
 
-    /// Iterates over the peers behind `vtep`.
-    pub fn behind(&self, vtep: IpAddr) -> impl Iterator<Item = &Peer> {
-        self.by_vtep.get(&vtep).into_iter().flatten().filter_map(|id| self.peers.get(id))
-    }
-
-    /// Returns the peers that have the MAC address or one of the IP addresses of `peer`.
-    pub fn overlapping(&self, peer: &Peer) -> Vec<&Peer> {
-        let by_address = peer.addresses.iter().filter_map(|address| self.by_address.get(address));
-        let holders: BTreeSet<_> = by_address.chain(self.by_mac.get(&peer.mac)).flatten().collect();
-        holders.into_iter().filter_map(|(_, id)| self.peers.get(id)).collect()
-    }
-
     /// Adds or updates a peer and returns the operations to apply to `link`.
     pub fn put(&mut self, link: &LinkName, id: &EndpointId, peer: Peer) -> Vec<PeerOp> {
         if self.peers.get(id) == Some(&peer) {
@@ -115,7 +104,7 @@ impl PeerTable {
                 self.by_address.entry(*address).or_default().insert((new.revision, id.clone()));
             }
             self.by_mac.entry(new.mac).or_default().insert((new.revision, id.clone()));
-            self.by_vtep.entry(new.vtep).or_default().insert(id.clone());
+            *self.by_vtep.entry(new.vtep).or_default() += 1;
             self.peers.insert(id.clone(), new);
         }
 
@@ -123,11 +112,12 @@ impl PeerTable {
     }
 
     fn unindex(&mut self, id: &EndpointId, peer: &Peer) {
-        if let Some(ids) = self.by_vtep.get_mut(&peer.vtep) {
-            ids.remove(id);
-            if ids.is_empty() {
-                self.by_vtep.remove(&peer.vtep);
-            }
+        if let Some(count) = self.by_vtep.get_mut(&peer.vtep)
+            && *count > 1
+        {
+            *count -= 1;
+        } else {
+            self.by_vtep.remove(&peer.vtep);
         }
 
         let key = (peer.revision, id.clone());

@@ -22,8 +22,6 @@ use crate::nftables::store::StoreFirewall;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
     Host,
-    /// The transit namespace of encrypted overlays.
-    Tunnel,
     Overlay(NetworkId),
     Endpoint(EndpointId),
     /// A container, for a table that its endpoints share.
@@ -36,7 +34,7 @@ impl Owner {
     /// Names the owner's `table` in a finding.
     fn describe(&self, table: &str) -> String {
         match self {
-            Self::Host | Self::Tunnel => table.to_owned(),
+            Self::Host => table.to_owned(),
             Self::Overlay(id) => format!("{table} of network {}", id.short()),
             Self::Endpoint(id) => format!("{table} of endpoint {}", id.short()),
             Self::Sandbox(id) | Self::Routing(id) => format!("{table} of namespace {}", id.inode),

@@ -73,6 +73,7 @@ const USERS: &[(Need, &[&str])] = &[
             "podman::",
             "policy_random::",
             "policy_sandbox::",
+            "promises::",
             "runtimes",
             "setup::",
             "vm::docker::",

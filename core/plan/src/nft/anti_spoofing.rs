@@ -7,7 +7,7 @@ use model::{Driver, FindingCode, MacAddr, Resolution, Settings};
 
 use super::element::Field;
 use super::text::{self, Raw};
-use super::{Element, Table, Text, element, senders};
+use super::{Element, Table, Text, element};
 use crate::Neighbor;
 use crate::floating::TUNNELED_ARP;
 
@@ -23,7 +23,7 @@ const ANONYMOUS: &str = "fe80::88b5";
 /// `neighbors`.
 ///
 /// Floating IPs work across hosts only if the table `can_rewrite` packets. The same goes for the protection of
-/// the neighbor entries of the `bridge` itself from other hosts, unless the overlay is encrypted.
+/// the neighbor entries of the `bridge` itself from other hosts.
 pub fn table(
     settings: &Settings,
     subnets: &[IpNet],
@@ -39,8 +39,6 @@ pub fn table(
     let rules = Text::new(include_str!("anti_spoofing.nft"))
         .with("internal", settings.internal.then(|| internal(settings, subnets)))
         .with("floating", has_proxy.then(|| Text::new(include_str!("floating.nft"))))
-        .with("senders", settings.encrypted.then(|| Text::new(include_str!("senders.nft"))))
-        .when("if_encrypted", settings.encrypted)
         .when("if_rewriting", can_rewrite)
         .with("drop_other_senders", drop_other_senders())
         .with("vxlan", crate::overlay::VXLAN)
@@ -104,9 +102,6 @@ pub fn elements(settings: &Settings, neighbors: impl Iterator<Item = Neighbor>) 
     let mut elements = Vec::new();
     for pair @ Neighbor { address, mac } in neighbors {
         elements.push(Element::pair(pair));
-        if settings.encrypted {
-            elements.extend(senders::local(pair));
-        }
         if address.is_ipv6() {
             elements.push(advertisement(pair));
         }

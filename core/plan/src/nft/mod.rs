@@ -16,7 +16,6 @@ pub mod multicast;
 pub mod policy;
 pub mod ports;
 pub mod replies;
-pub mod senders;
 pub mod store;
 mod text;
 pub mod vxlan;

@@ -59,6 +59,7 @@ mod policy_random;
 mod policy_sandbox;
 mod power_loss;
 mod probes;
+mod promises;
 mod rootless;
 mod run;
 mod runtimes;

@@ -15,8 +15,7 @@ use plan::overlay::neighbors;
 use crate::Error;
 use crate::context::Context;
 use crate::host::links;
-use crate::managers::overlay::tables::PeerTables;
-use crate::managers::overlay::{OverlayManager, OverlayNamespace, senders};
+use crate::managers::overlay::{OverlayManager, OverlayNamespace};
 use crate::nftables::Owner;
 
 impl OverlayManager {
@@ -28,9 +27,7 @@ impl OverlayManager {
         overlay: &OverlayNamespace,
     ) -> Result<(), Error> {
         let owner = Owner::Overlay(network.id.clone());
-        let peers = if network.settings.encrypted { Some(self.tables.lock()) } else { None };
-        let result =
-            cx.nftables.set_with(&owner, &overlay.netns(), NAME, || source_table(cx, network, peers.as_deref()));
+        let result = cx.nftables.set_with(&owner, &overlay.netns(), NAME, || source_table(cx, network));
         if let Err(error @ kernel::Error::NotStarted { .. }) = result {
             return Err(Error::kernel("protect network", &network.name)(error));
         }
@@ -79,15 +76,8 @@ impl OverlayManager {
 
 /// Fails unless the overlay's rules were installed, or can be installed now.
 pub(super) fn require_filters(cx: &Context, network: &Network) -> Result<(), Error> {
-    if network.settings.encrypted {
-        require_table(cx, network, &Owner::Tunnel, plan::nft::senders::NAME)?;
-    }
-    require_table(cx, network, &Owner::Overlay(network.id.clone()), NAME)
-}
-
-fn require_table(cx: &Context, network: &Network, owner: &Owner, name: &str) -> Result<(), Error> {
     // An empty update calls the kernel only after a failure.
-    match cx.nftables.update(owner, name, Vec::new(), Vec::new()) {
+    match cx.nftables.update(&Owner::Overlay(network.id.clone()), NAME, Vec::new(), Vec::new()) {
         Some(Err(error @ kernel::Error::Program { .. })) => {
             let message = format!(
                 "failed to protect network {}: {error}; hint: overlays need a kernel with CONFIG_NF_TABLES_BRIDGE, \
@@ -101,7 +91,7 @@ fn require_table(cx: &Context, network: &Network, owner: &Owner, name: &str) -> 
     }
 }
 
-fn source_table(cx: &Context, network: &Network, peers: Option<&PeerTables>) -> Table {
+fn source_table(cx: &Context, network: &Network) -> Table {
     let can_rewrite = cx.kernel.can_rewrite_packets();
     let registry = cx.registry.lock();
     // The caller's copy may predate an update.
@@ -110,11 +100,5 @@ fn source_table(cx: &Context, network: &Network, peers: Option<&PeerTables>) -> 
     let host = plan::overlay_access::neighbors(registry.host_addresses(&network.id));
     let bridge = plan::overlay::bridge_mac(&network);
     let subnets: Vec<IpNet> = network.subnets.iter().map(|subnet| subnet.prefix).collect();
-    let mut table = anti_spoofing::table(&network.settings, &subnets, bridge, endpoints.chain(host), can_rewrite);
-    drop(registry);
-
-    if let Some(peers) = peers {
-        table.elements.extend(senders::elements(peers, &network));
-    }
-    table
+    anti_spoofing::table(&network.settings, &subnets, bridge, endpoints.chain(host), can_rewrite)
 }

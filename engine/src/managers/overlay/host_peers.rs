@@ -39,27 +39,26 @@ impl OverlayManager {
     /// Adds, changes or removes the peer for `host`.
     fn update_host_peer(&self, tables: &mut PeerTables, registry: &Registry, network: &NetworkId, host: &HostId) {
         let Some(id) = overlay_hosts::peer_id(network, host) else { return };
-        if let Some(peer) = self.host_peer(registry, network, host) {
-            let has_failed = registry.hosts.get(host).is_some_and(|state| state.failed);
-            tables.submit_stored(network, &id, peer, has_failed);
-        } else if tables.owner(network, &id).is_some() {
-            tables.submit(PeerSource::Store, network, &id, None);
+        let peer = self.host_peer(registry, network, host);
+        if peer.is_some() || tables.peer(network, &id).is_some() {
+            tables.submit(PeerSource::Store, network, &id, peer);
         }
     }
 
     /// Adds the peer for `host` if it is missing.
     fn add_host_peer(&self, tables: &mut PeerTables, registry: &Registry, network: &NetworkId, host: &HostId) {
         let Some(id) = overlay_hosts::peer_id(network, host) else { return };
-        if tables.peer(network, &id).is_none() {
-            self.update_host_peer(tables, registry, network, host);
+        let peer = self.host_peer(registry, network, host);
+        if peer.is_some() && tables.peer(network, &id).is_none() {
+            tables.submit(PeerSource::Store, network, &id, peer);
         }
     }
 
-    /// Returns the peer for `host`, or `None` if it has no addresses on `network` or is unknown.
+    /// Returns the peer for `host`, or `None` if it has no addresses on `network`, or is unknown or has failed.
     fn host_peer(&self, registry: &Registry, network: &NetworkId, host: &HostId) -> Option<Peer> {
         let record = registry.overlay_hosts.get(network, host)?;
         let network = registry.networks.get(network).filter(|network| network.settings.driver.has_stored_peers())?;
-        let state = registry.hosts.get(host)?;
+        let state = registry.hosts.get(host).filter(|state| !state.failed)?;
 
         let peer = Peer {
             addresses: record.addresses.clone(),

@@ -17,7 +17,6 @@ pub(crate) mod observer;
 mod peer_queries;
 mod peer_view;
 mod peers;
-mod senders;
 mod tables;
 pub(crate) mod underlay;
 mod update;

@@ -151,9 +151,6 @@ impl OverlayManager {
         for (network, ops) in &pending {
             self.program_peers(cx, &mut tables, network, ops);
         }
-        for (network, changed) in tables.take_changed() {
-            self.update_senders(cx, &tables, &network, &changed);
-        }
         drop(tables);
 
         for network in pending.keys() {
@@ -194,10 +191,14 @@ impl OverlayManager {
         }
     }
 
-    /// Submits the peer for a remote endpoint, or suspends it if the endpoint's host has failed.
+    /// Submits the peer for a remote endpoint, or removes it if the endpoint's host has failed.
     fn submit_stored_peer(&self, tables: &mut PeerTables, registry: &Registry, endpoint: &Endpoint, revision: u64) {
         let Some(network) = registry.networks.get(&endpoint.network) else { return };
         if !network.settings.driver.has_stored_peers() {
+            return;
+        }
+        if registry.hosts.get(&endpoint.host).is_some_and(|host| host.failed) {
+            tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
             return;
         }
 
@@ -212,8 +213,7 @@ impl OverlayManager {
             .filter(|address| network.subnet_of(*address).is_some())
             .collect();
         let peer = with_link_local(network, Peer { addresses, mac, vtep, revision });
-        let has_failed = registry.hosts.get(&endpoint.host).is_some_and(|host| host.failed);
-        tables.submit_stored(&network.id, &endpoint.id, peer, has_failed);
+        tables.submit(PeerSource::Store, &network.id, &endpoint.id, Some(peer));
     }
 
     /// Submits the stored peers of `network` again, after an update of the settings that they depend on.

@@ -19,10 +19,6 @@ pub(crate) enum PeerSource {
 #[derive(Default)]
 pub(crate) struct PeerTables {
     peers: BTreeMap<NetworkId, PeerTable>,
-    /// The peers on failed hosts, which get no traffic but keep their addresses.
-    suspended: BTreeMap<NetworkId, PeerTable>,
-    /// The old and new versions of the peers that were submitted since [`Self::take_changed`].
-    changed: BTreeMap<NetworkId, Vec<Peer>>,
     sources: BTreeMap<(NetworkId, EndpointId), PeerSource>,
     pending: BTreeMap<NetworkId, Vec<PeerOp>>,
     pub(super) lazy: LazyEntries,
@@ -39,40 +35,9 @@ impl PeerTables {
         self.peers(network)?.get(id)
     }
 
-    /// Returns the tables of all peers that have addresses on `network`, including the suspended ones.
-    pub(super) fn owners(&self, network: &NetworkId) -> impl Iterator<Item = &PeerTable> + use<'_> {
-        self.peers.get(network).into_iter().chain(self.suspended.get(network))
-    }
-
-    /// Returns the peer of endpoint `id`, even if it is suspended.
-    pub(super) fn owner(&self, network: &NetworkId, id: &EndpointId) -> Option<&Peer> {
-        self.owners(network).find_map(|table| table.get(id))
-    }
-
-    /// Sets a peer from the store, and suspends it if its host `has_failed`.
-    pub(super) fn submit_stored(&mut self, network: &NetworkId, id: &EndpointId, peer: Peer, has_failed: bool) {
-        if !has_failed {
-            self.submit(PeerSource::Store, network, id, Some(peer));
-            return;
-        }
-
-        let Some(link) = vxlan() else { return };
-        self.submit(PeerSource::Store, network, id, None);
-        self.changed.entry(network.clone()).or_default().push(peer.clone());
-        self.suspended.entry(network.clone()).or_default().put(&link, id, peer);
-    }
-
     /// Sets the peer of endpoint `id`, or removes it if `peer` is `None`. The latest submission wins.
     pub(crate) fn submit(&mut self, source: PeerSource, network: &NetworkId, id: &EndpointId, peer: Option<Peer>) {
         let Some(link) = vxlan() else { return };
-        let previous = self.owner(network, id).cloned();
-        if previous != peer {
-            self.changed.entry(network.clone()).or_default().extend(previous.into_iter().chain(peer.clone()));
-        }
-        if let Some(table) = self.suspended.get_mut(network) {
-            table.remove(&link, id);
-        }
-
         let key = (network.clone(), id.clone());
         let ops = if let Some(peer) = peer {
             self.sources.insert(key, source);
@@ -94,13 +59,7 @@ impl PeerTables {
 
     pub(super) fn remove_network(&mut self, network: &NetworkId) {
         self.peers.remove(network);
-        self.suspended.remove(network);
         self.sources.retain(|(id, _), _| id != network);
-    }
-
-    /// Returns the old and new versions of the peers that have changed since the previous call.
-    pub(super) fn take_changed(&mut self) -> BTreeMap<NetworkId, Vec<Peer>> {
-        std::mem::take(&mut self.changed)
     }
 
     /// Returns the kernel updates accumulated since the previous call.

@@ -2,9 +2,7 @@
 
 use std::net::IpAddr;
 
-use kernel::Netns;
 use model::HostId;
-use plan::nft::senders;
 use plan::wireguard::{Device, PeerConfig, address, peer_changes};
 use store::EventKind;
 
@@ -15,7 +13,6 @@ use crate::machine::system;
 use crate::managers::wireguard::members::Members;
 use crate::managers::wireguard::record;
 use crate::managers::wireguard::record::HostRecord;
-use crate::nftables::Owner;
 use crate::registry::change::Change;
 use crate::registry::overlay_hosts;
 use crate::schema::{self, host_addresses, keys};
@@ -77,13 +74,6 @@ fn peer_config(cx: &Context, members: &Members, host: &HostId) -> Option<PeerCon
 /// Adds, updates and removes the peers that differ from the desired ones. Does nothing if there is no tunnel.
 pub(super) fn sync_peers(cx: &Context, members: &mut Members) -> Result<(), Error> {
     let Some(link) = &members.link else { return Ok(()) };
-
-    // A new peer needs its tag before its first packet. A failure must not keep a removed host connected.
-    let tags = senders::tag_table(members.peers().iter());
-    if let Err(error) = cx.nftables.set(&Owner::Tunnel, &Netns::Overlay(link.namespace.clone()), tags) {
-        tracing::warn!(%error, "failed to install the nftables rules that identify WireGuard peers; will retry");
-    }
-
     let device = cx.kernel.wireguard(link).map_err(Error::kernel("configure the peers of", &link.name))?;
     let changes = peer_drift(cx, members, &device);
     if !changes.is_empty() {

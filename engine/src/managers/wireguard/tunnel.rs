@@ -10,7 +10,6 @@ use crate::context::Context;
 use crate::host::namespaces;
 use crate::managers::wireguard::key::HostKey;
 use crate::managers::wireguard::{TunnelState, WireguardManager, peers};
-use crate::nftables::Owner;
 
 pub(super) const USERSPACE_WARNING: &str = "encrypted overlays use wireguard-go, which is much slower than the \
     kernel's WireGuard; hint: install the wireguard kernel module and reboot";
@@ -94,8 +93,6 @@ impl WireguardManager {
 
     fn converge_tunnel(&self, cx: &Context, state: &mut TunnelState) -> Result<(), Error> {
         let link = converge_link(cx)?;
-        cx.nftables.repair(&Owner::Tunnel);
-
         let failed = Error::kernel("configure", link.name.clone());
         let device = cx.kernel.wireguard(&link).map_err(&failed)?;
         let key = choose_key(cx, state.key.clone(), &device)?;
@@ -151,7 +148,6 @@ impl WireguardManager {
         state.key = None;
         state.is_ready = false;
         self.members.lock().forget_tunnel();
-        cx.nftables.forget(&Owner::Tunnel);
 
         let failed = Error::kernel("remove", "the WireGuard tunnel");
         cx.kernel.stop_wireguard_go(&link_name(cx)?).map_err(&failed)?;

@@ -111,7 +111,6 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(duplicates::duplicate_findings(&cx.registry.lock(), None));
 
     found.extend(table_findings(cx, &Owner::Host, "host", cx.this_host.name.as_str()));
-    found.extend(table_findings(cx, &Owner::Tunnel, "tunnel", cx.this_host.name.as_str()));
     found.extend(managers.findings(|manager| manager.check(cx))?);
     found.extend(claims::check_claims(cx, managers, claims)?);
     found.extend(unknown_links(cx)?);

@@ -1,4 +1,4 @@
-//! The guarantees in the "Managed clusters" section of `design/security.md`.
+//! The defenses in the "Managed clusters" section of `design/security.md`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

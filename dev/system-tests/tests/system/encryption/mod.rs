@@ -6,4 +6,3 @@ mod datapath;
 mod keys;
 mod managed;
 mod nat;
-pub(crate) mod senders;

@@ -2,7 +2,6 @@
 
 use testkit::until;
 
-use crate::encryption::senders::assert_forged_sources_are_dropped;
 use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
 use crate::fixtures::encrypted::{Encrypted, address, assert_only_wireguard};
 
@@ -13,6 +12,8 @@ fn kernel_module_carries_an_encrypted_overlay() {
     let wire = underlay.hosts[0].capture("eth0").unwrap();
     let mut net = Encrypted::on(Cluster::start_with(&underlay, &etcd, |_| "--advertise eth0".into()));
     assert!(net.transit(0, "ip -d link show type wireguard").contains("wg-"));
+    let timeout = "unshare -m sh -ec \"mount -t sysfs none /sys; cat /sys/class/net/$WG/gro_flush_timeout\"";
+    assert_eq!(net.transit(0, timeout), "100000");
     net.containers[0].run("ping", ["-c1", "-W60", "-Mdo", "-s1326", &address(1)]).unwrap();
 
     let stream = net.stream(0, 1);
@@ -30,9 +31,4 @@ fn kernel_module_carries_an_encrypted_overlay() {
     net.disconnect(1);
     until!(net.peer_keys(0).is_empty());
     until!(underlay.hosts[1].run("ss", ["-ulnH", "sport", "4799"]).unwrap().stdout.is_empty());
-}
-
-#[test]
-fn kernel_module_identifies_the_sending_host() {
-    assert_forged_sources_are_dropped();
 }
