@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::error::Error;
 use crate::progress::{self, phase};
 use crate::setup::cargo_tools::{DENY, MDBOOK};
-use crate::{cargo, deps, dist, process, web};
+use crate::{bpf, cargo, deps, dist, process, web};
 
 /// Runs every check and stops at the first failure.
 pub(crate) fn run() -> Result<(), Error> {
@@ -13,6 +13,7 @@ pub(crate) fn run() -> Result<(), Error> {
     deps::run()?;
     format(&["--check"])?;
     check_workflows()?;
+    phase("Comparing the BPF object", bpf::check)?;
     web::run_script("Checking the TypeScript", "lint")?;
     phase("Running clippy", clippy)?;
     let doc = ["doc", "--locked", "--no-deps", "--workspace"];

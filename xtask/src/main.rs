@@ -4,6 +4,7 @@
 mod apt;
 mod architecture;
 mod bench;
+mod bpf;
 mod cargo;
 mod deb;
 mod demo;
@@ -48,12 +49,14 @@ enum Command {
         /// The Git revision to upgrade from
         commit: String,
     },
-    /// Check formatting, clippy, TypeScript, documentation, licenses and crate layering
+    /// Check formatting, clippy, TypeScript, the BPF object, documentation, licenses and crate layering
     Lint,
     /// Check the crates and npm packages for security advisories
     Audit,
     /// Format the Rust code and its imports
     Fmt,
+    /// Compile the BPF filter into its committed object file
+    Bpf,
     /// Build the user guide into target/book
     Docs,
     /// Run a benchmark
@@ -88,6 +91,7 @@ fn main() -> ExitCode {
         Command::Lint => lint::run().map(|()| 0),
         Command::Audit => lint::audit().map(|()| 0),
         Command::Fmt => lint::format(&[]).map(|()| 0),
+        Command::Bpf => bpf::build().map(|()| 0),
         Command::Docs => lint::build_guide().map(|()| 0),
         Command::Bench(args) => bench::run(&args),
         Command::Vm(args) => vm::run(&args),

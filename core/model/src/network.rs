@@ -115,11 +115,6 @@ impl Settings {
         matches!(self.driver, Driver::Macvlan { .. }) && (self.guard || container.rootless)
     }
 
-    /// Returns whether the network must withstand a container that controls its own namespace.
-    pub fn distrusts(&self, endpoint: &crate::Endpoint) -> bool {
-        self.guards(&endpoint.container) || (self.driver.is_overlay() && endpoint.has_user_namespace())
-    }
-
     /// Returns whether the network's interfaces work with a guard, which needs to know their MAC addresses.
     pub fn supports_guard(&self) -> bool {
         use crate::MacvlanMode::{Bridge, Private, Vepa};

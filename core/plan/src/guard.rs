@@ -18,7 +18,7 @@ use crate::overlay::{BRIDGE, NetnsRef};
 /// The name of the macvlan interface in a guard.
 pub const UPLINK: &str = "uplink";
 /// The name of the veth peer. It is exact, so that a guard cannot get a second one.
-pub(crate) const PORT: &str = "port";
+const PORT: &str = "port";
 
 // Endpoint tags are odd, so these cannot be the port's.
 const BRIDGE_TAG: LinkTag = LinkTag(2);

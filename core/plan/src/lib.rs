@@ -5,7 +5,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod checksums;
 mod delta;
 pub mod dns;
 pub mod egress;
@@ -23,6 +22,7 @@ pub mod overlay_access;
 pub mod parent;
 mod peer;
 mod peer_table;
+pub mod port_filter;
 pub mod ports;
 mod readdress;
 pub mod replies;

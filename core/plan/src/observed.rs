@@ -87,11 +87,6 @@ impl LinkInfo {
         matches!(&self.kind, ObservedKind::Other(kind) if kind == crate::shaping::DEVICE_KIND)
     }
 
-    /// Returns whether the link is an ifb device or its marker. Packets return from them to where they were taken.
-    pub fn is_detour(&self) -> bool {
-        self.is_ifb() || (self.kind == ObservedKind::Bridge && self.name.starts_with(crate::shaping::MARKER_PREFIX))
-    }
-
     /// Returns whether the link is the host-access interface of a macvlan network.
     pub fn is_host_access(&self) -> bool {
         matches!(self.kind, ObservedKind::Macvlan(_)) && self.name.starts_with("tl-")

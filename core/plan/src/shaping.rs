@@ -9,13 +9,10 @@ use std::collections::BTreeMap;
 use model::{Endpoint, EndpointId, Limit, Network};
 
 use crate::LinkInfo;
-use crate::checksums::{self, Exemption};
+use crate::port_filter::Tag;
 
 /// The link kind of the devices that hold the queues.
 pub const DEVICE_KIND: &str = "ifb";
-
-/// The prefix of the bridge that leads to the device of a distrusted port. See `nft/checksums.nft`.
-pub const MARKER_PREFIX: &str = "tlmx-";
 
 /// The handle of the token bucket qdiscs, which identifies them as Trunkline's. `tc` shows it as `746c:`.
 pub const QDISC_HANDLE: u32 = 0x746c_0000;
@@ -35,9 +32,6 @@ const MAX_QUEUE: u64 = 16 << 20;
 
 /// The size of the largest segmentation offload packet with the headers of all its segments, in bytes.
 const MAX_GSO_BYTES: u64 = 72 * 1024;
-
-/// A limit that no link reaches, for a device that is needed only to complete checksums.
-const UNLIMITED: Limit = Limit { rate: 1_000_000_000_000, burst: None };
 
 /// The parameters of a token bucket qdisc.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +96,7 @@ impl Hook {
     /// Both directions.
     pub const BOTH: [Self; 2] = [Self::Receive, Self::Transmit];
 
-    pub(crate) fn device_prefix(self) -> &'static str {
+    fn device_prefix(self) -> &'static str {
         match self {
             Self::Receive => "tlrx-",
             Self::Transmit => "tltx-",
@@ -117,8 +111,7 @@ pub fn owner(endpoint: &EndpointId) -> &str {
 
 /// Returns the [`owner`] of the device called `name`, or `None` if no [`Shaper`] uses such a name.
 pub fn device_owner(name: &str) -> Option<&str> {
-    let prefixes = [Hook::Receive.device_prefix(), Hook::Transmit.device_prefix(), MARKER_PREFIX];
-    let owner = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix))?;
+    let owner = Hook::BOTH.iter().find_map(|hook| name.strip_prefix(hook.device_prefix()))?;
     let is_id = owner.len() == OWNER_DIGITS && owner.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_id.then_some(owner)
 }
@@ -126,7 +119,7 @@ pub fn device_owner(name: &str) -> Option<&str> {
 /// The desired limits of one endpoint in one namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shaper {
-    /// The endpoint, as returned by [`owner`].
+    /// The endpoint, as returned by [`owner`]. Empty if the shaper only serves to observe links.
     pub owner: String,
     /// The indexes of the links whose traffic is limited in sum.
     pub links: Vec<u32>,
@@ -138,12 +131,6 @@ pub struct Shaper {
     pub receive: Option<TokenBucket>,
     /// The limit on transmitted packets.
     pub transmit: Option<TokenBucket>,
-    /// Whether the device for received packets [completes their checksums](checksums).
-    pub completes_checksums: bool,
-    /// Whether received packets reach their device through a marker, so that the port can drop those that skip it.
-    pub has_marker: bool,
-    /// The device to observe instead of an endpoint's.
-    pub shared_device: Option<&'static str>,
 }
 
 /// The observed state of the links and devices that a [`Shaper`] names.
@@ -164,8 +151,8 @@ pub struct Queues {
     pub drops: u32,
     /// The redirecting filters with a priority of at least [`MIN_PRIORITY`].
     pub redirects: Vec<Redirect>,
-    /// The filter that lets large frames keep their offloads.
-    pub exemption: Option<Exemption>,
+    /// The version of the [port filter](crate::port_filter), if the link has it.
+    pub port_filter: Option<Tag>,
     /// The number of filters that are not in `redirects`.
     pub other_filters: usize,
     /// Whether the link's own checksum offload is off.
@@ -185,17 +172,13 @@ pub struct Redirect {
     pub target: u32,
 }
 
-/// An ifb device or a marker.
+/// An ifb device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Device {
     /// The interface index.
     pub index: u32,
     /// Whether the device is administratively up.
     pub up: bool,
-    /// The index of the bridge that the device is a port of.
-    pub master: Option<u32>,
-    /// Whether checksum offload is off.
-    pub completes_checksums: bool,
     /// The root qdisc, if it is a token bucket with [`QDISC_HANDLE`].
     pub root: Option<TokenBucket>,
     /// The number of packets that this token bucket has dropped.
@@ -209,19 +192,10 @@ pub enum Change {
     PutDevice {
         /// The device's name.
         name: String,
-        /// The root qdisc. A device without one is shared, and works on several CPUs at once.
-        bucket: Option<TokenBucket>,
-        /// Whether to turn off checksum offload.
-        completes_checksums: bool,
+        /// The root qdisc.
+        bucket: TokenBucket,
     },
-    /// Creates a marker unless it exists, connects it to its device and brings it up.
-    PutMarker {
-        /// The marker's name.
-        name: String,
-        /// The name of the device.
-        device: String,
-    },
-    /// Deletes a device or a marker.
+    /// Deletes a device.
     DeleteDevice(u32),
     /// Replaces a link's root qdisc.
     PutRoot(u32, TokenBucket),
@@ -240,10 +214,10 @@ pub enum Change {
     },
     /// Deletes a link's filter.
     DeleteRedirect(u32, Redirect),
-    /// Adds a link's exemption, and the `clsact` qdisc if the link has none.
-    AddExemption(u32, Exemption),
-    /// Deletes a link's exemption.
-    DeleteExemption(u32),
+    /// Adds the [port filter](crate::port_filter) to a link, or replaces it without missing a frame.
+    PutPortFilter(u32),
+    /// Removes the port filter from a link.
+    DeletePortFilter(u32),
     /// Deletes a link's `clsact` qdisc.
     DeleteHooks(u32),
     /// Turns off a link's checksum offload, and thus its segmentation offload.
@@ -254,7 +228,7 @@ impl Observed {
     /// Returns whether `filter` is a limit that leads to one of the devices, or to a deleted one.
     fn owns(&self, filter: &Redirect) -> bool {
         let has_target = self.devices.values().any(|device| device.index == filter.target);
-        filter.priority != checksums::PRIORITY && (filter.target == 0 || has_target)
+        filter.target == 0 || has_target
     }
 }
 
@@ -264,16 +238,12 @@ impl Shaper {
         // An update changes the limits before it raises the MTU of the links.
         let mtu = port.map(|port| port.mtu).max(network.settings.mtu).unwrap_or_default();
         let limits = endpoint.options.bandwidth.effective(network.settings.bandwidth);
-        let is_distrusted = network.settings.distrusts(endpoint);
-        let default_limit = is_distrusted.then_some(UNLIMITED);
 
         Self {
             owner: owner(&endpoint.id).to_owned(),
             links: port.map(|port| vec![port.index]).unwrap_or_default(),
-            receive: limits.egress.or(default_limit).map(|limit| TokenBucket::new(limit, mtu)),
+            receive: limits.egress.map(|limit| TokenBucket::new(limit, mtu)),
             transmit: limits.ingress.map(|limit| TokenBucket::new(limit, mtu)),
-            completes_checksums: true,
-            has_marker: is_distrusted,
             ..Self::default()
         }
     }
@@ -283,21 +253,9 @@ impl Shaper {
         format!("{}{}", hook.device_prefix(), self.owner)
     }
 
-    fn marker(&self) -> String {
-        format!("{MARKER_PREFIX}{}", self.owner)
-    }
-
     /// Returns the names of all devices that may exist.
     pub fn devices(&self) -> Vec<String> {
-        match self.shared_device {
-            Some(name) => vec![name.into()],
-            None => vec![self.device(Hook::Receive), self.device(Hook::Transmit), self.marker()],
-        }
-    }
-
-    /// Returns the name of the link that the filters for `hook` lead to.
-    fn target(&self, hook: Hook) -> String {
-        if hook == Hook::Receive && self.has_marker { self.marker() } else { self.device(hook) }
+        if self.owner.is_empty() { Vec::new() } else { Hook::BOTH.map(|hook| self.device(hook)).into() }
     }
 
     /// Returns the root qdisc of the only link. It needs no device, and makes local sockets wait instead of dropping.
@@ -338,27 +296,12 @@ impl Shaper {
             let name = self.device(hook);
             let device = observed.devices.get(&name);
             if let Some(bucket) = self.redirected(hook) {
-                let completes_checksums = self.completes_checksums && hook == Hook::Receive;
-                let is_current = device.is_some_and(|device| {
-                    device.up && bucket.matches(device.root) && (device.completes_checksums || !completes_checksums)
-                });
-                if !is_current {
-                    changes.push(Change::PutDevice { name, bucket: Some(bucket), completes_checksums });
+                if !device.is_some_and(|device| device.up && bucket.matches(device.root)) {
+                    changes.push(Change::PutDevice { name, bucket });
                 }
             } else if let Some(device) = device {
                 removals.push(Change::DeleteDevice(device.index));
             }
-        }
-
-        let marker = observed.devices.get(&self.marker());
-        if self.has_marker && self.redirected(Hook::Receive).is_some() {
-            let device = self.device(Hook::Receive);
-            let master = observed.devices.get(&device).and_then(|device| device.master);
-            if !marker.is_some_and(|marker| marker.up && master == Some(marker.index)) {
-                changes.push(Change::PutMarker { name: self.marker(), device });
-            }
-        } else if let Some(marker) = marker {
-            removals.push(Change::DeleteDevice(marker.index));
         }
 
         for (link, queues) in &observed.links {
@@ -378,7 +321,7 @@ impl Shaper {
             for hook in Hook::BOTH {
                 let Some(bucket) = self.redirected(hook) else { continue };
                 let priority = bucket.priority(hook);
-                let device = self.target(hook);
+                let device = self.device(hook);
                 let target = observed.devices.get(&device).map(|device| device.index);
                 let current = stale
                     .iter()

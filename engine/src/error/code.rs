@@ -92,7 +92,7 @@ pub(super) fn kernel_error_code(error: &kernel::Error) -> ErrorCode {
         Step { error, .. } => kernel_error_code(error),
         Rejected { .. } if error.is_limit() => ErrorCode::LimitExceeded,
         MissingModule { .. } | MissingTrafficControl { .. } => ErrorCode::KernelModuleMissing,
-        NoIpv6 { .. } => ErrorCode::Unsupported,
+        NoIpv6 { .. } | NoPortFilter { .. } => ErrorCode::Unsupported,
         NamespaceGone { .. } | NotANamespace { .. } => ErrorCode::NamespaceNotFound,
         NoLink { .. } => ErrorCode::InterfaceNotFound,
         Foreign { .. } => ErrorCode::InterfaceConflict,

@@ -12,7 +12,7 @@ use plan::LinkPlan;
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
-use crate::host::{checksums, guard, links};
+use crate::host::{guard, links, port_filter};
 use crate::managers::Manager;
 use crate::managers::dns::Leases;
 use crate::messages::findings;
@@ -54,7 +54,7 @@ impl GuardManager {
             return Ok(());
         }
 
-        checksums::protect_port(cx, &netns, network, endpoint, &port)?;
+        port_filter::protect_port(cx, &netns, endpoint, &port)?;
         links::converge_port(cx, &netns, &port)
     }
 }

@@ -6,7 +6,6 @@
 pub(crate) mod alarms;
 pub(crate) mod bandwidth;
 pub(crate) mod bonds;
-mod checksums;
 pub(crate) mod dhcp;
 pub(crate) mod dns;
 pub(crate) mod egress;
@@ -18,6 +17,7 @@ pub(crate) mod multicast;
 pub(crate) mod overlay;
 pub(crate) mod overlay_access;
 pub(crate) mod policy;
+mod port_filter;
 pub(crate) mod ports;
 pub(crate) mod probe;
 pub(crate) mod route_export;

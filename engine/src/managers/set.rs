@@ -11,7 +11,6 @@ use crate::context::Context;
 use crate::managers::alarms::AlarmManager;
 use crate::managers::bandwidth::BandwidthManager;
 use crate::managers::bonds::BondManager;
-use crate::managers::checksums::ChecksumManager;
 use crate::managers::dhcp::{DhcpManager, keys};
 use crate::managers::dns::DnsManager;
 use crate::managers::egress::{EgressManager, subnets};
@@ -23,6 +22,7 @@ use crate::managers::multicast::MulticastManager;
 use crate::managers::overlay::OverlayManager;
 use crate::managers::overlay_access::OverlayAccessManager;
 use crate::managers::policy::{PolicyManager, record};
+use crate::managers::port_filter::PortFilterManager;
 use crate::managers::ports::PortManager;
 use crate::managers::probe::ProbeManager;
 use crate::managers::route_export::RouteExportManager;
@@ -80,6 +80,7 @@ impl Managers {
             probe.clone(),
             dns.clone(),
             host_access.clone(),
+            Arc::new(PortFilterManager::new(Arc::clone(&overlay))),
             // The policies of a guarded endpoint are in its guard.
             guard.clone(),
             // An encrypted overlay needs the tunnel's namespace.
@@ -95,7 +96,6 @@ impl Managers {
             overlay_access.clone(),
             floating.clone(),
             bandwidth.clone(),
-            Arc::new(ChecksumManager::new(Arc::clone(&overlay))),
             Arc::new(RouteExportManager::default()),
             Arc::new(BondManager),
             stats.clone(),

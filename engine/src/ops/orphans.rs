@@ -304,7 +304,7 @@ mod tests {
         assert_ne!(second.ep_iface.addr, endpoint.ep_iface.addr);
         assert_eq!(published(&host), ports);
         host.detach(&second);
-        assert_eq!((host.namespaces(), host.created_links().len()), (1, 3));
+        assert_eq!((host.namespaces(), host.created_links().len()), (1, 2));
         let now = host.kernel.observe(&kernel::Netns::Host, Some(&[plan::overlay::GATEWAY_TAG])).unwrap();
         assert_eq!(now, before);
 

@@ -34,7 +34,7 @@ fn overlay_peers_are_programmed_before_any_traffic() {
     for host in [a, b] {
         let links = overlay_links(host, "demonet");
         let names: Vec<_> = links.iter().map(|l| l.info.name.as_str()).collect();
-        assert_eq!(names, ["lo", "br0", "vxlan0", "veth0", "tlcx-shared"], "{}", host.name);
+        assert_eq!(names, ["lo", "br0", "vxlan0", "veth0"], "{}", host.name);
         let ObservedKind::Vxlan(vxlan) = &links[2].info.kind else { panic!("{:?}", links[2]) };
         assert_eq!((vxlan.vni.to_string().as_str(), vxlan.port, vxlan.local), ("256", 4789, Some(host.vtep)));
         assert!(vxlan.proxy);
@@ -98,7 +98,7 @@ fn egress_exists_only_while_non_internal_overlay_has_endpoints() {
     a.attach("open", "c0").unwrap();
     a.attach("open", "c2").unwrap();
     assert_eq!(a.links_in("c0"), ["eth0", "eth1"]);
-    assert_eq!(a.host_links(), ["eth0", "lo", "tl-gw0", "tl-gw1", "tlcx-shared", "trunkline-gw"]);
+    assert_eq!(a.host_links(), ["eth0", "lo", "tl-gw0", "tl-gw1", "trunkline-gw"]);
     let rules = a.kernel.host_rules("trunkline-egress").unwrap();
     // All well-known store ports are blocked, not only the one that this host uses.
     assert!([2379, 2380, 8500].iter().all(|port| rules.contains(&format!("172.31.5.5 . {port}"))), "{rules}");
@@ -106,7 +106,7 @@ fn egress_exists_only_while_non_internal_overlay_has_endpoints() {
     // A manually deleted egress bridge is re-created with its ports.
     a.kernel.remove_host_link("trunkline-gw");
     until("egress is repaired", || {
-        a.host_links() == ["eth0", "lo", "tl-gw0", "tl-gw1", "tlcx-shared", "trunkline-gw"] && a.findings().is_empty()
+        a.host_links() == ["eth0", "lo", "tl-gw0", "tl-gw1", "trunkline-gw"] && a.findings().is_empty()
     });
     // Manual changes to the egress links are reverted too.
     a.kernel.flush_host_addresses("trunkline-gw");

@@ -194,7 +194,7 @@ fn overlay_follows_gateway_and_mtu() {
     let path = fixture.engine.network("n").unwrap().netns.unwrap();
     let overlay = Netns::Overlay(SandboxPath { id: fixture.kernel().namespace(&path).unwrap(), path });
     let mut links = fixture.kernel().observe(&overlay, None).unwrap();
-    links.retain(|link| link.info.name != "lo" && link.info.name != "tlcx-shared");
+    links.retain(|link| link.info.name != "lo");
     assert_eq!(links.iter().map(|link| link.info.mtu).collect::<Vec<_>>(), [1300; 3]);
     let bridge = links.iter().find(|link| link.info.name == "br0").unwrap();
     assert_eq!(bridge.addresses, ["10.1.0.254/24".parse().unwrap()]);

@@ -39,6 +39,15 @@ pub enum Error {
         /// The kernel modules that the operation needs, separated by spaces.
         modules: &'static str,
     },
+    /// The kernel does not run the port filter.
+    #[error(
+        "failed to load the BPF filter that guards and rootless containers need: {reason}; hint: run Trunkline on a \
+         physical or virtual machine whose kernel allows BPF, and restart it after any change"
+    )]
+    NoPortFilter {
+        /// The cause.
+        reason: String,
+    },
     /// IPv6 was disabled at boot for all namespaces.
     #[error(
         "{op}: IPv6 is disabled on the kernel command line (ipv6.disable=1); hint: use a network without IPv6 subnets"

@@ -230,6 +230,10 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.can_rewrite_packets()
     }
 
+    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error> {
+        self.inner.port_filter()
+    }
+
     fn has_wireguard_go(&self) -> bool {
         self.inner.has_wireguard_go()
     }

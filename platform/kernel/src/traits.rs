@@ -265,6 +265,11 @@ pub trait Kernel: Send + Sync {
     /// Returns whether nftables rules may change packet headers, which recent kernels forbid in a user namespace.
     fn can_rewrite_packets(&self) -> bool;
 
+    /// Returns the version of the [port filter](plan::port_filter) that [`Kernel::shape`] attaches.
+    ///
+    /// The first call loads the program, and tests it with honest and forged frames. Later calls repeat its result.
+    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error>;
+
     /// Returns whether wireguard-go is installed.
     fn has_wireguard_go(&self) -> bool;
 

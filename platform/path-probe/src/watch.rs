@@ -161,8 +161,8 @@ impl Subject {
 
     fn collect(&self, space: &Space, namespace: &Namespace, recording: Recording) -> io::Result<State> {
         let mut sightings: Vec<Sighting> = recording.taps.iter().flat_map(|tap| distinct(tap.read())).collect();
-        // An ifb device and its marker return the packets of other interfaces, so they are not steps of the path.
-        sightings.retain(|seen| !is_detour(&recording.links, seen.link));
+        // An ifb device returns the packets of other interfaces, so it is not a step of the path.
+        sightings.retain(|seen| !is_ifb(&recording.links, seen.link));
 
         let mut drops = procfs::drop_counters();
         for (name, value) in &mut drops {
@@ -222,8 +222,8 @@ fn direction(traced: firewall_trace::Direction) -> Direction {
     if traced == firewall_trace::Direction::Request { Direction::Request } else { Direction::Reply }
 }
 
-fn is_detour(links: &[Link], index: u32) -> bool {
-    links.iter().any(|link| link.index == index && (link.kind == "ifb" || link.name.starts_with("tlmx-")))
+fn is_ifb(links: &[Link], index: u32) -> bool {
+    links.iter().any(|link| link.index == index && link.kind == "ifb")
 }
 
 /// Returns whether `link` is a bridge port that leads to no watched namespace and did not carry the request.

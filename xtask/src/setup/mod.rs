@@ -23,6 +23,7 @@ pub(crate) fn everything() -> Result<(), Error> {
         .try_for_each(Need::install)?;
     vm::KERNELS.into_iter().try_for_each(vm::install)?;
     rootfs::for_benchmark()?;
+    packages::install(&[crate::bpf::PACKAGES])?;
     [cargo_tools::NEXTEST, cargo_tools::DENY, cargo_tools::MDBOOK].iter().try_for_each(|tool| tool.install().map(drop))
 }
 

@@ -34,7 +34,7 @@ const SLOW_IN_VM: &str = "test(/^vm::(crash|demo|docker|encryption|engine_faults
     | test(/^vm::rootless::guard_/)";
 
 /// The tests that run on the oldest kernel, which lacks some features that the others need.
-const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::)/)";
+const BASIC_IN_VM: &str = "test(/^vm::(macvlan::|trunk::|ipvlan::l[23]_|encryption::|policy::checksum_)/)";
 
 /// How a suite is executed.
 pub(super) enum Kind {

@@ -7,7 +7,7 @@ use model::{Driver, FindingCode, MacAddr, Resolution, Settings};
 
 use super::element::Field;
 use super::text::{self, Raw};
-use super::{Element, Table, Text, element};
+use super::{Abilities, Element, Table, Text, element};
 use crate::Neighbor;
 use crate::floating::TUNNELED_ARP;
 
@@ -22,14 +22,14 @@ const ANONYMOUS: &str = "fe80::88b5";
 /// Builds the table for the namespace of an overlay with `subnets`, whose local ports have the address pairs
 /// `neighbors`.
 ///
-/// Floating IPs work across hosts only if the table `can_rewrite` packets. The same goes for the protection of
+/// Floating IPs work across hosts only if the table can rewrite packets. The same goes for the protection of
 /// the neighbor entries of the `bridge` itself from other hosts.
 pub fn table(
     settings: &Settings,
     subnets: &[IpNet],
     bridge: MacAddr,
     neighbors: impl Iterator<Item = Neighbor>,
-    can_rewrite: bool,
+    abilities: Abilities,
 ) -> Table {
     let floating = &settings.floating_ips;
     let (floating4, floating6): (Vec<IpAddr>, Vec<IpAddr>) = floating.iter().partition(|address| address.is_ipv4());
@@ -39,7 +39,9 @@ pub fn table(
     let rules = Text::new(include_str!("anti_spoofing.nft"))
         .with("internal", settings.internal.then(|| internal(settings, subnets)))
         .with("floating", has_proxy.then(|| Text::new(include_str!("floating.nft"))))
-        .when("if_rewriting", can_rewrite)
+        .when("if_rewriting", abilities.can_rewrite)
+        .when("if_filtered", abilities.has_port_filter)
+        .with("checked", crate::port_filter::MARK)
         .with("drop_other_senders", drop_other_senders())
         .with("vxlan", crate::overlay::VXLAN)
         .with("bridge", Raw(bridge.0.to_vec()))

@@ -6,10 +6,9 @@ use model::{Endpoint, FindingCode, Settings};
 
 use super::element::Field;
 use super::text::Raw;
-use super::{Element, Table, Text, checksums, element};
+use super::{Element, Table, Text, element};
 use crate::guard::UPLINK;
-use crate::shaping::Hook;
-use crate::{guard, overlay};
+use crate::{guard, overlay, port_filter};
 
 /// The table's name.
 pub const NAME: &str = "trunkline-guard";
@@ -19,8 +18,7 @@ pub fn table(settings: &Settings, endpoint: &Endpoint, leased: Option<IpAddr>) -
     let interface = &endpoint.ep_iface;
     let floating = if endpoint.container.rootless { &[] } else { &settings.floating_ips[..] };
     let rules = Text::new(include_str!("guard.nft"))
-        .with("checksums", checksums::chains("iifname"))
-        .with("device_prefix", Hook::Receive.device_prefix())
+        .with("checked", port_filter::MARK)
         .with("uplink", UPLINK)
         .with("mac", interface.mac)
         .with("interface_id", guard::interface_id(endpoint).map(|id| Raw(id.to_be_bytes().into())))
@@ -37,7 +35,7 @@ pub fn table(settings: &Settings, endpoint: &Endpoint, leased: Option<IpAddr>) -
     }
     addresses.extend_from_slice(floating);
 
-    let elements = elements(addresses).into_iter().chain([checksums::named_port(guard::PORT)]).collect();
+    let elements = elements(addresses).into_iter().collect();
     Table { elements, ..Table::new(Text::new(NAME), FindingCode::GuardDrift, rules) }
 }
 

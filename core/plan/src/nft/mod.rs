@@ -4,7 +4,6 @@
 //! `nft` process, so whatever changes with an ordinary attach is an [`Element`] of a set, which netlink can change.
 
 pub mod anti_spoofing;
-pub mod checksums;
 pub mod docker_dns;
 pub mod egress;
 mod element;
@@ -74,6 +73,15 @@ impl Gate {
     /// The mark of a frame that goes to a container, in which the lowest bit is ignored. A frame for the host instead
     /// has it at the start of its destination MAC address, because a mark would affect routing.
     pub const STAMP: u32 = u32::from_be_bytes(*b"trnk");
+}
+
+/// The kernel features that an unprivileged LXC container can lack, and to which the rules adapt.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Abilities {
+    /// Whether rules may change packet headers.
+    pub can_rewrite: bool,
+    /// Whether the containers' ports have the [port filter](crate::port_filter), so that rules can require its mark.
+    pub has_port_filter: bool,
 }
 
 /// The kernel's state of a [`Table`].

@@ -41,11 +41,7 @@ pub fn table(mode: MulticastMode) -> Table {
         .with("old_reports", "131");
 
     let rules = Text::from_iter([igmp, mld]).when("if_mdb", mode == MulticastMode::Mdb);
-    Table::new(
-        Text::new(NAME),
-        FindingCode::OverlayFilterMissing,
-        rules.with("device_prefix", crate::shaping::Hook::Receive.device_prefix()).with("vxlan", crate::overlay::VXLAN),
-    )
+    Table::new(Text::new(NAME), FindingCode::OverlayFilterMissing, rules.with("vxlan", crate::overlay::VXLAN))
 }
 
 /// Returns the template for addresses of `bits` bits. `local_record` has the length and the value of the bits that

@@ -43,7 +43,7 @@ fn second_link_moves_the_limit_from_the_root_qdisc_to_a_device() {
         priority: limit.priority(Hook::Transmit),
         device: device.clone(),
     };
-    let put = Change::PutDevice { name: device.clone(), bucket: Some(limit), completes_checksums: false };
+    let put = Change::PutDevice { name: device.clone(), bucket: limit };
     let expected = [put, redirect(2), Change::DeleteRoot(2), redirect(3)];
     assert_eq!(shaper(&[2, 3]).delta(&observed), expected);
     assert_eq!(device_owner(&device), Some("0123456789"));

@@ -429,6 +429,8 @@ fn service_unit_restricts_privileges() {
     fixture.ok("trunkline network create -d overlay --subnet 10.7.0.0/24 ov");
     fixture.ok("trunkline run -d --name a --net ov -- sleep 100000");
     fixture.ok("trunkline run --rm --net ov -- ping -c 1 10.7.0.2");
+    let filters = fixture.ok("tc filter show dev tl-gw0 ingress");
+    assert!(filters.contains(" trunkline "), "{filters}");
     fixture.lan();
     fixture.ok("ip netns add blue && trunkline network connect mcv /run/netns/blue");
     fixture.ok("ip netns exec blue ping -c 1 192.168.1.20");

@@ -11,7 +11,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::sandbox;
 use crate::host::sandbox::SandboxLinks;
-use crate::managers::bandwidth::{BandwidthManager, needs_shapers};
+use crate::managers::bandwidth::{BandwidthManager, has_limits};
 use crate::managers::{Manager, Repair, SandboxNeed};
 use crate::messages::findings;
 use crate::messages::findings::AUTO_REPAIR_HINT;
@@ -24,7 +24,7 @@ impl Manager for BandwidthManager {
 
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         // A Docker container's limits are applied too late to keep it from starting.
-        if needs_shapers(network, endpoint) && !self.is_supported.load(Relaxed) {
+        if has_limits(network, endpoint) && !self.is_supported.load(Relaxed) {
             let failed = Error::kernel("set up traffic control for container", endpoint.display_name());
             cx.kernel.supports(DEVICE_KIND).map_err(failed)?;
             self.is_supported.store(true, Relaxed);

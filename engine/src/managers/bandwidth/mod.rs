@@ -41,13 +41,12 @@ impl BandwidthManager {
 
     /// Returns whether the endpoint needs objects in the kernel, or may still have those of earlier limits.
     fn is_shaped(&self, network: &Network, endpoint: &Endpoint) -> bool {
-        needs_shapers(network, endpoint) || self.shaped.lock().contains(&endpoint.id)
+        has_limits(network, endpoint) || self.shaped.lock().contains(&endpoint.id)
     }
 }
 
-/// Returns whether the endpoint has limits, or needs devices of its own to [complete checksums](plan::checksums).
-fn needs_shapers(network: &Network, endpoint: &Endpoint) -> bool {
-    !limits(network, endpoint).is_empty() || network.settings.distrusts(endpoint)
+fn has_limits(network: &Network, endpoint: &Endpoint) -> bool {
+    !limits(network, endpoint).is_empty()
 }
 
 fn limits(network: &Network, endpoint: &Endpoint) -> Bandwidth {

@@ -13,7 +13,7 @@ use crate::Error;
 use crate::context::Context;
 use crate::host::sandbox::SandboxLinks;
 use crate::host::{guard, netns};
-use crate::managers::bandwidth::{BandwidthManager, limits, needs_shapers};
+use crate::managers::bandwidth::{BandwidthManager, has_limits, limits};
 
 impl BandwidthManager {
     /// Returns the shapers of an endpoint in each namespace. Those without links or limits remove what is left there.
@@ -64,7 +64,7 @@ impl BandwidthManager {
         let shapers = self.desired_shapers(cx, network, endpoint, links).map_err(&failed)?;
         apply(cx, &shapers).map_err(&failed)?;
 
-        if !needs_shapers(network, endpoint) {
+        if !has_limits(network, endpoint) {
             self.shaped.lock().remove(&endpoint.id);
         }
         Ok(())

@@ -44,7 +44,7 @@ fn collect_in(cx: &Context, netns: &Netns, dry_run: bool, findings: &mut Vec<Fin
         _ => cx.kernel.observe(netns, None)?.into_iter().map(|link| link.info).collect(),
     };
     let mut owners: BTreeSet<&str> =
-        links.iter().filter(|link| link.is_detour()).filter_map(|link| device_owner(&link.name)).collect();
+        links.iter().filter(|link| link.is_ifb()).filter_map(|link| device_owner(&link.name)).collect();
     for endpoint in cx.registry.lock().endpoints.values() {
         owners.remove(owner(&endpoint.id));
     }
@@ -57,7 +57,7 @@ fn collect_in(cx: &Context, netns: &Netns, dry_run: bool, findings: &mut Vec<Fin
         for (name, device) in &observed.devices {
             // A container whose record was lost keeps its limits for as long as it runs.
             let mut filters = observed.links.values().flat_map(|queues| &queues.redirects);
-            let is_used = filters.any(|filter| filter.target == device.master.unwrap_or(device.index));
+            let is_used = filters.any(|filter| filter.target == device.index);
             if !is_used {
                 findings.push(Finding::new(FindingCode::OrphanedInterface, "link", name, "unused ifb interface"));
             }

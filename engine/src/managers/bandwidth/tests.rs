@@ -63,7 +63,7 @@ fn deleted_filters_are_reported_and_restored() {
         host.kernel.shape(&netns, &[Change::DeleteHooks(links[0].info.index)]).unwrap();
         let mut expected = vec![FindingCode::BandwidthLimitDrift];
         if netns == Netns::Host {
-            expected.push(FindingCode::OverlayFilterMissing);
+            expected.insert(0, FindingCode::OverlayFilterMissing);
         }
         assert_eq!(findings(&host), expected);
         reconcile_all(&host.engine.cx, &host.engine.managers);

@@ -11,7 +11,6 @@ use plan::{ObservedLink, Route};
 use crate::Error;
 use crate::concurrency::locks::{Lock, LockGuard};
 use crate::context::Context;
-use crate::host::checksums;
 use crate::managers::egress::{EgressManager, published_ports, update};
 use crate::nftables::Owner;
 use crate::registry::Registry;
@@ -90,13 +89,12 @@ impl EgressManager {
         }
 
         let failed = Error::kernel("remove", "the egress bridge");
-        checksums::remove_device(cx, plan::checksums::DEVICE).map_err(&failed)?;
-        checksums::declare_distrusted_ports(cx, &Owner::Host, &Netns::Host).map_err(&failed)?;
         cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]).map_err(&failed)?;
 
         // Disable forwarding before removing the rules that restrict it.
         cx.kernel.set_forwarding(&[]).map_err(&failed)?;
-        let table = plan::nft::egress::table(&EgressRules::default(), &HostForwarding::default());
+        let has_port_filter = false;
+        let table = plan::nft::egress::table(&EgressRules::default(), &HostForwarding::default(), has_port_filter);
         cx.nftables.set(&Owner::Host, &Netns::Host, table.unneeded()).map_err(&failed)?;
 
         if existed {

@@ -7,7 +7,7 @@ use plan::Op;
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::EXISTS;
-use crate::host::{addresses, checksums, netns};
+use crate::host::{addresses, netns, port_filter};
 use crate::managers::egress::{EgressManager, bridge};
 
 /// Minimum MTU for IPv6, in bytes (RFC 8200 section 5).
@@ -49,7 +49,7 @@ impl EgressManager {
             self.links.lock().insert(endpoint.id.clone(), link);
         }
 
-        checksums::protect_port(cx, &Netns::Host, network, endpoint, &port).map_err(&failed)?;
+        port_filter::protect_port(cx, &Netns::Host, endpoint, &port).map_err(&failed)?;
         // If the veth pair was just created, its bridge port has no configuration to read.
         let observed_port =
             if observed.is_some() { cx.kernel.observe_port(&Netns::Host, &port).map_err(&failed)? } else { None };

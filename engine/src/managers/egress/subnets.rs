@@ -195,7 +195,7 @@ mod tests {
         let host = TestHost::new();
         let network = host.network("overlay", "n", &[]);
         let endpoint = host.attach(&network, "a");
-        assert_eq!((host.created_links().len(), host.kernel.host_rules("trunkline-egress").is_some()), (3, true));
+        assert_eq!((host.created_links().len(), host.kernel.host_rules("trunkline-egress").is_some()), (2, true));
         host.detach(&endpoint);
         for force in [false, true] {
             host.engine.managers.egress.ensure_bridge(&host.engine.cx, force).unwrap();

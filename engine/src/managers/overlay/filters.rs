@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use ipnet::IpNet;
 use model::{Endpoint, ErrorCode, Network};
 use plan::Neighbor;
-use plan::nft::Table;
 use plan::nft::anti_spoofing::{self, NAME};
+use plan::nft::{Abilities, Table};
 use plan::overlay::neighbors;
 
 use crate::Error;
@@ -92,7 +92,8 @@ pub(super) fn require_filters(cx: &Context, network: &Network) -> Result<(), Err
 }
 
 fn source_table(cx: &Context, network: &Network) -> Table {
-    let can_rewrite = cx.kernel.can_rewrite_packets();
+    let abilities =
+        Abilities { can_rewrite: cx.kernel.can_rewrite_packets(), has_port_filter: cx.kernel.port_filter().is_ok() };
     let registry = cx.registry.lock();
     // The caller's copy may predate an update.
     let network = registry.networks.get(&network.id).unwrap_or(network).clone();
@@ -100,5 +101,5 @@ fn source_table(cx: &Context, network: &Network) -> Table {
     let host = plan::overlay_access::neighbors(registry.host_addresses(&network.id));
     let bridge = plan::overlay::bridge_mac(&network);
     let subnets: Vec<IpNet> = network.subnets.iter().map(|subnet| subnet.prefix).collect();
-    anti_spoofing::table(&network.settings, &subnets, bridge, endpoints.chain(host), can_rewrite)
+    anti_spoofing::table(&network.settings, &subnets, bridge, endpoints.chain(host), abilities)
 }

@@ -9,7 +9,7 @@ use plan::{LinkPlan, LinkTag, Op};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::{checksums, guard, netns};
+use crate::host::{guard, netns, port_filter};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace, filters};
 
 impl OverlayManager {
@@ -105,7 +105,7 @@ impl OverlayManager {
 
         claimed()?;
         if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
-            checksums::protect_port(cx, &overlay_ns.netns(), network, endpoint, &port).map_err(&failed)?;
+            port_filter::protect_port(cx, &overlay_ns.netns(), endpoint, &port).map_err(&failed)?;
             let ops = plan::delta(&port, None);
             cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(&failed)?;
         }
@@ -122,14 +122,12 @@ impl OverlayManager {
 
         let failed = Error::kernel("repair the bridge port of container", endpoint.display_name());
         let netns = overlay_ns.netns();
-        checksums::protect_port(cx, &netns, network, endpoint, &port).map_err(&failed)?;
+        port_filter::protect_port(cx, &netns, endpoint, &port).map_err(&failed)?;
 
         let Some(observed) = cx.kernel.observe_port(&netns, &port).map_err(&failed)? else { return Ok(()) };
         let ops = plan::delta(&port, Some(&observed));
         if !ops.is_empty() {
             cx.kernel.apply(&netns, port.link.tag, &ops).map_err(&failed)?;
-            // The filters can follow a lower MTU only afterward.
-            checksums::protect_port(cx, &netns, network, endpoint, &port).map_err(&failed)?;
         }
         Ok(())
     }

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use kernel::{KernelEvent, Netns};
 use model::{EndpointId, FindingCode, MacAddr, Network, Problem, Stage};
 use plan::ObservedKind;
-use plan::checksums::{Completion, DOCKER_DEVICE};
 use plan::nft::Element;
 use plan::nft::policy::Site;
 use plan::nft::policy::elements::{Subject, guarded_port, hold, isolated_port, known_port};
@@ -22,8 +21,8 @@ use policy::{Compiled, Identity};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::checksums::{Peer, SharedPort};
-use crate::host::{checksums, persist, sandbox};
+use crate::host::port_filter::{FilteredPort, Peer};
+use crate::host::{persist, port_filter, sandbox};
 use crate::managers::policy::identity;
 use crate::managers::policy::ruleset::{Firewall, Ruleset};
 
@@ -37,6 +36,8 @@ pub(super) struct DockerFirewalls {
     ports: BTreeSet<Element>,
     /// Whether the containers or the ports may have changed since then.
     is_stale: bool,
+    /// Whether a port that is no longer guarded may still have its filter.
+    may_have_strays: bool,
 }
 
 struct Container {
@@ -53,10 +54,9 @@ struct Port {
     /// The addresses of the port's peer. They are read only once, so that a container cannot choose others.
     addresses: Vec<IpAddr>,
     mac: Option<MacAddr>,
-    filters: SharedPort,
-    /// Whether `filters` were installed since the last audit.
-    has_filters: bool,
-    has_user_namespace: bool,
+    pair: FilteredPort,
+    /// Whether the port filter was installed since the last audit.
+    has_filter: bool,
 }
 
 impl Default for DockerFirewalls {
@@ -67,6 +67,7 @@ impl Default for DockerFirewalls {
             guarded: BTreeMap::new(),
             ports: BTreeSet::new(),
             is_stale: false,
+            may_have_strays: false,
         }
     }
 }
@@ -112,12 +113,8 @@ impl DockerFirewalls {
         let handoffs: Vec<EndpointId> = cx.registry.lock().runtimes.handoffs.keys().cloned().collect();
         let ids: BTreeSet<EndpointId> = handoffs.into_iter().chain(self.containers.keys().cloned()).collect();
         self.update(cx, &ids);
-        self.forget_filters();
-    }
-
-    fn forget_filters(&mut self) {
         for port in self.guarded.values_mut() {
-            port.has_filters = false;
+            port.has_filter = false;
         }
     }
 
@@ -145,16 +142,6 @@ impl DockerFirewalls {
 
     /// Notes a change of the host's interfaces, and returns whether the rules may depend on it.
     pub(super) fn observe(&mut self, event: &KernelEvent) -> bool {
-        let has_lost_device = match event {
-            KernelEvent::LinkChanged(link) => link.name == DOCKER_DEVICE && !link.up,
-            KernelEvent::LinkGone { name, .. } => name == DOCKER_DEVICE,
-            _ => false,
-        };
-        if has_lost_device {
-            self.forget_filters();
-            self.is_stale = true;
-        }
-
         self.is_stale |= match event {
             KernelEvent::LinkChanged(link) if link.kind == ObservedKind::Veth && link.master.is_some() => {
                 let is_held = self.ports.contains(&hold()) && !self.ports.contains(&known_port(&link.name));
@@ -173,28 +160,27 @@ impl DockerFirewalls {
             return self.ruleset.commit(cx);
         }
 
+        let before: Vec<u32> = self.guarded.keys().copied().collect();
         let moved = self.find_ports(cx).map_err(Error::kernel("find", "Docker's egress interfaces"))?;
+        self.may_have_strays |= before.iter().any(|index| !self.guarded.contains_key(index));
         let isolated = self.assign_policies();
         let enforced = self.ruleset.commit(cx);
 
-        let mut completed = self.release_unguarded_ports(cx);
+        let mut filtered = Ok(());
         let mut ports = BTreeSet::new();
         for (index, port) in &mut self.guarded {
-            if !port.has_filters {
-                let result = checksums::complete(cx, &port.filters);
-                port.has_filters = result.is_ok();
-                completed = completed.and(result);
+            if !port.has_filter {
+                let result = port_filter::protect(cx, &port.pair);
+                port.has_filter = result.is_ok();
+                filtered = filtered.and(result);
             }
 
             let is_isolated = isolated.contains(index);
-            let is_safe = port.has_filters && (enforced.is_ok() || !is_isolated);
+            let is_safe = port.has_filter && (enforced.is_ok() || !is_isolated);
             // A guarded port without addresses is cut off.
             ports.extend(guarded_port(&port.name, port.mac, if is_safe { &port.addresses } else { &[] }));
             if is_isolated {
                 ports.insert(isolated_port(&port.name));
-            }
-            if port.has_user_namespace {
-                ports.insert(plan::nft::checksums::named_port(&port.name));
             }
         }
         if self.containers.values().any(|container| container.is_isolated || !self.is_complete(container.port)) {
@@ -203,10 +189,17 @@ impl DockerFirewalls {
 
         self.ports_firewall().install(cx, ports.clone())?;
         self.ports = ports;
-        self.is_stale = enforced.is_err() || completed.is_err();
-        if let Err(error) = completed {
+        // The table no longer requires their mark.
+        if self.may_have_strays {
+            let released = self.release_unguarded_ports(cx);
+            self.may_have_strays = released.is_err();
+            filtered = filtered.and(released);
+        }
+
+        self.is_stale = enforced.is_err() || filtered.is_err();
+        if let Err(error) = filtered {
             // One port, which may just have been deleted, must not keep other containers from starting.
-            tracing::warn!(%error, "failed to complete checksums on Docker's egress bridge; will retry");
+            tracing::warn!(%error, "failed to update the port filters on Docker's egress bridge; will retry");
         }
         enforced
     }
@@ -231,29 +224,20 @@ impl DockerFirewalls {
         isolated
     }
 
-    /// Stops completing checksums on the ports that are no longer guarded, including those of an earlier process.
+    /// Removes the filters of the ports that are no longer guarded, including those of an earlier process.
     pub(super) fn release_unguarded_ports(&self, cx: &Context) -> Result<(), kernel::Error> {
-        if checksums::find_device(cx, DOCKER_DEVICE)?.is_none() {
-            return Ok(());
-        }
-
-        if let Some(bridge) = sandbox::docker_bridge(cx)? {
-            let mut ports = cx.kernel.host_links()?;
-            ports.retain(|port| port.master == Some(bridge) && !self.guarded.contains_key(&port.index));
-            checksums::release_ports(cx, DOCKER_DEVICE, ports.iter().map(|port| port.index).collect())?;
-        }
-        if self.guarded.is_empty() {
-            checksums::remove_device(cx, DOCKER_DEVICE)?;
-        }
-        Ok(())
+        let Some(bridge) = sandbox::docker_bridge(cx)? else { return Ok(()) };
+        let mut ports = cx.kernel.host_links()?;
+        ports.retain(|port| port.master == Some(bridge) && !self.guarded.contains_key(&port.index));
+        port_filter::release_ports(cx, ports.iter().map(|port| port.index).collect())
     }
 
-    /// Reports guarded ports that do not complete checksums.
+    /// Reports guarded ports that lack their filter.
     pub(super) fn check(&self, cx: &Context) -> Option<Problem> {
         let existing =
             self.guarded.iter().filter(|(index, _)| matches!(cx.kernel.host_link_by_index(**index), Ok(Some(_))));
-        let ports: Vec<_> = existing.map(|(_, port)| port.filters.clone()).collect();
-        checksums::check(cx, &ports, FindingCode::PolicyNotEnforced)
+        let ports: Vec<_> = existing.map(|(_, port)| port.pair.clone()).collect();
+        port_filter::check(cx, &ports, FindingCode::PolicyNotEnforced)
     }
 
     /// Assigns ports to the containers, and returns the names of all ports whose peers have left the host.
@@ -321,16 +305,13 @@ fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Port)>, kerne
             } else {
                 Vec::new()
             };
-            let is_on_host = true;
-            let filters = SharedPort {
+            let pair = FilteredPort {
                 netns: Netns::Host,
-                completion: Completion::new(DOCKER_DEVICE, egress.port.index, egress.port.mtu, is_on_host),
-                peer_netns: Netns::Sandbox(sandbox.clone()),
+                index: egress.port.index,
+                peer_netns: Netns::Sandbox(sandbox),
                 peer: Peer::Index(egress.inner.index),
             };
-            let has_user_namespace = sandbox.id.user.is_some();
-            let name = egress.port.name;
-            let port = Port { name, addresses, mac: egress.inner.mac, filters, has_filters: false, has_user_namespace };
+            let port = Port { name: egress.port.name, addresses, mac: egress.inner.mac, pair, has_filter: false };
             return Ok(Some((egress.port.index, port)));
         }
     }

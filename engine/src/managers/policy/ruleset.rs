@@ -9,7 +9,7 @@ use kernel::Netns;
 use model::EndpointId;
 use plan::nft::policy::elements::{self as element, Subject, UNRESTRICTED};
 use plan::nft::policy::{self as rules, Site};
-use plan::nft::{Element, SetChange};
+use plan::nft::{Abilities, Element, SetChange};
 use policy::{Compiled, Direction, Identity, Tables};
 
 use crate::Error;
@@ -32,8 +32,11 @@ impl Firewall {
 
     /// Makes `elements` the firewall's only contents, or removes it if there are none.
     pub(super) fn install(&self, cx: &Context, elements: BTreeSet<Element>) -> Result<(), Error> {
+        // A host that needs no port filter does not load it.
+        let has_port_filter = self.site.checks_mark() && !elements.is_empty() && cx.kernel.port_filter().is_ok();
+        let abilities = Abilities { can_rewrite: cx.kernel.can_rewrite_packets(), has_port_filter };
         cx.nftables
-            .set(&self.owner, &self.netns, rules::table(&self.site, elements, cx.kernel.can_rewrite_packets()))
+            .set(&self.owner, &self.netns, rules::table(&self.site, elements, abilities))
             .map_err(Error::kernel("enforce", "the network policies"))?;
         Ok(())
     }
@@ -206,7 +209,7 @@ impl Ruleset {
         if precedes_traffic {
             // No guarded connection is older than the rules, so there is no need to guess any direction.
             let flushes = rules::ADOPTING.map(|set| SetChange::Flush(set.into()));
-            let table = rules::table(&Site::Overlay, BTreeSet::new(), cx.kernel.can_rewrite_packets());
+            let table = rules::table(&Site::Overlay, BTreeSet::new(), Abilities::default());
             let flushed = cx.kernel.update_sets(&self.firewall.netns, &table, &flushes);
             flushed.map_err(Error::kernel("enforce", "the network policies"))?;
         }

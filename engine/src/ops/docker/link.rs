@@ -14,7 +14,7 @@ use plan::{Concealment, LinkInfo, LinkNameSpec, LinkTag, ObservedKind, ObservedL
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::{checksums, links, netns, persist, sandbox};
+use crate::host::{links, netns, persist, port_filter, sandbox};
 use crate::managers::overlay::OverlayNamespace;
 use crate::managers::set::Managers;
 use crate::managers::{SandboxNeed, overlay};
@@ -90,7 +90,7 @@ pub(super) fn stage_link(
     if let Some(overlay_ns) = segment
         && let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu)
     {
-        checksums::protect_port(cx, &overlay_ns.netns(), network, endpoint, &port).map_err(&failed)?;
+        port_filter::protect_port(cx, &overlay_ns.netns(), endpoint, &port).map_err(&failed)?;
         links::converge_port(cx, &overlay_ns.netns(), &port).map_err(&failed)?;
     }
     managers.guard.converge(cx, network, endpoint)?;
@@ -247,20 +247,12 @@ pub(super) fn reconcile_staged(
     let tag = LinkTag::of(endpoint.id.as_str());
     for sandbox in sandbox::candidate_sandboxes(cx, handoff) {
         let at = Netns::Sandbox(sandbox.clone());
-        // A container can remove the tag first, which must not keep its port from being distrusted.
-        let may_hide_link = network.settings.driver.is_overlay()
-            && sandbox.id.user.is_some()
-            && matches!(links::staged_link(cx, &endpoint.id), Ok(None));
         let observed = match cx.kernel.observe(&at, Some(&[tag])) {
             Err(error) if error.is_namespace_gone() => continue,
             observed => observed.map_err(Error::kernel("inspect container", endpoint.display_name()))?,
         };
-        let link = observed.into_iter().next();
-        if link.is_some() {
-            accept_ra::apply_accept_ra(cx, network, endpoint, &at)?;
-        } else if !may_hide_link {
-            continue;
-        }
+        let Some(link) = observed.into_iter().next() else { continue };
+        accept_ra::apply_accept_ra(cx, network, endpoint, &at)?;
 
         let attachment = Attachment { path: sandbox.path, namespace: sandbox.id, process: None, sandbox: None };
         persist::set_handoff(
@@ -270,10 +262,6 @@ pub(super) fn reconcile_staged(
         cx.registry.lock().endpoints.move_to(&endpoint.id, attachment.clone());
 
         let moved = Endpoint { attachment, ..endpoint.clone() };
-        let Some(link) = link else {
-            return managers.run_all(|manager| manager.reconcile_endpoint(cx, network, &moved));
-        };
-
         cx.registry.lock().endpoints.set_link(&endpoint.id, LinkRef::from(&link.info));
         announce_moved_link(cx, network, &moved, &link.info);
         // The managers configure all of the endpoint's interfaces together.

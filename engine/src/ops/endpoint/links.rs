@@ -147,7 +147,7 @@ pub(crate) fn remove_endpoint_links(
     if let Some((_, endpoint, handoff)) = persist::find_handoff(cx, &endpoint.id) {
         return remove_handoff_links(cx, managers, network, &endpoint, &handoff).map_err(failed);
     }
-    if network.settings.distrusts(endpoint) {
+    if network.settings.driver.is_overlay() && endpoint.has_user_namespace() {
         return remove_ports(cx, network, endpoint).map_err(failed);
     }
     if network.settings.driver.is_overlay() {

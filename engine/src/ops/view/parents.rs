@@ -68,7 +68,7 @@ fn parent_view(cx: &Context, link: &LinkInfo, links: &[LinkInfo]) -> ParentView 
 fn is_candidate(link: &LinkInfo) -> bool {
     let is_guest_port = link.is_virtual() && link.master.is_some();
     !is_guest_port
-        && !link.is_detour()
+        && !link.is_ifb()
         && !plan::overlay_access::is_host_link(link)
         && !link.has_tag(plan::overlay::GATEWAY_TAG)
         && !matches!(link.kind, ObservedKind::Loopback | ObservedKind::Macvlan(_) | ObservedKind::Ipvlan(..))

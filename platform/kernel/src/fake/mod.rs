@@ -380,6 +380,10 @@ impl Kernel for FakeKernel {
         !self.state().missing.contains("packet rewriting")
     }
 
+    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error> {
+        self.state().port_filter()
+    }
+
     fn has_wireguard_go(&self) -> bool {
         !self.state().missing.contains("wireguard-go")
     }

@@ -1,5 +1,6 @@
 //! Traffic control in the fake kernel.
 
+use plan::port_filter::Tag;
 use plan::shaping::{Change, DEVICE_KIND, Device, Observed, Queues, Redirect, Shaper};
 use plan::{LinkInfo, ObservedKind};
 
@@ -8,6 +9,13 @@ use super::{State, rules};
 use crate::{Error, Netns};
 
 impl State {
+    pub(super) fn port_filter(&self) -> Result<Tag, Error> {
+        if self.missing.contains("bpf") {
+            return Err(Error::NoPortFilter { reason: "Operation not permitted".into() });
+        }
+        Ok(Tag(1))
+    }
+
     pub(super) fn observe_shaper(&mut self, netns: &Netns, shaper: &Shaper) -> Result<Observed, Error> {
         let mut observed = Observed::default();
         let key = self.netns(netns)?;
@@ -16,9 +24,8 @@ impl State {
         for name in shaper.devices() {
             if let Some(FakeLink { info, queues, .. }) = network.named(&name) {
                 let Queues { root, drops, .. } = *queues;
-                let LinkInfo { index, up, master, .. } = *info;
-                // Fake devices have no offloads.
-                observed.devices.insert(name, Device { index, up, master, completes_checksums: true, root, drops });
+                let LinkInfo { index, up, .. } = *info;
+                observed.devices.insert(name, Device { index, up, root, drops });
             }
         }
 
@@ -28,6 +35,7 @@ impl State {
             for filter in dangling {
                 filter.target = 0;
             }
+            queues.other_filters += usize::from(queues.port_filter.is_some());
             observed.links.insert(*link, queues);
         }
 
@@ -38,14 +46,9 @@ impl State {
     pub(super) fn shape(&mut self, netns: &Netns, change: &Change) -> Result<(), Error> {
         let key = self.netns(netns)?;
         match *change {
-            Change::PutDevice { ref name, bucket, .. } => {
-                let index = self.put_device(key, name, ObservedKind::Other(DEVICE_KIND.into()))?;
-                self.queues(key, index)?.root = bucket;
-            }
-            Change::PutMarker { ref name, ref device } => {
-                let marker = self.put_device(key, name, ObservedKind::Bridge)?;
-                let port = self.device(key, device)?;
-                self.shaped_link(key, port)?.info.master = Some(marker);
+            Change::PutDevice { ref name, bucket } => {
+                let index = self.put_device(key, name)?;
+                self.queues(key, index)?.root = Some(bucket);
             }
             Change::DeleteDevice(index) => self.remove(key, index),
             Change::PutRoot(link, bucket) => self.queues(key, link)?.root = Some(bucket),
@@ -59,13 +62,16 @@ impl State {
             Change::DeleteRedirect(link, filter) => {
                 self.queues(key, link)?.redirects.retain(|other| other.handle != filter.handle);
             }
-            Change::AddExemption(link, exemption) => self.queues(key, link)?.exemption = Some(exemption),
-            Change::DeleteExemption(link) => self.queues(key, link)?.exemption = None,
+            Change::PutPortFilter(link) => {
+                let tag = self.port_filter()?;
+                self.queues(key, link)?.port_filter = Some(tag);
+            }
+            Change::DeletePortFilter(link) => self.queues(key, link)?.port_filter = None,
             Change::DisableOffload(link) => self.queues(key, link)?.completes_checksums = true,
             Change::DeleteHooks(link) => {
                 let queues = self.queues(key, link)?;
                 queues.redirects.clear();
-                queues.exemption = None;
+                queues.port_filter = None;
             }
         }
         Ok(())
@@ -76,7 +82,7 @@ impl State {
         found.map(|link| link.info.index).ok_or_else(no_link)
     }
 
-    fn put_device(&mut self, key: u64, name: &str, kind: ObservedKind) -> Result<u32, Error> {
+    fn put_device(&mut self, key: u64, name: &str) -> Result<u32, Error> {
         if let Ok(index) = self.device(key, name) {
             return Ok(index);
         }
@@ -87,19 +93,15 @@ impl State {
         let mac = self.fresh_mac();
         let network = self.networks.get_mut(&key).ok_or_else(no_link)?;
         let index = network.free_index();
-        let mut info = network::plain(index, name, kind, mac);
+        let mut info = network::plain(index, name, ObservedKind::Other(DEVICE_KIND.into()), mac);
         info.up = true;
         network.links.insert(index, FakeLink::new(info, None));
         Ok(index)
     }
 
     fn queues(&mut self, key: u64, link: u32) -> Result<&mut Queues, Error> {
-        Ok(&mut self.shaped_link(key, link)?.queues)
-    }
-
-    fn shaped_link(&mut self, key: u64, link: u32) -> Result<&mut FakeLink, Error> {
         let found = self.networks.get_mut(&key).and_then(|network| network.links.get_mut(&link));
-        found.ok_or_else(no_link)
+        found.map(|link| &mut link.queues).ok_or_else(no_link)
     }
 }
 

@@ -38,7 +38,7 @@ impl HostLinks {
     fn names(&self, matches: impl Fn(&LinkInfo) -> bool) -> impl Iterator<Item = String> {
         self.links
             .iter()
-            .filter(move |link| link.name != GATEWAY_BRIDGE && !link.is_detour() && matches(link))
+            .filter(move |link| link.name != GATEWAY_BRIDGE && !link.is_ifb() && matches(link))
             .map(|link| link.name.clone())
     }
 

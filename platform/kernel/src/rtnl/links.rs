@@ -10,8 +10,8 @@ pub(crate) use libc::{RTM_DELLINK, RTM_NEWLINK};
 use model::{BroadcastQueue, IpvlanFlag, IpvlanMode, MacAddr, MacvlanMode, VlanId, VlanProtocol, VlanTag};
 use netlink_packet_core::{DefaultNla, Emitable, NlaBuffer, NlasIterator, Parseable};
 use netlink_packet_route::link::{
-    InfoBridge, InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVlan, IpVlanFlags, IpVlanMode, LinkAttribute,
-    LinkExtentMask, LinkFlags, LinkHeader, LinkInfo as Info, LinkMessage, MacVlanMode, VlanProtocol as WireProtocol,
+    InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoVlan, IpVlanFlags, IpVlanMode, LinkAttribute, LinkExtentMask,
+    LinkFlags, LinkHeader, LinkInfo as Info, LinkMessage, MacVlanMode, VlanProtocol as WireProtocol,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use plan::{Link, LinkInfo, LinkKind, LinkTag, ObservedKind};
@@ -121,27 +121,6 @@ pub(crate) fn create_pair(
 /// Builds an RTM_NEWLINK request with only a name and a kind.
 pub(crate) fn create_plain(name: &str, kind: &str) -> RouteNetlinkMessage {
     let info = LinkAttribute::LinkInfo(vec![Info::Kind(InfoKind::Other(kind.to_owned()))]);
-    RouteNetlinkMessage::NewLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), info]))
-}
-
-/// Builds an RTM_NEWLINK request for an ifb device that has `queues` queues of `length` packets each.
-pub(crate) fn create_ifb(name: &str, queues: u32, length: u32) -> RouteNetlinkMessage {
-    let attributes = vec![
-        LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::NumTxQueues(queues),
-        LinkAttribute::TxQueueLen(length),
-        // A marker drops the frames that exceed the MTU of its port.
-        LinkAttribute::Mtu(u16::MAX.into()),
-        kinds::info(InfoKind::Ifb, None),
-    ];
-    RouteNetlinkMessage::NewLink(message(0, attributes))
-}
-
-/// Builds an RTM_NEWLINK request for a bridge that floods all multicast.
-pub(crate) fn create_flooding_bridge(name: &str) -> RouteNetlinkMessage {
-    const IFLA_BR_MCAST_SNOOPING: u16 = 23;
-    let no_snooping = InfoBridge::Other(DefaultNla::new(IFLA_BR_MCAST_SNOOPING, vec![0]));
-    let info = kinds::info(InfoKind::Bridge, Some(InfoData::Bridge(vec![no_snooping])));
     RouteNetlinkMessage::NewLink(message(0, vec![LinkAttribute::IfName(name.to_owned()), info]))
 }
 

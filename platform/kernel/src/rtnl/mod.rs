@@ -33,6 +33,7 @@ mod notifications;
 mod observe;
 mod overlays;
 mod peers;
+mod port_filter;
 mod ports;
 mod reach;
 pub(crate) mod routes;
@@ -307,6 +308,10 @@ impl Kernel for Rtnl {
 
     fn can_rewrite_packets(&self) -> bool {
         nft::rewriting::is_allowed()
+    }
+
+    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error> {
+        port_filter::program().map(|program| program.tag)
     }
 
     fn has_wireguard_go(&self) -> bool {

@@ -1,8 +1,10 @@
 //! Builds and parses traffic control messages (linux/pkt_sched.h, linux/pkt_cls.h and linux/tc_act/tc_mirred.h).
 
+use std::os::fd::{AsRawFd, BorrowedFd};
+
 use libc::{TCA_KIND, TCA_OPTIONS, TCA_STATS2};
-use plan::checksums::{EXEMPTION_PRIORITY, Exemption};
 use plan::nft::Gate;
+use plan::port_filter::Tag;
 use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Queues, Redirect, TokenBucket};
 
 use crate::sys::netlink::{self, Request};
@@ -22,7 +24,10 @@ const TCA_U32_ACT: u16 = 7;
 const TCA_MIRRED_PARMS: u16 = 2;
 const TCA_BPF_OPS_LEN: u16 = 4;
 const TCA_BPF_OPS: u16 = 5;
+const TCA_BPF_FD: u16 = 6;
+const TCA_BPF_NAME: u16 = 7;
 const TCA_BPF_FLAGS: u16 = 8;
+const TCA_BPF_TAG: u16 = 10;
 const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
 pub(super) const TC_ACT_UNSPEC: u32 = u32::MAX;
 const TC_ACT_SHOT: u32 = 2;
@@ -34,6 +39,11 @@ const TCA_EGRESS_REDIR: u32 = 1;
 
 /// The priority and the handle of a gate's filters.
 const GATE: u16 = 0x746c;
+
+/// The port filter runs first, because any earlier filter could end the classification. Its handle tells it apart from
+/// other programs with that priority.
+const PORT_FILTER_PRIORITY: u16 = 1;
+const PORT_FILTER_HANDLE: u32 = 0x746c;
 
 /// The length of the scheduler's clock tick (`PSCHED_SHIFT` in include/net/pkt_sched.h).
 const TICK_NANOSECONDS: u128 = 64;
@@ -85,10 +95,6 @@ pub(super) fn put_root(link: u32, bucket: TokenBucket) -> Request {
         attribute(TCA_TBF_BURST, &bucket.burst.to_ne_bytes()),
     ];
     request(libc::RTM_NEWQDISC, [link, QDISC_HANDLE, TC_H_ROOT, 0], &object("tbf", &options.concat()))
-}
-
-pub(super) fn put_no_queue(link: u32) -> Request {
-    request(libc::RTM_NEWQDISC, [link, 0, TC_H_ROOT, 0], &object("noqueue", &[]))
 }
 
 pub(super) fn delete_root(link: u32) -> Request {
@@ -154,31 +160,39 @@ pub(super) fn delete_redirect(link: u32, filter: &Redirect) -> Request {
     request(libc::RTM_DELTFILTER, [link, filter.handle, parent(filter.hook), filter_info(filter.priority)], &[])
 }
 
-/// Builds a u32 filter without an action, which ends the classification.
-pub(super) fn add_exemption(link: u32, exemption: Exemption) -> Request {
-    let filter = object("u32", &attribute(TCA_U32_SEL, &exemption_selector(exemption)));
-    request(libc::RTM_NEWTFILTER, [link, 0, parent(Hook::Receive), filter_info(EXEMPTION_PRIORITY)], &filter)
+fn port_filter_request(kind: u16, link: u32, object: &[u8]) -> Request {
+    request(kind, [link, PORT_FILTER_HANDLE, parent(Hook::Receive), filter_info(PORT_FILTER_PRIORITY)], object)
 }
 
-/// Encodes a `struct tc_u32_sel`. Its first key compares no bits, but fails beyond the end of the packet.
-fn exemption_selector(Exemption { offset, is_ipv4_only }: Exemption) -> Vec<u8> {
-    let key_count = 1 + u8::from(is_ipv4_only);
-    let mut selector = words(&[u32::from_ne_bytes([TC_U32_TERMINAL, 0, key_count, 0]), 0, 0, 0]);
-    selector.extend(words(&[0, 0, offset, 0]));
-    if is_ipv4_only {
-        selector.extend(words(&[0xff00_0000_u32.to_be(), 0x4500_0000_u32.to_be(), 0, 0]));
+/// Builds a filter that runs `program`. Unlike a BPF link, it keeps the program alive after this process ends.
+pub(super) fn put_port_filter(link: u32, program: BorrowedFd<'_>) -> Request {
+    let options = [
+        attribute(TCA_BPF_FD, &program.as_raw_fd().to_ne_bytes()),
+        attribute(TCA_BPF_NAME, b"trunkline\0"),
+        attribute(TCA_BPF_FLAGS, &TCA_BPF_FLAG_ACT_DIRECT.to_ne_bytes()),
+    ];
+    port_filter_request(libc::RTM_NEWTFILTER, link, &object("bpf", &options.concat()))
+}
+
+pub(super) fn delete_port_filter(link: u32) -> Request {
+    port_filter_request(libc::RTM_DELTFILTER, link, &[])
+}
+
+/// Parses a filter. Returns `None` unless [`put_port_filter`] created it.
+fn read_port_filter(hook: Hook, payload: &[u8]) -> Option<Tag> {
+    let position = (hook, word(payload, 2)?, word(payload, 4)?);
+    if position != (Hook::Receive, PORT_FILTER_HANDLE, filter_info(PORT_FILTER_PRIORITY)) {
+        return None;
     }
-    selector
-}
 
-pub(super) fn delete_exemption(link: u32) -> Request {
-    request(libc::RTM_DELTFILTER, [link, 0, parent(Hook::Receive), filter_info(EXEMPTION_PRIORITY)], &[])
+    let tag = netlink::find(options(payload.get(HEADER_LEN..)?, "bpf")?, TCA_BPF_TAG)?;
+    Some(Tag(u64::from_be_bytes(*tag.first_chunk()?)))
 }
 
 /// A filter of a link.
 pub(super) enum Filter {
     Redirect(Redirect),
-    Exemption(Exemption),
+    Port(Tag),
     Other,
 }
 
@@ -188,14 +202,13 @@ pub(super) fn read_filter(hook: Hook, kind: u16, payload: &[u8]) -> Option<Filte
         return None;
     }
 
+    if let Some(tag) = read_port_filter(hook, payload) {
+        return Some(Filter::Port(tag));
+    }
+
     let attributes = payload.get(HEADER_LEN..)?;
     let Some(filter) = options(attributes, "u32") else { return Some(Filter::Other) };
-    let selector = netlink::find(filter, TCA_U32_SEL)?;
-    if hook == Hook::Receive && word(payload, 4)? == filter_info(EXEMPTION_PRIORITY) {
-        let offset = word(selector, 6).unwrap_or_default();
-        let is_ipv4_only = selector == exemption_selector(Exemption { offset, is_ipv4_only: true });
-        return Some(Filter::Exemption(Exemption { offset, is_ipv4_only }));
-    }
+    netlink::find(filter, TCA_U32_SEL)?;
     Some(read_redirect(hook, payload, filter).map_or(Filter::Other, Filter::Redirect))
 }
 

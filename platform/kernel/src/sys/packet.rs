@@ -87,7 +87,12 @@ impl PacketSocket {
         socket::set_filter(self, filter)?;
 
         // Only ETH_P_ALL sockets receive frames before a bridge, macvlan or ipvlan consumes them (net/core/dev.c).
-        let at = address(link, libc::ETH_P_ALL as u16);
+        self.bind(link, libc::ETH_P_ALL as u16)
+    }
+
+    /// Starts receiving frames. Those of a single `ethertype` arrive only after they have passed the tc filters.
+    pub(crate) fn bind(&self, link: u32, ethertype: u16) -> io::Result<()> {
+        let at = address(link, ethertype);
         // SAFETY: the pointer and the length describe `at`.
         socket::check(unsafe { libc::bind(self.0.as_raw_fd(), ptr::from_ref(&at).cast(), socket::length_of(&at)) })?;
         Ok(())
@@ -150,6 +155,11 @@ impl PacketSocket {
     /// Stops receiving outgoing frames. On a parent, those include frames from its macvlan links.
     pub(crate) fn ignore_outgoing(&self) -> io::Result<()> {
         self.set_option(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1)
+    }
+
+    /// Makes each frame start with a `struct virtio_net_hdr`, which describes its offloads.
+    pub(crate) fn enable_offloads(&self) -> io::Result<()> {
+        self.set_option(libc::SOL_PACKET, libc::PACKET_VNET_HDR, &1)
     }
 
     /// Makes `link` accept a further unicast or multicast address while the socket is open.

@@ -8,7 +8,7 @@ use elements::{DOCKER_BRIDGE, UNRESTRICTED};
 use model::FindingCode;
 
 use super::element::Field;
-use super::{Element, Family, Gate, InterfaceName, Table, Text, checksums};
+use super::{Abilities, Element, Family, Gate, InterfaceName, Table, Text};
 use crate::LinkTag;
 use crate::overlay::{GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
 
@@ -64,6 +64,11 @@ pub enum Site {
 }
 
 impl Site {
+    /// Returns whether the site's table requires the mark of the [port filter](crate::port_filter).
+    pub fn checks_mark(&self) -> bool {
+        matches!(self, Self::Egress | Self::DockerPorts { .. })
+    }
+
     /// Returns whether the site filters what the host routes, and therefore identifies containers by address.
     fn is_on_host(&self) -> bool {
         matches!(self, Self::Egress | Self::DockerEgress)
@@ -92,10 +97,10 @@ pub fn name(site: &Site) -> Text {
 }
 
 /// Builds a site's table, which is needed only if it has `elements`.
-///
-/// The table changes packet headers only if the kernel lets it, as `can_rewrite` says.
-pub fn table(site: &Site, elements: BTreeSet<Element>, can_rewrite: bool) -> Table {
-    let empty = Table::new(name(site), FindingCode::PolicyNotEnforced, with_stamp(rules(site), can_rewrite));
+pub fn table(site: &Site, elements: BTreeSet<Element>, abilities: Abilities) -> Table {
+    let Abilities { can_rewrite, has_port_filter } = abilities;
+    let rules = with_stamp(rules(site), can_rewrite).when("if_filtered", has_port_filter);
+    let empty = Table::new(name(site), FindingCode::PolicyNotEnforced, rules);
     let gate = Gate { bridge: GATEWAY_BRIDGE, has_open_ports: false, accepts_any_mark: !can_rewrite };
     let mut table = Table { is_needed: !elements.is_empty(), elements, ..empty };
 
@@ -132,7 +137,7 @@ fn rules(site: &Site) -> Text {
 
     let is_bridge = family == Family::Bridge;
     rules
-        .with("checksums", checksums::chains("iifname"))
+        .with("checked", crate::port_filter::MARK)
         .with("decide", decide(site))
         .with("tracking", tracking(ADOPTING_SET))
         .with("group_management", Text::new(GROUP_MANAGEMENT))

@@ -134,6 +134,7 @@ fn container_cannot_attack_another_overlay_through_dockers_bridge() {
     node.daemon.restart().unwrap();
     assert_attacks_fail(&node, "after a restart of the daemon");
     node.check();
+    assert_eq!(node.host.run("ip", ["link", "show", "type", "ifb"]).unwrap().stdout.matches(": tl").count(), 0);
 
     // Swarm's containers use the bridge too, and must not depend on the daemon.
     node.daemon.kill9().unwrap();
@@ -147,7 +148,6 @@ fn container_cannot_attack_another_overlay_through_dockers_bridge() {
     node.daemon.launch().unwrap();
     node.docker("rm -f web evil");
     until!(!node.host.run("nft", ["list", "tables"]).unwrap().stdout.contains("trunkline-docker-ports"));
-    assert!(!node.host.has_link("tlcx-docker").unwrap());
     node.ping("bystander", "192.168.56.12");
 }
 

@@ -1,8 +1,12 @@
 //! Tests that the filters of an overlay judge a packet as it is after checksum offload.
 
-use testkit::{Host, until};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use testkit::{Host, Ping, until};
 
 use super::lab::{Inbox, Lab, at, ip};
+use crate::fixtures::cluster::assert_no_packet_loss;
 use crate::fixtures::offload::{self, Decoy, Forgery};
 
 /// Runs `test` with the container `web`, and with a VTEP that has the addresses 10.9.0.9 and fd09::9.
@@ -38,11 +42,9 @@ pub(crate) fn assert_source_cannot_be_replaced() {
 }
 
 #[test]
-fn port_cannot_be_replaced_after_updates_and_repairs() {
+fn port_cannot_be_replaced_after_updates() {
     with_remote_peer(|lab, web, peer| {
         let inbox = Inbox::new(peer);
-        forge(web, peer, "10.9.0.10", Decoy::Port(53), 2);
-        until!(inbox.take() == ["xx"]);
         lab.apply("web", "policyTypes: [Egress], egress: [{ports: [{protocol: UDP, port: 53}]}]");
 
         // The IPv4 packet fills the MTU.
@@ -55,11 +57,105 @@ fn port_cannot_be_replaced_after_updates_and_repairs() {
 
         lab.ok(0, "network update -o mtu=1400 net");
         assert_stopped(1400);
-        assert!(lab.inside(0, "net", "ip link del tlcx-shared").success());
-        assert_stopped(1400);
-        until!(lab.cli(0, "check").success());
-
         lab.ok(0, "network update -o egress_rate=10mbit net");
         assert_stopped(1400);
+
+        // Without the port filter, the same frame passes the policy. The daemon may restore the filter at any time.
+        until!({
+            lab.inside(0, "net", "nft delete table bridge trunkline");
+            lab.inside(0, "net", "tc qdisc del dev veth0 clsact");
+            forge(web, peer, "10.9.0.10", Decoy::Port(53), 2);
+            !inbox.take().is_empty()
+        });
     });
+}
+
+/// Uploads enough data from `client` to `address` on `server` that segmentation offload must be used.
+fn assert_large_frames_arrive(client: &Host, server: &Host, address: &str) {
+    let capture = server.capture("eth0").unwrap();
+    let listener = server.enter(|| TcpListener::bind((address, 0))).unwrap().unwrap();
+    let mut sender = client.enter(|| TcpStream::connect(listener.local_addr().unwrap())).unwrap().unwrap();
+    let mut receiver = listener.accept().unwrap().0;
+    std::thread::scope(|scope| {
+        scope.spawn(move || sender.write_all(&vec![1; 1 << 18]).unwrap());
+        assert_eq!(receiver.read_to_end(&mut Vec::new()).unwrap(), 1 << 18);
+    });
+    until!(capture.count(|frame| frame.length > 3000) > 0);
+}
+
+/// Asserts that ordinary traffic keeps its offloads, and that a forged frame neither passes the filter nor skips it.
+fn assert_only_honest_offloads_pass(web: &Host, db: &Host) {
+    for address in ["10.9.0.11", "fd09::11"] {
+        assert_large_frames_arrive(web, db, address);
+    }
+
+    let batch = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.setsockopt(socket.SOL_UDP, 103, 1)
+s.sendto(b'abc', ('10.9.0.11', 5000))";
+    let inbox = Inbox::new(db);
+    let capture = db.capture("eth0").unwrap();
+    let next_hop = db.mac("eth0").unwrap();
+    let from = [10, 9, 0, 10].into();
+    let forgery = Forgery { link: "eth0", next_hop, from, to: at("10.9.0.11"), decoy: Decoy::Port(53), payload: b"xx" };
+    for command in [forgery.send(), forgery.send_past_tc()] {
+        web.run("sh", ["-ec", &command]).unwrap();
+    }
+    web.run("python3", ["-c", batch]).unwrap();
+    let mut received = Vec::new();
+    until!({
+        received.extend(inbox.take());
+        received == ["a", "b", "c"]
+    });
+
+    // Nothing writes the checksum within a host, so a forged frame would still have its decoy.
+    let count = |port| {
+        capture.count(|frame| {
+            let packet::Payload::Ip(datagram) = &frame.payload else { return false };
+            matches!(datagram.transport, packet::Transport::Udp { destination, .. } if destination == port)
+        })
+    };
+    until!(count(5000) > 0);
+    assert_eq!(count(53), 0);
+}
+
+/// Runs the port filter with the kernel's BTF, and then replaces it with the version for a kernel that has none.
+///
+/// Each of the `tunnels` is a link type, with which the containers build a tunnel of their own.
+pub(crate) fn assert_filter_works_with_and_without_btf(tunnels: &[&str]) {
+    Lab::run_standalone("--internal", |lab| {
+        let web = lab.container(0, "web", (9, 10));
+        let db = lab.container(0, "db", (9, 11));
+        for (n, kind) in tunnels.iter().enumerate() {
+            for (container, own, other) in [(&web, 10, 11), (&db, 11, 10)] {
+                ip(container, &format!("link add own{n} up type {kind} remote 10.9.0.{other} dev eth0"));
+                container.add_address(&format!("own{n}"), &format!("172.30.{n}.{own}/24")).unwrap();
+            }
+            assert_large_frames_arrive(&web, &db, &format!("172.30.{n}.11"));
+        }
+        assert_only_honest_offloads_pass(&web, &db);
+
+        let filter = |lab: &Lab<'_>| lab.inside(0, "net", "tc filter show dev veth0 ingress").stdout;
+        let before = filter(lab);
+        let mut stream = Ping::start(&web, "10.9.0.11", 600).unwrap();
+        assert!(stream.wait_for(3));
+        lab.daemons[0].kill9().unwrap();
+        lab.underlay.hosts[0].run("mount", ["-t", "tmpfs", "none", "/sys/kernel/btf"]).unwrap();
+        lab.daemons[0].launch().unwrap();
+        until!(filter(lab) != before && lab.cli(0, "check").success());
+        assert_no_packet_loss(stream);
+        assert_only_honest_offloads_pass(&web, &db);
+
+        // A port without its filter is closed until the daemon repairs it.
+        let netns = format!("--net={}", lab.ok(0, "network inspect -f {{.netns}} net"));
+        let reaches = || web.output("ping", ["-c", "1", "-W", "1", "10.9.0.11"]).unwrap().success();
+        lab.daemons[0].kill9().unwrap();
+        lab.underlay.hosts[0].run("nsenter", [&netns, "tc", "qdisc", "del", "dev", "veth0", "clsact"]).unwrap();
+        assert!(!reaches());
+        lab.daemons[0].launch().unwrap();
+        until!(reaches());
+    });
+}
+
+#[test]
+fn filter_works_with_and_without_btf() {
+    assert_filter_works_with_and_without_btf(&["vxlan id 5 dstport 8472"]);
 }

@@ -63,7 +63,6 @@ fn own_ifb_device_does_not_skip_the_egress_rules() {
             assert!(!run(lab, &user, "ip -brief link").contains("eth"));
         }
         until!(!lab.host.run("ip", ["link"]).unwrap().stdout.contains(": tl"));
-        assert!(!lab.host.run("nft", ["list tables"]).unwrap().stdout.contains("checksums"));
     });
 }
 

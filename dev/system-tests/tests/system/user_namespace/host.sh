@@ -29,6 +29,13 @@ done
 reaches c2 10.9.0.3
 reaches c2 fd09::3
 
+# There is no BPF here, so a guard is refused, but other LAN containers work.
+trunkline network create -o parent=eth0 --subnet 192.0.2.0/24 lan
+trunkline network create -o parent=eth1 --subnet 198.18.0.0/24 -o guard=true guarded
+ip netns add c4
+trunkline network connect guarded /run/netns/c4 2>&1 | grep 'BPF filter.*user namespace'
+trunkline network connect lan /run/netns/c4
+
 # Forged sources and neighbor solicitations do not arrive.
 ip netns exec c3 nft 'table inet test { chain seen { type filter hook prerouting priority 0
     ip saddr 198.51.100.9 counter; ip6 hoplimit 200 counter; }; }'

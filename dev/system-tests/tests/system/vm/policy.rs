@@ -20,3 +20,8 @@ fn connections_last_as_long_as_their_rule() {
 fn checksum_offload_cannot_replace_the_source() {
     offload::assert_source_cannot_be_replaced();
 }
+
+#[test]
+fn checksum_offload_is_checked_with_and_without_btf() {
+    offload::assert_filter_works_with_and_without_btf(&["ipip", "gretap csum"]);
+}

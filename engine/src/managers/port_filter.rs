@@ -1,0 +1,198 @@
+//! Reports the ports that lack their [filter](crate::host::port_filter), and rejects the containers that cannot do
+//! without it.
+//!
+//! The code that creates or repairs a port installs its filter.
+
+use std::sync::Arc;
+
+use kernel::Netns;
+use model::view::Finding;
+use model::{Endpoint, FindingCode, Network};
+use plan::LinkPlan;
+
+use crate::Error;
+use crate::context::Context;
+use crate::host::port_filter::FilteredPort;
+use crate::host::{guard, port_filter};
+use crate::managers::Manager;
+use crate::managers::overlay::OverlayManager;
+use crate::messages::findings;
+
+pub(crate) struct PortFilterManager {
+    overlay: Arc<OverlayManager>,
+}
+
+impl PortFilterManager {
+    pub(crate) fn new(overlay: Arc<OverlayManager>) -> Self {
+        Self { overlay }
+    }
+
+    /// Returns the plans of an endpoint's bridge ports, with their namespaces.
+    fn port_plans(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Vec<(Netns, LinkPlan)> {
+        let mut plans = Vec::new();
+        if let Some([.., port]) = guard::guard_links(cx, network, endpoint)
+            && let Ok(netns) = guard::guard_netns(cx, &endpoint.id)
+        {
+            plans.push((netns, port));
+        }
+
+        let Some(segment) = self.overlay.segment_of(network) else { return plans };
+        if let Some(port) = plan::overlay::port(network, endpoint, segment.mtu) {
+            plans.push((segment.netns(), port));
+        }
+        if !endpoint.egress.is_empty()
+            && let Some(port) = plan::overlay::egress_port(endpoint)
+        {
+            plans.push((Netns::Host, port));
+        }
+        plans
+    }
+}
+
+/// Fails if the kernel does not run the filter, and the container could turn its offloads on again.
+fn require_filter(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), kernel::Error> {
+    let settings = &network.settings;
+    if settings.guards(&endpoint.container) || (settings.driver.is_overlay() && endpoint.has_user_namespace()) {
+        cx.kernel.port_filter()?;
+    }
+    Ok(())
+}
+
+impl Manager for PortFilterManager {
+    fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        require_filter(cx, network, endpoint).map_err(Error::kernel("attach to network", &network.name))
+    }
+
+    fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
+        let is_overlay = network.settings.driver.is_overlay();
+        let code = if is_overlay { FindingCode::OverlayFilterMissing } else { FindingCode::GuardDrift };
+
+        let mut found = Vec::new();
+        let mut ports = Vec::new();
+        for endpoint in endpoints {
+            if let Err(error) = require_filter(cx, network, endpoint) {
+                found.push(findings::endpoint_finding(code, endpoint, error.to_string()));
+            }
+            for (netns, plan) in self.port_plans(cx, network, endpoint) {
+                // Other checks report a port that is missing, down or has another MTU.
+                if let Ok(Some(port)) = cx.kernel.observe_port(&netns, &plan)
+                    && plan::delta(&plan, Some(&port)).is_empty()
+                {
+                    ports.push(FilteredPort::of(endpoint, &netns, &plan, port.info.index));
+                }
+            }
+        }
+
+        if let Some(problem) = port_filter::check(cx, &ports, code) {
+            found.push(problem.into_finding(if is_overlay { "overlay" } else { "network" }, &network.name));
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use kernel::Kernel;
+    use model::ErrorCode;
+    use model::request::{ConnectRequest, Target};
+    use plan::shaping::Change;
+
+    use super::*;
+    use crate::host::netns;
+    use crate::ops::reconcile::check::check_host;
+    use crate::ops::reconcile::repair::reconcile_all;
+    use crate::testing::host::TestHost;
+
+    fn findings(host: &TestHost) -> Vec<FindingCode> {
+        check_host(&host.engine.cx, &host.engine.managers).unwrap().iter().map(|finding| finding.code).collect()
+    }
+
+    #[test]
+    fn deleted_filter_is_reported_and_restored() {
+        let host = TestHost::new();
+        let network = host.network("overlay", "n", &[]);
+        let endpoint = host.attach(&network, "a");
+        host.engine.stop();
+
+        let manager = PortFilterManager::new(Arc::clone(&host.engine.managers.overlay));
+        let ports = manager.port_plans(&host.engine.cx, &network, &endpoint);
+        assert_eq!(ports.len(), 2);
+        for (netns, plan) in ports {
+            let port = host.kernel.observe_port(&netns, &plan).unwrap().unwrap();
+            host.kernel.shape(&netns, &[Change::DeletePortFilter(port.info.index)]).unwrap();
+            assert_eq!(findings(&host), [FindingCode::OverlayFilterMissing]);
+            reconcile_all(&host.engine.cx, &host.engine.managers);
+            assert_eq!(findings(&host), []);
+        }
+    }
+
+    /// Returns whether each veth in `netns` has checksum offload.
+    fn offloads(host: &TestHost, netns: &Netns) -> Vec<bool> {
+        let mut links = host.kernel.observe(netns, None).unwrap();
+        links.retain(|link| link.info.kind == plan::ObservedKind::Veth);
+        let scope = plan::port_filter::scope(links.iter().map(|link| link.info.index).collect());
+        let observed = host.kernel.observe_shaper(netns, &scope).unwrap();
+        observed.links.values().map(|queues| !queues.completes_checksums).collect()
+    }
+
+    fn start_host(has_bpf: bool) -> TestHost {
+        let host = TestHost::new();
+        if !has_bpf {
+            host.kernel.set_unsupported("bpf");
+        }
+        host
+    }
+
+    #[test]
+    fn container_loses_its_offloads_only_without_bpf() {
+        for has_bpf in [true, false] {
+            let host = start_host(has_bpf);
+            let endpoint = host.attach(&host.network("overlay", "n", &[]), "a");
+            assert_eq!(offloads(&host, &netns::netns_of(&endpoint.attachment)), [has_bpf; 2]);
+            assert_eq!(findings(&host), []);
+        }
+    }
+
+    #[test]
+    fn docker_gets_an_interface_that_is_already_protected() {
+        for has_bpf in [true, false] {
+            let host = start_host(has_bpf);
+            let endpoint = host.attach_docker(&host.network("overlay", "n", &[]));
+            host.engine.join_endpoint(&endpoint, Path::new("/run/netns/a")).unwrap();
+            assert_eq!(offloads(&host, &Netns::Host), [has_bpf]);
+        }
+    }
+
+    #[test]
+    fn user_namespace_is_rejected_without_bpf() {
+        let host = start_host(false);
+        host.network("overlay", "n", &[]);
+        let path = host.kernel.add_user_namespace(Path::new("/run/netns/a"), 1000).path;
+
+        let request = ConnectRequest { target: Target::Path(path), endpoint: Default::default(), define: None };
+        assert_eq!(host.engine.connect("n", &request).unwrap_err().code(), ErrorCode::Unsupported);
+        assert!(host.engine.endpoints().is_empty());
+    }
+
+    #[test]
+    fn no_container_starts_without_the_rules_of_its_overlay() {
+        let host = TestHost::new();
+        host.kernel.set_unsupported("nftables");
+        let network = host.network("overlay", "n", &[]);
+        let path = host.kernel.add_namespace(Path::new("/run/netns/a")).path;
+
+        let request = ConnectRequest { target: Target::Path(path), endpoint: Default::default(), define: None };
+        assert_eq!(host.engine.connect("n", &request).unwrap_err().code(), ErrorCode::Unsupported);
+
+        // Docker 29 would remove the network from the container if this failed only in `Join`.
+        let id = "d".repeat(64);
+        let spec = model::NetworkSpec { driver: "overlay".into(), ..Default::default() };
+        let binding = crate::RuntimeNetwork { id: id.clone(), existing: Some(network.name.to_string()), spec };
+        host.engine.bind_network(&binding).unwrap();
+        let created = host.engine.create_endpoint(&id, &id, &crate::RuntimeEndpoint::default());
+        assert_eq!(created.unwrap_err().code(), ErrorCode::Unsupported);
+        assert!(host.engine.endpoints().is_empty());
+    }
+}
