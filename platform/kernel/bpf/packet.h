@@ -5,7 +5,7 @@
 #include "kernel.h"
 
 // Lengths in bytes.
-enum { ETHERNET_LENGTH = 14, IPV4_LENGTH = 20, IPV6_LENGTH = 40, TCP_LENGTH = 20, UDP_LENGTH = 8 };
+enum { ETHERNET_LENGTH = 14, IPV4_LENGTH = 20, IPV6_LENGTH = 40, TCP_LENGTH = 20, UDP_LENGTH = 8, SCTP_LENGTH = 12 };
 // No rule reads further into any other message, such as ARP, neighbor discovery or an ICMP error.
 enum { MESSAGE_LENGTH = 128 };
 
@@ -110,6 +110,8 @@ INLINE bool parse(struct __sk_buff *skb, struct packet *packet) {
     case IPPROTO_UDP:
         return pull(skb, packet->transport + UDP_LENGTH);
     default:
-        return pull(skb, packet->transport + MESSAGE_LENGTH);
+        // Each buffer of an SCTP batch is one segment, so pulling any payload would corrupt it. The only other batches
+        // that pass are GRE and IP tunnels, which may carry SCTP, and of which no rule reads more.
+        return pull(skb, packet->transport + (skb->gso_size ? SCTP_LENGTH : MESSAGE_LENGTH));
     }
 }

@@ -1,8 +1,9 @@
 //! Tests that the filters of an overlay judge a packet as it is after checksum offload.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 
+use rustix::net::{AddressFamily, SocketType, ipproto};
 use testkit::{Host, Ping, until};
 
 use super::lab::{Inbox, Lab, at, ip};
@@ -74,13 +75,39 @@ fn port_cannot_be_replaced_after_updates() {
 fn assert_large_frames_arrive(client: &Host, server: &Host, address: &str) {
     let capture = server.capture("eth0").unwrap();
     let listener = server.enter(|| TcpListener::bind((address, 0))).unwrap().unwrap();
-    let mut sender = client.enter(|| TcpStream::connect(listener.local_addr().unwrap())).unwrap().unwrap();
+    let sender = client.enter(|| TcpStream::connect(listener.local_addr().unwrap())).unwrap().unwrap();
+    assert_upload_arrives(sender, &listener);
+    until!(capture.count(|frame| frame.length > 3000) > 0);
+}
+
+/// Sends 256 KiB, in messages that fit into SCTP's send buffer.
+fn assert_upload_arrives(mut sender: TcpStream, listener: &TcpListener) {
     let mut receiver = listener.accept().unwrap().0;
     std::thread::scope(|scope| {
-        scope.spawn(move || sender.write_all(&vec![1; 1 << 18]).unwrap());
+        scope.spawn(move || {
+            for message in vec![1_u8; 1 << 18].chunks(1 << 15) {
+                sender.write_all(message).unwrap();
+            }
+        });
         assert_eq!(receiver.read_to_end(&mut Vec::new()).unwrap(), 1 << 18);
     });
-    until!(capture.count(|frame| frame.length > 3000) > 0);
+}
+
+/// Asserts that the port filter leaves SCTP's batches intact, in which each buffer is one segment.
+pub(crate) fn assert_sctp_batches_arrive() {
+    Lab::run_standalone("--internal", |lab| {
+        let web = lab.container(0, "web", (9, 10));
+        let db = lab.container(0, "db", (9, 11));
+        let open = || rustix::net::socket(AddressFamily::INET, SocketType::STREAM, Some(ipproto::SCTP)).unwrap();
+        let address = SocketAddr::from(([10, 9, 0, 11], 5000));
+
+        let listener = db.enter(open).unwrap();
+        rustix::net::bind(&listener, &address).unwrap();
+        rustix::net::listen(&listener, 1).unwrap();
+        let sender = web.enter(open).unwrap();
+        rustix::net::connect(&sender, &address).unwrap();
+        assert_upload_arrives(TcpStream::from(sender), &TcpListener::from(listener));
+    });
 }
 
 /// Asserts that ordinary traffic keeps its offloads, and that a forged frame neither passes the filter nor skips it.

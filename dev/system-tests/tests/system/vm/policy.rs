@@ -25,3 +25,8 @@ fn checksum_offload_cannot_replace_the_source() {
 fn checksum_offload_is_checked_with_and_without_btf() {
     offload::assert_filter_works_with_and_without_btf(&["ipip", "gretap csum"]);
 }
+
+#[test]
+fn checksum_filter_keeps_sctp_batches_intact() {
+    offload::assert_sctp_batches_arrive();
+}
