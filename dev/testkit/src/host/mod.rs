@@ -211,9 +211,12 @@ impl Host {
             .map_err(Error::io(format!("set {key} to {value} on {}", self.name)))
     }
 
-    /// Returns the names of all interfaces.
+    /// Returns the names of all interfaces, except those that loading the ipip or GRE module adds to every namespace.
     pub fn links(&self) -> Result<Vec<String>, Error> {
-        Ok(self.netlink.links()?.iter().filter_map(name_of).collect())
+        const FALLBACK_TUNNELS: [&str; 4] = ["tunl0", "gre0", "gretap0", "erspan0"];
+        let mut names: Vec<String> = self.netlink.links()?.iter().filter_map(name_of).collect();
+        names.retain(|name| !FALLBACK_TUNNELS.contains(&name.as_str()));
+        Ok(names)
     }
 
     /// Returns whether the named interface exists.
