@@ -128,8 +128,8 @@ fn missing_ports(network: &Network, endpoint: &Endpoint, links: &SandboxLinks, i
     }
 
     // Docker connects a container's networks in a random order, and binds the ports if the bridge comes first.
-    let hint = "replace its bridge with an internal network, or Docker will sometimes fail to start it when one of these \
-                ports is in use on the host; if you do need them on the host, give the bridge the default route";
+    let hint = "replace its bridge with an internal network, or Docker will sometimes fail to start it when one of \
+                these ports is in use on the host; if you do need them on the host, give the bridge the default route";
     has_bridge.then(|| {
         format!(
             "its ports are published at {address} but not on the host, because network {} has its default route; \
