@@ -122,11 +122,15 @@ fn checksum_offload_cannot_bypass_the_rules_of_an_egress_bridge() {
             until!(reaches(&db, ROUTER, ALLOWED));
             assert_eq!(leaks(bed), 0, "{bridge}");
 
+            // The port filter drops the forgery even without a policy, so the host shows that it would work.
+            let next_hop = bed.router.mac("eth0").unwrap();
+            let from = crate::fixtures::testbed::HOST_ADDRESS.parse().unwrap();
+            let unfiltered = Forgery { link: "eth0", next_hop, from, ..forgery };
+            bed.host.run("sh", ["-ec", &unfiltered.send()]).unwrap();
+            until!(leaks(bed) > 0);
+
             bed.trunkline("policy rm db").unwrap();
             until!(reaches(&db, ROUTER, DENIED));
-            let before = leaks(bed);
-            run_in(&db, &forgery.send());
-            until!(leaks(bed) > before);
         });
     }
 }
