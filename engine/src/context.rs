@@ -1,8 +1,10 @@
 //! The dependencies that operations and managers share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kernel::Kernel;
+use model::EndpointId;
 use parking_lot::Mutex;
 use store::Store;
 
@@ -39,6 +41,8 @@ pub(crate) struct Context {
     pub(crate) locks: Arc<Locks>,
     pub(crate) events: Arc<EventLog>,
     pub(crate) repairs: Arc<RepairLog>,
+    /// The endpoints that were locked when they had to be reconciled. The `watch` thread tries them again.
+    pub(crate) postponed_repairs: Mutex<BTreeSet<EndpointId>>,
     pub(crate) intents: Intents,
     pub(crate) gossip: GossipSlot,
     pub(crate) threads: Threads,

@@ -140,6 +140,7 @@ pub(crate) fn wire(
         config: settings,
         nftables: Nftables::new(Arc::clone(&kernel), Arc::clone(&repairs), config.store_firewall.as_deref()),
         repairs,
+        postponed_repairs: Mutex::default(),
         kernel,
         store,
         local,

@@ -171,7 +171,11 @@ pub(super) fn endpoint_drift(
 
 /// Recreates an endpoint's interface if it is missing, or detaches the endpoint if its namespace no longer exists.
 pub(super) fn reconcile_endpoint(cx: &Context, managers: &Managers, network: &Network, endpoint: &Endpoint) {
-    let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else { return };
+    let Some(_guard) = cx.locks.try_endpoint(&endpoint.id) else {
+        // The holder may only be renewing a lease, and the event that asked for this repair will not come again.
+        cx.postponed_repairs.lock().insert(endpoint.id.clone());
+        return;
+    };
     if !cx.registry.lock().endpoints.contains_key(&endpoint.id) {
         return;
     }
@@ -349,4 +353,31 @@ fn repair_parents(cx: &Context) {
 pub(super) fn reconcile_host(cx: &Context, managers: &Managers) {
     repair_parents(cx);
     managers.host_access.repair_links(cx);
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::until;
+
+    use crate::testing::host::TestHost;
+
+    #[test]
+    fn endpoint_that_is_locked_when_its_parent_returns_is_repaired_afterward() {
+        let host = TestHost::new();
+        let network = host.network("macvlan", "n", &[("parent", "eth0")]);
+        let mut endpoints = [host.attach(&network, "one"), host.attach(&network, "two")];
+        // Endpoints are repaired in the order of their IDs.
+        endpoints.sort_by_key(|endpoint| endpoint.id.clone());
+        let [locked, free] = &endpoints;
+
+        let guard = host.engine.cx.locks.endpoint(&locked.id);
+        host.kernel.remove_host_link("eth0");
+        until!(host.engine.cx.registry.lock().networks.problem(&network.id).is_some());
+        host.kernel.add_physical("eth0");
+        until!(!host.addresses(free).is_empty());
+        assert!(host.addresses(locked).is_empty());
+
+        drop(guard);
+        until!(!host.addresses(locked).is_empty());
+    }
 }

@@ -20,8 +20,8 @@ use crate::registry::Registry;
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between attempts to reserve published ports that another process is using.
 const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval at which the interfaces of new Docker containers are read, until Docker has configured them.
-const HANDOFF_POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Interval at which locked endpoints and the interfaces of new Docker containers are looked at again.
+const FOLLOW_UP_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Reconciles the endpoint whose staged interface left the host namespace, usually because the runtime moved it.
 fn link_left_host(cx: &Context, managers: &Managers, name: &str) {
@@ -63,6 +63,17 @@ fn follow_new_handoffs(cx: &Context, managers: &Managers) -> bool {
     !waiting.is_empty()
 }
 
+/// Reconciles the endpoints that were locked at the last attempt. Those that still are stay postponed.
+fn retry_postponed_repairs(cx: &Context, managers: &Managers) {
+    let postponed = std::mem::take(&mut *cx.postponed_repairs.lock());
+    for id in postponed {
+        let found = cx.registry.lock().committed_endpoint(&id);
+        if let Some((network, endpoint)) = &found {
+            repair::reconcile_endpoint(cx, managers, network, endpoint);
+        }
+    }
+}
+
 /// Handles kernel events and runs the periodic audit, until shutdown.
 pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, audit_interval: Duration) {
     let mut audit_at = Instant::now() + audit_interval;
@@ -70,10 +81,10 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
     let mut disconnected = false;
     // Startup recovery may have found published ports in use.
     let mut ports_at = Some(Instant::now() + PORT_RETRY_INTERVAL);
-    let mut handoffs_at = Some(Instant::now() + HANDOFF_POLL_INTERVAL);
+    let mut follow_up_at = Some(Instant::now() + FOLLOW_UP_INTERVAL);
 
     loop {
-        let next = [ports_at, handoffs_at].into_iter().flatten().fold(audit_at, Instant::min);
+        let next = [ports_at, follow_up_at].into_iter().flatten().fold(audit_at, Instant::min);
         let left = next.saturating_duration_since(Instant::now());
         let event = if disconnected {
             std::thread::sleep(left.min(SHUTDOWN_POLL_INTERVAL));
@@ -88,7 +99,7 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
         match event {
             Ok(event) => {
                 handle_events(cx, managers, event, events);
-                handoffs_at.get_or_insert_with(|| Instant::now() + HANDOFF_POLL_INTERVAL);
+                follow_up_at.get_or_insert_with(|| Instant::now() + FOLLOW_UP_INTERVAL);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
@@ -106,9 +117,10 @@ pub(crate) fn watch_kernel(cx: &Context, managers: &Managers, events: &Events, a
             let is_waiting = retry_ports(cx, managers);
             ports_at = is_waiting.then(|| Instant::now() + PORT_RETRY_INTERVAL);
         }
-        if handoffs_at.is_some_and(|at| Instant::now() >= at) {
-            let is_waiting = follow_new_handoffs(cx, managers);
-            handoffs_at = is_waiting.then(|| Instant::now() + HANDOFF_POLL_INTERVAL);
+        if follow_up_at.is_some_and(|at| Instant::now() >= at) {
+            retry_postponed_repairs(cx, managers);
+            let is_waiting = follow_new_handoffs(cx, managers) || !cx.postponed_repairs.lock().is_empty();
+            follow_up_at = is_waiting.then(|| Instant::now() + FOLLOW_UP_INTERVAL);
         }
     }
 }
