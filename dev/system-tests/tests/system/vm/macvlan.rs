@@ -211,6 +211,8 @@ fn vepa_mode_requires_hairpin_switch() {
     let two = fixture.attach("v", "");
     no_ping(&one, "192.168.1.3");
     bridge.run("bridge", ["link", "set", "dev", "port1", "hairpin", "on"]).unwrap();
+    // The first ping's ARP resolution may be about to fail, and would take the next packet with it.
+    ip(&one, "neigh flush all");
     ping_both((&one, "192.168.1.2"), (&two, "192.168.1.3"));
     fixture.check();
 }
