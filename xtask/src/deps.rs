@@ -121,19 +121,18 @@ const CORE_TEST_EXTERNAL: [&str; 2] = ["fastrand", "proptest"];
 const PLUGIN_EXTERNAL: [&str; 7] =
     ["serde", "serde_json", "thiserror", "ipnet", "signal-hook", "percent-encoding", "ureq-proto"];
 
-/// The external crates that the CNI shim may use. All support `no_std`.
+/// The external crates that the CNI shim may use.
 const SHIM_EXTERNAL: [&str; 5] = ["httparse", "rustix", "serde", "serde_json", "thiserror"];
 
 /// The test-only crates allowed outside core. Tests may also use any normal dependency of the workspace.
 const TEST_EXTERNAL: [&str; 5] = ["fastrand", "proptest", "pulldown-cmark", "shlex", "tempfile"];
 
-/// The targets that may contain `unsafe`, for system calls or for entry points without libc or under libFuzzer.
+/// The targets that may contain `unsafe`, for system calls or for libFuzzer's entry points.
 const UNSAFE: &[(&str, &[&str])] = &[
     ("platform/path-probe", &["lib"]),
     ("platform/kernel", &["lib"]),
     ("dev/testkit", &["lib", "bin"]),
     ("frontends/cli", &["lib", "bin"]),
-    ("frontends/cni-shim", &["bin"]),
     ("dev/fuzz", &["bin"]),
 ];
 
@@ -221,7 +220,7 @@ fn check_external(layer: Layer, dependency: &Dependency, ordinary: &[&str]) -> O
             PLUGIN_EXTERNAL.join(", ")
         )),
         (Shim, false) if !SHIM_EXTERNAL.contains(&name) => {
-            Some(format!("external dependencies of the no_std CNI shim are limited to {}", SHIM_EXTERNAL.join(", ")))
+            Some(format!("external dependencies of the CNI shim are limited to {}", SHIM_EXTERNAL.join(", ")))
         }
         (_, true) if TEST_EXTERNAL.contains(&name) || ordinary.contains(&name) => None,
         (_, true) => Some(format!("test-only dependencies are limited to {}", TEST_EXTERNAL.join(", "))),

@@ -11,9 +11,9 @@ use crate::{apt, cargo, process, progress, web};
 /// The shipped binaries: the daemon with its CLI, and the plugins for Podman and CNI.
 pub(crate) const BINARIES: [&str; 3] = ["trunkline", "trunkline-netavark", "trunkline-cni"];
 
-/// The cargo arguments that select the shipped packages. The CNI plugin is built on its own.
-pub(crate) const PACKAGES: [&str; 2] = ["--package=trunkline", "--package=trunkline-netavark"];
-pub(crate) const CNI_PACKAGE: &str = "--package=trunkline-cni-shim";
+/// The cargo arguments that select the shipped packages.
+pub(crate) const PACKAGES: [&str; 3] =
+    ["--package=trunkline", "--package=trunkline-netavark", "--package=trunkline-cni-shim"];
 
 /// How much time to spend on optimization.
 #[derive(Clone, Copy)]
@@ -104,11 +104,9 @@ fn cross_compiler(triple: &str) -> String {
 
 fn build_for(triple: &str, profile: Profile, directory: PathBuf) -> Result<PathBuf, Error> {
     fs::create_dir_all(&directory).map_err(Error::file("create", &directory))?;
-    let output =
-        progress::phase(&format!("Building for {triple}"), || compile(triple, profile.name(), &PACKAGES, true))?;
-    let cni = progress::phase("Building the CNI plugin", || cni(triple))?;
+    let output = progress::phase(&format!("Building for {triple}"), || compile(triple, profile.name()))?;
     for name in BINARIES {
-        let built = if cni.ends_with(name) { cni.clone() } else { output.join(name) };
+        let built = output.join(name);
         if !is_static(&fs::read(&built).map_err(Error::file("read", &built))?) {
             let violation = format!("{} is not statically linked\nhint: unset RUSTFLAGS", built.display());
             return Err(Error::Rules { violations: vec![violation] });
@@ -121,32 +119,17 @@ fn build_for(triple: &str, profile: Profile, directory: PathBuf) -> Result<PathB
     Ok(directory)
 }
 
-/// Builds the CNI plugin and returns its path. Where possible it has no libc, which halves its startup time.
-pub(crate) fn cni(triple: &str) -> Result<PathBuf, Error> {
-    let freestanding = supports_freestanding(triple);
-    let mut arguments = vec![CNI_PACKAGE];
-    arguments.extend(freestanding.then_some("--no-default-features"));
-    Ok(compile(triple, "plugin", &arguments, !freestanding)?.join("trunkline-cni"))
-}
-
 /// Runs `cargo build` and returns its output directory.
-fn compile(triple: &str, profile: &str, arguments: &[&str], static_libc: bool) -> Result<PathBuf, Error> {
+fn compile(triple: &str, profile: &str) -> Result<PathBuf, Error> {
     let mut command = cargo::command();
     // An explicit target keeps the flags away from build scripts and macros.
-    command.args(["build", "--locked", "--bins", "--profile", profile, "--target", triple]).args(arguments);
+    command.args(["build", "--locked", "--bins", "--profile", profile, "--target", triple]).args(PACKAGES);
     if triple != cargo::rustc("host")? {
         command.arg("--config").arg(format!("target.{triple}.linker='{}'", cross_compiler(triple)));
     }
-    if static_libc {
-        command.arg("--config").arg(format!("target.{triple}.rustflags=['-Ctarget-feature=+crt-static']"));
-    }
+    command.arg("--config").arg(format!("target.{triple}.rustflags=['-Ctarget-feature=+crt-static']"));
     process::run(&mut command)?;
     Ok(cargo::metadata()?.target_directory.join(triple).join(profile))
-}
-
-/// Returns whether the CNI plugin has an entry point without libc for this target.
-pub(crate) fn supports_freestanding(triple: &str) -> bool {
-    ["x86_64-", "aarch64-"].iter().any(|architecture| triple.starts_with(architecture)) && triple.contains("-linux-")
 }
 
 /// Returns whether `program` is a 64-bit ELF file without a dynamic loader (PT_INTERP).

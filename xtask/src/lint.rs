@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::error::Error;
 use crate::progress::{self, phase};
 use crate::setup::cargo_tools::{DENY, MDBOOK};
-use crate::{bpf, cargo, deps, dist, process, web};
+use crate::{bpf, cargo, deps, process, web};
 
 /// Runs every check and stops at the first failure.
 pub(crate) fn run() -> Result<(), Error> {
@@ -46,15 +46,7 @@ fn check_workflows() -> Result<(), Error> {
 
 /// Runs clippy, which applies the stricter `core/clippy.toml` to the crates in `core/`.
 fn clippy() -> Result<(), Error> {
-    let run = |arguments: &[&str]| {
-        process::run(cargo::command().arg("clippy").args(arguments).args(["--", "-D", "warnings"]))
-    };
-    run(&[cargo::WORKSPACE.as_slice(), &["--all-targets"]].concat())?;
-    // The shipped CNI plugin compiles different code because it has no libc.
-    if dist::supports_freestanding(&cargo::rustc("host")?) {
-        run(&["--locked", "--package=trunkline-cni-shim", "--no-default-features", "--profile=plugin"])?;
-    }
-    Ok(())
+    process::run(cargo::command().arg("clippy").args(cargo::WORKSPACE).args(["--all-targets", "--", "-D", "warnings"]))
 }
 
 /// Checks licenses and sources, and security advisories if the RustSec database is reachable.

@@ -1,88 +1,81 @@
-//! Builds the HTTP request that forwards the CNI environment and configuration to the daemon.
+//! The request that forwards the CNI environment and configuration to the daemon.
 
-use alloc::format;
-use alloc::vec::Vec;
+use std::ffi::{OsStr, OsString};
+use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
 
-use crate::{Error, Stdio, stream};
+use crate::Error;
 
 /// The daemon's API path for CNI requests.
 const PATH: &str = "/v1/plugin/cni";
 const MAX_BODY_BYTES: usize = 1 << 20;
 
-/// Space reserved before the body for the HTTP request line and headers.
-const HEADER_BYTES: usize = 192;
-
-/// Initial buffer size in bytes, which is enough for a typical request.
-const INITIAL_CAPACITY: usize = 16 << 10;
-
-/// A CNI request under construction.
-#[derive(Debug)]
-pub struct Call {
-    /// The request buffer: reserved header space, NUL-terminated variables, one more NUL and the configuration.
-    bytes: Vec<u8>,
-    /// Offset of the configuration in `bytes`, or 0 if it has not been read yet.
-    configuration: usize,
+/// One invocation of the plugin, as the container runtime made it.
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    variables: Vec<(OsString, OsString)>,
+    /// The network configuration. It is empty until [`Self::read_configuration`] has run.
+    pub(crate) configuration: Vec<u8>,
 }
 
 impl Call {
-    /// Creates a request from the `CNI_*` entries in `variables`, each of which is `NAME=value`.
-    pub fn new<'a>(variables: impl Iterator<Item = &'a [u8]>) -> Self {
-        let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
-        bytes.resize(HEADER_BYTES, 0);
-        for variable in variables.filter(|variable| variable.starts_with(b"CNI_")) {
-            bytes.extend_from_slice(variable);
-            bytes.push(0);
-        }
-        Self { bytes, configuration: 0 }
+    /// Creates a request from the `CNI_*` variables in `environment`.
+    pub(crate) fn new(environment: impl Iterator<Item = (OsString, OsString)>) -> Self {
+        let variables = environment.filter(|(name, _)| name.as_bytes().starts_with(b"CNI_")).collect();
+        Self { variables, configuration: Vec::new() }
     }
 
-    /// Returns a variable's value, or an empty slice if it is unset. The first duplicate wins.
-    pub fn variable(&self, name: &str) -> &[u8] {
-        let end = if self.configuration == 0 { self.bytes.len() } else { self.configuration };
-        self.bytes[HEADER_BYTES..end]
-            .split(|byte| *byte == 0)
-            .find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
-            .unwrap_or_default()
+    /// Returns a variable's value, which is empty if it is unset. The first duplicate wins.
+    pub(crate) fn variable(&self, name: &str) -> &OsStr {
+        let found = self.variables.iter().find(|(candidate, _)| candidate == name);
+        found.map(|(_, value)| value.as_os_str()).unwrap_or_default()
     }
 
-    /// Reads the configuration from standard input.
+    /// Returns the CNI command, such as `ADD`.
+    pub(crate) fn command(&self) -> &OsStr {
+        self.variable("CNI_COMMAND")
+    }
+
+    /// Reads the configuration from `input`.
     ///
     /// # Errors
     /// Returns [`Error::Input`] if the read fails, or [`Error::TooLarge`] if the body exceeds the daemon's limit.
-    pub fn read_configuration(&mut self, streams: Stdio<'_>) -> Result<&[u8], Error> {
-        self.bytes.push(0);
-        self.configuration = self.bytes.len();
-        if !stream::read_all(streams.input, &mut self.bytes, HEADER_BYTES + MAX_BODY_BYTES).map_err(Error::Input)? {
+    pub(crate) fn read_configuration(&mut self, input: impl Read) -> Result<(), Error> {
+        input.take(MAX_BODY_BYTES as u64).read_to_end(&mut self.configuration).map_err(Error::Input)?;
+        if self.body().len() > MAX_BODY_BYTES {
             return Err(Error::TooLarge { max_bytes: MAX_BODY_BYTES });
         }
-        Ok(&self.bytes[self.configuration..])
-    }
-
-    /// Returns the configuration that was read.
-    pub(crate) fn configuration(&self) -> &[u8] {
-        &self.bytes[self.configuration..]
+        Ok(())
     }
 
     /// Returns a copy of the request with the result of an IPAM plugin, which must not contain a NUL byte. With an
     /// empty result, the daemon only checks whether the ADD may proceed.
     pub(crate) fn with_ipam_result(&self, result: &[u8]) -> Self {
-        let (head, body) = self.bytes.split_at(HEADER_BYTES);
-        let bytes = [head, b"IPAM_RESULT=", result, b"\0", body].concat();
-        Self { configuration: self.configuration + bytes.len() - self.bytes.len(), bytes }
+        let mut call = self.clone();
+        call.variables.insert(0, ("IPAM_RESULT".into(), OsStr::from_bytes(result).into()));
+        call
     }
 
-    /// Writes the HTTP headers and returns the complete request.
-    pub fn request(&mut self) -> &[u8] {
-        let length = self.bytes.len() - HEADER_BYTES;
+    /// Returns the complete HTTP request.
+    pub(crate) fn request(&self) -> Vec<u8> {
+        let body = self.body();
         let head = format!(
             "POST {PATH} HTTP/1.1\r\nHost: trunkline\r\nConnection: close\r\n\
-             Content-Type: application/octet-stream\r\nContent-Length: {length}\r\n\r\n"
+             Content-Type: application/octet-stream\r\nContent-Length: {}\r\n\r\n",
+            body.len()
         );
+        [head.into_bytes(), body].concat()
+    }
 
-        // The headers always fit, because the content length has at most seven digits.
-        let start = HEADER_BYTES - head.len();
-        self.bytes[start..HEADER_BYTES].copy_from_slice(head.as_bytes());
-        &self.bytes[start..]
+    /// Returns the NUL-terminated `NAME=value` entries, one more NUL and the configuration.
+    fn body(&self) -> Vec<u8> {
+        let mut body = Vec::new();
+        for (name, value) in &self.variables {
+            body.extend([name.as_bytes(), b"=", value.as_bytes(), b"\0"].concat());
+        }
+        body.push(0);
+        body.extend(&self.configuration);
+        body
     }
 }
 
@@ -93,17 +86,17 @@ mod tests {
     #[test]
     fn request_contains_cni_variables_and_configuration() {
         assert_eq!((PATH, MAX_BODY_BYTES), (api::path::CNI, api::MAX_BODY));
-        let all = [&b"PATH=/bin"[..], b"CNI_COMMAND=ADD", b"CNI_ARGS=a=b", b"CNI_COMMAND=DEL"];
-        let mut call = Call::new(all.into_iter());
-        assert_eq!(call.variable("CNI_COMMAND"), b"ADD");
-        assert_eq!((call.variable("CNI_ARGS"), call.variable("PATH")), (&b"a=b"[..], &b""[..]));
-        call.bytes.extend_from_slice(b"\0{}");
-        let request = core::str::from_utf8(call.request()).unwrap();
+        let all = [("PATH", "/bin"), ("CNI_COMMAND", "ADD"), ("CNI_ARGS", "a=b"), ("CNI_COMMAND", "DEL")];
+        let mut call = Call::new(all.into_iter().map(|(name, value)| (name.into(), value.into())));
+        assert_eq!(call.command(), "ADD");
+        assert_eq!(call.variable("CNI_ARGS"), "a=b");
+        assert_eq!(call.variable("PATH"), "");
+
+        call.read_configuration(b"{}".as_slice()).unwrap();
+        let request = String::from_utf8(call.request()).unwrap();
         let (head, body) = request.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("POST /v1/plugin/cni HTTP/1.1\r\n"), "{head}");
         assert_eq!(body, "CNI_COMMAND=ADD\0CNI_ARGS=a=b\0CNI_COMMAND=DEL\0\0{}");
         assert!(head.ends_with(&format!("Content-Length: {}", body.len())), "{head}");
-        call.bytes.resize(HEADER_BYTES + MAX_BODY_BYTES, b' ');
-        assert!(call.request().starts_with(b"POST"));
     }
 }

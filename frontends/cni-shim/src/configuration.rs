@@ -1,7 +1,6 @@
 //! Parses the configuration fields that the plugin binary needs: `cniVersion`, `socket` and `ipam.type`.
 
-use alloc::string::String;
-use core::fmt;
+use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
@@ -78,7 +77,7 @@ impl Configuration {
         if text.trim_ascii_start().first() != Some(&b'{') {
             return Err(Error::Configuration("expected a JSON object".into()));
         }
-        serde_json::from_slice(text).map_err(|error| Error::Configuration(alloc::format!("{error}")))
+        serde_json::from_slice(text).map_err(|error| Error::Configuration(error.to_string()))
     }
 
     /// Returns the CNI version to use in responses, defaulting to the latest.

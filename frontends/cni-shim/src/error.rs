@@ -1,16 +1,16 @@
 //! Errors in forwarding a request to the daemon, and their CNI error codes.
 
-use alloc::string::String;
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
 
-use rustix::io::Errno;
 use serde::Serialize;
 
 /// A failure to forward a CNI request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Reading standard input failed.
-    #[error("failed to read the network configuration: {}", reason(*.0))]
-    Input(Errno),
+    #[error("failed to read the network configuration: {}", reason(.0))]
+    Input(io::Error),
     /// The request exceeds the daemon's size limit.
     #[error("invalid network configuration: the configuration and CNI variables exceed {max_bytes} bytes")]
     TooLarge {
@@ -21,23 +21,20 @@ pub enum Error {
     #[error("failed to parse the network configuration: {0}")]
     Configuration(String),
     /// Connecting to the daemon's socket failed.
-    #[error("failed to connect to the daemon at {socket}: {}; hint: {}", reason(*errno), hint(*errno))]
+    #[error("failed to connect to the daemon at {socket}: {}; hint: {}", reason(cause), hint(cause))]
     Unreachable {
         /// The socket path.
         socket: String,
         /// The system call's error.
-        errno: Errno,
+        cause: io::Error,
     },
     /// The connection ended before the response was complete.
-    #[error(
-        "lost the connection to the daemon at {socket}: {}; hint: check the daemon log",
-        errno.map_or("incomplete response", reason)
-    )]
+    #[error("lost the connection to the daemon at {socket}: {}; hint: check the daemon log", reason(cause))]
     ConnectionLost {
         /// The socket path.
         socket: String,
-        /// The system call's error, or `None` if the daemon closed the connection.
-        errno: Option<Errno>,
+        /// Why the connection ended.
+        cause: io::Error,
     },
     /// The daemon rejects all requests because its startup failed.
     #[error("the daemon failed to start; hint: run `trunkline status` to see why")]
@@ -82,14 +79,14 @@ struct ErrorResponse<'a> {
 }
 
 impl Error {
-    /// Returns the name of the matching `model::ErrorCode`. This crate is `no_std` and cannot depend on `model`.
+    /// Returns the name of the matching `model::ErrorCode`.
     fn error_code(&self) -> &'static str {
         match self {
             Self::Input(_) => "io_error",
             Self::TooLarge { .. } => "request_too_large",
             Self::Configuration(_) | Self::IpamNotFound { .. } => "invalid_config",
             Self::IpamFailed { .. } => "ipam_plugin_failed",
-            Self::Unreachable { errno: Errno::ACCESS | Errno::PERM, .. } => "permission_denied",
+            Self::Unreachable { cause, .. } if cause.kind() == ErrorKind::PermissionDenied => "permission_denied",
             Self::Unreachable { .. } | Self::ConnectionLost { .. } => "daemon_unreachable",
             Self::NotStarted => "daemon_failed",
             Self::DaemonTooOld => "unknown_route",
@@ -104,61 +101,48 @@ impl Error {
 
     /// Returns the numeric CNI error code. An unavailable daemon maps to 50 for STATUS, and to 11 (try again)
     /// otherwise.
-    fn code(&self, verb: &[u8]) -> u32 {
+    fn code(&self, verb: &OsStr) -> u32 {
         match self {
             Self::Input(_) => 5,
             Self::Configuration(_) | Self::InvalidResponse(_) => 6,
             Self::IpamFailed { code: Some(code), .. } => *code,
             Self::TooLarge { .. } => 7,
-            Self::IpamNotFound { .. } if verb != b"STATUS" => 7,
-            Self::IpamFailed { .. } if verb != b"STATUS" => 999,
+            Self::IpamNotFound { .. } if verb != "STATUS" => 7,
+            Self::IpamFailed { .. } if verb != "STATUS" => 999,
             // For STATUS, all remaining errors mean that the plugin is not available.
             Self::IpamNotFound { .. } | Self::IpamFailed { .. } => 50,
             Self::Unreachable { .. } | Self::ConnectionLost { .. } | Self::DaemonTooOld | Self::NotStarted => {
-                if verb == b"STATUS" { 50 } else { 11 }
+                if verb == "STATUS" { 50 } else { 11 }
             }
         }
     }
 
     /// Serializes the error as a CNI error object for `version`, replacing any control characters that came from the
     /// input.
-    pub fn json(&self, verb: &[u8], version: &str) -> String {
-        let line = alloc::format!("{self}").replace(char::is_control, " ");
+    pub fn json(&self, verb: &OsStr, version: &str) -> String {
+        let line = self.to_string().replace(char::is_control, " ");
         let (problem, details) = match line.split_once("; hint: ") {
-            Some((problem, hint)) => (problem, Some(alloc::format!("hint: {hint}"))),
+            Some((problem, hint)) => (problem, Some(format!("hint: {hint}"))),
             None => (line.as_str(), None),
         };
 
-        let message = alloc::format!("{problem} [{}]", self.error_code());
+        let message = format!("{problem} [{}]", self.error_code());
         // Serializing strings and an integer cannot fail.
         serde_json::to_string(&ErrorResponse { version, code: self.code(verb), msg: &message, details })
             .unwrap_or_default()
     }
 }
 
-/// Describes common socket and stream errors, because strerror(3) is unavailable without libc.
-pub(crate) fn reason(errno: Errno) -> &'static str {
-    match errno {
-        Errno::NOENT => "No such file or directory",
-        Errno::CONNREFUSED => "Connection refused",
-        Errno::ACCESS | Errno::PERM => "Permission denied",
-        Errno::NOTDIR => "Not a directory",
-        Errno::NAMETOOLONG | Errno::INVAL => "Socket path too long",
-        Errno::PROTOTYPE => "Not a stream socket",
-        Errno::MFILE | Errno::NFILE => "Too many open files",
-        Errno::CONNRESET => "Connection reset by peer",
-        Errno::PIPE => "Broken pipe",
-        Errno::BADF => "Bad file descriptor",
-        Errno::ISDIR => "Is a directory",
-        Errno::IO => "Input/output error",
-        Errno::NOMEM | Errno::NOBUFS => "Cannot allocate memory",
-        _ => "Unexpected system error",
-    }
+/// Describes an error without the "(os error N)" that the standard library appends.
+fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-fn hint(errno: Errno) -> &'static str {
-    match errno {
-        Errno::ACCESS | Errno::PERM => "run the plugin as root",
+fn hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::PermissionDenied => "run the plugin as root",
+        ErrorKind::InvalidInput => "use a socket path of at most 107 bytes",
         _ => "start the daemon (the trunkline service, or `trunkline daemon`)",
     }
 }

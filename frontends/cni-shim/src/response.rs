@@ -1,8 +1,6 @@
 //! Parses the daemon's HTTP/1.1 response (RFC 9112).
 
-use alloc::format;
-use alloc::string::String;
-use core::ops::Range;
+use std::ops::Range;
 
 use crate::Error;
 
@@ -34,7 +32,7 @@ impl Response {
                 return Err(malformed("headers are too large"));
             }
             Ok(httparse::Status::Partial) => return Ok(None),
-            Err(error) => return Err(malformed(format!("{error}"))),
+            Err(error) => return Err(malformed(error.to_string())),
         };
 
         let success = match head.code {
@@ -58,7 +56,7 @@ fn length(headers: &[httparse::Header<'_>]) -> Result<usize, Error> {
             return Err(malformed("unsupported Transfer-Encoding"));
         }
         if header.name.eq_ignore_ascii_case("content-length") {
-            let digits = core::str::from_utf8(header.value).ok().and_then(|text| text.parse().ok());
+            let digits = str::from_utf8(header.value).ok().and_then(|text| text.parse().ok());
             let length = digits
                 .filter(|length| *length <= MAX_RESPONSE_BYTES)
                 .ok_or_else(|| malformed("invalid Content-Length"))?;
@@ -77,8 +75,6 @@ fn malformed(reason: impl Into<String>) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::ToString;
-
     use super::*;
 
     #[test]

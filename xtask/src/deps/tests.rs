@@ -169,9 +169,9 @@ fn unsafe_code_is_forbidden_outside_allowlist() {
         .to_owned())
     };
     assert_eq!(unsafe_code(&metadata, sources).unwrap(), ["engine: target engine is missing #![forbid(unsafe_code)]"]);
-    // The CNI shim may use unsafe code in its binary but not in its library.
-    let mut shim = package("frontends/cni-shim", &[]);
-    shim.targets.push(Target { name: "program".into(), kind: vec!["bin".into()], ..shim.targets[0].clone() });
-    let violations = unsafe_code(&workspace(vec![shim]), sources).unwrap();
-    assert_eq!(violations, ["frontends/cni-shim: target frontends_cni-shim is missing #![forbid(unsafe_code)]"]);
+    // The fuzzer may use unsafe code in its binary but not in its library.
+    let mut fuzz = package("dev/fuzz", &[]);
+    fuzz.targets.push(Target { name: "program".into(), kind: vec!["bin".into()], ..fuzz.targets[0].clone() });
+    let violations = unsafe_code(&workspace(vec![fuzz]), sources).unwrap();
+    assert_eq!(violations, ["dev/fuzz: target dev_fuzz is missing #![forbid(unsafe_code)]"]);
 }

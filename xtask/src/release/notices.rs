@@ -64,7 +64,7 @@ fn linked_crates() -> Result<Vec<Package>, Error> {
     let targets = |flag: &str| Architecture::ALL.map(|it| format!("--{flag}={}", it.triple()));
     let mut tree = cargo::command();
     tree.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none"]).args(targets("target"));
-    let tree = process::output(tree.args(dist::PACKAGES).arg(dist::CNI_PACKAGE))?;
+    let tree = process::output(tree.args(dist::PACKAGES))?;
     let linked: BTreeSet<Vec<&str>> = tree.lines().map(|line| line.split(' ').take(2).collect()).collect();
     let mut metadata = cargo::command();
     metadata.args(["metadata", "--locked", "--format-version=1"]).args(targets("filter-platform"));

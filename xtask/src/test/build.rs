@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::Need;
 use crate::error::Error;
-use crate::{cargo, deb, dist, web};
+use crate::{cargo, deb, web};
 
 const PACKAGE: &str = "trunkline.deb";
 
@@ -29,14 +29,11 @@ impl Build {
     /// Builds the products among `needs` and adds them to the snapshot.
     pub(super) fn provide(&self, needs: &BTreeSet<Need>) -> Result<(), Error> {
         if needs.contains(&Need::Binaries) {
-            let built =
-                cargo::build_like_tests(&["trunkline", "trunkline-netavark", "trunkline-demo", "trunkline-cni"])?;
-            for name in ["trunkline", "trunkline-netavark", "trunkline-demo"] {
+            let names = ["trunkline", "trunkline-netavark", "trunkline-demo", "trunkline-cni"];
+            let built = cargo::build_like_tests(&names)?;
+            for name in names {
                 self.add(&built.join(name), name)?;
             }
-            // The shipped CNI plugin has no libc, so both variants are tested.
-            self.add(&built.join("trunkline-cni"), "trunkline-cni-std")?;
-            self.add(&dist::cni(&cargo::rustc("host")?)?, "trunkline-cni")?;
         }
         if needs.contains(&Need::WebPage) || needs.contains(&Need::Package) {
             let page = web::build_into(self.directory.path())?;

@@ -151,7 +151,7 @@ pub(super) fn response(input: &[u8]) {
             assert_eq!(cni_shim::response::Response::read(&input[..answer.body.end]).ok().flatten(), Some(answer));
         }
         Err(error) => {
-            let text = error.json(b"ADD", "1.1.0");
+            let text = error.json("ADD".as_ref(), "1.1.0");
             assert_one_line(&text);
         }
     }

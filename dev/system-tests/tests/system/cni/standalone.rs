@@ -9,11 +9,6 @@ use std::thread;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Returns the paths of the shipped plugin and of its `std` build.
-fn programs() -> [PathBuf; 2] {
-    [testkit::cni_program().unwrap(), crate::fixtures::bin_dir().join("trunkline-cni-std")]
-}
-
 /// Builds a command whose environment contains only `variables`.
 fn command(program: &Path, variables: &[(&str, &str)]) -> Command {
     let mut command = Command::new(program);
@@ -103,155 +98,125 @@ fn response(status: &str, body: &str) -> String {
 #[test]
 fn plugin_handles_missing_daemon() {
     let nowhere = json!({ "cniVersion": "0.3.1", "socket": "/nowhere/s" });
-    for program in programs() {
-        let all = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
-        for (configuration, version) in [("", "1.1.0"), ("\n", "1.1.0"), (r#"{"cniVersion": "1.0.0"}"#, "1.0.0")] {
-            let output = run(command(&program, &[("CNI_COMMAND", "VERSION")]), configuration.as_bytes());
-            assert!(output.status.success(), "{output:?}");
-            let reported: Value = serde_json::from_slice(&output.stdout).unwrap();
-            assert_eq!(reported, json!({ "cniVersion": version, "supportedVersions": all }));
-        }
-        let manual = run(command(&program, &[("HOME", "/")]), b"");
-        assert!(manual.status.success(), "{manual:?}");
-        assert!(manual.stdout.is_empty(), "{manual:?}");
-        let line = format!("{} {}: CNI plugin", program.file_name().unwrap().display(), env!("CARGO_PKG_VERSION"));
-        assert!(String::from_utf8_lossy(&manual.stderr).starts_with(&line), "{manual:?}");
-        for (verb, code) in [("ADD", 11), ("DEL", 11), ("CHECK", 11), ("GC", 11), ("STATUS", 50)] {
-            let (reported, text) = failed(&invoke(&program, verb, &nowhere), "0.3.1");
-            assert_eq!(reported, code, "{verb}: {text}");
-            let expected =
-                "failed to connect to the daemon at /nowhere/s: No such file or directory [daemon_unreachable]";
-            assert!(text.starts_with(expected), "{text}");
-        }
-        let file = tempfile::NamedTempFile::new().unwrap();
-        for gone in ["", "/run/netns/gone", file.path().to_str().unwrap()] {
-            let variables =
-                [("CNI_COMMAND", "DEL"), ("CNI_CONTAINERID", "c"), ("CNI_IFNAME", "eth0"), ("CNI_NETNS", gone)];
-            let output = run(command(&program, &variables), nowhere.to_string().as_bytes());
-            assert!(output.status.success(), "{output:?}");
-            assert!(output.stdout.is_empty(), "{output:?}");
-            assert!(String::from_utf8_lossy(&output.stderr).contains("cleanup of c until"), "{output:?}");
-        }
+    let program = testkit::cni_program().unwrap();
+    let all = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+    for (configuration, version) in [("", "1.1.0"), ("\n", "1.1.0"), (r#"{"cniVersion": "1.0.0"}"#, "1.0.0")] {
+        let output = run(command(&program, &[("CNI_COMMAND", "VERSION")]), configuration.as_bytes());
+        assert!(output.status.success(), "{output:?}");
+        let reported: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(reported, json!({ "cniVersion": version, "supportedVersions": all }));
+    }
+    let manual = run(command(&program, &[("HOME", "/")]), b"");
+    assert!(manual.status.success(), "{manual:?}");
+    assert!(manual.stdout.is_empty(), "{manual:?}");
+    let line = format!("{} {}: CNI plugin", program.file_name().unwrap().display(), env!("CARGO_PKG_VERSION"));
+    assert!(String::from_utf8_lossy(&manual.stderr).starts_with(&line), "{manual:?}");
+    for (verb, code) in [("ADD", 11), ("DEL", 11), ("CHECK", 11), ("GC", 11), ("STATUS", 50)] {
+        let (reported, text) = failed(&invoke(&program, verb, &nowhere), "0.3.1");
+        assert_eq!(reported, code, "{verb}: {text}");
+        let expected = "failed to connect to the daemon at /nowhere/s: No such file or directory [daemon_unreachable]";
+        assert!(text.starts_with(expected), "{text}");
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for gone in ["", "/run/netns/gone", file.path().to_str().unwrap()] {
+        let variables = [("CNI_COMMAND", "DEL"), ("CNI_CONTAINERID", "c"), ("CNI_IFNAME", "eth0"), ("CNI_NETNS", gone)];
+        let output = run(command(&program, &variables), nowhere.to_string().as_bytes());
+        assert!(output.status.success(), "{output:?}");
+        assert!(output.stdout.is_empty(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("cleanup of c until"), "{output:?}");
     }
 }
 
 #[test]
 fn plugin_relays_request_and_response_unchanged() {
-    for program in programs() {
-        let result = r#"{"cniVersion":"0.4.0","ips":[]}"#;
-        let daemon = FakeDaemon::start(response("200 OK", result), 7);
-        let configuration = daemon.configuration();
-        let output = invoke(&program, "ADD", &configuration);
-        assert!(output.status.success(), "{output:?}");
-        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{result}\n"));
-        let received = String::from_utf8(daemon.received.join().unwrap()).unwrap();
-        let (head, body) = received.split_once("\r\n\r\n").unwrap();
-        assert!(head.starts_with("POST /v1/plugin/cni HTTP/1.1\r\n"), "{head}");
-        let (variables, sent) = body.split_once("\0\0").unwrap();
-        assert_eq!(sent, configuration.to_string());
-        let mut variables: Vec<&str> = variables.split('\0').collect();
-        variables.sort_unstable();
-        let expected = ["CNI_COMMAND=ADD", "CNI_CONTAINERID=c", "CNI_IFNAME=eth0", "CNI_NETNS=/proc/self/ns/net"];
-        assert_eq!(variables, expected);
-        // Empty responses and errors are relayed too.
-        let daemon = FakeDaemon::start(response("200 OK", ""), 1000);
-        let output = invoke(&program, "DEL", &daemon.configuration());
-        assert!(output.status.success(), "{output:?}");
-        assert!(output.stdout.is_empty(), "{output:?}");
-        let error = r#"{"cniVersion":"0.4.0","code":100,"msg":"in use"}"#;
-        let daemon = FakeDaemon::start(response("422 Unprocessable Content", error), 1);
-        assert_eq!(failed(&invoke(&program, "ADD", &daemon.configuration()), "0.4.0"), (100, "in use".to_owned()));
-    }
+    let program = testkit::cni_program().unwrap();
+    let result = r#"{"cniVersion":"0.4.0","ips":[]}"#;
+    let daemon = FakeDaemon::start(response("200 OK", result), 7);
+    let configuration = daemon.configuration();
+    let output = invoke(&program, "ADD", &configuration);
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{result}\n"));
+    let received = String::from_utf8(daemon.received.join().unwrap()).unwrap();
+    let (head, body) = received.split_once("\r\n\r\n").unwrap();
+    assert!(head.starts_with("POST /v1/plugin/cni HTTP/1.1\r\n"), "{head}");
+    let (variables, sent) = body.split_once("\0\0").unwrap();
+    assert_eq!(sent, configuration.to_string());
+    let mut variables: Vec<&str> = variables.split('\0').collect();
+    variables.sort_unstable();
+    let expected = ["CNI_COMMAND=ADD", "CNI_CONTAINERID=c", "CNI_IFNAME=eth0", "CNI_NETNS=/proc/self/ns/net"];
+    assert_eq!(variables, expected);
+    // Empty responses and errors are relayed too.
+    let daemon = FakeDaemon::start(response("200 OK", ""), 1000);
+    let output = invoke(&program, "DEL", &daemon.configuration());
+    assert!(output.status.success(), "{output:?}");
+    assert!(output.stdout.is_empty(), "{output:?}");
+    let error = r#"{"cniVersion":"0.4.0","code":100,"msg":"in use"}"#;
+    let daemon = FakeDaemon::start(response("422 Unprocessable Content", error), 1);
+    assert_eq!(failed(&invoke(&program, "ADD", &daemon.configuration()), "0.4.0"), (100, "in use".to_owned()));
 }
 
 #[test]
 fn plugin_fails_on_truncated_or_invalid_response() {
     let whole = response("200 OK", r#"{"cniVersion":"0.4.0"}"#);
-    for program in programs() {
-        let truncated = [0, 5, whole.len() / 2, whole.len() - 1].map(|length| (whole[..length].to_owned(), 11));
-        let other = [
-            ("SSH-2.0-OpenSSH\r\n".to_owned(), 6),
-            (response("404 Not Found", r#"{"error":"no such path"}"#), 11),
-            (response("500 Internal Server Error", ""), 6),
-            ("HTTP/1.1 200 OK\r\n\r\n{}".to_owned(), 6),
-        ];
-        for (text, code) in truncated.into_iter().chain(other) {
-            let daemon = FakeDaemon::start(text.clone(), 1000);
-            let (reported, reason) = failed(&invoke(&program, "ADD", &daemon.configuration()), "0.4.0");
-            assert_eq!(reported, code, "{text:?}: {reason}");
-        }
-        let daemon = FakeDaemon::start(whole.as_bytes()[..20].to_vec(), 1000);
-        let (code, text) = failed(&invoke(&program, "STATUS", &daemon.configuration()), "0.4.0");
-        assert!(code == 50, "{text}");
-        assert!(text.contains("[daemon_unreachable]"), "{text}");
+    let program = testkit::cni_program().unwrap();
+    let truncated = [0, 5, whole.len() / 2, whole.len() - 1].map(|length| (whole[..length].to_owned(), 11));
+    let other = [
+        ("SSH-2.0-OpenSSH\r\n".to_owned(), 6),
+        (response("404 Not Found", r#"{"error":"no such path"}"#), 11),
+        (response("500 Internal Server Error", ""), 6),
+        ("HTTP/1.1 200 OK\r\n\r\n{}".to_owned(), 6),
+    ];
+    for (text, code) in truncated.into_iter().chain(other) {
+        let daemon = FakeDaemon::start(text.clone(), 1000);
+        let (reported, reason) = failed(&invoke(&program, "ADD", &daemon.configuration()), "0.4.0");
+        assert_eq!(reported, code, "{text:?}: {reason}");
     }
+    let daemon = FakeDaemon::start(whole.as_bytes()[..20].to_vec(), 1000);
+    let (code, text) = failed(&invoke(&program, "STATUS", &daemon.configuration()), "0.4.0");
+    assert!(code == 50, "{text}");
+    assert!(text.contains("[daemon_unreachable]"), "{text}");
 }
 
 #[test]
 fn plugin_validates_config_size_and_syntax() {
-    for program in programs() {
-        let result = format!(r#"{{"a":"{}"}}"#, "x".repeat(2_000_000));
-        let daemon = FakeDaemon::start(response("200 OK", &result), 100_000);
-        let mut configuration = daemon.configuration();
-        configuration["more"] = "y".repeat(api::MAX_BODY - 1000).into();
-        let output = invoke(&program, "ADD", &configuration);
-        assert!(output.status.success(), "{:?}", output.status);
-        assert!(output.stdout.len() == result.len() + 1, "{:?}", output.status);
-        let received = daemon.received.join().unwrap();
-        assert!(received.ends_with(configuration.to_string().as_bytes()));
-        configuration["more"] = "y".repeat(api::MAX_BODY).into();
-        let (code, text) = failed(&invoke(&program, "ADD", &configuration), "1.1.0");
-        assert!(code == 7, "{text}");
-        assert!(text.contains("1048576 bytes"), "{text}");
-        for wrong in ["", "{", "[]", r#"{"socket": 5}"#] {
-            let output = run(command(&program, &[("CNI_COMMAND", "ADD")]), wrong.as_bytes());
-            let (code, text) = failed(&output, "1.1.0");
-            assert!(code == 6, "{text}");
-            assert!(text.contains("[invalid_config]"), "{text}");
-        }
-        let long = json!({ "socket": format!("/{}", "s".repeat(200)) });
-        let (code, text) = failed(&invoke(&program, "ADD", &long), "1.1.0");
-        assert!(code == 11, "{text}");
-        assert!(text.contains("path too long"), "{text}");
-        // Control characters from the configuration are replaced in error messages.
-        let (_, text) = failed(&invoke(&program, "ADD", &json!({ "socket": "/\u{1b}[31m\"\n" })), "1.1.0");
-        assert!(text.starts_with("failed to connect to the daemon at / [31m\" : "), "{text:?}");
+    let program = testkit::cni_program().unwrap();
+    let result = format!(r#"{{"a":"{}"}}"#, "x".repeat(2_000_000));
+    let daemon = FakeDaemon::start(response("200 OK", &result), 100_000);
+    let mut configuration = daemon.configuration();
+    configuration["more"] = "y".repeat(api::MAX_BODY - 1000).into();
+    let output = invoke(&program, "ADD", &configuration);
+    assert!(output.status.success(), "{:?}", output.status);
+    assert!(output.stdout.len() == result.len() + 1, "{:?}", output.status);
+    let received = daemon.received.join().unwrap();
+    assert!(received.ends_with(configuration.to_string().as_bytes()));
+    configuration["more"] = "y".repeat(api::MAX_BODY).into();
+    let (code, text) = failed(&invoke(&program, "ADD", &configuration), "1.1.0");
+    assert!(code == 7, "{text}");
+    assert!(text.contains("1048576 bytes"), "{text}");
+    for wrong in ["", "{", "[]", r#"{"socket": 5}"#] {
+        let output = run(command(&program, &[("CNI_COMMAND", "ADD")]), wrong.as_bytes());
+        let (code, text) = failed(&output, "1.1.0");
+        assert!(code == 6, "{text}");
+        assert!(text.contains("[invalid_config]"), "{text}");
     }
+    let long = json!({ "socket": format!("/{}", "s".repeat(200)) });
+    let (code, text) = failed(&invoke(&program, "ADD", &long), "1.1.0");
+    assert!(code == 11, "{text}");
+    assert!(text.contains("socket path of at most 107 bytes"), "{text}");
+    // Control characters from the configuration are replaced in error messages.
+    let (_, text) = failed(&invoke(&program, "ADD", &json!({ "socket": "/\u{1b}[31m\"\n" })), "1.1.0");
+    assert!(text.starts_with("failed to connect to the daemon at / [31m\" : "), "{text:?}");
 }
 
 #[test]
 fn plugin_fails_on_broken_stdout_pipe() {
-    for program in programs() {
-        let daemon = FakeDaemon::start(response("200 OK", "{}"), 1000);
-        let mut closed = command(&program, &[("CNI_COMMAND", "ADD")]);
-        let (reader, writer) = std::io::pipe().unwrap();
-        drop(reader);
-        closed.stdout(writer);
-        let output = run(closed, daemon.configuration().to_string().as_bytes());
-        assert!(!output.status.success(), "{output:?}");
-        daemon.received.join().unwrap();
-    }
-}
-
-/// Without `std` to reopen closed standard streams, the daemon socket could be assigned descriptor 0, 1 or 2.
-#[test]
-fn plugin_does_not_connect_when_standard_stream_is_closed() {
     let program = testkit::cni_program().unwrap();
-    let program = program.to_str().unwrap();
-    let directory = TempDir::new().unwrap();
-    let socket = directory.path().join("s");
-    let listener = UnixListener::bind(&socket).unwrap();
-    listener.set_nonblocking(true).unwrap();
-    let configuration = json!({ "socket": socket }).to_string();
-    for (closed, expected) in
-        [("<&-", "network configuration: Bad file descriptor"), (">&-", ""), ("2>&-", "Bad file descriptor")]
-    {
-        let mut shell = command(Path::new("/bin/sh"), &[("CNI_COMMAND", "ADD")]);
-        shell.args(["-c", &format!("exec \"$0\" {closed}"), program]);
-        let output = run(shell, configuration.as_bytes());
-        assert!(!output.status.success(), "{closed}: {output:?}");
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(text.contains(expected), "{closed}: {output:?}");
-        assert!(listener.accept().is_err(), "{closed}: the plugin connected to the daemon");
-    }
+    let daemon = FakeDaemon::start(response("200 OK", "{}"), 1000);
+    let mut closed = command(&program, &[("CNI_COMMAND", "ADD")]);
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    closed.stdout(writer);
+    let output = run(closed, daemon.configuration().to_string().as_bytes());
+    assert!(!output.status.success(), "{output:?}");
+    daemon.received.join().unwrap();
 }
