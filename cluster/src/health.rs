@@ -8,7 +8,7 @@ use std::time::Duration;
 use engine::StoreMonitor;
 use model::FindingCode::{self, StoreDiskFull, StoreDiskSlow, StoreMemberDamaged, StoreMemberDown};
 use model::view::Finding;
-use model::{ErrorCode, HostId};
+use model::{ErrorCode, HostId, Subject};
 use serde::{Deserialize, Serialize};
 use store::Txn;
 
@@ -66,7 +66,7 @@ impl Fault {
             "the cluster does not survive the loss of another voter"
         };
 
-        Finding::new(*code, "host", name, format!("etcd on {role} {name} {condition}; {effect}; hint: {hint}"))
+        Finding::new(*code, Subject::Member, name, format!("etcd on {role} {name} {condition}; {effect}; hint: {hint}"))
     }
 }
 

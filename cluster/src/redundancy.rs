@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::FindingCode;
 use model::view::{Finding, HostState};
+use model::{FindingCode, Subject};
 
 use crate::control::{ClusterUpdate, Request};
 use crate::error::Error;
@@ -65,5 +65,5 @@ pub(crate) fn warning(node: &Node) -> Option<Finding> {
          and the CA keys, run `trunkline cluster leave` on it, and then the command that \
          `trunkline cluster token --member` prints on {voter}"
     );
-    Some(Finding::new(FindingCode::StoreNotRedundant, "host", voter, message))
+    Some(Finding::new(FindingCode::StoreNotRedundant, Subject::Host, voter, message))
 }

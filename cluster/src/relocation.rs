@@ -4,8 +4,8 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use model::FindingCode;
 use model::view::{Finding, HostState};
+use model::{FindingCode, Subject};
 
 use crate::node::Node;
 use crate::records::Member;
@@ -27,7 +27,7 @@ pub(crate) fn of_member(node: &Node, state: &State, member: &Member) -> Option<F
     };
     let problem = format!("the address of {name} changed from {address} to {current}, so its etcd cannot run");
     let message = format!("{problem}; hint: restore the old address, or {fix}");
-    Some(Finding::new(FindingCode::HostAddressChanged, "host", name, message))
+    Some(Finding::new(FindingCode::HostAddressChanged, Subject::Host, name, message))
 }
 
 fn current_address(node: &Node, state: &State, member: &Member) -> Option<IpAddr> {
@@ -53,7 +53,7 @@ pub(crate) fn of_client(node: &Node, state: &State) -> Option<Finding> {
     let name = &state.host.name;
     let problem = format!("the address of {name} changed from {old} to {current}, and it no longer reaches the store");
     let message = format!("{problem}; hint: check its route to the voters, or {}", move_cluster(state)?);
-    Some(Finding::new(FindingCode::HostAddressChanged, "host", name, message))
+    Some(Finding::new(FindingCode::HostAddressChanged, Subject::Host, name, message))
 }
 
 fn move_cluster(state: &State) -> Option<String> {

@@ -41,6 +41,7 @@ mod resolver;
 pub mod rootless;
 mod sandbox;
 mod spec;
+mod subject;
 mod subnet;
 mod time;
 pub mod update;
@@ -49,7 +50,7 @@ mod vlan;
 mod vni;
 
 pub use bandwidth::{Bandwidth, Limit};
-pub use code::{ErrorCode, FindingCode, join_hint, split_hint};
+pub use code::{ErrorCode, FindingCode, Severity, join_hint, split_hint};
 pub use container::Container;
 pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacPolicy, MacvlanMode, PeersMode};
 pub use endpoint::{
@@ -77,6 +78,7 @@ pub use range::AddressRange;
 pub use resolver::{ResolvConf, Resolver};
 pub use sandbox::{NamespaceId, Sandbox, SandboxProcess, SandboxStatus};
 pub use spec::{NetworkSpec, Resolved};
+pub use subject::Subject;
 pub use subnet::{ClaimPrefix, Subnet, SubnetSpace};
 pub use time::Timestamp;
 pub use vlan::{VlanId, VlanProtocol, VlanTag};

@@ -1,7 +1,7 @@
 //! A detected problem, before it is reported as a finding, a health state or an event.
 
 use crate::view::{Finding, Health};
-use crate::{FindingCode, split_hint};
+use crate::{FindingCode, Subject, split_hint};
 
 /// A problem with its code and an optional hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,14 +23,8 @@ impl Problem {
     }
 
     /// Converts the problem into a finding about the given object.
-    pub fn into_finding(self, object: &str, name: impl ToString) -> Finding {
-        Finding {
-            code: self.code,
-            object: object.into(),
-            name: name.to_string(),
-            problem: self.reason,
-            hint: self.hint,
-        }
+    pub fn into_finding(self, object: Subject, name: impl ToString) -> Finding {
+        Finding { code: self.code, object, name: name.to_string(), problem: self.reason, hint: self.hint }
     }
 
     /// Converts the problem into event attributes.

@@ -1,6 +1,6 @@
 //! Attaches findings to the objects that they concern.
 
-use model::{HostId, view};
+use model::{HostId, Subject, view};
 
 use crate::map::{Finding, Topology};
 
@@ -31,20 +31,20 @@ impl Topology {
     /// Returns the lists of findings of all objects that match the finding's object type and name.
     fn findings_of_subject(&mut self, reporter: &HostId, finding: &Finding) -> Vec<&mut Vec<Finding>> {
         let name = finding.name.as_str();
-        match finding.object.as_str() {
-            "endpoint" => self
+        match finding.object {
+            Subject::Endpoint => self
                 .endpoints
                 .iter_mut()
                 .filter(|endpoint| endpoint.host == *reporter && endpoint.name == name)
                 .map(|endpoint| &mut endpoint.findings)
                 .collect(),
-            "network" | "overlay" | "pool" => self
+            Subject::Network | Subject::Overlay | Subject::Pool => self
                 .networks
                 .iter_mut()
                 .filter(|network| network.name == name)
                 .map(|network| &mut network.findings)
                 .collect(),
-            "parent" | "link" => {
+            Subject::Parent | Subject::Link => {
                 // The drift of a managed parent interface is reported under the interface's alias.
                 let name = name.strip_prefix("trunkline parent ").unwrap_or(name);
                 self.hosts
@@ -55,8 +55,10 @@ impl Topology {
                     .map(|interface| &mut interface.findings)
                     .collect()
             }
-            "host" => self.hosts.iter_mut().filter(|host| host.name == name).map(|host| &mut host.findings).collect(),
-            "store" | "record" | "claim" => vec![&mut self.store.findings],
+            Subject::Host | Subject::Member => {
+                self.hosts.iter_mut().filter(|host| host.name == name).map(|host| &mut host.findings).collect()
+            }
+            Subject::Store | Subject::Record | Subject::Claim => vec![&mut self.store.findings],
             _ => Vec::new(),
         }
     }

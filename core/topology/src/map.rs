@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use model::view::{EndpointPolicy, Event, HostState, MulticastMode, StoreState};
 use model::{
-    Bandwidth, DriverKind, EndpointId, FindingCode, HostId, MacAddr, NetworkId, PublishedPorts, Runtime, Timestamp, Vni,
+    Bandwidth, DriverKind, EndpointId, FindingCode, HostId, MacAddr, NetworkId, PublishedPorts, Runtime, Subject,
+    Timestamp, Vni,
 };
 use serde::{Deserialize, Serialize};
 
@@ -206,7 +207,7 @@ pub struct Finding {
     /// The stable code of the problem.
     pub code: FindingCode,
     /// Object type as reported by `trunkline check`, such as `network`, `link` or `claim`.
-    pub object: String,
+    pub object: Subject,
     /// Object name as reported by `trunkline check`.
     pub name: String,
     /// A human-readable description of the problem.

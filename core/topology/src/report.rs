@@ -1,7 +1,7 @@
 //! The parts of the topology that one host knows.
 
-use model::HostId;
 use model::view::{self, EndpointView, Event, Health, NetworkView};
+use model::{HostId, Subject};
 use serde::{Deserialize, Serialize};
 
 use crate::map::{Attachment, Endpoint, Finding, Interface, Network};
@@ -63,7 +63,7 @@ fn network(observer: &HostId, view: &NetworkView) -> Network {
         bandwidth: view.settings.bandwidth,
         subnets: view.subnets.iter().map(|usage| Subnet::new(observer, view, usage)).collect(),
         hosts,
-        findings: health_findings(observer, "network", &view.name, &view.health),
+        findings: health_findings(observer, Subject::Network, &view.name, &view.health),
     }
 }
 
@@ -87,15 +87,15 @@ fn endpoint(observer: &HostId, view: &EndpointView) -> Endpoint {
         bandwidth: view.bandwidth,
         policy: view.policy.clone(),
         created: view.created,
-        findings: health_findings(observer, "endpoint", &view.name, &view.health),
+        findings: health_findings(observer, Subject::Endpoint, &view.name, &view.health),
     }
 }
 
-fn health_findings(observer: &HostId, object: &str, name: &str, health: &Health) -> Vec<Finding> {
+fn health_findings(observer: &HostId, object: Subject, name: &str, health: &Health) -> Vec<Finding> {
     let Health::Degraded { code, reason, hint } = health else { return Vec::new() };
     vec![Finding {
         code: *code,
-        object: object.into(),
+        object,
         name: name.into(),
         problem: reason.clone(),
         hint: hint.clone(),

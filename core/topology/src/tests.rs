@@ -1,7 +1,7 @@
 //! Tests of merging reports and placing findings.
 
 use model::view::{self, Event, HostState, HostView, StoreState};
-use model::{DriverKind, EndpointId, FindingCode, HostId, NetworkId, Timestamp};
+use model::{DriverKind, EndpointId, FindingCode, HostId, NetworkId, Subject, Timestamp};
 
 use crate::*;
 
@@ -107,7 +107,7 @@ fn names(topology: &Topology) -> Vec<&str> {
     topology.endpoints.iter().map(|endpoint| endpoint.name.as_str()).collect()
 }
 
-fn finding(object: &str, name: &str) -> view::Finding {
+fn finding(object: Subject, name: &str) -> view::Finding {
     view::Finding::new(FindingCode::RepairFailed, object, name, "broken")
 }
 
@@ -141,15 +141,15 @@ fn report_cannot_add_foreign_duplicate_or_dangling_endpoints() {
 #[test]
 fn findings_are_attached_to_their_objects() {
     type Place = fn(&Topology) -> &Vec<Finding>;
-    let cases: [(&str, &str, Place); 8] = [
-        ("endpoint", "web", |t| &t.endpoints[1].findings),
-        ("pool", "lan", |t| &t.networks[0].findings),
-        ("parent", "eth0", |t| &t.hosts[1].interfaces[0].findings),
-        ("link", "trunkline parent eth0", |t| &t.hosts[1].interfaces[0].findings),
-        ("host", "h0", |t| &t.hosts[0].findings),
-        ("claim", "10.0.0.9", |t| &t.store.findings),
-        ("endpoint", "removed", |t| &t.hosts[1].findings),
-        ("intent", "attach", |t| &t.hosts[1].findings),
+    let cases: [(Subject, &str, Place); 8] = [
+        (Subject::Endpoint, "web", |t| &t.endpoints[1].findings),
+        (Subject::Pool, "lan", |t| &t.networks[0].findings),
+        (Subject::Parent, "eth0", |t| &t.hosts[1].interfaces[0].findings),
+        (Subject::Link, "trunkline parent eth0", |t| &t.hosts[1].interfaces[0].findings),
+        (Subject::Host, "h0", |t| &t.hosts[0].findings),
+        (Subject::Claim, "10.0.0.9", |t| &t.store.findings),
+        (Subject::Endpoint, "removed", |t| &t.hosts[1].findings),
+        (Subject::Intent, "attach", |t| &t.hosts[1].findings),
     ];
     let reports = [0, 1].map(|n| report(network("eth0", 2), vec![endpoint(n, "web", n)]));
     for (object, name, place) in cases {
@@ -162,7 +162,7 @@ fn findings_are_attached_to_their_objects() {
 
 #[test]
 fn same_problem_from_two_hosts_is_listed_once() {
-    let report = Report { findings: vec![finding("network", "lan")], ..report(network("eth0", 2), vec![]) };
+    let report = Report { findings: vec![finding(Subject::Network, "lan")], ..report(network("eth0", 2), vec![]) };
     let topology = of_reports(&[report.clone(), report]);
     let reporters: Vec<_> = topology.networks[0].findings.iter().map(|finding| &finding.reported_by).collect();
     assert_eq!(reporters, [&[host_id(0), host_id(1)]]);

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use model::view::{Finding, StoreState};
-use model::{ErrorCode, FindingCode, Timestamp};
+use model::{ErrorCode, FindingCode, Subject, Timestamp};
 
 /// The kind of an [`Outage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Outage {
             // The reason has its own hint if there is a specific one.
             problem
         };
-        Finding::new(code, "store", store, message)
+        Finding::new(code, Subject::Store, store, message)
     }
 
     pub(crate) fn into_state(self, since: Timestamp) -> StoreState {

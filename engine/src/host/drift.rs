@@ -1,6 +1,7 @@
 //! Compares the desired state of interfaces with their observed state.
 
 use kernel::Netns;
+use model::Subject;
 use plan::{LinkPlan, LinkTag, ObservedLink};
 
 use crate::Error;
@@ -46,7 +47,7 @@ pub(crate) fn log_repair<T>(cx: &Context, drift: &Drift, outcome: Result<T, impl
     match outcome {
         Ok(_) => {
             tracing::info!(interface = link, changes = drift.ops.len(), "repaired interface");
-            cx.repairs.record("link", link);
+            cx.repairs.record(Subject::Link, link);
         }
         Err(error) => tracing::warn!(interface = link, %error, "failed to repair interface"),
     }

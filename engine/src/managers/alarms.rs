@@ -160,7 +160,7 @@ impl Manager for AlarmManager {
 
 #[cfg(test)]
 mod tests {
-    use model::FindingCode;
+    use model::{FindingCode, Subject};
 
     use super::*;
     use crate::testing::context::TestContext;
@@ -177,7 +177,7 @@ mod tests {
         ] {
             let fixture = TestContext::new();
             let alarms = AlarmManager::default();
-            let finding = || Finding::new(FindingCode::VxlanBlocked, "host", "h1", "blocked");
+            let finding = || Finding::new(FindingCode::VxlanBlocked, Subject::Host, "h1", "blocked");
             let step = |initial| {
                 let verdict = match initial {
                     'P' => Verdict::Passed,

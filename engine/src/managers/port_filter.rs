@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kernel::Netns;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 use plan::LinkPlan;
 
 use crate::Error;
@@ -84,7 +84,9 @@ impl Manager for PortFilterManager {
         }
 
         if let Some(problem) = port_filter::check(cx, &ports, code) {
-            found.push(problem.into_finding(if is_overlay { "overlay" } else { "network" }, &network.name));
+            found.push(
+                problem.into_finding(if is_overlay { Subject::Overlay } else { Subject::Network }, &network.name),
+            );
         }
         Ok(found)
     }

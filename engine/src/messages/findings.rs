@@ -1,7 +1,7 @@
 //! Builds the findings and hints that several modules report.
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, LinkName, Problem};
+use model::{Endpoint, FindingCode, LinkName, Problem, Subject};
 use plan::nft::policy::elements::DOCKER_BRIDGE;
 
 /// Advice for problems that the periodic audit repairs.
@@ -14,12 +14,12 @@ pub(crate) fn with_gc_hint(finding: Finding) -> Finding {
 
 /// Creates a finding about `endpoint`.
 pub(crate) fn endpoint_finding(code: FindingCode, endpoint: &Endpoint, message: impl ToString) -> Finding {
-    Finding::new(code, "endpoint", endpoint.display_name(), message)
+    Finding::new(code, Subject::Endpoint, endpoint.display_name(), message)
 }
 
 /// Describes drift on a managed host interface.
 pub(crate) fn host_drift_problem(ops: &[plan::Op]) -> Problem {
-    Problem::new(FindingCode::HostInterfaceDrift, format!("{}; hint: {AUTO_REPAIR_HINT}", changes(ops)))
+    Problem::new(FindingCode::ConfigurationDrift, format!("{}; hint: {AUTO_REPAIR_HINT}", changes(ops)))
 }
 
 /// Returns the hint for a parent that is the bridge of a container runtime, and so does not lead to the LAN.

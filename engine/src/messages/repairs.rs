@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Subject};
 use parking_lot::Mutex;
 
 /// The number of recent repairs that is reported. An audit repairs an object about once a minute.
@@ -15,19 +15,19 @@ const BURST: Duration = Duration::from_secs(10);
 
 /// The times of the latest repairs, by the object's type and name.
 #[derive(Default)]
-pub(crate) struct RepairLog(Mutex<BTreeMap<(&'static str, String), VecDeque<Instant>>>);
+pub(crate) struct RepairLog(Mutex<BTreeMap<(Subject, String), VecDeque<Instant>>>);
 
 impl RepairLog {
-    pub(crate) fn record(&self, object: &'static str, name: &str) {
+    pub(crate) fn record(&self, object: Subject, name: &str) {
         self.insert(object, name, Instant::now(), Duration::ZERO);
     }
 
     /// Records the repair of one of an object's many entries. A burst of them counts once.
-    pub(crate) fn record_entry(&self, object: &'static str, name: &str) {
+    pub(crate) fn record_entry(&self, object: Subject, name: &str) {
         self.insert(object, name, Instant::now(), BURST);
     }
 
-    fn insert(&self, object: &'static str, name: &str, now: Instant, min_gap: Duration) {
+    fn insert(&self, object: Subject, name: &str, now: Instant, min_gap: Duration) {
         let mut log = self.0.lock();
         log.retain(|_, times| times.back().is_some_and(|latest| is_recent(*latest, now)));
 
@@ -44,10 +44,10 @@ impl RepairLog {
     /// Returns one finding for each type of object, because one program usually changes all of them.
     pub(crate) fn findings(&self, now: Instant) -> Vec<Finding> {
         let log = self.0.lock();
-        let mut repeated: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut repeated: BTreeMap<Subject, Vec<&str>> = BTreeMap::new();
         for ((object, name), times) in &*log {
             if times.iter().filter(|time| is_recent(**time, now)).count() == THRESHOLD {
-                repeated.entry(object).or_default().push(name);
+                repeated.entry(*object).or_default().push(name);
             }
         }
 
@@ -78,7 +78,7 @@ mod tests {
             assert_eq!(log.findings(now), []);
             now += BURST;
             for _ in 0..100 {
-                log.insert("overlay", "app", now, BURST);
+                log.insert(Subject::Overlay, "app", now, BURST);
             }
         }
         assert_eq!(log.findings(now).len(), 1);
@@ -87,10 +87,10 @@ mod tests {
     #[test]
     fn only_frequent_and_recent_repairs_are_reported() {
         let log = RepairLog::default();
-        log.record("link", "once");
+        log.record(Subject::Link, "once");
         for _ in 0..THRESHOLD {
             assert_eq!(log.findings(Instant::now()), []);
-            log.record("link", "often");
+            log.record(Subject::Link, "often");
         }
         assert_eq!(log.findings(Instant::now())[0].name, "often");
         assert_eq!(log.findings(Instant::now() + Duration::from_secs(WINDOW_MINUTES * 60)), []);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kernel::{Error, Kernel, Netns};
-use model::{EndpointId, NamespaceId, NetworkId, Problem};
+use model::{EndpointId, NamespaceId, NetworkId, Problem, Subject};
 use parking_lot::Mutex;
 use plan::nft::{Element, Table};
 
@@ -104,7 +104,7 @@ impl Nftables {
                     {
                         let was_changed = declared.repair(&*self.kernel);
                         if was_changed {
-                            self.repairs.record("table", &owner.describe(name));
+                            self.repairs.record(Subject::Table, &owner.describe(name));
                         }
                     }
                 });

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use model::view::Finding;
-use model::{Container, FindingCode, Name, Runtime, split_hint};
+use model::{Container, FindingCode, Name, Runtime, Subject, split_hint};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::podman::LastRun;
@@ -88,7 +88,7 @@ impl FailedStarts {
             "{product} could not start the container and will not try again: {cause}; hint: once the cause is gone, \
              {action}"
         );
-        Finding::new(FindingCode::ContainerStartFailed, "container", name, message)
+        Finding::new(FindingCode::ContainerStartFailed, Subject::Container, name, message)
     }
 
     /// Reads all records, and skips those that are unreadable or invalid.

@@ -1,7 +1,7 @@
 //! Describes this host without reading the shared store, so that all hosts of a cluster can be polled.
 
-use model::FindingCode;
 use model::view::{Finding, NetworkView};
+use model::{FindingCode, Subject};
 
 use crate::context::Context;
 use crate::managers::set::Managers;
@@ -30,7 +30,7 @@ impl<'a> LocalView<'a> {
     pub fn findings(self) -> Vec<Finding> {
         let mut found = match check::check_host_cached(self.cx, self.managers) {
             Ok(found) => found,
-            Err(error) => vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)],
+            Err(error) => vec![Finding::new(FindingCode::InspectionFailed, Subject::Check, "kernel and store", error)],
         };
         found.extend(self.managers.dns.check_server(self.cx));
         found

@@ -7,7 +7,7 @@ use std::path::Path;
 use kernel::{Netns, SandboxPath};
 use model::dns::DnsListener;
 use model::view::Finding;
-use model::{FindingCode, Vni};
+use model::{FindingCode, Subject, Vni};
 use plan::{LinkInfo, LinkTag, Neighbor, ObservedKind, ObservedLink, Op};
 
 use crate::Error;
@@ -210,11 +210,11 @@ fn unknown_interface(link: &OrphanedLink) -> Finding {
          container{}; if that fails under Docker, recreate its Docker network",
         run.unwrap_or_default()
     );
-    Finding::new(FindingCode::UnknownContainerInterface, "link", &link.description, problem)
+    Finding::new(FindingCode::UnknownContainerInterface, Subject::Link, &link.description, problem)
 }
 
 fn orphaned_interface(link: &LinkInfo) -> Finding {
-    Finding::new(FindingCode::OrphanedInterface, "link", &link.name, "orphaned interface")
+    Finding::new(FindingCode::UnusedResource, Subject::Link, &link.name, "orphaned interface")
 }
 
 /// Returns whether `link` is an endpoint interface parked in the host namespace: it is down, and its name, tag and
@@ -373,7 +373,7 @@ mod tests {
         assert!(check_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());
         host.lose_store();
         let findings = check_host(&host.engine.cx, &host.engine.managers).unwrap();
-        assert!(matches!(&*findings, [one] if one.code == FindingCode::OrphanedInterface), "{findings:?}");
+        assert!(matches!(&*findings, [one] if one.code == FindingCode::UnusedResource), "{findings:?}");
         assert_eq!(host.engine.gc(false).unwrap().len(), 1);
         assert_eq!(host.created_links(), [""; 0]);
     }

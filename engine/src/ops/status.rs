@@ -1,7 +1,7 @@
 //! Builds the summary for `trunkline status`.
 
 use model::view::{Finding, Health, Status};
-use model::{FindingCode, Problem};
+use model::{FindingCode, Problem, Subject};
 
 use crate::context::Context;
 use crate::managers::set::Managers;
@@ -27,8 +27,9 @@ pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
     let host = hosts::host_views(cx, &[]).into_iter().find(|host| host.this);
 
     // Reuse `check`, so that both commands describe problems identically.
-    let degraded = check::check(cx, managers)
-        .unwrap_or_else(|error| vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", error)]);
+    let degraded = check::check(cx, managers).unwrap_or_else(|error| {
+        vec![Finding::new(FindingCode::InspectionFailed, Subject::Check, "kernel and store", error)]
+    });
     // The check may have found that the store is full.
     let store_state = cx.records.store_state();
     let store_epoch = cx.records.store_epoch();

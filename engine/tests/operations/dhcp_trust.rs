@@ -114,7 +114,7 @@ fn learned_subnet_is_limited_and_removed_when_unused() {
         fixture.engine.gc(false).unwrap();
         assert_eq!(subnets(&fixture), ["10.7.0.0/16", "192.0.2.0/24"]);
         fixture.disconnect("n", "web").unwrap();
-        until!(fixture.engine.gc(true).unwrap().iter().any(|finding| finding.code == FindingCode::UnusedSubnet));
+        until!(fixture.engine.gc(true).unwrap().iter().any(|finding| finding.code == FindingCode::UnusedResource));
         fixture.engine.gc(false).unwrap();
         until!(subnets(&fixture) == ["192.0.2.0/24"]);
         fixture.create(&spec("overlay", "back", &["10.7.0.0/24"], &[])).unwrap();

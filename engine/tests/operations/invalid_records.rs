@@ -117,7 +117,14 @@ impl Host {
     }
 
     fn reported(&self) -> Vec<String> {
-        self.fixture.engine.check().unwrap().into_iter().filter(|f| f.object == "record").map(|f| f.name).collect()
+        self.fixture
+            .engine
+            .check()
+            .unwrap()
+            .into_iter()
+            .filter(|f| f.object == model::Subject::Record)
+            .map(|f| f.name)
+            .collect()
     }
 }
 

@@ -5,7 +5,7 @@ use ipnet::IpNet;
 use kernel::{Kernel, Netns};
 use model::request::EndpointSpec;
 use model::view::Health;
-use model::{ErrorCode, FindingCode, VlanProtocol, VlanTag};
+use model::{ErrorCode, FindingCode, Subject, VlanProtocol, VlanTag};
 use plan::{Hardware, ObservedKind};
 use testkit::until;
 use trunkline_engine::Kind;
@@ -519,7 +519,7 @@ fn network_recovers_when_parent_reappears() {
     fixture.kernel().remove_host_link("eth0");
     until("the network is degraded", || fixture.engine.network("n").unwrap().health != Health::Ready);
     until("the endpoint has lost its link", || fixture.links_in(&sandbox).is_empty());
-    assert_eq!(fixture.engine.status().degraded.iter().filter(|f| f.object == "network").count(), 1);
+    assert_eq!(fixture.engine.status().degraded.iter().filter(|f| f.object == Subject::Network).count(), 1);
     fixture.kernel().add_physical("eth0");
     until("the endpoint's link is re-created", || fixture.links_in(&sandbox) == ["eth0"]);
     until("the network is ready", || fixture.engine.network("n").unwrap().health == Health::Ready);

@@ -123,8 +123,10 @@ fn check_reports_missing_and_stale_routes_until_the_audit() {
     {
         fixture.kernel().set_exported(stale, true).unwrap();
     }
-    let [missing, stale] = [FindingCode::ExportedRouteMissing, FindingCode::ExportedRouteStale];
-    assert_eq!(codes(&fixture), [missing, stale, stale, stale]);
+    let findings = fixture.engine.check().unwrap();
+    assert_eq!(codes(&fixture), [FindingCode::ConfigurationDrift; 4]);
+    let subjects = Vec::from_iter(findings.iter().map(|finding| finding.object.as_str()));
+    assert_eq!(subjects, ["endpoint", "host", "host", "host"]);
 
     assert_eq!(restart(&mut fixture), 4);
     fixture.kernel().set_exported(route, false).unwrap();

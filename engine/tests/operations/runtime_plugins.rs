@@ -4,7 +4,7 @@
 use kernel::Kernel;
 use model::request::{CheckRequest, CollectRequest, ConnectRequest, EndpointSpec, Target};
 use model::view::{EndpointView, NetworkCheck};
-use model::{EndpointRoute, ErrorCode, NetworkSpec, Owner, Runtime};
+use model::{EndpointRoute, ErrorCode, NetworkSpec, Owner, Runtime, Subject};
 use trunkline_engine::{Engine, Error, Kind};
 
 use crate::fixture::{TestEngine, path, spec};
@@ -179,7 +179,7 @@ fn network_check_reports_attach_blockers() {
     let nowhere = spec("macvlan", "n", &["10.0.0.0/24"], &[("parent", "nowhere0")]);
     assert_eq!(problems(&check(&fixture, None, Some(nowhere)).unwrap()), ["network network_definition_rejected"]);
     fixture.kernel().change_host_link("eth0", |link| link.up = false);
-    assert_eq!(check(&fixture, None, Some(definition())).unwrap().findings[0].object, "parent");
+    assert_eq!(check(&fixture, None, Some(definition())).unwrap().findings[0].object, Subject::Parent);
     fixture.kernel().change_host_link("eth0", |link| link.up = true);
     assert!(fixture.keys().is_empty(), "a check must not write records");
 

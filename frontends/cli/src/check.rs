@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::call::{self, Call};
 use model::view::{CheckReport, Finding, PeerCheck};
-use model::{FindingCode, Timestamp};
+use model::{Severity, Subject, Timestamp};
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
@@ -34,7 +34,7 @@ impl Filtered for Finding {
 
     fn matches(&self, key: &str, value: &str) -> bool {
         match key {
-            "object" => self.object == value || output::object_name(&self.object) == value,
+            "object" => self.object.as_str() == value || output::object_name(self.object.as_str()) == value,
             "code" => self.code.as_str() == value,
             _ => self.name.contains(value),
         }
@@ -47,7 +47,12 @@ impl Row for Finding {
     const EMPTY_MESSAGE: &'static str = "No findings match the filter.";
 
     fn cells(&self, _: Timestamp) -> Vec<String> {
-        vec![output::object_name(&self.object).into(), self.name.clone(), self.code.to_string(), self.problem.clone()]
+        vec![
+            output::object_name(self.object.as_str()).into(),
+            self.name.clone(),
+            self.code.to_string(),
+            self.problem.clone(),
+        ]
     }
 
     fn key(&self) -> &str {
@@ -131,7 +136,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
 
     let report = request(session, "Testing traffic", call::check())?;
     let mut problems = report.findings.clone();
-    problems.retain(|finding| !finding.code.is_warning());
+    problems.retain(|finding| finding.code.is_fault());
     if args.listing.is_table() {
         problems = merge_networks(problems);
         print_table(&args.listing, &report, &problems)?;
@@ -157,7 +162,7 @@ fn print_table(listing: &Listing, report: &CheckReport, problems: &[Finding]) ->
     };
     listing.print_or(empty_message, problems)?;
 
-    for warning in report.findings.iter().filter(|finding| finding.code.is_warning()) {
+    for warning in report.findings.iter().filter(|finding| !finding.code.is_fault()) {
         output::line(&format!("warning: {}", output::with_hint_line(&describe(warning))))?;
     }
     output::line(&format!("Tested: {}", report.tested.join(", ")))?;
@@ -170,7 +175,7 @@ fn print_table(listing: &Listing, report: &CheckReport, problems: &[Finding]) ->
 /// Lists only the findings that affect the exit status, because scripts take an empty list for a pass.
 fn print_for_script(listing: &Listing, report: &CheckReport) -> Result<(), Error> {
     let (listed, warnings): (Vec<_>, Vec<_>) =
-        report.findings.iter().cloned().partition(|finding| !finding.code.is_warning() || is_inconclusive(finding));
+        report.findings.iter().cloned().partition(|finding| !finding.code.is_warning());
     listing.print(&listed)?;
 
     for warning in &warnings {
@@ -183,11 +188,11 @@ fn print_for_script(listing: &Listing, report: &CheckReport) -> Result<(), Error
 }
 
 fn is_inconclusive(finding: &Finding) -> bool {
-    finding.code == FindingCode::CheckInconclusive
+    finding.code.severity() == Severity::Inconclusive
 }
 
 fn describe(finding: &Finding) -> String {
-    format!("{} {}: {}", output::object_name(&finding.object), finding.name, finding.message())
+    format!("{} {}: {}", output::object_name(finding.object.as_str()), finding.name, finding.message())
 }
 
 fn not_tested(subject: &str) -> String {
@@ -207,19 +212,25 @@ fn merge_networks(findings: Vec<Finding>) -> Vec<Finding> {
 }
 
 fn is_same_network_problem(a: &Finding, b: &Finding) -> bool {
-    a.object == "network" && b.object == "network" && a.code == b.code && a.problem == b.problem && a.hint == b.hint
+    a.object == Subject::Network
+        && b.object == Subject::Network
+        && a.code == b.code
+        && a.problem == b.problem
+        && a.hint == b.hint
 }
 
 #[cfg(test)]
 mod tests {
+    use model::FindingCode;
+
     use super::*;
     use crate::filter::Filters;
     use crate::style::Terminal;
 
     fn findings() -> [Finding; 2] {
         [
-            Finding::new(FindingCode::ParentDown, "network", "lan", "down; hint: bring it up"),
-            Finding::new(FindingCode::UnusedPool, "pool", "p", "unused"),
+            Finding::new(FindingCode::ParentDown, Subject::Network, "lan", "down; hint: bring it up"),
+            Finding::new(FindingCode::UnusedResource, Subject::Pool, "p", "unused"),
         ]
     }
 
@@ -232,7 +243,8 @@ mod tests {
     #[test]
     fn shared_cause_is_one_row_whose_message_wraps_on_a_narrow_terminal() {
         let message = "parent interface eth0 has no carrier, which is a long story; hint: check the cable";
-        let findings = ["lan", "iot"].map(|name| Finding::new(FindingCode::ParentNoCarrier, "network", name, message));
+        let findings =
+            ["lan", "iot"].map(|name| Finding::new(FindingCode::ParentNoCarrier, Subject::Network, name, message));
         let expected = [
             "OBJECT    NAME      CODE",
             "network   lan,iot   parent_no_carrier",
@@ -247,17 +259,17 @@ mod tests {
     fn hint_is_printed_below_its_row() {
         let table = table(&findings(), None);
         let expected = [
-            "OBJECT    NAME      CODE          FINDING",
-            "network   lan       parent_down   down",
+            "OBJECT    NAME      CODE              FINDING",
+            "network   lan       parent_down       down",
             "  hint: bring it up",
-            "pool      p         unused_pool   unused",
+            "pool      p         unused_resource   unused",
         ];
         assert_eq!(table.lines().collect::<Vec<_>>(), expected);
     }
 
     #[test]
     fn filter_selects_by_code() {
-        let arguments = ["code=unused_pool".to_owned()];
+        let arguments = ["code=unused_resource".to_owned()];
         let filters = Filters::parse::<Finding>(&arguments).unwrap();
         assert_eq!(findings().map(|finding| filters.pass(&finding)), [false, true]);
     }

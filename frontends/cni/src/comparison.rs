@@ -1,13 +1,14 @@
 //! Compares the container runtime's cached result with an endpoint's current state, for CNI CHECK.
 
 use ipnet::IpNet;
+use model::Subject;
 use model::view::{EndpointView, Finding};
 
 use crate::result::{Interface, Output};
 
 /// Returns whether a finding affects existing attachments. An exhausted pool or an unreachable store does not.
 fn affects_attachment(finding: &Finding) -> bool {
-    matches!(finding.object.as_str(), "endpoint" | "parent" | "overlay")
+    matches!(finding.object, Subject::Endpoint | Subject::Parent | Subject::Overlay)
 }
 
 /// Returns a message for each relevant finding and for each difference between `prev_result` and `endpoint`.
@@ -67,7 +68,7 @@ mod tests {
     use crate::result::tests::endpoint;
     use crate::result::{Dns, output};
 
-    fn finding(object: &str) -> Finding {
+    fn finding(object: Subject) -> Finding {
         Finding::new(model::FindingCode::InspectionFailed, object, "x", object)
     }
 
@@ -87,9 +88,9 @@ mod tests {
     #[test]
     fn differences_reports_each_mismatch() {
         let nothing = |_: &mut Output, _: &mut EndpointView| {};
-        assert!(problems(nothing, &[finding("pool"), finding("store")]).is_empty());
+        assert!(problems(nothing, &[finding(Subject::Pool), finding(Subject::Store)]).is_empty());
         assert_eq!(
-            problems(nothing, &[finding("parent"), finding("endpoint")]),
+            problems(nothing, &[finding(Subject::Parent), finding(Subject::Endpoint)]),
             ["parent [inspection_failed]", "endpoint [inspection_failed]"]
         );
         assert_eq!(

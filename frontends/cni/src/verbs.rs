@@ -3,7 +3,7 @@
 use engine::{Engine, Kind};
 use model::request::{CheckRequest, CollectRequest, ConnectRequest, Target};
 use model::view::Finding;
-use model::{ErrorCode, FindingCode, NetworkSpec, Runtime};
+use model::{ErrorCode, FindingCode, NetworkSpec, Runtime, Subject};
 
 use crate::config::Config;
 use crate::{Environment, Error, Verb, Version, address, comparison, definition, request, resolv, result};
@@ -130,7 +130,7 @@ fn status(engine: &Engine, request: &Environment, config: &Config, version: Vers
 
     let problems = comparison::combine(&found.findings.iter().map(Finding::message).collect::<Vec<_>>());
     // Parent and overlay failures also affect existing containers.
-    if found.findings.iter().any(|finding| matches!(finding.object.as_str(), "parent" | "overlay")) {
+    if found.findings.iter().any(|finding| matches!(finding.object, Subject::Parent | Subject::Overlay)) {
         Err(Error::Limited(problems))
     } else {
         Err(Error::Unavailable(problems))

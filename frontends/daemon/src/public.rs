@@ -15,8 +15,8 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::get;
-use model::NamespaceId;
 use model::view::{EndpointView, Finding, Health, HostView, NameView, NetworkView, Status, StoreState, VersionView};
+use model::{NamespaceId, Subject};
 
 use crate::app::{self, App};
 use crate::memo::Memo;
@@ -228,10 +228,17 @@ impl Redact for HostView {
 
 impl Redact for Finding {
     fn redact(self) -> Self {
-        let name = match self.object.as_str() {
-            "store" => store_type(&self.name),
-            "host" if self.name.parse::<std::net::IpAddr>().is_err() => self.name,
-            "network" | "overlay" | "pool" | "endpoint" | "parent" | "link" | "egress" | "tunnel" => self.name,
+        let name = match self.object {
+            Subject::Store => store_type(&self.name),
+            Subject::Host | Subject::Member if self.name.parse::<std::net::IpAddr>().is_err() => self.name,
+            Subject::Network
+            | Subject::Overlay
+            | Subject::Pool
+            | Subject::Endpoint
+            | Subject::Parent
+            | Subject::Link
+            | Subject::Egress
+            | Subject::Tunnel => self.name,
             // Other names can be paths, store keys or underlay addresses.
             _ => String::new(),
         };
@@ -293,17 +300,20 @@ mod tests {
         let problem = model::Problem::new(model::FindingCode::RepairFailed, "/secret is missing; hint: create /secret");
         let redacted = model::Problem::new(problem.code, REDACTED);
         assert_eq!(Health::from(problem.clone()).redact(), redacted.clone().into());
-        assert_eq!(problem.into_finding("network", "lan").redact(), redacted.into_finding("network", "lan"));
+        assert_eq!(
+            problem.into_finding(Subject::Network, "lan").redact(),
+            redacted.into_finding(Subject::Network, "lan")
+        );
     }
 
     #[test]
     fn redaction_drops_names_that_contain_private_values() {
         for (object, name, expected) in [
-            ("store", "etcd://admin@192.0.2.5:2379", "etcd"),
-            ("host", "192.0.2.11", ""),
-            ("host", "h1", "h1"),
-            ("namespace", "/run/trunkline/netns/1", ""),
-            ("claim", "vni/256/", ""),
+            (Subject::Store, "etcd://admin@192.0.2.5:2379", "etcd"),
+            (Subject::Host, "192.0.2.11", ""),
+            (Subject::Host, "h1", "h1"),
+            (Subject::Namespace, "/run/trunkline/netns/1", ""),
+            (Subject::Claim, "vni/256/", ""),
         ] {
             assert_eq!(Finding::new(model::FindingCode::RepairFailed, object, name, "").redact().name, expected);
         }

@@ -1,6 +1,47 @@
 //! Finding codes, as reported by `check`, `gc` and `status`, and for degraded networks and endpoints.
+//!
+//! Problems that have the same remedy share a code. A code is a [fault](Severity::Fault) unless it declares another
+//! `severity`. `caused_by` lists the codes that explain it, next to which it is not reported.
 
-codes! {
+use super::Severity;
+
+/// The parent interface does not connect a network to the LAN.
+const PARENT: &[FindingCode] = &[FindingCode::ParentMissing, FindingCode::ParentDown, FindingCode::ParentNoCarrier];
+
+/// A container is not attached as it should be, so any of its traffic may be lost.
+const ATTACHMENT: &[FindingCode] = &[
+    FindingCode::MacAddressFiltered,
+    FindingCode::OverlayCoversLan,
+    FindingCode::GatewayContainerMissing,
+    FindingCode::UpdateIncomplete,
+    FindingCode::NetworkUnsupported,
+    FindingCode::AddressConflict,
+    FindingCode::DhcpSubnetChanged,
+    FindingCode::InterfaceMissing,
+    FindingCode::InterfaceModified,
+    FindingCode::MacAddressChanged,
+    FindingCode::ConfigurationDrift,
+    FindingCode::GuardDrift,
+    FindingCode::OverlayFilterMissing,
+    FindingCode::PolicyNotEnforced,
+    FindingCode::PolicyIdentityUnknown,
+];
+
+/// A container's packets do not get beyond its network.
+const UPLINK: &[FindingCode] =
+    &[FindingCode::GatewayUnreachable, FindingCode::EgressBlocked, FindingCode::UnderlayDown];
+
+/// A container's queries do not reach Trunkline's DNS server.
+const DNS_SERVER: &[FindingCode] = &[FindingCode::DnsNotRunning, FindingCode::DnsRedirectBroken];
+
+/// A host is cut off from the cluster.
+const ISOLATION: &[FindingCode] =
+    &[FindingCode::UnderlayDown, FindingCode::HostRemoved, FindingCode::HostAddressChanged];
+
+/// Another host's daemon is not running.
+const HOST_DOWN: &[FindingCode] = &[FindingCode::HostUnreachable, FindingCode::HostDaemonUnreachable];
+
+finding_codes! {
     /// A stable identifier for a problem that Trunkline detected.
     pub enum FindingCode {
         // Networks and parent interfaces
@@ -15,11 +56,13 @@ codes! {
             "Check the cable and the switch port.";
         MacAddressFiltered = "mac_address_filtered",
             "The gateway responds to the host's MAC address, but not to the MAC addresses of containers.",
-            "Allow multiple MAC addresses on the switch port or virtual NIC, or use the ipvlan driver.";
+            "Allow multiple MAC addresses on the switch port or virtual NIC, or use the ipvlan driver.",
+            caused_by: [PARENT];
         GatewayUnreachable = "gateway_unreachable",
             "The network's gateway does not respond.",
             "Check the router and the switch port's VLANs. Correct a wrong gateway with `trunkline network update \
-             --gateway`.";
+             --gateway`.",
+            caused_by: [PARENT, ATTACHMENT];
         OverlayCoversLan = "overlay_covers_lan",
             "An overlay's subnet overlaps this host's LAN, which its containers therefore cannot reach.",
             "Recreate the network with another subnet.";
@@ -30,12 +73,6 @@ codes! {
             "A container on a network with `via` has another uplink, so its traffic or DNS queries can avoid the \
              gateway.",
             "Disconnect the container from the other network, or make that network internal.";
-        ExportedRouteMissing = "exported_route_missing",
-            "A ready container on a network with `export_routes` has no route, so the host does not announce it.",
-            "Wait a minute for the daemon to restore it. If it does not, check the daemon's log.";
-        ExportedRouteStale = "exported_route_stale",
-            "The host still exports a route to a container that has stopped or is not ready.",
-            "Wait a minute for the daemon to remove it. If it does not, check the daemon's log.";
         UpdateIncomplete = "update_incomplete",
             "The network was updated, but this host has not been able to apply the change yet.",
             "Correct the cause that the message describes. The daemon keeps retrying.";
@@ -63,20 +100,23 @@ codes! {
             "Another device or the host itself uses a container's IP address.",
             "Change one of the addresses. Use `--ip-range` to avoid addresses that are assigned elsewhere.";
         AddressNotPinned = "address_not_pinned",
-            "Warning: Docker does not identify a container, so it can swap addresses with one that starts with it.",
-            "Add the line from the hint, or use Docker 29 or later with Trunkline's IPAM driver.";
+            "Docker does not identify a container, so it can swap addresses with one that starts with it.",
+            "Add the line from the hint, or use Docker 29 or later with Trunkline's IPAM driver.",
+            severity: Warning;
         AddressRangeOccupied = "address_range_occupied",
             "Other devices on the LAN respond for all free addresses of a network, or for more than a thousand.",
             "Move the range, or find the device that forges the replies. `-o probe=false` ignores them.";
         DhcpServerUnreachable = "dhcp_server_unreachable",
             "No DHCP server responds. New containers cannot get an address, and running ones keep theirs.",
-            "Check that the DHCP server is running, is reachable and has free leases.";
+            "Check that the DHCP server is running, is reachable and has free leases.",
+            caused_by: [PARENT, &[Self::MacAddressFiltered, Self::GatewayUnreachable]];
         DhcpSubnetChanged = "dhcp_subnet_changed",
             "The host has moved to another subnet, but a container still has a lease from the old one.",
             "Check the new DHCP server, and that the network's `--subnet` and `dhcp_servers` do not exclude it.";
         DhcpLeaseExpired = "dhcp_lease_expired",
             "A DHCP lease expired without a response from the server. The container keeps its address.",
-            "Check that the DHCP server is running and reachable. The daemon keeps retrying.";
+            "Check that the DHCP server is running and reachable. The daemon keeps retrying.",
+            caused_by: [PARENT, &[Self::MacAddressFiltered]];
         DhcpRenewalFailed = "dhcp_renewal_failed",
             "The DHCP server rejected a renewal or offered a lease that could not be applied.",
             "Check the server's address pool and reservations. The daemon keeps retrying.";
@@ -84,8 +124,9 @@ codes! {
             "The DHCP server moved a running container away from the address that it requested.",
             "Free or reserve the address on the server, and restart the container. Until then, a restart fails.";
         DockerAddressStale = "docker_address_stale",
-            "Warning: the DHCP server moved a running container, and Docker still reports its old address.",
-            "Restart the container. Until then, programs that read addresses from Docker cannot reach it.";
+            "The DHCP server moved a running container, and Docker still reports its old address.",
+            "Restart the container. Until then, programs that read addresses from Docker cannot reach it.",
+            severity: Warning;
         DnsNotRunning = "dns_not_running",
             "A network's containers use the DNS server, but it is not running.",
             "Start the `trunkline-dns` service.";
@@ -94,16 +135,15 @@ codes! {
             "Check that `nft` is installed, and restart the `trunkline-dns` service.";
         DnsUpstreamUnreachable = "dns_upstream_unreachable",
             "A server that resolves the containers' public names is not responding.",
-            "Check that it is running and reachable from this host, or replace it.";
+            "Check that it is running and reachable from this host, or replace it.",
+            caused_by: [PARENT, ATTACHMENT, DNS_SERVER, UPLINK, &[Self::DnsLookupFailed]];
         DnsLookupFailed = "dns_lookup_failed",
-            "A container cannot resolve its own name.",
-            "Follow the hint, or restart the `trunkline-dns` service.";
+            "A container cannot resolve its own name, or its `.local` name.",
+            "Follow the hint, or restart the `trunkline-dns` service.",
+            caused_by: [PARENT, ATTACHMENT, DNS_SERVER];
         DnsNameConflict = "dns_name_conflict",
             "A container's alias is also the name of another container on the network.",
             "Change the alias or rename the other container.";
-        MdnsLookupFailed = "mdns_lookup_failed",
-            "A container's `.local` name does not resolve to its address.",
-            "Restart the `trunkline-dns` service.";
 
         // Endpoints and interfaces
         InterfaceMissing = "interface_missing",
@@ -119,11 +159,8 @@ codes! {
             "A container runs without one of its networks, which Docker removed from it after a failed start.",
             "Connect the container to the network again, or recreate it.";
         InterfaceModified = "interface_modified",
-            "A container's interface was reconfigured inside the container.",
+            "A container's interface was renamed or reconfigured inside the container, or has lost a route.",
             "If the change was unintended, disconnect and reconnect the container.";
-        InterfaceRenamed = "interface_renamed",
-            "A container's interface was renamed inside the container.",
-            "Restore the name, or restart the container.";
         MacAddressChanged = "mac_address_changed",
             "An overlay container's MAC address was changed, so its traffic is dropped.",
             "Restore the original MAC address inside the container.";
@@ -136,62 +173,48 @@ codes! {
         PublishedPortInUse = "published_port_in_use",
             "Another process is listening on a published port.",
             "Find the process with `ss -lntup` and stop it, or publish a different port.";
-        PortMappingBroken = "port_mapping_broken",
-            "The nftables table with a macvlan or ipvlan container's published ports is missing or was modified.",
-            "The daemon restores it. If it cannot, check that the kernel has the modules `nft_nat` and `nft_fib_inet`.";
-        ReplyRoutingBroken = "reply_routing_broken",
-            "An nftables table that routes the replies of a container on several networks is missing or was modified.",
-            "The daemon restores it. If it cannot, check that the kernel has the modules `nft_ct` and `nft_fib_inet`.";
-        BandwidthLimitDrift = "bandwidth_limit_drift",
-            "A qdisc, filter or ifb interface that enforces a bandwidth limit is missing or was modified.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
         GuardDrift = "guard_drift",
             "The interfaces or nftables rules that guard a container are missing or were modified.",
             "Wait a minute for the daemon to repair them. If the problem persists, restart the container.";
         RepairedRepeatedly = "repaired_repeatedly",
-            "Warning: another program keeps changing something that the daemon then repairs, which interrupts traffic.",
-            "Make that program ignore Trunkline's interfaces and nftables tables.";
-        HostInterfaceDrift = "host_interface_drift",
-            "A host interface that Trunkline manages is missing or was modified.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+            "Another program keeps changing something that the daemon then repairs, which interrupts traffic.",
+            "Make that program ignore Trunkline's interfaces and nftables tables.",
+            severity: Warning;
+        ConfigurationDrift = "configuration_drift",
+            "An interface, route, table or other kernel object that Trunkline manages is missing or was modified.",
+            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.",
+            caused_by: [PARENT];
 
         // Overlays and egress
-        OverlayNamespaceMissing = "overlay_namespace_missing",
-            "An overlay's network namespace is missing.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
-        OverlayInterfaceDrift = "overlay_interface_drift",
-            "An overlay's bridge, VXLAN device, bridge port or egress interface is missing or was modified.",
-            "Wait a minute for the daemon to repair it. If the problem persists, reconnect the container.";
         OverlayTrafficLost = "overlay_traffic_lost",
             "Full-size packets do not reach a container on another host, although the tunnel to that host works.",
-            "Follow the hint, or run `trunkline explain` for the two containers.";
+            "Follow the hint, or run `trunkline explain` for the two containers.",
+            caused_by: [ATTACHMENT, ISOLATION, &[Self::MtuMismatch, Self::StoreUnreachable]];
         OverlayFilterMissing = "overlay_filter_missing",
             "The packet filters that protect an overlay from spoofing or interception are missing or were modified.",
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
         PolicyNotEnforced = "policy_not_enforced",
             "The nftables rules that enforce network policies are missing, were modified or could not be installed.",
-            "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
+            "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.",
+            caused_by: [&[Self::InterfaceMissing]];
         PolicyIdentityUnknown = "policy_identity_unknown",
             "A container's labels are unknown or come from its image, so a policy that might select it isolates it.",
             "Follow the hint, which depends on the runtime. A container can have at most 8 KiB of labels.";
         PolicyPeerUnverified = "policy_peer_unverified",
-            "Warning: a rule does not admit a container, because its labels are unknown or come from its image.",
-            "If the rule should admit it, follow the hint.";
+            "A rule does not admit a container, because its labels are unknown or come from its image.",
+            "If the rule should admit it, follow the hint.",
+            severity: Warning;
         PolicySelectorUnmatched = "policy_selector_unmatched",
-            "Warning: a network policy names a missing network, or has a selector that matches no running container.",
-            "Compare it with the names and labels in `trunkline endpoint ls --format json`.";
+            "A network policy names a missing network, or has a selector that matches no running container.",
+            "Compare it with the names and labels in `trunkline endpoint ls --format json`.",
+            severity: Warning;
         PolicyBlocksNames = "policy_blocks_names",
-            "Warning: a policy closes Docker's resolver for a container, and no DNS server takes its place.",
-            "Start the `trunkline-dns` service.";
+            "A policy closes Docker's resolver for a container, and no DNS server takes its place.",
+            "Start the `trunkline-dns` service.",
+            severity: Warning;
         InterfaceUnprotected = "interface_unprotected",
             "A container that a network policy isolates has another interface, which Trunkline does not manage.",
             "Disconnect the container from that interface's network.";
-        PeerEntryMissing = "peer_entry_missing",
-            "A neighbor, FDB or MDB entry for a remote container is missing or incorrect.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
-        PeerEntryStale = "peer_entry_stale",
-            "A neighbor, FDB or MDB entry does not belong to any known container.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
         MulticastOverload = "multicast_overload",
             "An overlay has too many multicast groups or membership reports, so every host gets all of its multicast.",
             "Find the container that joins so many groups, for example with `trunkline capture` and the filter `igmp`.";
@@ -199,35 +222,32 @@ codes! {
             "An overlay's packets are larger than another host's underlay MTU.",
             "Raise the MTU on that host, or lower the overlay's with `trunkline network update -o mtu=BYTES`.";
         OverlayNotEncrypted = "overlay_not_encrypted",
-            "Warning: The cluster encrypts new overlays, but this one is older, or a hostile host created it.",
-            "Recreate the network. To keep it unencrypted without this warning, add `-o encrypted=false`.";
+            "The cluster encrypts new overlays, but this one is older, or a hostile host created it.",
+            "Recreate the network. To keep it unencrypted without this warning, add `-o encrypted=false`.",
+            severity: Warning;
         WireguardUserspace = "wireguard_userspace",
-            "Warning: Encrypted overlays use wireguard-go, which is much slower than the kernel's WireGuard.",
-            "Install the WireGuard kernel module and reboot. For an LXC container, load the module on its host.";
-        WireguardDrift = "wireguard_drift",
-            "The WireGuard interface, its address, its key or one of its peers is missing or was modified.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+            "Encrypted overlays use wireguard-go, which is much slower than the kernel's WireGuard.",
+            "Install the WireGuard kernel module and reboot. For an LXC container, load the module on its host.",
+            severity: Warning;
         WireguardKeyMissing = "wireguard_key_missing",
             "A host's current public key is not in the store, so it cannot exchange encrypted traffic.",
             "Check that the daemon on that host is running and can reach the store.";
         WireguardPeerUnreachable = "wireguard_peer_unreachable",
             "A host that shares an encrypted overlay does not respond through WireGuard.",
-            "Open the UDP port (4799 by default) on both hosts. At most one of the two can be behind NAT.";
+            "Open the UDP port (4799 by default) on both hosts. At most one of the two can be behind NAT.",
+            caused_by: [ISOLATION, HOST_DOWN];
         NatBlocksTunnel = "nat_blocks_tunnel",
             "Two hosts are behind different NATs, or an unencrypted overlay would have to cross NAT.",
-            "Use an encrypted overlay. If both are behind NAT, forward a port to one and set `wireguard_endpoint`.";
+            "Use an encrypted overlay. If both are behind NAT, forward a port to one and set `wireguard_endpoint`.",
+            caused_by: [ISOLATION, HOST_DOWN];
         HostAccessUnavailable = "host_access_unavailable",
             "This host and a container cannot reach each other although the network has `host_access`.",
-            "Follow the hint in the message. The daemon tries again within a minute.";
-        HostAccessRuleMissing = "host_access_rule_missing",
-            "A firewall or NAT rule for host access is missing or was modified.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
-        EgressRuleMissing = "egress_rule_missing",
-            "A firewall rule for overlay egress is missing or was modified.",
-            "Wait a minute for the daemon to repair it. If the problem persists, check the daemon log.";
+            "Follow the hint in the message. The daemon tries again within a minute.",
+            caused_by: [PARENT, ATTACHMENT];
         EgressBlocked = "egress_blocked",
             "The host's firewall may drop traffic that leaves an overlay.",
-            "Allow forwarding to and from `trunkline-gw`.";
+            "Allow forwarding to and from `trunkline-gw`.",
+            caused_by: [ATTACHMENT, &[Self::EgressSubnetConflict]];
         EgressSubnetConflict = "egress_subnet_conflict",
             "The egress subnet contains an address that the host needs to reach.",
             "Remove the containers that use egress so that a new subnet is chosen from `--egress-pool`.";
@@ -236,24 +256,25 @@ codes! {
         KernelModuleMissing = "kernel_module_missing",
             "A kernel module is not available.",
             "Load it with `modprobe` if your networks need it.";
-        NeighborTableTooSmall = "neighbor_table_too_small",
-            "The containers on this host may overflow the kernel's neighbor table.",
-            "Raise `net.ipv4.neigh.default.gc_thresh3` and `net.ipv6.neigh.default.gc_thresh3`.";
-        BacklogTooSmall = "backlog_too_small",
-            "An overlay has so many local containers that the kernel drops some copies of each broadcast.",
-            "Raise `net.core.netdev_max_backlog`.";
+        KernelLimitTooLow = "kernel_limit_too_low",
+            "This host has too many containers for the kernel's neighbor table or receive backlog.",
+            "Raise the sysctl that the hint names.";
         UnderlayDown = "underlay_down",
             "The interface through which this host reaches the other hosts is down, has no carrier or has no address.",
-            "Bring the interface up, and check the cable, the switch port and the `advertise` setting.";
+            "Bring the interface up, and check the cable, the switch port and the `advertise` setting.",
+            caused_by: [PARENT];
         HostUnreachable = "host_unreachable",
             "Another host is down, and its containers were removed from the forwarding tables.",
-            "Bring the host back online, or remove it with `trunkline cluster remove --force`.";
+            "Bring the host back online, or remove it with `trunkline cluster remove --force`.",
+            caused_by: [ISOLATION, &[Self::StoreMemberDown]];
         HostDaemonUnreachable = "host_daemon_unreachable",
             "The daemon on another host is unreachable, but its containers may still be running.",
-            "Start that daemon. If the host is permanently gone, run `trunkline cluster remove --force`.";
+            "Start that daemon. If the host is permanently gone, run `trunkline cluster remove --force`.",
+            caused_by: [ISOLATION, &[Self::StoreMemberDown]];
         HostHeartbeatMissing = "host_heartbeat_missing",
             "Another host is registered in the store, but no gossip is received from it.",
-            "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.";
+            "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.",
+            caused_by: [ISOLATION];
         GossipUnavailable = "gossip_unavailable",
             "This host cannot take part in gossip, usually because another process has the port.",
             "Stop that process, or choose another port with the `bind` setting. The daemon keeps trying.";
@@ -277,7 +298,8 @@ codes! {
             "Set `advertise` on each host to an interface with a unique address, and restart its daemon.";
         StoreMemberDown = "store_member_down",
             "The etcd of a voter or learner is down, so the managed store survives fewer failures.",
-            "Follow the hint in the message.";
+            "Follow the hint in the message.",
+            caused_by: [ISOLATION];
         StoreMemberDamaged = "store_member_damaged",
             "The etcd of a voter or learner cannot start, because its data is damaged, outdated or incompatible.",
             "While the other voters have a quorum, wait for the automatic rebuild. Otherwise follow the hint.";
@@ -304,7 +326,8 @@ codes! {
             "Stop the old store's servers, and connect this host to the current store.";
         StoreUnreachable = "store_unreachable",
             "The shared store is unreachable.",
-            "Check that etcd or Consul is running and reachable from this host.";
+            "Check that etcd or Consul is running and reachable from this host.",
+            caused_by: [ISOLATION, &[Self::StoreMemberDown]];
         InvalidRecord = "invalid_record",
             "A stored record is invalid and was skipped.",
             "Run `trunkline gc` to repair or remove it. Stop any containers that depend on it first.";
@@ -319,92 +342,69 @@ codes! {
             "If it is unused, remove it with `ip link del`.";
 
         // Unused resources
-        InterruptedOperation = "interrupted_operation",
-            "An interrupted operation left partial changes behind.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        OrphanedEndpoint = "orphaned_endpoint",
-            "A container's network namespace no longer exists.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        AbandonedEndpoint = "abandoned_endpoint",
-            "The container runtime stopped using an interface without deleting it.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        OrphanedRecord = "orphaned_record",
-            "The store lists a container on this host that does not exist.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        OrphanedAllocation = "orphaned_allocation",
-            "An IP address allocation has no owner.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        OrphanedInterface = "orphaned_interface",
-            "A removed container left an interface on the host.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        UnusedSubnet = "unused_subnet",
-            "A subnet that was learned from a DHCP server no longer has any containers.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        UnusedReservation = "unused_reservation",
-            "The container runtime reserved an IP address but never used it.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        UnusedPool = "unused_pool",
-            "The container runtime requested an address pool but never used it.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        UnusedParent = "unused_parent",
-            "No network uses a parent interface that Trunkline created.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        UnusedNamespace = "unused_namespace",
-            "No container uses a network namespace that Trunkline created.",
-            "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
-        UnusedEgressBridge = "unused_egress_bridge",
-            "No container uses the egress bridge.",
+        UnusedResource = "unused_resource",
+            "An interface, address, record or other resource was left behind, and nothing uses it.",
             "Run `trunkline gc`, or wait for the daemon's periodic cleanup.";
 
-        // Warnings, which `is_warning` recognizes by the first word of the summary
+        // Risks
         StoreDiskLow = "store_disk_low",
-            "Warning: the disk that has the embedded store is nearly full.",
-            "Free some space.";
+            "The disk that has the embedded store is nearly full.",
+            "Free some space.",
+            severity: Warning,
+            caused_by: [&[Self::StoreDiskFull]];
         StoreRecovered = "store_recovered",
-            "Warning: the embedded store was damaged or missing, and the daemon recovered it from a snapshot.",
-            "Check the disk for errors, then delete the damaged file that the hint names.";
+            "The embedded store was damaged or missing, and the daemon recovered it from a snapshot.",
+            "Check the disk for errors, then delete the damaged file that the hint names.",
+            severity: Warning;
         StoreDiskSlow = "store_disk_slow",
-            "Warning: a voter or learner needs seconds to write to its disk, which delays new containers.",
-            "Reduce the load on that disk, or move the state directory to a faster one.";
+            "A voter or learner needs seconds to write to its disk, which delays new containers.",
+            "Reduce the load on that disk, or move the state directory to a faster one.",
+            severity: Warning;
         StoreNotRedundant = "store_not_redundant",
-            "Warning: the cluster has three or more hosts but fewer voters, so one failure can stop the store.",
-            "Run `trunkline cluster status` on a voter to see why the other hosts are clients.";
+            "The cluster has three or more hosts but fewer voters, so one failure can stop the store.",
+            "Run `trunkline cluster status` on a voter to see why the other hosts are clients.",
+            severity: Warning;
         SubnetMismatch = "subnet_mismatch",
-            "Warning: the network's subnet differs from that of its parent interface.",
-            "Recreate the network with the LAN's subnet, unless the LAN really has two.";
+            "The network's subnet differs from that of its parent interface.",
+            "Recreate the network with the LAN's subnet, unless the LAN really has two.",
+            severity: Warning;
         RangeOverlapsLan = "range_overlaps_lan",
-            "Warning: a DHCP server on the LAN may lease the network's addresses to other devices.",
-            "Choose a range outside the DHCP pool with `trunkline network update --ip-range`, or use DHCP.";
+            "A DHCP server on the LAN may lease the network's addresses to other devices.",
+            "Choose a range outside the DHCP pool with `trunkline network update --ip-range`, or use DHCP.",
+            severity: Warning;
         PublishedPortsIgnored = "published_ports_ignored",
-            "Warning: a macvlan or ipvlan container's published port is not available on the host, or not at all.",
-            "Connect to the container's own address. For a port on the host, give a bridge network the default route.";
+            "A macvlan or ipvlan container's published port is not available on the host, or not at all.",
+            "Connect to the container's own address. For a port on the host, give a bridge network the default route.",
+            severity: Warning;
         HostAccessShadowed = "host_access_shadowed",
-            "Warning: the host reaches a container through a macvlan interface of your own instead of `host_access`.",
-            "Run the command in the hint, and remove that interface from the host's configuration.";
+            "The host reaches a container through a macvlan interface of your own instead of `host_access`.",
+            "Run the command in the hint, and remove that interface from the host's configuration.",
+            severity: Warning;
         MdnsNameConflict = "mdns_name_conflict",
-            "Warning: a device or another project has a container's `.local` name.",
-            "Give the container another hostname or alias. It gets the name as soon as that is free.";
+            "A device or another project has a container's `.local` name.",
+            "Give the container another hostname or alias. It gets the name as soon as that is free.",
+            severity: Warning;
         OptionIgnored = "option_ignored",
-            "Warning: one of the network's options has no effect.",
-            "Remove the option from the network's definition.";
+            "One of the network's options has no effect.",
+            "Remove the option from the network's definition.",
+            severity: Warning;
         ExportedRouteWithdrawn = "exported_route_withdrawn",
-            "Warning: a container on a network with `export_routes` is not ready, so other machines cannot reach it \
+            "A container on a network with `export_routes` is not ready, so other machines cannot reach it \
              or reply to it.",
-            "Make sure that the container can become healthy without contacting other machines.";
+            "Make sure that the container can become healthy without contacting other machines.",
+            severity: Warning;
         CheckInconclusive = "check_inconclusive",
-            "Warning: `check` got no reply on a path, but could not prove a fault.",
-            "Run `trunkline check` again. If the warning persists, follow its hint.";
+            "`check` got no reply on a path, but could not prove a fault.",
+            "Run `trunkline check` again. If the warning persists, follow its hint.",
+            severity: Inconclusive;
 
         // Failed maintenance
         InspectionFailed = "inspection_failed",
             "The daemon could not read the state of the kernel or the store.",
             "Fix the cause given in the message, then run `trunkline check` again.";
         RepairFailed = "repair_failed",
-            "The daemon could not repair a network or a container's interface.",
+            "The daemon could not repair a network or a container's interface, or clean up after a container.",
             "Fix the cause given in the message. The daemon keeps retrying.";
-        CleanupFailed = "cleanup_failed",
-            "The daemon could not clean up after a container.",
-            "Fix the cause given in the message, then run `trunkline gc`.";
 
         // Connectivity tests (`trunkline check --peers` and the background checks)
         PeerAddressMissing = "peer_address_missing",
@@ -421,13 +421,16 @@ codes! {
             "Check that its daemon is running and that the UDP port (7946 by default) is open in both directions.";
         VxlanBlocked = "vxlan_blocked",
             "VXLAN packets do not reach the other host.",
-            "Open the UDP port (4789 by default) on both hosts and on any firewall between them.";
+            "Open the UDP port (4789 by default) on both hosts and on any firewall between them.",
+            caused_by: [ISOLATION, HOST_DOWN];
         PathMtuTooSmall = "path_mtu_too_small",
             "Full-size packets do not reach the other host.",
-            "Raise the MTU between the hosts, or lower the overlays' with `trunkline network update -o mtu=BYTES`.";
+            "Raise the MTU between the hosts, or lower the overlays' with `trunkline network update -o mtu=BYTES`.",
+            caused_by: [ISOLATION, HOST_DOWN];
         VxlanTransferFailed = "vxlan_transfer_failed",
             "VXLAN packets reach the other host, but a TCP transfer over VXLAN fails.",
-            "Allow inbound VXLAN on this host. If it is allowed, disable NIC checksum offload on both hosts.";
+            "Allow inbound VXLAN on this host. If it is allowed, disable NIC checksum offload on both hosts.",
+            caused_by: [ISOLATION, HOST_DOWN];
         PeerBusy = "peer_busy",
             "The other host did not start the test, usually because it is running other tests.",
             "Try again shortly. If the problem persists, check the daemon log on that host.";
@@ -440,12 +443,5 @@ codes! {
         PeerTestSkipped = "peer_test_skipped",
             "A connectivity test was skipped because an earlier test failed, or a host is behind NAT.",
             "Fix any earlier failure first.";
-    }
-}
-
-impl FindingCode {
-    /// Returns whether the code describes a risk rather than a proven fault.
-    pub fn is_warning(self) -> bool {
-        self.summary().starts_with("Warning: ")
     }
 }

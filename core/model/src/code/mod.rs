@@ -61,11 +61,71 @@ macro_rules! codes {
     };
 }
 
+/// Works like `codes!`, but an entry can end with `, severity: Warning` and `, caused_by: [CODES, ...]`.
+macro_rules! finding_codes {
+    (
+        $(#[$attribute:meta])*
+        pub enum $name:ident {
+            $(
+                $variant:ident = $code:literal, $summary:literal, $fix:literal
+                $(, severity: $severity:ident)? $(, caused_by: [$($causes:expr),+])?;
+            )+
+        }
+    ) => {
+        codes! {
+            $(#[$attribute])*
+            pub enum $name { $($variant = $code, $summary, $fix;)+ }
+        }
+
+        impl $name {
+            /// Returns how certain and how serious the problem is.
+            pub const fn severity(self) -> Severity {
+                match self {
+                    $($(Self::$variant => Severity::$severity,)?)+
+                    _ => Severity::Fault,
+                }
+            }
+
+            /// Returns whether `cause` explains this problem, if it concerns the same subject or one that contains it.
+            pub fn is_caused_by(self, cause: Self) -> bool {
+                let groups: &[&[Self]] = match self {
+                    $($(Self::$variant => &[$($causes),+],)?)+
+                    _ => &[],
+                };
+                groups.iter().any(|group| group.contains(&cause))
+            }
+        }
+    };
+}
+
 mod error;
 mod finding;
 
 pub use error::ErrorCode;
 pub use finding::FindingCode;
+
+/// How certain and how serious a finding is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// A risk that does not affect traffic yet. Only `check` shows it.
+    Warning,
+    /// A probe keeps failing, but that may be intended.
+    Inconclusive,
+    /// A proven problem.
+    Fault,
+}
+
+impl FindingCode {
+    /// Returns whether the code describes only a risk.
+    pub const fn is_warning(self) -> bool {
+        matches!(self.severity(), Severity::Warning)
+    }
+
+    /// Returns whether the code describes a proven problem.
+    pub const fn is_fault(self) -> bool {
+        matches!(self.severity(), Severity::Fault)
+    }
+}
 
 /// Separates a one-line message from the advice that follows it.
 const HINT_SEPARATOR: &str = "; hint: ";
@@ -132,6 +192,20 @@ mod tests {
                 assert!(seen.insert(code), "{code} is used twice");
                 assert!(code.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_')), "{code}");
             }
+        }
+    }
+
+    /// Two findings that explain each other would both be hidden, and so would a fault behind a warning.
+    #[test]
+    fn causes_are_faults_and_form_no_cycle() {
+        let mut remaining = FindingCode::ALL.to_vec();
+        while !remaining.is_empty() {
+            let before = remaining.clone();
+            remaining.retain(|code| before.iter().any(|cause| code.is_caused_by(*cause)));
+            assert_ne!(remaining, before);
+        }
+        for cause in FindingCode::ALL.iter().filter(|code| !code.is_fault()) {
+            assert!(!FindingCode::ALL.iter().any(|code| code.is_caused_by(*cause)), "{cause}");
         }
     }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::EndpointView;
-use crate::{FindingCode, Problem};
+use crate::{FindingCode, Problem, Subject};
 
 /// The result of checking a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,8 +43,8 @@ pub struct Finding {
     /// The stable code of the problem.
     #[serde(default)]
     pub code: FindingCode,
-    /// Object type, such as `network`, `endpoint`, `link`, `host`, `claim`, `sandbox` or `intent`.
-    pub object: String,
+    /// Object type.
+    pub object: Subject,
     /// Object name.
     pub name: String,
     /// A human-readable description of the problem.
@@ -55,7 +55,7 @@ pub struct Finding {
 
 impl Finding {
     /// Creates a finding from a one-line message that may end with a hint (see [`crate::split_hint`]).
-    pub fn new(code: FindingCode, object: &str, name: impl ToString, message: impl ToString) -> Self {
+    pub fn new(code: FindingCode, object: Subject, name: impl ToString, message: impl ToString) -> Self {
         Problem::new(code, message).into_finding(object, name)
     }
 

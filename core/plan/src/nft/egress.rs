@@ -50,7 +50,7 @@ pub fn table(egress: &EgressRules, host: &HostForwarding, has_port_filter: bool)
         .when("if_published", !egress.published.is_empty())
         .with("published", Text::from_iter(egress.published.iter().flat_map(destination_nat)));
 
-    let mut table = Table::rejecting(NAME, FindingCode::EgressRuleMissing, rules);
+    let mut table = Table::rejecting(NAME, FindingCode::ConfigurationDrift, rules);
     table.elements.extend(elements(&egress.sources, &egress.host_clients));
     for (set, names) in [("uplinks", &host.uplinks), ("open_bridges", &host.open_bridges), ("routed", &host.routed)] {
         table.elements.extend(names.iter().map(|name| Element::new(set, [Field::Name(name.clone())])));

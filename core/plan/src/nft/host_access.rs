@@ -60,7 +60,7 @@ pub fn table(access: &AccessRules) -> Table {
         is_needed: !access.links.is_empty(),
         elements: access.links.keys().map(|name| Element::new(LINKS, [Field::Name(name.0.to_string())])).collect(),
         forwarded: forwarded.into_iter().map(|(name, link)| (name.0.clone(), link.subnets.clone())).collect(),
-        ..Table::rejecting("trunkline-host-access", FindingCode::HostAccessRuleMissing, rules)
+        ..Table::rejecting("trunkline-host-access", FindingCode::ConfigurationDrift, rules)
     }
 }
 

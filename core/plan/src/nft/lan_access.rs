@@ -39,7 +39,7 @@ pub struct Path {
 /// Builds the table, which is needed only if there are `paths`.
 pub fn table(paths: &[Path]) -> Table {
     let rules = Text::new(include_str!("lan_access.nft")).with("paths", paths.iter().map(rules).collect::<Text>());
-    Table { is_needed: !paths.is_empty(), ..Table::new(Text::new(NAME), FindingCode::HostAccessRuleMissing, rules) }
+    Table { is_needed: !paths.is_empty(), ..Table::new(Text::new(NAME), FindingCode::ConfigurationDrift, rules) }
 }
 
 fn rules(path: &Path) -> Text {

@@ -17,7 +17,7 @@ pub(super) const CLAMP: &str = "tcp flags & (syn | rst) == syn tcp option maxseg
 pub fn table(addresses: impl Iterator<Item = IpAddr>) -> Table {
     let rules = Text::new(include_str!("mss_clamp.nft")).with("bridge", DOCKER_BRIDGE).with("clamp", CLAMP);
     let elements = addresses.map(element).collect();
-    Table { elements, ..Table::new(Text::new(NAME), FindingCode::EgressRuleMissing, rules) }
+    Table { elements, ..Table::new(Text::new(NAME), FindingCode::ConfigurationDrift, rules) }
 }
 
 /// Returns the element that clamps the connections of `address`.

@@ -22,7 +22,7 @@ pub fn table(tag: LinkTag, map: &PortMap) -> Table {
     }
 
     let name = Text::new("trunkline-ports-${tag}").with("tag", tag);
-    let build = |rules| Table::new(name.clone(), FindingCode::PortMappingBroken, rules);
+    let build = |rules| Table::new(name.clone(), FindingCode::ConfigurationDrift, rules);
     let nat =
         Text::new(include_str!("ports.nft")).with("tag", tag.0).with("translations", Text::from_iter(translations));
     let table = Table { is_needed: !map.is_empty(), ..build(nat.clone()) };

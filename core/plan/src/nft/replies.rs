@@ -10,7 +10,7 @@ use crate::replies::MARK;
 
 /// Builds a container's table. Its fallback is for a kernel that forbids rewriting packets in a user namespace.
 pub fn container() -> Table {
-    let build = |rules| Table::new(Text::new("trunkline-replies"), FindingCode::ReplyRoutingBroken, rules);
+    let build = |rules| Table::new(Text::new("trunkline-replies"), FindingCode::ConfigurationDrift, rules);
     let marks = Text::new(include_str!("replies.nft")).with("mark", MARK);
     Table { fallback: Some(build(marks.clone()).rules), ..build(Text::from_iter([marks, udp_sources()])) }
 }
@@ -25,7 +25,7 @@ pub(super) fn udp_sources() -> Text {
 /// Builds the host's table for the [hairpins](crate::replies::hairpins) of all containers, if they have any.
 pub fn host(hairpins: impl Iterator<Item = [IpAddr; 2]>) -> Table {
     let rules = Text::new(include_str!("hairpin.nft"));
-    let mut table = Table::new(Text::new("trunkline-hairpin"), FindingCode::ReplyRoutingBroken, rules);
+    let mut table = Table::new(Text::new("trunkline-hairpin"), FindingCode::ConfigurationDrift, rules);
     for pair in hairpins {
         table.elements.insert(Element::new(element::for_family(["own4", "own6"], pair[0]), pair.map(Field::Address)));
     }

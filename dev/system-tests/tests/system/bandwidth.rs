@@ -121,7 +121,7 @@ fn overlay_limits_hold_when_the_container_removes_its_filters() {
         // The periodic audit can repair the drift before `check` sees it.
         until("check reports the drift", || {
             client.output("tc", ["qdisc", "del", "dev", "eth0", "clsact"]).unwrap();
-            fixture.cli("check").stdout.contains("bandwidth_limit_drift")
+            fixture.cli("check").stdout.contains("configuration_drift")
         });
         fixture.disconnect("ov", &client);
         assert_eq!([leftovers(&client), leftovers(fixture.host)].concat(), [""; 0]);

@@ -137,7 +137,7 @@ impl BandwidthManager {
 
         let locations = namespaces.iter().map(describe_location).collect::<Vec<_>>().join(" and ");
         let problem = format!("traffic control {locations} is missing or was modified; hint: {AUTO_REPAIR_HINT}");
-        Some(finding(FindingCode::BandwidthLimitDrift, problem))
+        Some(finding(FindingCode::ConfigurationDrift, problem))
     }
 }
 

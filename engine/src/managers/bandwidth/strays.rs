@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use kernel::Netns;
 use model::view::Finding;
-use model::{FindingCode, Network};
+use model::{FindingCode, Network, Subject};
 use plan::shaping::{Change, Shaper, device_owner, owner};
 use plan::{LinkInfo, ObservedKind};
 
@@ -59,7 +59,7 @@ fn collect_in(cx: &Context, netns: &Netns, dry_run: bool, findings: &mut Vec<Fin
             let mut filters = observed.links.values().flat_map(|queues| &queues.redirects);
             let is_used = filters.any(|filter| filter.target == device.index);
             if !is_used {
-                findings.push(Finding::new(FindingCode::OrphanedInterface, "link", name, "unused ifb interface"));
+                findings.push(Finding::new(FindingCode::UnusedResource, Subject::Link, name, "unused ifb interface"));
             }
             if is_used || dry_run {
                 has_remaining = true;

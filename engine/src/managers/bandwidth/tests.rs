@@ -61,7 +61,7 @@ fn deleted_filters_are_reported_and_restored() {
     for netns in [netns_of(&endpoint.attachment), Netns::Host] {
         let links = host.kernel.observe(&netns, Some(&[plan::overlay::egress_tag(&endpoint)])).unwrap();
         host.kernel.shape(&netns, &[Change::DeleteHooks(links[0].info.index)]).unwrap();
-        let mut expected = vec![FindingCode::BandwidthLimitDrift];
+        let mut expected = vec![FindingCode::ConfigurationDrift];
         if netns == Netns::Host {
             expected.insert(0, FindingCode::OverlayFilterMissing);
         }

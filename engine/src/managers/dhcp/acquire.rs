@@ -12,7 +12,7 @@ use kernel::{LanInterface, Netns};
 use ledger::Holder;
 use model::{
     Attachment, Driver, EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Name, Network, Parent, Problem, Resolved,
-    VlanStep,
+    Subject, VlanStep,
 };
 use plan::LinkInfo;
 use store::Txn;
@@ -316,7 +316,7 @@ impl DhcpManager {
         if problem.code == FindingCode::DhcpServerUnreachable && timeout < CONCLUSIVE_TIMEOUT {
             self.alarms.suspect(Check::DhcpServer, network.id.as_str());
         } else if problem.code != FindingCode::ParentNoCarrier {
-            let verdict = Verdict::Confirmed(problem.into_finding("network", &network.name));
+            let verdict = Verdict::Confirmed(problem.into_finding(Subject::Network, &network.name));
             self.alarms.record(cx, Check::DhcpServer, network.id.as_str(), verdict);
         }
         reason

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use kernel::KernelEvent;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Lease, Network, NetworkId};
+use model::{Endpoint, FindingCode, Lease, Network, NetworkId, Subject};
 
 use crate::context::Context;
 use crate::host::{lan, mac_filter};
@@ -152,7 +152,12 @@ impl DhcpManager {
                 lease.address,
                 advice(network, subnet)
             );
-            findings.push(Finding::new(FindingCode::DhcpSubnetChanged, "endpoint", endpoint.display_name(), problem));
+            findings.push(Finding::new(
+                FindingCode::DhcpSubnetChanged,
+                Subject::Endpoint,
+                endpoint.display_name(),
+                problem,
+            ));
         }
         findings
     }

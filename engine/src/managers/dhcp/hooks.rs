@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use kernel::KernelEvent;
 use model::view::{EndpointView, Finding, Health};
-use model::{Endpoint, EndpointId, Network, NetworkId};
+use model::{Endpoint, EndpointId, Network, NetworkId, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -129,7 +129,7 @@ impl Manager for DhcpManager {
             if let Some(held) = self.lease(&endpoint.id)
                 && let Some(problem) = held.problem_for(endpoint.options.ip)
             {
-                findings.push(problem.into_finding("endpoint", endpoint.display_name()));
+                findings.push(problem.into_finding(Subject::Endpoint, endpoint.display_name()));
             }
         }
         Ok(findings)

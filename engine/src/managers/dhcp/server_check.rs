@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dhcp::{Goal, Outcome};
 use kernel::LanInterface;
-use model::{Endpoint, Lease, LeaseClient, Network};
+use model::{Endpoint, Lease, LeaseClient, Network, Subject};
 
 use crate::context::Context;
 use crate::host::{lan, mac_filter};
@@ -61,7 +61,7 @@ impl DhcpManager {
 
         let gateway = mac_filter::find_gateway(cx, &lan.parent, &network.subnets);
         let problem = client::silence_problem(cx, &lan, gateway);
-        Some(Verdict::Failed(problem.into_finding("network", &network.name)))
+        Some(Verdict::Failed(problem.into_finding(Subject::Network, &network.name)))
     }
 
     /// Returns whether a server responds to a request for an endpoint's lease or makes an offer, or `None` if asking

@@ -3,7 +3,7 @@
 //! Otherwise, a rogue server that wins one exchange would occupy part of the cluster's address space permanently.
 
 use model::view::Finding;
-use model::{FindingCode, Network, Subnet};
+use model::{FindingCode, Network, Subject, Subnet};
 use store::{Entry, Txn};
 
 use crate::context::Context;
@@ -51,7 +51,7 @@ impl DhcpManager {
             }
             for subnet in &unused {
                 let problem = format!("subnet {} was learned from a DHCP server and is no longer used", subnet.prefix);
-                findings.push(Finding::new(FindingCode::UnusedSubnet, "network", &network.name, problem));
+                findings.push(Finding::new(FindingCode::UnusedResource, Subject::Network, &network.name, problem));
             }
         }
         Ok(findings)

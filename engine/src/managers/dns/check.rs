@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use model::view::{Finding, NameView};
-use model::{FindingCode, Network};
+use model::{FindingCode, Network, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -55,7 +55,7 @@ impl DnsManager {
         registry
             .ready_networks()
             .filter(|network| self.has_clients_on(&registry, network))
-            .map(|network| Finding::new(FindingCode::DnsNotRunning, "network", &network.name, problem))
+            .map(|network| Finding::new(FindingCode::DnsNotRunning, Subject::Network, &network.name, problem))
             .collect()
     }
 
@@ -90,7 +90,7 @@ fn conflict_finding(view: &NameView, alias: &str, owner: &NameView) -> Finding {
          hint: change the alias or rename the other container",
         view.network
     );
-    Finding::new(FindingCode::DnsNameConflict, "endpoint", &view.name, problem)
+    Finding::new(FindingCode::DnsNameConflict, Subject::Endpoint, &view.name, problem)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use kernel::{Netns, SandboxPath};
 use model::dns::{DOCKER_RESOLVER, DnsListener, HEARTBEAT_INTERVAL, REDIRECT_PORT, Redirect};
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, NamespaceId};
+use model::{Endpoint, EndpointId, FindingCode, NamespaceId, Subject};
 use plan::nft::{Table, docker_dns};
 
 use crate::context::Context;
@@ -241,7 +241,7 @@ impl DnsManager {
                 findings.push(findings::endpoint_finding(FindingCode::DnsRedirectBroken, endpoint, message));
             }
             for problem in problems {
-                findings.push(problem.into_finding("endpoint", endpoint.display_name()));
+                findings.push(problem.into_finding(Subject::Endpoint, endpoint.display_name()));
             }
         }
         findings

@@ -1,7 +1,7 @@
 //! Keeps the egress rules in line with the host's interfaces and forwarding settings, which other programs change.
 
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -78,7 +78,7 @@ impl EgressManager {
         let mut findings = Vec::new();
         for setting in self.missing_settings(cx)? {
             let message = format!("missing {setting}; hint: {AUTO_REPAIR_HINT}");
-            findings.push(egress_finding(FindingCode::EgressRuleMissing, message));
+            findings.push(egress_finding(FindingCode::ConfigurationDrift, message));
         }
         for conflict in self.subnet_conflicts(cx) {
             findings.push(egress_finding(FindingCode::EgressSubnetConflict, conflict));
@@ -88,5 +88,5 @@ impl EgressManager {
 }
 
 fn egress_finding(code: FindingCode, message: String) -> Finding {
-    Finding::new(code, "egress", plan::overlay::GATEWAY_BRIDGE, message)
+    Finding::new(code, Subject::Egress, plan::overlay::GATEWAY_BRIDGE, message)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kernel::{KernelEvent, Netns};
 use model::view::{EndpointView, Finding};
-use model::{Attachment, Endpoint, FindingCode, Network};
+use model::{Attachment, Endpoint, FindingCode, Network, Subject};
 use plan::{LinkInfo, LinkTag};
 
 use crate::Error;
@@ -96,7 +96,7 @@ impl Manager for EgressManager {
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let mut findings = Vec::new();
         if let Some((plan, ops)) = self.bridge_drift(cx)? {
-            findings.push(findings::host_drift_problem(&ops).into_finding("link", &plan.link.alias));
+            findings.push(findings::host_drift_problem(&ops).into_finding(Subject::Link, &plan.link.alias));
         }
         findings.extend(self.check_firewall(cx)?);
         if bridge::is_idle(cx)? {
@@ -159,7 +159,7 @@ fn port_in_use(endpoint: &Endpoint) -> Finding {
 }
 
 fn unused_egress_bridge() -> Finding {
-    Finding::new(FindingCode::UnusedEgressBridge, "link", plan::overlay::GATEWAY_BRIDGE, "unused egress bridge")
+    Finding::new(FindingCode::UnusedResource, Subject::Link, plan::overlay::GATEWAY_BRIDGE, "unused egress bridge")
 }
 
 #[cfg(test)]

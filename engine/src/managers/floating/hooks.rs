@@ -1,7 +1,7 @@
 //! Implements [`Manager`] for floating IPs.
 
 use model::view::{EndpointView, Finding};
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -29,7 +29,7 @@ impl Manager for FloatingManager {
                      advertisements",
                     names.join(" and ")
                 );
-                findings.push(Finding::new(FindingCode::FloatingIpConflict, "network", &network.name, problem));
+                findings.push(Finding::new(FindingCode::FloatingIpConflict, Subject::Network, &network.name, problem));
             }
         }
         Ok(findings)
@@ -52,5 +52,5 @@ fn check_kernel(cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Opti
     let problem = "floating IPs do not work between this host and others, because the kernel does not let nftables \
                    rewrite packets in a user namespace, such as an unprivileged LXC container; hint: use a privileged \
                    container or a virtual machine";
-    Some(Finding::new(FindingCode::FloatingIpUnsupported, "network", &network.name, problem))
+    Some(Finding::new(FindingCode::FloatingIpUnsupported, Subject::Network, &network.name, problem))
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, MacAddr, Network};
+use model::{Endpoint, EndpointId, FindingCode, MacAddr, Network, Subject};
 use plan::Destination;
 
 use crate::Error;
@@ -198,7 +198,7 @@ pub(super) fn unreachable(network: &Network, lan: &Lan, endpoints: &[Endpoint]) 
             let problem = format!("this host has no route to {address} because {reason}");
             findings.push(Finding::new(
                 FindingCode::HostAccessUnavailable,
-                "endpoint",
+                Subject::Endpoint,
                 endpoint.display_name(),
                 problem,
             ));

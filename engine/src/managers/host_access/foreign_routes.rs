@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 use plan::{LinkInfo, ObservedKind, Op, Route};
 
 use crate::Error;
@@ -89,5 +89,5 @@ fn finding(network: &Network, link: &LinkInfo, command: &str) -> Finding {
          the host's configuration, and run `{command}`",
         link.name
     );
-    Finding::new(code, "network", &network.name, problem)
+    Finding::new(code, Subject::Network, &network.name, problem)
 }

@@ -2,7 +2,7 @@
 
 use kernel::KernelEvent;
 use model::view::{Finding, NetworkView};
-use model::{Endpoint, NamespaceId, Network};
+use model::{Endpoint, NamespaceId, Network, Subject};
 use store::EventKind;
 
 use crate::Error;
@@ -135,7 +135,7 @@ impl Manager for HostAccessManager {
         let mut findings = differences.foreign;
         findings.retain(|finding| !finding.code.is_warning());
         for (_, drift) in differences.repairable {
-            findings.push(findings::host_drift_problem(&drift.ops).into_finding("link", &drift.plan.link.alias));
+            findings.push(findings::host_drift_problem(&drift.ops).into_finding(Subject::Link, &drift.plan.link.alias));
         }
         Ok(findings)
     }

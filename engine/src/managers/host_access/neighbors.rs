@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 use plan::{LinkTag, Neighbor, Op};
 
 use crate::Error;
@@ -83,7 +83,12 @@ pub(super) fn check(cx: &Context, network: &Network, endpoints: &[Endpoint]) -> 
         let ops = drift(cx, network, endpoint, &links).unwrap_or_default();
         if links.link.up && !ops.is_empty() && !foreign_routes::has_shim(cx, network) {
             let problem = format!("{}; hint: {AUTO_REPAIR_HINT}", findings::changes(&ops));
-            found.push(Finding::new(FindingCode::HostAccessUnavailable, "endpoint", endpoint.display_name(), problem));
+            found.push(Finding::new(
+                FindingCode::HostAccessUnavailable,
+                Subject::Endpoint,
+                endpoint.display_name(),
+                problem,
+            ));
         }
     }
     found

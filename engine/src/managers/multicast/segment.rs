@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kernel::{Multicast, Netns};
 use model::view::{Finding, MulticastMode};
-use model::{FindingCode, Network, NetworkId};
+use model::{FindingCode, Network, NetworkId, Subject};
 use plan::multicast::{Entry, EntryOp, Snooper, delta};
 use plan::nft;
 
@@ -157,11 +157,11 @@ impl MulticastManager {
 
         let mut findings = Vec::new();
         for op in ops {
-            let (code, problem) = match op {
-                EntryOp::Add(entry) => (FindingCode::PeerEntryMissing, format!("missing {entry}")),
-                EntryOp::Delete(entry) => (FindingCode::PeerEntryStale, format!("stale {entry}")),
+            let problem = match op {
+                EntryOp::Add(entry) => format!("missing {entry}"),
+                EntryOp::Delete(entry) => format!("stale {entry}"),
             };
-            findings.push(overlay_finding(code, network, &problem, AUTO_REPAIR_HINT));
+            findings.push(overlay_finding(FindingCode::ConfigurationDrift, network, &problem, AUTO_REPAIR_HINT));
         }
 
         if segment.snooping.as_ref().is_some_and(|snooping| snooping.snooper.is_overloaded()) {
@@ -174,7 +174,7 @@ impl MulticastManager {
 }
 
 fn overlay_finding(code: FindingCode, network: &Network, problem: &str, hint: &str) -> Finding {
-    Finding::new(code, "overlay", &network.name, format!("{problem}; hint: {hint}"))
+    Finding::new(code, Subject::Overlay, &network.name, format!("{problem}; hint: {hint}"))
 }
 
 fn flood(hosts: &BTreeSet<IpAddr>) -> BTreeSet<Entry> {

@@ -2,7 +2,7 @@
 
 use kernel::Netns;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network, Stage};
+use model::{Endpoint, FindingCode, Network, Stage, Subject};
 use plan::{LinkKind, LinkPlan, PeerEntry, PeerOp};
 
 use crate::Error;
@@ -34,23 +34,23 @@ impl OverlayManager {
         }
         let Some(overlay_ns) = self.existing_namespace(cx, network) else {
             let problem = "network namespace is missing";
-            return Ok(vec![overlay_finding(FindingCode::OverlayNamespaceMissing, network, problem)]);
+            return Ok(vec![overlay_finding(FindingCode::ConfigurationDrift, network, problem)]);
         };
 
         let mut findings = Vec::new();
         for plan in self.segment_plans(cx, network, overlay_ns.mtu)? {
             if let Some(problem) = plan_drift(cx, &overlay_ns.netns(), &plan)? {
                 let problem = format!("{}: {problem}", plan.link.alias);
-                findings.push(overlay_finding(FindingCode::OverlayInterfaceDrift, network, &problem));
+                findings.push(overlay_finding(FindingCode::ConfigurationDrift, network, &problem));
             }
         }
 
         for op in peers::peer_drift(cx, &self.tables.lock(), network, &overlay_ns)? {
-            let (code, problem) = match op {
-                PeerOp::Put(entry) => (FindingCode::PeerEntryMissing, format!("missing {}", describe(&entry))),
-                PeerOp::Delete(entry) => (FindingCode::PeerEntryStale, format!("stale {}", describe(&entry))),
+            let problem = match op {
+                PeerOp::Put(entry) => format!("missing {}", describe(&entry)),
+                PeerOp::Delete(entry) => format!("stale {}", describe(&entry)),
             };
-            findings.push(overlay_finding(code, network, &problem));
+            findings.push(overlay_finding(FindingCode::ConfigurationDrift, network, &problem));
         }
 
         for endpoint in endpoints {
@@ -62,7 +62,7 @@ impl OverlayManager {
 
 /// Builds a finding that points to the automatic repair, unless `problem` has a hint of its own.
 fn overlay_finding(code: FindingCode, network: &Network, problem: &str) -> Finding {
-    let finding = Finding::new(code, "overlay", &network.name, problem);
+    let finding = Finding::new(code, Subject::Overlay, &network.name, problem);
     Finding { hint: finding.hint.or_else(|| Some(AUTO_REPAIR_HINT.into())), ..finding }
 }
 
@@ -90,7 +90,7 @@ fn check_endpoint(cx: &Context, network: &Network, endpoint: &Endpoint, overlay_
             Ok(None) => {}
             Ok(Some(problem)) => {
                 let problem = format!("{title}: {problem}");
-                findings.push(findings::endpoint_finding(FindingCode::OverlayInterfaceDrift, endpoint, problem));
+                findings.push(findings::endpoint_finding(FindingCode::ConfigurationDrift, endpoint, problem));
             }
             Err(error) => findings.push(findings::endpoint_finding(FindingCode::InspectionFailed, endpoint, error)),
         }

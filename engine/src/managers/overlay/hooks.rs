@@ -4,7 +4,7 @@ use std::path::Path;
 
 use kernel::KernelEvent;
 use model::view::{Finding, NetworkView};
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -149,7 +149,7 @@ impl Manager for OverlayManager {
 }
 
 fn unused_namespace(path: &Path) -> Finding {
-    Finding::new(FindingCode::UnusedNamespace, "namespace", path.display(), "unused network namespace")
+    Finding::new(FindingCode::UnusedResource, Subject::Namespace, path.display(), "unused network namespace")
 }
 
 #[cfg(test)]

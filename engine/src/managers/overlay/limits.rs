@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::view::Finding;
-use model::{Driver, FindingCode, HostId, Network, Subnet};
+use model::{Driver, FindingCode, HostId, Network, Subject, Subnet};
 
 use crate::Error;
 use crate::context::Context;
@@ -63,7 +63,7 @@ pub(crate) fn mtu_findings(cx: &Context) -> Vec<Finding> {
     let mut findings = Vec::new();
     for network in registry.networks.values().filter(|network| registry.is_on(&network.id)) {
         for warning in mtu_warnings(&registry, &cx.this_host.id, network) {
-            findings.push(Finding::new(FindingCode::MtuMismatch, "overlay", &network.name, warning));
+            findings.push(Finding::new(FindingCode::MtuMismatch, Subject::Overlay, &network.name, warning));
         }
     }
     findings
@@ -106,7 +106,7 @@ impl OverlayManager {
             "containers on this host may need {needed} neighbor entries, but the kernel limit is {limit}; hint: run \
              `sysctl -w net.ipv4.neigh.default.gc_thresh3={enough} net.ipv6.neigh.default.gc_thresh3={enough}`"
         );
-        vec![Finding::new(FindingCode::NeighborTableTooSmall, "host", &cx.this_host.name, problem)]
+        vec![Finding::new(FindingCode::KernelLimitTooLow, Subject::Host, &cx.this_host.name, problem)]
     }
 
     /// Returns the number of neighbor entries if every local endpoint talks to all endpoints on its network.
@@ -146,7 +146,7 @@ pub(super) fn backlog_findings(cx: &Context) -> Vec<Finding> {
              `sysctl -w net.core.netdev_max_backlog={}`",
             ports.next_power_of_two() * 2
         );
-        findings.push(Finding::new(FindingCode::BacklogTooSmall, "overlay", &network.name, problem));
+        findings.push(Finding::new(FindingCode::KernelLimitTooLow, Subject::Overlay, &network.name, problem));
     }
     findings
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Weak;
 
-use model::{Driver, Endpoint, MacAddr, NamespaceId, Network, NetworkId, PeersMode};
+use model::{Driver, Endpoint, MacAddr, NamespaceId, Network, NetworkId, PeersMode, Subject};
 use plan::multicast::with_link_local;
 use plan::{Peer, PeerEntry, PeerKey, PeerOp};
 
@@ -125,7 +125,7 @@ impl OverlayManager {
         match cx.kernel.program(&overlay_ns.namespace, &ops) {
             Ok(()) => {
                 self.counters.lock().peer_repairs += ops.len() as u64;
-                cx.repairs.record_entry("overlay", network.name.as_str());
+                cx.repairs.record_entry(Subject::Overlay, network.name.as_str());
                 tracing::info!(
                     network = %network.name, entries = ops.len(),
                     "repaired externally modified peer entries"

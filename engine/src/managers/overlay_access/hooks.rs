@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kernel::KernelEvent;
 use model::view::Finding;
-use model::{Driver, Endpoint, FindingCode, Network};
+use model::{Driver, Endpoint, FindingCode, Network, Subject};
 use plan::nft::host_access::AccessRules;
 use plan::overlay_access::{is_enabled, is_host_link};
 use store::EventKind;
@@ -133,7 +133,7 @@ impl Manager for OverlayAccessManager {
         // A join in progress would look like drift.
         let Some(_joined) = self.joined.try_lock_for(JOIN_TIMEOUT) else { return Ok(Vec::new()) };
         let unavailable =
-            |problem| vec![Finding::new(FindingCode::HostAccessUnavailable, "network", &network.name, problem)];
+            |problem| vec![Finding::new(FindingCode::HostAccessUnavailable, Subject::Network, &network.name, problem)];
         if let Some(failure) = self.failures.lock().get(&network.id) {
             return Ok(unavailable(failure.clone()));
         }
@@ -150,7 +150,7 @@ impl Manager for OverlayAccessManager {
         // The overlay's own check reports a missing namespace.
         let drifts = link::link_drift(cx, network, &overlay).unwrap_or_default();
         let Some((_, drift)) = drifts.first() else { return Ok(Vec::new()) };
-        Ok(vec![findings::host_drift_problem(&drift.ops).into_finding("link", &drift.plan.link.alias)])
+        Ok(vec![findings::host_drift_problem(&drift.ops).into_finding(Subject::Link, &drift.plan.link.alias)])
     }
 }
 

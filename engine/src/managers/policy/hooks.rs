@@ -2,7 +2,7 @@
 
 use kernel::KernelEvent;
 use model::view::{EndpointView, Finding};
-use model::{Endpoint, Network};
+use model::{Endpoint, Network, Subject};
 
 use crate::context::Context;
 use crate::host::persist;
@@ -119,7 +119,7 @@ impl Manager for PolicyManager {
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let Some(problem) = self.enforcement.lock().firewalls.docker.check(cx) else { return Ok(Vec::new()) };
-        Ok(vec![problem.into_finding("link", plan::nft::policy::elements::DOCKER_BRIDGE)])
+        Ok(vec![problem.into_finding(Subject::Link, plan::nft::policy::elements::DOCKER_BRIDGE)])
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::view::{EndpointPolicy, Finding};
-use model::{Endpoint, EndpointId, FindingCode, Labels, Network};
+use model::{Endpoint, EndpointId, FindingCode, Labels, Network, Subject};
 use policy::{Compiled, Direction, Identity};
 
 use crate::context::Context;
@@ -61,7 +61,7 @@ impl PolicyManager {
         let problem = "Docker has not reported the network's name, and a policy lists a network that does not exist, \
                        so its containers are isolated; hint: check that the daemon can reach Docker's API, or recreate \
                        the network with -o name=NAME";
-        Some(Finding::new(FindingCode::PolicyIdentityUnknown, "network", &network.name, problem))
+        Some(Finding::new(FindingCode::PolicyIdentityUnknown, Subject::Network, &network.name, problem))
     }
 
     /// Reports the endpoints that are isolated because it is unknown whether a policy selects them.
@@ -98,7 +98,7 @@ impl PolicyManager {
                 members.iter().filter(|member| policy.covers(&member.identity.network)).collect();
             let missing = impact::missing_networks(cx, policy);
             for problem in &missing {
-                found.push(Finding::new(FindingCode::PolicySelectorUnmatched, "policy", &policy.name, problem));
+                found.push(Finding::new(FindingCode::PolicySelectorUnmatched, Subject::Policy, &policy.name, problem));
             }
             if covered.is_empty() && !missing.is_empty() {
                 continue;
@@ -110,7 +110,12 @@ impl PolicyManager {
                 if !selector.is_empty() && !covered.iter().any(|member| selector.matches(&member.identity)) {
                     let hint = suggestions::for_selector(selector, covered.iter().map(|member| &member.identity));
                     let problem = format!("the selector {selector} matches no running container; hint: {hint}");
-                    found.push(Finding::new(FindingCode::PolicySelectorUnmatched, "policy", &policy.name, problem));
+                    found.push(Finding::new(
+                        FindingCode::PolicySelectorUnmatched,
+                        Subject::Policy,
+                        &policy.name,
+                        problem,
+                    ));
                 }
             }
 

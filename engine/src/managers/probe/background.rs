@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::view::Finding;
-use model::{FindingCode, LinkName, Network, NetworkId};
+use model::{FindingCode, LinkName, Network, NetworkId, Subject};
 
 use crate::context::Context;
 use crate::managers::probe::lan::{LanListener, Review};
@@ -78,7 +78,7 @@ impl ProbeManager {
         }
 
         let problem = addresses::describe_occupied_range(network);
-        Some(Finding::new(FindingCode::AddressRangeOccupied, "network", &network.name, problem))
+        Some(Finding::new(FindingCode::AddressRangeOccupied, Subject::Network, &network.name, problem))
     }
 
     /// Reports conflicts, closes idle listeners, and schedules more probing, because other hosts also consume

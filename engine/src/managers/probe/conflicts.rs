@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use kernel::LanInterface;
 use model::view::Finding;
-use model::{Driver, Endpoint, EndpointId, FindingCode, MacAddr, MacvlanMode, Network, Problem};
+use model::{Driver, Endpoint, EndpointId, FindingCode, MacAddr, MacvlanMode, Network, Problem, Subject};
 
 use crate::context::Context;
 use crate::host::lan;
@@ -244,7 +244,7 @@ pub(super) fn wrong_gateway(cx: &Context, network: &Network, is_used: bool) -> O
         return None;
     }
     let problem = format!("gateway {gateway} does not respond on {parent} ({known}); hint: {hint}");
-    Some(Finding::new(FindingCode::GatewayUnreachable, "network", &network.name, problem))
+    Some(Finding::new(FindingCode::GatewayUnreachable, Subject::Network, &network.name, problem))
 }
 
 /// Probes the network's IPv4 gateway. Returns `None` if there is none, or if it cannot be probed.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::view::Finding;
-use model::{Endpoint, Network};
+use model::{Endpoint, Network, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -28,7 +28,7 @@ impl Manager for ProbeManager {
         let mut findings: Vec<Finding> = self
             .conflicts(cx, network, endpoints)
             .into_iter()
-            .map(|(endpoint, problem)| problem.into_finding("endpoint", endpoint.display_name()))
+            .map(|(endpoint, problem)| problem.into_finding(Subject::Endpoint, endpoint.display_name()))
             .collect();
         findings.extend(conflicts::wrong_gateway(cx, network, !endpoints.is_empty()));
         findings.extend(self.occupied_range(cx, network));

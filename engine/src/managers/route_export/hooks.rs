@@ -2,7 +2,7 @@
 
 use kernel::{ExportedRoute, KernelEvent};
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -103,7 +103,7 @@ impl Manager for RouteExportManager {
         let mut found = Vec::new();
         for ExportedRoute { address, table, .. } in stale {
             let problem = format!("table {table} has a stale route to {address}; hint: {AUTO_REPAIR_HINT}");
-            found.push(Finding::new(FindingCode::ExportedRouteStale, "host", &cx.this_host.name, problem));
+            found.push(Finding::new(FindingCode::ConfigurationDrift, Subject::Host, &cx.this_host.name, problem));
         }
         Ok(found)
     }
@@ -114,7 +114,7 @@ impl Manager for RouteExportManager {
             // An endpoint that attached during this check may be newer than the listing.
             if endpoints.contains(&endpoint) {
                 let problem = format!("table {table} has no route to {address}; hint: {AUTO_REPAIR_HINT}");
-                found.push(findings::endpoint_finding(FindingCode::ExportedRouteMissing, &endpoint, problem));
+                found.push(findings::endpoint_finding(FindingCode::ConfigurationDrift, &endpoint, problem));
             }
         }
         Ok(found)

@@ -9,7 +9,7 @@ mod via;
 
 use kernel::KernelEvent;
 use model::view::Finding;
-use model::{Endpoint, Network};
+use model::{Endpoint, Network, Subject};
 use parking_lot::Mutex;
 use plan::{LinkTag, Op};
 
@@ -69,7 +69,7 @@ impl Manager for RouteManager {
         let mut findings = via::check(cx, network, endpoints);
         for endpoint in endpoints {
             let problems = cx.nftables.check(&Owner::Routing(endpoint.attachment.namespace.clone()));
-            findings.extend(problems.into_iter().map(|it| it.into_finding("endpoint", endpoint.display_name())));
+            findings.extend(problems.into_iter().map(|it| it.into_finding(Subject::Endpoint, endpoint.display_name())));
         }
         Ok(findings)
     }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use kernel::Netns;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 use plan::{LinkTag, ObservedLink};
 
 use crate::context::Context;
@@ -26,7 +26,7 @@ pub(super) fn check(cx: &Context, network: &Network, endpoints: &[Endpoint]) -> 
             "no container has the gateway address {via}, so traffic cannot leave the network; hint: start the gateway \
              with {flag} {via}"
         );
-        found.push(Finding::new(FindingCode::GatewayContainerMissing, "network", &network.name, message));
+        found.push(Finding::new(FindingCode::GatewayContainerMissing, Subject::Network, &network.name, message));
     }
 
     for client in clients {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kernel::WireguardLink;
 use model::view::Finding;
-use model::{FindingCode, HostId, Problem};
+use model::{FindingCode, HostId, Problem, Subject};
 use plan::wireguard::{Change, address};
 
 use crate::Error;
@@ -21,7 +21,12 @@ impl WireguardManager {
         if !self.members.lock().link.as_ref()?.userspace {
             return None;
         }
-        Some(Finding::new(FindingCode::WireguardUserspace, "tunnel", &cx.this_host.name, tunnel::USERSPACE_WARNING))
+        Some(Finding::new(
+            FindingCode::WireguardUserspace,
+            Subject::Tunnel,
+            &cx.this_host.name,
+            tunnel::USERSPACE_WARNING,
+        ))
     }
 
     /// Reports what is missing from the tunnel.
@@ -31,16 +36,16 @@ impl WireguardManager {
             return Ok(Vec::new());
         }
 
-        let finding = |code, problem: String| Finding::new(code, "tunnel", &cx.this_host.name, problem);
+        let finding = |code, problem: String| Finding::new(code, Subject::Tunnel, &cx.this_host.name, problem);
         let drift =
-            |problem: String| finding(FindingCode::WireguardDrift, format!("{problem}; hint: {AUTO_REPAIR_HINT}"));
+            |problem: String| finding(FindingCode::ConfigurationDrift, format!("{problem}; hint: {AUTO_REPAIR_HINT}"));
         let Some(namespace) = tunnel::transit_namespace(cx) else {
             return Ok(vec![drift("transit namespace is missing".into())]);
         };
         let link = match tunnel::link_drift(cx, namespace) {
             Ok((link, ops)) if ops.is_empty() => link,
             Ok((link, ops)) => return Ok(vec![drift(format!("{}: {}", link.name, findings::changes(&ops)))]),
-            Err(error) => return Ok(vec![finding(FindingCode::WireguardDrift, error.to_string())]),
+            Err(error) => return Ok(vec![finding(FindingCode::ConfigurationDrift, error.to_string())]),
         };
 
         let mut findings = Vec::new();

@@ -1,7 +1,7 @@
 //! The cluster's default for overlays that are created without the `encrypted` option.
 
 use model::view::Finding;
-use model::{FindingCode, Network, NetworkSpec, Resolved, option};
+use model::{FindingCode, Network, NetworkSpec, Resolved, Subject, option};
 use store::{EventKind, Txn};
 
 use crate::context::Context;
@@ -43,7 +43,7 @@ impl WireguardManager {
 
         let message = "traffic between hosts is not encrypted, unlike on new overlays; hint: recreate the network, \
                        with -o encrypted=false if that is intended";
-        Some(Finding::new(FindingCode::OverlayNotEncrypted, "network", &network.name, message))
+        Some(Finding::new(FindingCode::OverlayNotEncrypted, Subject::Network, &network.name, message))
     }
 
     /// Returns the default as this host last saw it. Without a record, only a managed cluster encrypts.

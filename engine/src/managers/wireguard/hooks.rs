@@ -2,7 +2,7 @@
 
 use kernel::KernelEvent;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::context::Context;
 use crate::host::namespaces;
@@ -118,8 +118,8 @@ impl Manager for WireguardManager {
 
 fn unused_tunnel(cx: &Context) -> Finding {
     Finding::new(
-        FindingCode::UnusedNamespace,
-        "namespace",
+        FindingCode::UnusedResource,
+        Subject::Namespace,
         namespaces::transit_path(cx).display(),
         "unused WireGuard tunnel",
     )

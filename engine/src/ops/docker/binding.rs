@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::Path;
 
 use model::view::Finding;
-use model::{FindingCode, Network, Runtime};
+use model::{FindingCode, Network, Runtime, Subject};
 use store::{Entry, Txn};
 
 use crate::concurrency::locks::Lock;
@@ -159,7 +159,7 @@ pub(crate) fn check_plugin(cx: &Context) -> Vec<Finding> {
             && address_space::originates_from(network, cx.records.origin());
         let is_bound = registry.runtimes.bindings.values().any(|binding| binding.network == network.id);
         if is_created_locally || is_bound {
-            findings.push(Finding::new(FindingCode::DockerPluginDisabled, "network", &network.name, problem));
+            findings.push(Finding::new(FindingCode::DockerPluginDisabled, Subject::Network, &network.name, problem));
         }
     }
     findings

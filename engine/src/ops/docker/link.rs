@@ -9,7 +9,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use kernel::{LinkRef, Netns};
 use model::view::Finding;
-use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Problem, Stage};
+use model::{Attachment, Endpoint, EndpointId, FindingCode, Handoff, Network, Problem, Stage, Subject};
 use plan::{Concealment, LinkInfo, LinkNameSpec, LinkTag, ObservedKind, ObservedLink, Op, Route};
 
 use crate::Error;
@@ -345,7 +345,7 @@ pub(crate) fn check_handoff(cx: &Context, network: &Network, endpoint: &Endpoint
         Ok(_) => return None,
         Err(error) => Problem::new(FindingCode::InspectionFailed, failed(error)),
     };
-    Some(problem.into_finding("endpoint", endpoint.display_name()))
+    Some(problem.into_finding(Subject::Endpoint, endpoint.display_name()))
 }
 
 /// Removes endpoints that their runtime has abandoned, and handoff records that have no endpoint.
@@ -394,7 +394,7 @@ pub(crate) fn sweep_handoff(
         }
 
         let problem = "interface was abandoned by the container runtime";
-        findings.push(findings::endpoint_finding(FindingCode::AbandonedEndpoint, &endpoint, problem));
+        findings.push(findings::endpoint_finding(FindingCode::UnusedResource, &endpoint, problem));
         if !dry_run {
             detach::detach(cx, managers, &id)?;
         }

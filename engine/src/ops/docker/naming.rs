@@ -5,7 +5,7 @@
 
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{AddressRange, Container, ErrorCode, FindingCode, Name, Network, NetworkSpec, Runtime};
+use model::{AddressRange, Container, ErrorCode, FindingCode, Name, Network, NetworkSpec, Runtime, Subject};
 
 use crate::Error;
 use crate::concurrency::locks::Lock;
@@ -211,7 +211,7 @@ pub(crate) fn check_conflicts(cx: &Context) -> Vec<Finding> {
         let Some(name) = &pending.name else { continue };
         let Ok(network) = binding::bound_network(cx, &pending.id) else { continue };
         if let Err(error) = decide(cx, &pending.id, &network, name) {
-            findings.push(Finding::new(FindingCode::NetworkDefinitionRejected, "network", name, error));
+            findings.push(Finding::new(FindingCode::NetworkDefinitionRejected, Subject::Network, name, error));
         }
     }
     findings

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipam::Holder;
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{FindingCode, Name, Network, NetworkSpec};
+use model::{FindingCode, Name, Network, NetworkSpec, Subject};
 use store::Txn;
 
 use crate::context::Context;
@@ -160,7 +160,7 @@ pub(crate) fn sweep(cx: &Context, dry_run: bool) -> Result<Vec<Finding>, Error> 
 
     let mut findings = Vec::new();
     for pool in stale {
-        findings.push(Finding::new(FindingCode::UnusedPool, "pool", pool.id, "unused address pool"));
+        findings.push(Finding::new(FindingCode::UnusedResource, Subject::Pool, pool.id, "unused address pool"));
         if !dry_run {
             drop_pool(cx, &pool)?;
         }

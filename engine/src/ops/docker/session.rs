@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ledger::Input;
 use model::view::Finding;
-use model::{DriverKind, EndpointId, FindingCode, Stage};
+use model::{DriverKind, EndpointId, FindingCode, Stage, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -68,8 +68,8 @@ pub(crate) fn withdraw_offers(cx: &Context, age: Duration, dry_run: bool) -> Vec
     let mut findings = Vec::new();
     for key in unused {
         findings.push(Finding::new(
-            FindingCode::UnusedReservation,
-            "claim",
+            FindingCode::UnusedResource,
+            Subject::Claim,
             &key,
             "IP address was reserved but never used",
         ));

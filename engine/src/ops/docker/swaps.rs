@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network};
+use model::{Endpoint, FindingCode, Network, Subject};
 
 use crate::context::Context;
 use crate::ops::runtime_names;
@@ -29,7 +29,7 @@ pub(crate) fn check(cx: &Context) -> Vec<Finding> {
         );
         // Without an IPAM request, the exposed ports are known in time to tell containers apart.
         let ports = (network.settings.dhcp && docker.dhcp_pool.is_none()).then_some(endpoint.fingerprint);
-        let finding = Finding::new(FindingCode::AddressNotPinned, "endpoint", endpoint.display_name(), message);
+        let finding = Finding::new(FindingCode::AddressNotPinned, Subject::Endpoint, endpoint.display_name(), message);
         groups.entry((network.id, ports)).or_default().push(finding);
     }
 

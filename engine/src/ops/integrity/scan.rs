@@ -1,7 +1,7 @@
 //! Finds invalid records, at startup and for `check`.
 
 use model::view::Finding;
-use model::{Attachment, Endpoint, FindingCode, HostId};
+use model::{Attachment, Endpoint, FindingCode, HostId, Subject};
 use store::{Entry, Store, Txn};
 
 use crate::context::Context;
@@ -23,7 +23,7 @@ impl InvalidRecord {
     /// Describes the record, followed by `suffix`.
     pub(super) fn finding(&self, suffix: &str) -> Finding {
         let message = format!("invalid record ({}){suffix}", model::split_hint(&self.reason).0);
-        Finding::new(FindingCode::InvalidRecord, "record", self.entry.key.escape_debug(), message)
+        Finding::new(FindingCode::InvalidRecord, Subject::Record, self.entry.key.escape_debug(), message)
     }
 }
 

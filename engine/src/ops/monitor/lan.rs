@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kernel::LanInterface;
-use model::{LinkName, Network};
+use model::{LinkName, Network, Subject};
 
 use crate::context::Context;
 use crate::host::{lan, mac_filter, sandbox};
@@ -45,10 +45,10 @@ pub(super) fn check_parent(cx: &Context, parent: &str) -> Option<Verdict> {
     let verdict = match mac_filter::test_mac_address(cx, &interface, gateway) {
         Some(Ok(())) => Verdict::Passed,
         // A second MAC address shows whether the port accepts only the host's.
-        Some(Err(_)) if matches!(mac_filter::test_mac_address(cx, &lan, gateway), Some(Ok(()))) => {
-            Verdict::Failed(mac_filter::singled_out(&endpoint.display_name(), mac).into_finding("parent", parent))
-        }
-        Some(Err(problem)) => Verdict::Failed(problem.into_finding("parent", parent)),
+        Some(Err(_)) if matches!(mac_filter::test_mac_address(cx, &lan, gateway), Some(Ok(()))) => Verdict::Failed(
+            mac_filter::singled_out(&endpoint.display_name(), mac).into_finding(Subject::Parent, parent),
+        ),
+        Some(Err(problem)) => Verdict::Failed(problem.into_finding(Subject::Parent, parent)),
         None => Verdict::Inconclusive,
     };
     Some(verdict)

@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Subject};
 pub use tunnel::PeerQuery;
 
 use crate::Error;
@@ -145,7 +145,7 @@ fn check_upstream(managers: &Managers, server: SocketAddr) -> Option<Verdict> {
         "upstream DNS server {name} is not responding; hint: check that it is running and reachable from this \
          host, or replace it in /etc/resolv.conf or the DHCP server's settings"
     );
-    Some(Verdict::Confirmed(Finding::new(FindingCode::DnsUpstreamUnreachable, "dns", name, problem)))
+    Some(Verdict::Confirmed(Finding::new(FindingCode::DnsUpstreamUnreachable, Subject::Dns, name, problem)))
 }
 
 #[cfg(test)]

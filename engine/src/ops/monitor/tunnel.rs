@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{Driver, FindingCode, Host, HostId, Problem};
+use model::{Driver, FindingCode, Host, HostId, Problem, Subject};
 use underlay_check::{COMMON_MTUS, Peer};
 
 use crate::context::Context;
@@ -76,7 +76,9 @@ pub(super) fn check_tunnel(cx: &Context, managers: &Managers, query: &PeerQuery,
     for result in results {
         match result {
             Some(Ok(())) => {}
-            Some(Err(problem)) => return Some(Verdict::Failed(problem.into_finding("host", &tunnels.remote.name))),
+            Some(Err(problem)) => {
+                return Some(Verdict::Failed(problem.into_finding(Subject::Host, &tunnels.remote.name)));
+            }
             None => verdict = Verdict::Inconclusive,
         }
     }

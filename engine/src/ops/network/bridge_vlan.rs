@@ -115,5 +115,5 @@ pub(crate) fn problem(cx: &Context, network: &Network) -> Result<Option<Problem>
     let bridge = &membership.bridge.name;
     let reason =
         format!("the VLAN filter of {bridge} drops the frames of {name}; hint: run `{}`", membership.command());
-    Ok(Some(Problem::new(FindingCode::HostInterfaceDrift, reason)))
+    Ok(Some(Problem::new(FindingCode::ConfigurationDrift, reason)))
 }

@@ -168,7 +168,7 @@ pub(crate) fn plan_network(cx: &Context, managers: &Managers, spec: &NetworkSpec
 
     let warnings = [draft.warnings, limits::current_mtu_warnings(cx, &draft.network)].concat();
     let parent = reference::display_or_empty(draft.network.parent.as_ref());
-    let dhcp_problem = silence.map(|problem| problem.into_finding("network", &draft.network.name));
+    let dhcp_problem = silence.map(|problem| problem.into_finding(model::Subject::Network, &draft.network.name));
     Ok(DryRun { commands, subnets: draft.network.subnets, parent, dhcp_problem, warnings })
 }
 

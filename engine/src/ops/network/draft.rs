@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use model::update::{Definition, History};
 use model::{
     Driver, ErrorCode, LinkName, Name, Network, NetworkId, NetworkSpec, Parent, ProvisionedLink, Resolved, Runtime,
-    Settings, Subnet, Vni,
+    Settings, Subject, Subnet, Vni,
 };
 use plan::parent;
 use plan::parent::Tenant;
@@ -170,10 +170,10 @@ fn host_warnings(host: &HostFacts, name: &Name, settings: &Settings, subnets: &[
     if let Some(parent) = &host.choice.name
         && let Some(problem) = mistakes::subnet_mismatch(parent, &host.facts, settings, subnets)
     {
-        warnings.push(problem.into_finding("network", name).message());
+        warnings.push(problem.into_finding(Subject::Network, name).message());
     }
     if let Some(problem) = mistakes::range_on_lan(name.as_str(), &host.facts, settings, subnets) {
-        warnings.push(problem.into_finding("network", name).message());
+        warnings.push(problem.into_finding(Subject::Network, name).message());
     }
 
     if settings.driver.traits().takes_parent

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use model::view::Finding;
-use model::{FindingCode, LinkName, Network, Problem, Settings, Subnet};
+use model::{FindingCode, LinkName, Network, Problem, Settings, Subject, Subnet};
 use plan::{LinkInfo, ObservedKind};
 
 use crate::Error;
@@ -76,7 +76,7 @@ pub(crate) fn network_warnings(cx: &Context, network: &Network) -> Vec<Finding> 
         }
     }
 
-    found.into_iter().map(|problem| problem.into_finding("network", name)).collect()
+    found.into_iter().map(|problem| problem.into_finding(Subject::Network, name)).collect()
 }
 
 /// Reports that none of the parent's IPv4 addresses is in the network's subnets, which suggests a typo.

@@ -6,7 +6,7 @@
 
 use kernel::Netns;
 use model::view::Finding;
-use model::{Endpoint, EndpointId, FindingCode, Network, NetworkId, Problem, Stage};
+use model::{Endpoint, EndpointId, FindingCode, Network, NetworkId, Problem, Stage, Subject};
 use plan::Op;
 use store::Txn;
 
@@ -94,7 +94,7 @@ pub(crate) fn check_updates(cx: &Context) -> Vec<Finding> {
         if let Some(problem) = &pending.problem
             && let Some(network) = registry.networks.get(id)
         {
-            found.push(problem.clone().into_finding("network", &network.name));
+            found.push(problem.clone().into_finding(Subject::Network, &network.name));
         }
     }
     found

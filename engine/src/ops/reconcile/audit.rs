@@ -2,7 +2,7 @@
 
 use kernel::Netns;
 use model::view::Finding;
-use model::{Endpoint, FindingCode, LinkName, Network};
+use model::{Endpoint, FindingCode, LinkName, Network, Subject};
 
 use crate::Error;
 use crate::addresses::kept;
@@ -82,7 +82,7 @@ fn collect_local(cx: &Context, managers: &Managers, dry_run: bool, is_requested:
         }
 
         done.push(findings::endpoint_finding(
-            FindingCode::OrphanedEndpoint,
+            FindingCode::UnusedResource,
             &endpoint,
             "network namespace no longer exists",
         ));
@@ -124,7 +124,7 @@ pub(super) fn collect_parents(cx: &Context, dry_run: bool) -> Result<Vec<Finding
             continue;
         }
 
-        done.push(Finding::new(FindingCode::UnusedParent, "link", &link.name, "unused parent interface"));
+        done.push(Finding::new(FindingCode::UnusedResource, Subject::Link, &link.name, "unused parent interface"));
         if dry_run {
             reported.push(link.name);
             continue;

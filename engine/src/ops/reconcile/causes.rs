@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::view::Finding;
-use model::{FindingCode as Code, Network};
+use model::{FindingCode as Code, Network, Subject};
 use plan::LinkInfo;
 
 use crate::context::Context;
@@ -28,7 +28,7 @@ const PARENT_PROBLEMS: [Code; 3] = [Code::ParentMissing, Code::ParentDown, Code:
 pub(super) fn keep_causes(cx: &Context, networks: &[Network], found: &mut Vec<Finding>) {
     if let Err(error) = this_host::require_membership(&cx.config) {
         found.retain(|finding| !suggests_isolation(finding));
-        found.insert(0, Finding::new(Code::HostRemoved, "host", &cx.this_host.name, error));
+        found.insert(0, Finding::new(Code::HostRemoved, Subject::Host, &cx.this_host.name, error));
     }
     let has_moved = found.iter().any(|f| f.code == Code::HostAddressChanged && f.name == cx.this_host.name);
     if has_moved && cx.records.outage().is_some() {
@@ -54,11 +54,12 @@ pub(super) fn keep_causes(cx: &Context, networks: &[Network], found: &mut Vec<Fi
 
     // The rules in a sandbox lose their hook along with the interface.
     let unlinked: Vec<_> = found.iter().filter(|f| f.code == Code::InterfaceMissing).map(|f| f.name.clone()).collect();
-    found.retain(|f| f.code != Code::PolicyNotEnforced || f.object != "endpoint" || !unlinked.contains(&f.name));
+    found.retain(|f| f.code != Code::PolicyNotEnforced || f.object != Subject::Endpoint || !unlinked.contains(&f.name));
 
     // The host reaches a container again once that has followed it to the new subnet.
     let stale: Vec<_> = found.iter().filter(|f| f.code == Code::DhcpSubnetChanged).map(|f| f.name.clone()).collect();
-    found.retain(|f| f.code != Code::HostAccessUnavailable || f.object != "endpoint" || !stale.contains(&f.name));
+    found
+        .retain(|f| f.code != Code::HostAccessUnavailable || f.object != Subject::Endpoint || !stale.contains(&f.name));
 }
 
 fn suggests_isolation(finding: &Finding) -> bool {
@@ -66,7 +67,7 @@ fn suggests_isolation(finding: &Finding) -> bool {
 }
 
 fn concerns(finding: &Finding, network: &Network) -> bool {
-    finding.object == "network" && finding.name == network.name.as_str()
+    finding.object == Subject::Network && finding.name == network.name.as_str()
 }
 
 fn has_parent_problem(network: &Network, found: &[Finding]) -> bool {
@@ -77,7 +78,7 @@ fn has_parent_problem(network: &Network, found: &[Finding]) -> bool {
 fn remove_lan_symptoms(cx: &Context, network: &Network, found: &mut Vec<Finding>) {
     let Some(parent) = &network.parent else { return };
     let is_port_filter =
-        |f: &Finding| f.code == Code::MacAddressFiltered && f.object == "parent" && f.name == parent.as_str();
+        |f: &Finding| f.code == Code::MacAddressFiltered && f.object == Subject::Parent && f.name == parent.as_str();
     let is_disconnected = has_parent_problem(network, found);
     if !is_disconnected && !found.iter().any(is_port_filter) {
         return;
@@ -91,7 +92,7 @@ fn remove_lan_symptoms(cx: &Context, network: &Network, found: &mut Vec<Finding>
             !concerns(finding, network)
         }
         // The network's host interfaces were deleted with the parent, and cannot be repaired without it.
-        Code::HostInterfaceDrift => !(is_disconnected && finding.name.ends_with(&format!(" network {}", network.name))),
+        Code::ConfigurationDrift => !(is_disconnected && finding.name.ends_with(&format!(" network {}", network.name))),
         Code::DhcpLeaseExpired => !endpoints.contains(&finding.name),
         _ => true,
     });
@@ -106,7 +107,7 @@ fn disconnected_underlay(cx: &Context) -> Option<Finding> {
         cx.config.last_underlay_mtu?;
         let hint = "bring up its interface, or choose another address with the daemon's --advertise setting";
         let problem = format!("{local} is on no interface, so this host cannot reach other hosts; hint: {hint}");
-        return Some(Finding::new(Code::UnderlayDown, "host", &cx.this_host.name, problem));
+        return Some(Finding::new(Code::UnderlayDown, Subject::Host, &cx.this_host.name, problem));
     };
 
     let LinkInfo { name, up, carrier, .. } = cx.kernel.host_link_by_index(address.link).ok()??;
@@ -118,5 +119,5 @@ fn disconnected_underlay(cx: &Context) -> Option<Finding> {
         return None;
     };
     let problem = format!("interface {name} {state}, so this host cannot reach other hosts; hint: {hint}");
-    Some(Finding::new(Code::UnderlayDown, "link", name, problem))
+    Some(Finding::new(Code::UnderlayDown, Subject::Link, name, problem))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use model::view::Finding;
-use model::{FindingCode, Network, Runtime};
+use model::{FindingCode, Network, Runtime, Subject};
 use plan::LinkInfo;
 
 use crate::Error;
@@ -91,7 +91,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     let behind_nat = managers.wireguard.hosts_behind_nat(cx);
     let gossip_failure = cx.gossip.get().and_then(|gossip| gossip.failure());
     if let Some(failure) = &gossip_failure {
-        found.push(Finding::new(FindingCode::GossipUnavailable, "host", &cx.this_host.name, failure));
+        found.push(Finding::new(FindingCode::GossipUnavailable, Subject::Host, &cx.this_host.name, failure));
     }
     for finding in hosts::check_hosts(cx) {
         let is_expected = finding.code == FindingCode::HostHeartbeatMissing
@@ -110,7 +110,7 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(check_store::check_late_hosts(cx));
     found.extend(duplicates::duplicate_findings(&cx.registry.lock(), None));
 
-    found.extend(table_findings(cx, &Owner::Host, "host", cx.this_host.name.as_str()));
+    found.extend(table_findings(cx, &Owner::Host, Subject::Host, cx.this_host.name.as_str()));
     found.extend(managers.findings(|manager| manager.check(cx))?);
     found.extend(claims::check_claims(cx, managers, claims)?);
     found.extend(unknown_links(cx)?);
@@ -129,19 +129,19 @@ fn parent_findings(cx: &Context, networks: &[Network]) -> Result<Vec<Finding>, E
     let mut reported = BTreeSet::new();
     for network in networks {
         if let Some(reason) = repair::dependency_problem(cx, network) {
-            found.push(reason.into_finding("network", &network.name));
+            found.push(reason.into_finding(Subject::Network, &network.name));
             if let Some(parent) = &network.parent {
                 reported.insert(format!("trunkline parent {parent}"));
             }
         } else if let Some(problem) = bridge_vlan::problem(cx, network)? {
-            found.push(problem.into_finding("network", &network.name));
+            found.push(problem.into_finding(Subject::Network, &network.name));
         }
     }
 
     for (_, drift) in drift::host_drift(cx, repair::parent_plans(cx))? {
         let alias = &drift.plan.link.alias;
         if !reported.contains(alias) {
-            found.push(findings::host_drift_problem(&drift.ops).into_finding("link", alias));
+            found.push(findings::host_drift_problem(&drift.ops).into_finding(Subject::Link, alias));
         }
     }
     Ok(found)
@@ -154,14 +154,14 @@ fn network_findings(cx: &Context, managers: &Managers, network: &Network) -> Res
     if !endpoints.is_empty()
         && let Some(problem) = mistakes::overlay_on_lan(cx, &network.settings, &network.subnets)?
     {
-        found.push(problem.into_finding("network", &network.name));
+        found.push(problem.into_finding(Subject::Network, &network.name));
     }
     found.extend(managers.findings(|manager| manager.check_network(cx, network, &endpoints))?);
-    found.extend(table_findings(cx, &Owner::Overlay(network.id.clone()), "overlay", network.name.as_str()));
+    found.extend(table_findings(cx, &Owner::Overlay(network.id.clone()), Subject::Overlay, network.name.as_str()));
 
     for endpoint in endpoints {
         let owner = Owner::Endpoint(endpoint.id.clone());
-        found.extend(table_findings(cx, &owner, "endpoint", &endpoint.display_name()));
+        found.extend(table_findings(cx, &owner, Subject::Endpoint, &endpoint.display_name()));
         if let Some(stage) = persist::handoff_stage(cx, &endpoint.id) {
             found.extend(link::check_handoff(cx, network, &endpoint, stage));
             continue;
@@ -171,7 +171,7 @@ fn network_findings(cx: &Context, managers: &Managers, network: &Network) -> Res
             Ok(None) => {}
             Ok(Some(drift)) => {
                 let problem = findings::container_drift_problem(&drift.ops);
-                found.push(problem.into_finding("endpoint", endpoint.display_name()));
+                found.push(problem.into_finding(Subject::Endpoint, endpoint.display_name()));
             }
             Err(error) => found.push(findings::endpoint_finding(FindingCode::InspectionFailed, &endpoint, error)),
         }
@@ -179,7 +179,7 @@ fn network_findings(cx: &Context, managers: &Managers, network: &Network) -> Res
     Ok(found)
 }
 
-fn table_findings(cx: &Context, owner: &Owner, object: &'static str, name: &str) -> Vec<Finding> {
+fn table_findings(cx: &Context, owner: &Owner, object: Subject, name: &str) -> Vec<Finding> {
     cx.nftables.check(owner).into_iter().map(|problem| problem.into_finding(object, name)).collect()
 }
 
@@ -210,5 +210,5 @@ fn unknown_link_finding(link: &LinkInfo) -> Finding {
          run `ip link del {}`",
         link.name
     );
-    Finding::new(FindingCode::UnknownHostInterface, "link", &link.name, problem)
+    Finding::new(FindingCode::UnknownHostInterface, Subject::Link, &link.name, problem)
 }

@@ -3,7 +3,7 @@
 
 use model::request::{CheckRequest, CollectRequest};
 use model::view::{Collected, Finding, NetworkCheck};
-use model::{Endpoint, EndpointId, FindingCode, Network, NetworkSpec, Parent};
+use model::{Endpoint, EndpointId, FindingCode, Network, NetworkSpec, Parent, Subject};
 
 use crate::context::Context;
 use crate::host::netns;
@@ -65,7 +65,12 @@ fn check_definition(cx: &Context, managers: &Managers, definition: &NetworkSpec)
     match create::plan_network(cx, managers, definition) {
         Err(Error::Plan(error)) if define::can_free_parent(cx, &error) => {}
         Err(error) => {
-            return vec![Finding::new(FindingCode::NetworkDefinitionRejected, "network", &definition.name, error)];
+            return vec![Finding::new(
+                FindingCode::NetworkDefinitionRejected,
+                Subject::Network,
+                &definition.name,
+                error,
+            )];
         }
         Ok(_) => {}
     }
@@ -83,10 +88,10 @@ fn check_defined_parent(cx: &Context, definition: &NetworkSpec) -> Vec<Finding> 
 
     match cx.kernel.host_link(&parent) {
         Ok(Some(link)) if !link.up => {
-            vec![findings::parent_down(&parent).into_finding("parent", &parent)]
+            vec![findings::parent_down(&parent).into_finding(Subject::Parent, &parent)]
         }
         Ok(_) => Vec::new(),
-        Err(error) => vec![Finding::new(FindingCode::InspectionFailed, "parent", &parent, error)],
+        Err(error) => vec![Finding::new(FindingCode::InspectionFailed, Subject::Parent, &parent, error)],
     }
 }
 
@@ -94,14 +99,19 @@ fn check_defined_parent(cx: &Context, definition: &NetworkSpec) -> Vec<Finding> 
 fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
     let mut found = Vec::new();
     if network.in_delete {
-        found.push(Finding::new(FindingCode::NetworkRemoving, "network", &network.name, "network is being removed"));
+        found.push(Finding::new(
+            FindingCode::NetworkRemoving,
+            Subject::Network,
+            &network.name,
+            "network is being removed",
+        ));
     }
     if let Some(outage) = cx.records.outage() {
         found.push(outage.finding(&cx.config.store_name, ""));
     }
     if let Some(problem) = repair::parent_problem(cx, network) {
         let parent = reference::display_or_empty(network.parent.as_ref());
-        found.push(problem.into_finding("parent", &parent));
+        found.push(problem.into_finding(Subject::Parent, &parent));
     }
 
     // Use a copy, because `network` may have ranges that the next attach will apply.
@@ -120,7 +130,7 @@ fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
                 format!("widen the range with `trunkline network update --ip-range RANGE {name}`")
             };
             let message = format!("network {name} has no free {family} addresses; hint: {hint}");
-            found.push(Finding::new(FindingCode::PoolExhausted, "pool", name, message));
+            found.push(Finding::new(FindingCode::PoolExhausted, Subject::Pool, name, message));
         }
     }
     found
@@ -147,13 +157,13 @@ fn check_endpoint(
     // result.
     ops.retain(|op| !matches!(op, plan::Op::SetMtu(_)));
     if !ops.is_empty() {
-        found.push(findings::container_drift_problem(&ops).into_finding("endpoint", endpoint.display_name()));
+        found.push(findings::container_drift_problem(&ops).into_finding(Subject::Endpoint, endpoint.display_name()));
     }
 
     if let Some(link) = observed.map(|observed| &observed.info) {
         if let Some(name) = plan.link.name.exact().filter(|name| name.as_str() != link.name) {
             let problem = format!("interface {name} was renamed to {}", link.name);
-            found.push(findings::endpoint_finding(FindingCode::InterfaceRenamed, endpoint, problem));
+            found.push(findings::endpoint_finding(FindingCode::InterfaceModified, endpoint, problem));
         }
         cx.registry.lock().endpoints.set_link(&endpoint.id, link.into());
     }
@@ -189,7 +199,7 @@ pub(crate) fn collect_endpoints(
         let Ok(view) = objects::endpoint_view(cx, managers, &id) else { continue };
         match detach::detach(cx, managers, &id) {
             Ok(()) => gone.push(view),
-            Err(error) => failed.push(Finding::new(FindingCode::CleanupFailed, "endpoint", &view.name, error)),
+            Err(error) => failed.push(Finding::new(FindingCode::RepairFailed, Subject::Endpoint, &view.name, error)),
         }
     }
     Ok(Collected { gone, failed })

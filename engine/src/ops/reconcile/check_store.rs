@@ -1,7 +1,7 @@
 //! Reports a store that is unwritable or full, will fill up, or lacks the records of some hosts.
 
 use model::view::Finding;
-use model::{FindingCode, HostId};
+use model::{FindingCode, HostId, Subject};
 
 use crate::context::Context;
 use crate::registry::in_use;
@@ -17,7 +17,7 @@ pub(super) fn check_writable(cx: &Context) -> Option<Finding> {
          continues by itself; if the file is damaged or missing, restart the daemon to recover it",
         health.error?
     );
-    Some(Finding::new(FindingCode::StoreUnwritable, "store", health.endpoint, problem))
+    Some(Finding::new(FindingCode::StoreUnwritable, Subject::Store, health.endpoint, problem))
 }
 
 /// Queries the store's servers. A full store starts an outage, which the other checks report.
@@ -35,7 +35,7 @@ pub(super) fn check_space(cx: &Context) -> Option<Finding> {
         "etcd has more than {MAX_REVISIONS} revisions of history and will eventually fill up; hint: start etcd \
          with --auto-compaction-retention=1h"
     );
-    Some(Finding::new(FindingCode::StoreNotCompacted, "store", &cx.config.store_name, problem))
+    Some(Finding::new(FindingCode::StoreNotCompacted, Subject::Store, &cx.config.store_name, problem))
 }
 
 /// Returns whether the store retains too many revisions. Fails if it is already full.
@@ -62,5 +62,5 @@ fn late_host_finding(cx: &Context, id: &HostId) -> Finding {
          the host is permanently gone",
         id.short()
     );
-    Finding::new(FindingCode::HostNotResynced, "host", name, problem)
+    Finding::new(FindingCode::HostNotResynced, Subject::Host, name, problem)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, HostId, Network};
+use model::{Endpoint, FindingCode, HostId, Network, Subject};
 use store::{Entry, Txn};
 
 use crate::addresses::{claims, hints, slots};
@@ -74,7 +74,12 @@ pub(super) fn check_claims(cx: &Context, managers: &Managers, source: ClaimSourc
 }
 
 fn missing_claim(key: &str) -> Finding {
-    Finding::new(FindingCode::AllocationMissing, "claim", key, "IP address is in use but not allocated in the store")
+    Finding::new(
+        FindingCode::AllocationMissing,
+        Subject::Claim,
+        key,
+        "IP address is in use but not allocated in the store",
+    )
 }
 
 /// Reports orphaned claims from any host, and orphaned endpoint records from this host.
@@ -116,7 +121,7 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
             continue;
         }
         found.push(Orphan {
-            found: Finding::new(FindingCode::OrphanedAllocation, "claim", &claim.key, "IP allocation has no owner"),
+            found: Finding::new(FindingCode::UnusedResource, Subject::Claim, &claim.key, "IP allocation has no owner"),
             remove: delete_unused_claim(entries, claim),
             claims: vec![claim.key.clone()],
         });
@@ -133,7 +138,7 @@ fn orphans(cx: &Context, entries: &[Entry]) -> Result<Vec<Orphan>, Error> {
         if cx.store.get(&entry.key).map_err(Error::store("read", &entry.key))?.is_some() {
             found.push(Orphan {
                 found: findings::endpoint_finding(
-                    FindingCode::OrphanedRecord,
+                    FindingCode::UnusedResource,
                     &endpoint,
                     "container is in the store but does not exist on this host",
                 ),

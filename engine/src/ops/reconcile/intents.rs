@@ -1,7 +1,7 @@
 //! Rolls back the operations that a crash or a failure interrupted.
 
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Subject};
 
 use crate::Error;
 use crate::concurrency::locks::Lock;
@@ -58,7 +58,7 @@ pub(super) fn roll_back_all(cx: &Context, managers: &Managers, intents: &[Intent
 }
 
 pub(super) fn interrupted_operation(intent: &Intent<'_>) -> Finding {
-    Finding::new(FindingCode::InterruptedOperation, "intent", intent_name(intent), "operation was interrupted")
+    Finding::new(FindingCode::UnusedResource, Subject::Intent, intent_name(intent), "operation was interrupted")
 }
 
 /// Returns the lock that an intent's operation holds while it runs.

@@ -2,7 +2,7 @@
 
 use kernel::{LinkRef, Netns};
 use ledger::Keep;
-use model::{Endpoint, EndpointId, FindingCode, Network, Problem, ProvisionedLink};
+use model::{Endpoint, EndpointId, FindingCode, Network, Problem, ProvisionedLink, Subject};
 use plan::{LinkPlan, ObservedLink};
 
 use crate::Error;
@@ -280,7 +280,7 @@ fn repair_endpoint(
                     routes::restore_namespace_routes(cx, endpoint);
                 }
             }
-            cx.repairs.record("endpoint", &endpoint.display_name());
+            cx.repairs.record(Subject::Endpoint, &endpoint.display_name());
             cx.events.emit(EventKind::ENDPOINT_REPAIRED, endpoint.id.as_str(), &endpoint.display_name(), &[]);
             None
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::view::Finding;
-use model::{FindingCode, Host};
+use model::{FindingCode, Host, Subject};
 
 use crate::registry::Registry;
 
@@ -47,7 +47,7 @@ pub(crate) fn duplicate_findings(registry: &Registry, of: Option<&Host>) -> Vec<
              --host-name",
             list(&hosts, |host| host.vtep.to_string())
         );
-        found.push(Finding::new(FindingCode::DuplicateHostName, "host", name, problem));
+        found.push(Finding::new(FindingCode::DuplicateHostName, Subject::Host, name, problem));
     }
 
     // Hosts behind different NATs may have the same private address, which encrypted overlays do not use.
@@ -63,7 +63,7 @@ pub(crate) fn duplicate_findings(registry: &Registry, of: Option<&Host>) -> Vec<
              set --advertise on each host to an interface with a unique address",
             list(&hosts, |host| host.name.clone())
         );
-        found.push(Finding::new(FindingCode::DuplicateHostAddress, "host", vtep, problem));
+        found.push(Finding::new(FindingCode::DuplicateHostAddress, Subject::Host, vtep, problem));
     }
 
     if let Some(clone) = &registry.twin {
@@ -72,7 +72,7 @@ pub(crate) fn duplicate_findings(registry: &Registry, of: Option<&Host>) -> Vec<
              one that is a copy while the other is running, and it takes a new ID",
             clone.vtep
         );
-        found.push(Finding::new(FindingCode::DuplicateHostId, "host", &clone.name, problem));
+        found.push(Finding::new(FindingCode::DuplicateHostId, Subject::Host, &clone.name, problem));
     }
     found
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::view::{Finding, HostState as HostStatus, HostView};
-use model::{FindingCode, HostId, Problem};
+use model::{FindingCode, HostId, Problem, Subject};
 
 use crate::context::Context;
 use crate::host::addresses;
@@ -42,14 +42,14 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
         let is_ambiguous = name_counts.get(host.name.as_str()).is_some_and(|count| *count > 1);
         let name = if is_ambiguous { host.id.short() } else { host.name.as_str() };
         if let Some(problem) = registration_problem(state, name) {
-            found.push(problem.into_finding("host", &host.name));
+            found.push(problem.into_finding(Subject::Host, &host.name));
         }
         // Gossip cannot probe a host behind NAT. Its lease shows that it is running.
         if expects_heartbeats
             && host.nat.is_none()
             && let Some(problem) = heartbeat_problem(cx, state, name)
         {
-            found.push(problem.into_finding("host", &host.name));
+            found.push(problem.into_finding(Subject::Host, &host.name));
         }
     }
     found

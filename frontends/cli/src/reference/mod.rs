@@ -160,6 +160,9 @@ fn codes_page_is_current() {
 
     page.heading(2, "Finding codes");
     page.paragraph("`trunkline check` shows the code in the CODE column, and in the `code` field of its JSON output.");
-    page.bullets(FindingCode::ALL.iter().map(|code| format!("`{code}`: {} {}", code.summary(), code.fix())));
+    page.bullets(FindingCode::ALL.iter().map(|code| {
+        let severity = if code.is_warning() { " (warning)" } else { "" };
+        format!("`{code}`{severity}: {} {}", code.summary(), code.fix())
+    }));
     check_or_update("codes.md", page);
 }

@@ -66,12 +66,14 @@ fn hint(args: &Args, finding: &Finding, machine: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use model::Subject;
+
     use super::*;
     use crate::output::TextOrJson;
 
     fn hint_for(code: FindingCode, machine: &str) -> String {
         let args = Args { parent: None, driver: None, name: "iot".into(), dry_run: false, format: TextOrJson::Text };
-        hint(&args, &Finding::new(code, "network", "lan", "silence; hint: start the server"), machine).unwrap()
+        hint(&args, &Finding::new(code, Subject::Network, "lan", "silence; hint: start the server"), machine).unwrap()
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use api::{Client, call};
 use ipnet::IpNet;
-use model::FindingCode;
 use model::view::{EndpointView, Finding, NetworkView};
+use model::{FindingCode, Subject};
 use serde::Serialize;
 
 use super::report::Report;
@@ -67,14 +67,14 @@ impl Trial {
         let mut findings = with_progress("Testing traffic", || daemon.send(&call::check()))?.findings;
         findings.retain(|finding| concerns(finding, &network, &name));
         if let Some(fatal) =
-            findings.iter().find(|finding| finding.object == "network" && FATAL.contains(&finding.code))
+            findings.iter().find(|finding| finding.object == Subject::Network && FATAL.contains(&finding.code))
         {
             return Err(remedy::explain(args, &mut daemon, &network.parent, fatal.clone()));
         }
 
         report.warnings.extend(findings.iter().map(Finding::message));
         // A check skips the probes that a known problem would prevent.
-        if findings.iter().any(|finding| !finding.code.is_warning()) {
+        if findings.iter().any(|finding| finding.code.is_fault()) {
             report.warnings.push("the test is incomplete; hint: fix the problems above, and repeat the setup".into());
         }
         report.test = Some(TestResult {
@@ -107,13 +107,14 @@ fn configured_endpoint(daemon: &mut Client, network: &NetworkView, name: &str) -
 
 /// Returns whether `finding` would affect a new container on `network`.
 fn concerns(finding: &Finding, network: &NetworkView, container: &str) -> bool {
-    if matches!(finding.code, FindingCode::DnsNotRunning | FindingCode::HostAccessRuleMissing) {
+    if finding.code == FindingCode::DnsNotRunning {
         return true;
     }
-    match finding.object.as_str() {
-        "network" => finding.name == network.name,
-        "parent" => finding.name == network.parent,
-        "endpoint" => finding.name == container,
+    match finding.object {
+        Subject::Network => finding.name == network.name,
+        Subject::Parent => finding.name == network.parent,
+        Subject::Endpoint => finding.name == container,
+        Subject::Host => finding.code == FindingCode::ConfigurationDrift,
         _ => false,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::view::{self, HostState, MemberView};
-use model::{FindingCode, HostId, NetworkId};
+use model::{FindingCode, HostId, NetworkId, Subject};
 use topology::{Endpoint, Finding, Host, Interface, Network, Topology};
 
 use super::tree::{Kind, Node, Problem};
@@ -15,6 +15,9 @@ use crate::style::{Line, Tone};
 /// The problems that every network on a parent interface reports, but that the tree shows once, on the interface.
 const PARENT_PROBLEMS: [FindingCode; 3] =
     [FindingCode::ParentMissing, FindingCode::ParentDown, FindingCode::ParentNoCarrier];
+/// The subjects that the tree has entries for.
+const PLACED: [Subject; 6] =
+    [Subject::Network, Subject::Overlay, Subject::Pool, Subject::Endpoint, Subject::Parent, Subject::Store];
 /// Maximum number of hosts that are named as having reported a problem.
 const MAX_REPORTERS: usize = 3;
 
@@ -63,7 +66,7 @@ pub(super) fn unplaced(findings: &[view::Finding]) -> Vec<Node> {
 
     let mut node = Node::new(Kind::Section, "This host");
     for view::Finding { code, object, name, problem, hint } in findings {
-        let text = format!("{} {name}: {problem} [{code}]", output::object_name(object));
+        let text = format!("{} {name}: {problem} [{code}]", output::object_name(object.as_str()));
         node.problems.push(Problem { text, hint: hint.clone() });
     }
     vec![node]
@@ -258,13 +261,13 @@ impl<'a> Builder<'a> {
 
         let is_placed = match host {
             Some(host) => host.name == *name || host.interfaces.iter().any(|own| own.name == *name),
-            None => ["host", "network", "overlay", "pool", "endpoint", "parent", "store"].contains(&object.as_str()),
+            None => PLACED.contains(object),
         };
         let is_obvious = is_placed || (!self.topology.redacted && problem.contains(name.as_str()));
         let description = if is_obvious || name.is_empty() {
             problem.to_owned()
         } else {
-            format!("{} {name}: {problem}", output::object_name(object))
+            format!("{} {name}: {problem}", output::object_name(object.as_str()))
         };
 
         let others: Vec<&str> = match host {

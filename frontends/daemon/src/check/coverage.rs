@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::FindingCode;
 use model::view::{CheckReport, Finding};
+use model::{FindingCode, Subject};
 
 pub(super) const OTHER_PROBLEM: &str = "another problem prevents the test";
 pub(super) const NOT_SAMPLED: &str = "not in this run's sample";
@@ -33,7 +33,7 @@ impl Coverage {
 
     /// Warns about a test that failed without proving a fault.
     pub(super) fn warn(&mut self, kind: &'static str, network: &str, message: &str) {
-        let warning = Finding::new(FindingCode::CheckInconclusive, "network", network, message);
+        let warning = Finding::new(FindingCode::CheckInconclusive, Subject::Network, network, message);
         self.inconclusive.entry(kind).or_insert(warning);
     }
 

@@ -224,7 +224,7 @@ fn is_same_rule(step: Option<&Step>, other: Option<&Step>) -> bool {
 }
 
 fn finding(Suspect { subject, promise, failure }: &Suspect<'_>, step: Option<&Step>) -> Finding {
-    let mut finding = Finding::new(promise.code(), "network", &subject.network.name, &failure.message);
+    let mut finding = Finding::new(promise.code(), model::Subject::Network, &subject.network.name, &failure.message);
     let Some(step) = step else { return finding };
     match step.cause {
         // The diagnosis only repeats the symptom.

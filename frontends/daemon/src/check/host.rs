@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Subject};
 
 use crate::app::App;
 use crate::docker;
@@ -41,7 +41,7 @@ fn recovery(store: &Path) -> Option<Finding> {
          disk for errors, then clear this warning with `rm {}`",
         files.join(" ")
     );
-    Some(Finding::new(FindingCode::StoreRecovered, "store", store.display().to_string(), problem))
+    Some(Finding::new(FindingCode::StoreRecovered, Subject::Store, store.display().to_string(), problem))
 }
 
 fn disk_space(store: &Path) -> Option<Finding> {
@@ -57,7 +57,7 @@ fn disk_space(store: &Path) -> Option<Finding> {
         free >> 20,
         size >> 20
     );
-    Some(Finding::new(FindingCode::StoreDiskLow, "store", store.display().to_string(), problem))
+    Some(Finding::new(FindingCode::StoreDiskLow, Subject::Store, store.display().to_string(), problem))
 }
 
 fn unknown_docker_networks(app: &App, socket: &Path) -> Vec<Finding> {
@@ -80,7 +80,7 @@ fn unknown_docker_networks(app: &App, socket: &Path) -> Vec<Finding> {
                  containers, run `docker network rm {name}`, and create them again (with Compose, take the project \
                  down and up)"
             );
-            found.push(Finding::new(FindingCode::UnknownDockerNetwork, "network", name, problem));
+            found.push(Finding::new(FindingCode::UnknownDockerNetwork, Subject::Network, name, problem));
         }
     }
     found

@@ -82,7 +82,7 @@ fn reachable_peers<'a>(
     findings: &[Finding],
     coverage: &mut Coverage,
 ) -> Vec<&'a HostView> {
-    let local_causes = [FindingCode::UnderlayDown, FindingCode::HostRemoved, FindingCode::WireguardDrift];
+    let local_causes = [FindingCode::UnderlayDown, FindingCode::HostRemoved];
     let remote_causes = [FindingCode::HostUnreachable, FindingCode::HostDaemonUnreachable];
     let is_cut_off = findings.iter().any(|finding| local_causes.contains(&finding.code));
 
@@ -126,7 +126,8 @@ fn record_tunnel(peer: &HostView, result: TunnelTest, findings: &mut Vec<Finding
     }
 
     coverage.count("tunnel");
-    findings.retain(|old| old.object != "host" || old.name != peer.name || !TUNNEL_CODES.contains(&old.code));
+    findings
+        .retain(|old| old.object != model::Subject::Host || old.name != peer.name || !TUNNEL_CODES.contains(&old.code));
     if let TunnelTest::Failed(finding) = result {
         findings.push(finding);
     }

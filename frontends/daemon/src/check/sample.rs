@@ -161,14 +161,16 @@ fn concerns(finding: &Finding, network: &NetworkView, endpoint: &EndpointView) -
     if finding.code.is_warning() || finding.code == FindingCode::DnsNotRunning {
         return false;
     }
-    match finding.object.as_str() {
-        "network" | "overlay" => finding.name == network.name,
-        "parent" => finding.name == network.parent,
-        "endpoint" => finding.name == endpoint.name,
+    match finding.object {
+        model::Subject::Network | model::Subject::Overlay => finding.name == network.name,
+        model::Subject::Parent => finding.name == network.parent,
+        model::Subject::Endpoint => finding.name == endpoint.name,
         // The host's tables serve all networks that use their feature.
-        "host" => match finding.code {
-            FindingCode::OverlayFilterMissing | FindingCode::EgressRuleMissing => network.settings.driver.is_overlay(),
-            FindingCode::HostAccessRuleMissing => !network.host_addresses.is_empty(),
+        model::Subject::Host => match finding.code {
+            FindingCode::OverlayFilterMissing => network.settings.driver.is_overlay(),
+            FindingCode::ConfigurationDrift => {
+                network.settings.driver.is_overlay() || !network.host_addresses.is_empty()
+            }
             FindingCode::PolicyNotEnforced => endpoint.policy.is_some(),
             _ => false,
         },

@@ -41,8 +41,7 @@ impl Promise {
             Self::HostAccess => Code::HostAccessUnavailable,
             Self::Egress => Code::EgressBlocked,
             Self::Peer => Code::OverlayTrafficLost,
-            Self::Name => Code::DnsLookupFailed,
-            Self::LocalName => Code::MdnsLookupFailed,
+            Self::Name | Self::LocalName => Code::DnsLookupFailed,
             Self::Upstream => Code::DnsUpstreamUnreachable,
         }
     }
@@ -50,11 +49,11 @@ impl Promise {
     /// Returns the findings about the host that already explain a failure.
     pub(super) fn known_causes(self) -> &'static [Code] {
         match self {
-            Self::Gateway => &[Code::HostInterfaceDrift],
-            Self::GatewayTraffic => &[Code::HostInterfaceDrift, Code::AddressConflict],
-            Self::HostAccess => &[Code::HostInterfaceDrift, Code::HostAccessRuleMissing],
-            Self::Egress => &[Code::HostInterfaceDrift, Code::EgressRuleMissing, Code::EgressBlocked],
-            Self::Peer => &[Code::PeerEntryMissing, Code::MtuMismatch, Code::StoreUnreachable],
+            Self::Gateway => &[Code::ConfigurationDrift],
+            Self::GatewayTraffic => &[Code::ConfigurationDrift, Code::AddressConflict],
+            Self::HostAccess => &[Code::ConfigurationDrift],
+            Self::Egress => &[Code::ConfigurationDrift, Code::EgressBlocked],
+            Self::Peer => &[Code::ConfigurationDrift, Code::MtuMismatch, Code::StoreUnreachable],
             Self::Name | Self::LocalName => &[Code::DnsNotRunning],
             Self::Upstream => &[Code::DnsNotRunning, Code::DnsUpstreamUnreachable, Code::UnderlayDown],
         }

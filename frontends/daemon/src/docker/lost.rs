@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use engine::{Engine, UnjoinedEndpoint};
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Subject};
 use serde::{Deserialize, Serialize};
 
 use crate::docker::client::Client;
@@ -47,7 +47,7 @@ impl Loss {
              hint: run `{command} {network_name} {container_name}`, or recreate the container to also restore its \
              aliases and options"
         );
-        Finding::new(FindingCode::ContainerNetworkLost, "container", container_name, message)
+        Finding::new(FindingCode::ContainerNetworkLost, Subject::Container, container_name, message)
     }
 }
 

@@ -9,8 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use engine::Engine;
-use model::FindingCode;
 use model::view::Finding;
+use model::{FindingCode, Subject};
 use parking_lot::{Condvar, Mutex};
 
 /// Time that a request waits for the checks. It leaves a margin within the calling host's timeout.
@@ -87,7 +87,7 @@ fn is_routine(object: &str, action: &str) -> bool {
 /// Reports that there is no result, so that the host does not appear to be healthy.
 fn incomplete(reason: &str) -> Vec<Finding> {
     let message = format!("{reason}; hint: try again, or run `trunkline check` on that host");
-    vec![Finding::new(FindingCode::InspectionFailed, "check", "kernel and store", message)]
+    vec![Finding::new(FindingCode::InspectionFailed, Subject::Check, "kernel and store", message)]
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ mod safety;
 
 use ipam::{AddressSpace, PoolSpec};
 use model::update::{NetworkUpdate, NetworkUpdated, changes};
-use model::{ErrorCode, Name, NameKind, Network, NetworkId};
+use model::{ErrorCode, Name, NameKind, Network, NetworkId, Subject};
 use store::{Entry, Txn};
 
 use crate::addresses::kept;
@@ -66,7 +66,7 @@ pub(super) fn edit_network(
     let problem = rollout::apply_locked_update(cx, managers, &network.id);
     let mut updated = result.map_err(|error| cx.records.map_store_error(network.name.as_str(), error))?;
     if let Some(problem) = problem {
-        updated.warnings.push(problem.into_finding("network", &network.name).message());
+        updated.warnings.push(problem.into_finding(Subject::Network, &network.name).message());
     }
     Ok(updated)
 }
