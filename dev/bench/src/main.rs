@@ -24,8 +24,10 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Compare Trunkline with Swarm, pasta, and the drivers and DNS servers of Docker, Podman and CNI
+    /// Compare Trunkline with Swarm, WireGuard, pasta, and the drivers and DNS servers of Docker, Podman and CNI
     Compare(compare::Args),
+    /// Count the instructions of encrypted traffic, in the virtual machine of `cargo xtask bench instructions`
+    Instructions(compare::instructions::Args),
     /// Measure how the cost of a host grows with hosts, endpoints and networks, and draw charts
     Scale(scale::Args),
 }
@@ -33,6 +35,7 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Compare(args) => compare::run(&args),
+        Command::Instructions(args) => compare::instructions::run(&args),
         Command::Scale(args) => scale::run(&args),
     };
     match outcome {

@@ -73,6 +73,7 @@ pub(crate) fn for_platform_tests() -> Result<(), Error> {
 
 /// Installs the programs that the benchmarks build their networks with.
 pub(crate) fn for_benchmarks() -> Result<(), Error> {
-    packages::install(&[packages::BUILD, packages::TOUR, packages::OVERLAY_DEMO, &[("iptables-nft", "iptables")]])?;
+    let tools = &[("iptables-nft", "iptables"), ("wg", "wireguard-tools")];
+    packages::install(&[packages::BUILD, packages::TOUR, packages::OVERLAY_DEMO, tools])?;
     services::unpack(&[services::ETCD])
 }

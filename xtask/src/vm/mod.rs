@@ -38,6 +38,8 @@ pub(crate) enum Accel {
     Tcg,
     /// Hardware virtualization
     Kvm,
+    /// Software emulation with AVX2, and a clock that advances by one nanosecond per instruction
+    Icount,
 }
 
 /// The arguments of `cargo xtask vm`.

@@ -26,7 +26,7 @@ impl Drop for KillOnDrop {
 /// Returns the accelerator to use for each boot attempt, in order.
 pub(super) fn accelerators(requested: Accel) -> Vec<Accel> {
     match requested {
-        Accel::Kvm | Accel::Tcg => vec![requested, requested],
+        Accel::Kvm | Accel::Tcg | Accel::Icount => vec![requested, requested],
         Accel::Auto if kvm_runs_stock_kernels() => vec![Accel::Kvm, Accel::Tcg, Accel::Tcg],
         Accel::Auto => vec![Accel::Tcg, Accel::Tcg, Accel::Tcg],
     }
@@ -88,6 +88,11 @@ fn machine(command: &mut Command, job: &Job, accel: Accel) {
     command.args(["-M", "q35,memory-backend=mem,vmport=off"]);
     match accel {
         Accel::Kvm => command.args(["-accel", "kvm", "-cpu", "host"]),
+        // With AVX2, the kernel's cryptography takes as many instructions as on most real CPUs. Linux ignores AVX
+        // unless CPUID has leaf 13, and hangs at boot in QEMU 7.2 without xsaveopt.
+        Accel::Icount => command
+            .args(["-accel", "tcg,tb-size=256", "-icount", "shift=0"])
+            .args(["-cpu", &format!("{CPU_MODEL},level=13,+xsave,+xsaveopt,+avx,+avx2")]),
         // Nehalem has no AVX, which TCG runs eight times slower than SSE. cmpxchg16b is disabled because QEMU 7.2
         // occasionally corrupted EFLAGS after it in kmem_cache_alloc, which crashed the guest kernel.
         _ => command.args(["-accel", "tcg,thread=multi,tb-size=256", "-cpu", CPU_MODEL]),

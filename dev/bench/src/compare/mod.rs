@@ -5,6 +5,8 @@
 mod chart;
 mod cni;
 mod docker;
+mod encrypted;
+pub(crate) mod instructions;
 mod lab;
 mod lookup;
 mod overlay;
@@ -21,11 +23,14 @@ use clap::ValueEnum;
 
 use crate::Error;
 
+const NO_WIREGUARD: &str = "The encrypted overlay was left out, because the kernel has no WireGuard.\n\
+    `cargo xtask bench instructions` measures it in a virtual machine.\n";
+
 /// The arguments of `compare`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Parts to measure
-    #[arg(long, value_name = "PART", value_delimiter = ',', default_value = "overlay,podman,rootless,cni,docker")]
+    #[arg(long, value_name = "PART", value_delimiter = ',', value_enum, default_values_t = Part::value_variants())]
     only: Vec<Part>,
     /// Number of samples of each command; traffic and lookups get ten times as many
     #[arg(long, value_name = "N", default_value_t = 15, value_parser = clap::value_parser!(u16).range(1..=100))]
@@ -42,6 +47,8 @@ pub(crate) struct Args {
 enum Part {
     /// Traffic and names across Docker hosts, against Swarm and a hand-built VXLAN
     Overlay,
+    /// The traffic of an encrypted overlay, against WireGuard, if the kernel has it
+    Encrypted,
     /// Commands and names, against netavark and aardvark-dns
     Podman,
     /// The traffic of rootless Podman, against pasta
@@ -59,11 +66,22 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
     let progress = progress::Progress::start(Duration::from_secs(120 + 10 * u64::from(args.rounds)));
 
     let mut rows = Vec::new();
+    let mut paragraphs = vec![versions];
     for part in &args.only {
         progress.step(&format!("Setting up: {part:?}"));
         let lab = lab::Lab::new()?;
         rows.extend(match part {
             Part::Overlay => overlay::measure(&lab, &progress, args.rounds)?,
+            Part::Encrypted if encrypted::is_supported()? => {
+                let results = encrypted::measure(&lab, &progress, 10 * args.rounds)?;
+                paragraphs.push(results.describe_frames());
+                results.rows()
+            }
+            Part::Encrypted => {
+                progress.step("Skipping the encrypted overlay: the kernel has no WireGuard");
+                paragraphs.push(NO_WIREGUARD.into());
+                Vec::new()
+            }
             Part::Podman => podman::measure(&lab, &progress, args.rounds)?,
             Part::Rootless => podman::measure_rootless(&lab, &progress, args.rounds)?,
             Part::Cni => cni::measure(&lab, &progress, args.rounds)?,
@@ -72,10 +90,10 @@ pub(crate) fn run(args: &Args) -> Result<String, Error> {
         progress.step("Cleaning up");
     }
 
-    let results = format!("{}\n{versions}", report::table(&rows));
+    let results = format!("{}\n{}", report::table(&rows), paragraphs.join("\n"));
     if let Some(guide) = &args.publish {
         chart::draw(&rows, &guide.join("images/benchmarks.svg"))?;
-        report::publish(&results, &guide.join("reference/benchmarks.md"))?;
+        report::publish(guide, "results", &format!("{}\n\n{results}", report::CHART))?;
     }
     Ok(results)
 }

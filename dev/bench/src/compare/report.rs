@@ -7,9 +7,8 @@ use std::time::Duration;
 use super::traffic::TRANSFER_BYTES;
 use crate::Error;
 
-const START: &str = "<!-- results -->\n";
-const END: &str = "<!-- end of results -->\n";
-const CHART: &str = "![Trunkline's speed relative to each alternative](../images/benchmarks.svg)";
+/// The Markdown that shows the chart.
+pub(super) const CHART: &str = "![Trunkline's speed relative to each alternative](../images/benchmarks.svg)";
 
 /// One task, done by Trunkline and by an alternative.
 pub(super) struct Row {
@@ -61,18 +60,22 @@ pub(super) fn table(rows: &[Row]) -> String {
     text
 }
 
-/// Replaces the text between the markers in `page`.
-pub(super) fn publish(results: &str, page: &Path) -> Result<(), Error> {
-    let text = fs::read_to_string(page).map_err(Error::io(format!("read {}", page.display())))?;
-    let Some((before, rest)) = text.split_once(START) else {
-        return Err(Error::Other(format!("{} has no marker before the results", page.display())));
+/// Replaces the text between the markers of `section`, on the page about benchmarks in the directory `guide`.
+pub(super) fn publish(guide: &Path, section: &str, results: &str) -> Result<(), Error> {
+    let page = guide.join("reference/benchmarks.md");
+    let start = format!("<!-- {section} -->\n");
+    let end = format!("<!-- end of {section} -->\n");
+
+    let text = fs::read_to_string(&page).map_err(Error::io(format!("read {}", page.display())))?;
+    let Some((before, rest)) = text.split_once(&start) else {
+        return Err(Error::Other(format!("{} has no marker before the {section}", page.display())));
     };
-    let Some((_, after)) = rest.split_once(END) else {
-        return Err(Error::Other(format!("{} has no marker after the results", page.display())));
+    let Some((_, after)) = rest.split_once(&end) else {
+        return Err(Error::Other(format!("{} has no marker after the {section}", page.display())));
     };
 
-    let text = format!("{before}{START}\n{CHART}\n\n{results}\n{END}{after}");
-    fs::write(page, text).map_err(Error::io(format!("write {}", page.display())))
+    let text = format!("{before}{start}\n{results}\n{end}{after}");
+    fs::write(&page, text).map_err(Error::io(format!("write {}", page.display())))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Times traffic between two namespaces.
 //!
 //! One thread drives both ends, and the kernel forwards each packet within the call that sends it. The elapsed time is
-//! therefore the CPU time of the whole path, unless a process such as pasta is part of it.
+//! therefore the CPU time of the whole path, unless pasta or WireGuard's threads are part of it.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
@@ -34,9 +34,12 @@ pub(super) struct Route<'a> {
 impl Route<'_> {
     /// Times [`TRANSFER_BYTES`] on a TCP connection that has finished its slow start.
     pub(super) fn transfer(&self) -> Result<Duration, Error> {
-        let (client, server) = self.connect()?;
-        let mut buffer = vec![0; 128 << 10];
-        time_second_run(|| transfer(&client, &server, &mut buffer))
+        self.time_bytes(TRANSFER_BYTES)
+    }
+
+    /// Estimates [`Self::transfer`] from a quarter of the data, for routes that are several times as slow.
+    pub(super) fn short_transfer(&self) -> Result<Duration, Error> {
+        Ok(self.time_bytes(TRANSFER_BYTES / 4)? * 4)
     }
 
     /// Times a request and a response of one byte on a TCP connection.
@@ -56,6 +59,12 @@ impl Route<'_> {
         client.connect((self.address, PORT)).map_err(Error::io(format!("connect to {}", self.address)))?;
 
         Ok(time_second_run(|| datagrams(&client, &server))? / MESSAGES)
+    }
+
+    fn time_bytes(&self, bytes: usize) -> Result<Duration, Error> {
+        let (client, server) = self.connect()?;
+        let mut buffer = vec![0; 128 << 10];
+        time_second_run(|| transfer(&client, &server, &mut buffer, bytes))
     }
 
     fn connect(&self) -> Result<(TcpStream, TcpStream), Error> {
@@ -89,16 +98,16 @@ fn time_second_run(mut work: impl FnMut() -> io::Result<()>) -> Result<Duration,
     sample::time(work).map_err(Error::io("send traffic"))
 }
 
-fn transfer(mut client: &TcpStream, mut server: &TcpStream, buffer: &mut [u8]) -> io::Result<()> {
+fn transfer(mut client: &TcpStream, mut server: &TcpStream, buffer: &mut [u8], bytes: usize) -> io::Result<()> {
     client.set_nonblocking(true)?;
     server.set_nonblocking(true)?;
 
     let started = Instant::now();
     let mut sent = 0;
     let mut received = 0;
-    while received < TRANSFER_BYTES {
-        if sent < TRANSFER_BYTES {
-            sent += progress(client.write(&buffer[..buffer.len().min(TRANSFER_BYTES - sent)]))?;
+    while received < bytes {
+        if sent < bytes {
+            sent += progress(client.write(&buffer[..buffer.len().min(bytes - sent)]))?;
         }
 
         let count = progress(server.read(buffer))?;
