@@ -36,6 +36,7 @@ use crate::messages::events::EventSubscriber;
 use crate::messages::gossip::{Gossip, GossipKey};
 use crate::ops::attach::{peers, pipeline};
 use crate::ops::cluster::{eviction, registration, remains};
+use crate::ops::diagnosis::Diagnosis;
 use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
 use crate::ops::docker::network::RuntimeNetwork;
 use crate::ops::docker::pool::{Pool, PoolRequest};
@@ -43,14 +44,12 @@ use crate::ops::docker::{binding, endpoint, lease, naming, network, pool, releas
 use crate::ops::endpoint::{detach, readiness};
 use crate::ops::local_view::LocalView;
 use crate::ops::metrics::Gauges;
-use crate::ops::monitor::PeerQuery;
-use crate::ops::monitor::on_request::{self, TunnelTest};
 use crate::ops::network::{create, define, remove, update};
 use crate::ops::reconcile::{audit, check, check_network, repair};
 use crate::ops::rootless::Rootless;
 use crate::ops::runtime_names::{BoundContainer, BoundNetwork};
 use crate::ops::view::{hosts, lookup, objects, parents};
-use crate::ops::{export, metrics, monitor, runtime_names, sandbox, status};
+use crate::ops::{export, metrics, runtime_names, sandbox, status};
 use crate::records::cluster::epoch::ANNOUNCEMENT;
 use crate::registry::pools::PoolId;
 use crate::request::caller::Caller;
@@ -139,24 +138,9 @@ impl Engine {
         self.cx.gossip.set(gossip);
     }
 
-    /// Starts the background checks of tunnels, switch ports, DHCP servers and upstream DNS servers. Tunnels are tested
-    /// only if there is a `query` for contacting other hosts.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a thread cannot be started.
-    pub fn start_monitor(&self, query: Option<PeerQuery>) -> Result<(), Error> {
-        monitor::start_monitor(&self.cx, &self.managers, query)
-    }
-
-    /// Returns whether this host exchanges overlay traffic with `host`.
-    pub fn has_tunnel(&self, host: &model::HostId) -> bool {
-        monitor::tunnel::exists(&self.cx, host)
-    }
-
-    /// Sends full-size packets through the tunnels to `host`.
-    pub fn test_tunnel(&self, host: &model::HostId, query: &PeerQuery) -> TunnelTest {
-        on_request::test_tunnel(&self.cx, &self.managers, host, query)
+    /// Returns a handle to the board of findings, and to the audits and probes that the daemon's tests use.
+    pub fn diagnosis(&self) -> Diagnosis<'_> {
+        Diagnosis::new(&self.cx, &self.managers)
     }
 
     /// Returns the overlay counters accumulated since startup.
@@ -306,7 +290,7 @@ impl Engine {
         remove::prune_networks(&self.cx, &self.managers)
     }
 
-    /// Returns the daemon's version, object counts, kernel module availability and current problems.
+    /// Returns the daemon's version, object counts, kernel module availability and the problems on the board.
     pub fn status(&self) -> Status {
         status::status(&self.cx, &self.managers)
     }
@@ -656,7 +640,7 @@ impl Engine {
         audit::gc(&self.cx, &self.managers, dry_run)
     }
 
-    /// Reports inconsistencies between the store, IPAM and the kernel without repairing them.
+    /// Audits the store and the kernel without repairing them, and returns the problems that are then on the board.
     ///
     /// # Errors
     ///
@@ -703,7 +687,7 @@ impl Engine {
         self.cx.registry.lock().hosts.values().map(|state| &state.host).find(|host| matches(host)).cloned()
     }
 
-    /// Returns a handle for reading this host's networks, endpoints and problems without the shared store.
+    /// Returns a handle for reading this host's networks and endpoints without the shared store.
     pub fn local_view(&self) -> LocalView<'_> {
         LocalView::new(&self.cx, &self.managers)
     }

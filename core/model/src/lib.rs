@@ -40,6 +40,7 @@ pub mod request;
 mod resolver;
 pub mod rootless;
 mod sandbox;
+pub mod setup;
 mod spec;
 mod subject;
 mod subnet;

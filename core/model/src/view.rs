@@ -6,7 +6,7 @@ mod health;
 mod network;
 mod status;
 
-pub use check::{CheckReport, Collected, Finding, NetworkCheck, PeerCheck, Pruned};
+pub use check::{CheckReport, Collected, Finding, NetworkCheck, Pruned};
 pub use endpoint::{EgressView, EndpointPolicy, EndpointView, NameView, SandboxView};
 pub use health::Health;
 pub use network::{

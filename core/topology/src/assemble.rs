@@ -7,7 +7,7 @@ use model::{DriverKind, HostId, NetworkId};
 
 use crate::map::{Attachment, Endpoint, Host, Network, Store, Topology};
 use crate::report::{Inventory, Report};
-use crate::{Purpose, events, findings, urls};
+use crate::{Purpose, events, urls};
 
 /// The outcome of querying one host.
 #[derive(Debug, Clone, Copy)]
@@ -113,9 +113,6 @@ fn merge_networks(sources: &Sources<'_>, reports: &[(&HostView, &Report)]) -> BT
     for network in reports.iter().flat_map(|(_, report)| &report.inventory.networks) {
         let known = merged.entry(network.id.clone()).or_insert_with(|| network.clone());
         merge_subnets(known, network);
-        for finding in &network.findings {
-            findings::add_unique(&mut known.findings, finding.clone());
-        }
     }
 
     for network in &sources.stored.networks {

@@ -17,13 +17,8 @@ impl Topology {
                     self.hosts.iter_mut().filter(|host| host.id == *reporter).map(|host| &mut host.findings).collect();
             }
 
-            // A container has one endpoint per network, all with the same name. If the health of one of them already
-            // shows this problem, the others are not affected.
-            let is_reported = lists.iter().flat_map(|list| list.iter()).any(|known| known.includes(&finding, reporter));
-            if !is_reported {
-                for list in lists {
-                    add_unique(list, finding.clone());
-                }
+            for list in lists {
+                add_unique(list, finding.clone());
             }
         }
     }
@@ -44,17 +39,14 @@ impl Topology {
                 .filter(|network| network.name == name)
                 .map(|network| &mut network.findings)
                 .collect(),
-            Subject::Parent | Subject::Link => {
-                // The drift of a managed parent interface is reported under the interface's alias.
-                let name = name.strip_prefix("trunkline parent ").unwrap_or(name);
-                self.hosts
-                    .iter_mut()
-                    .filter(|host| host.id == *reporter)
-                    .flat_map(|host| &mut host.interfaces)
-                    .filter(|interface| interface.name == name)
-                    .map(|interface| &mut interface.findings)
-                    .collect()
-            }
+            Subject::Parent | Subject::Link => self
+                .hosts
+                .iter_mut()
+                .filter(|host| host.id == *reporter)
+                .flat_map(|host| &mut host.interfaces)
+                .filter(|interface| interface.name == name)
+                .map(|interface| &mut interface.findings)
+                .collect(),
             Subject::Host | Subject::Member => {
                 self.hosts.iter_mut().filter(|host| host.name == name).map(|host| &mut host.findings).collect()
             }
@@ -68,14 +60,10 @@ impl Finding {
     fn is_same_problem(&self, other: &Self) -> bool {
         self.code == other.code && self.name == other.name && self.problem == other.problem
     }
-
-    fn includes(&self, other: &Self, reporter: &HostId) -> bool {
-        self.is_same_problem(other) && self.reported_by.contains(reporter)
-    }
 }
 
 /// Adds a finding to `list`. If other hosts have reported the same problem, adds only the reporters.
-pub(crate) fn add_unique(list: &mut Vec<Finding>, finding: Finding) {
+fn add_unique(list: &mut Vec<Finding>, finding: Finding) {
     let Some(known) = list.iter_mut().find(|known| known.is_same_problem(&finding)) else {
         list.push(finding);
         return;

@@ -1,10 +1,10 @@
 //! The parts of the topology that one host knows.
 
-use model::view::{self, EndpointView, Event, Health, NetworkView};
-use model::{HostId, Subject};
+use model::HostId;
+use model::view::{self, EndpointView, Event, NetworkView};
 use serde::{Deserialize, Serialize};
 
-use crate::map::{Attachment, Endpoint, Finding, Interface, Network};
+use crate::map::{Attachment, Endpoint, Interface, Network};
 use crate::subnet::Subnet;
 
 /// A host's description of itself. Hosts of different versions exchange it, so new fields need defaults.
@@ -36,7 +36,7 @@ impl Inventory {
     pub fn new(observer: &HostId, views: &[NetworkView]) -> Self {
         Self {
             networks: views.iter().map(|view| network(observer, view)).collect(),
-            endpoints: views.iter().flat_map(|view| &view.endpoints).map(|view| endpoint(observer, view)).collect(),
+            endpoints: views.iter().flat_map(|view| &view.endpoints).map(endpoint).collect(),
         }
     }
 }
@@ -63,11 +63,11 @@ fn network(observer: &HostId, view: &NetworkView) -> Network {
         bandwidth: view.settings.bandwidth,
         subnets: view.subnets.iter().map(|usage| Subnet::new(observer, view, usage)).collect(),
         hosts,
-        findings: health_findings(observer, Subject::Network, &view.name, &view.health),
+        findings: Vec::new(),
     }
 }
 
-fn endpoint(observer: &HostId, view: &EndpointView) -> Endpoint {
+fn endpoint(view: &EndpointView) -> Endpoint {
     let learned = view.advertised.iter().filter(|address| !view.addresses.contains(address));
     Endpoint {
         id: view.id.clone(),
@@ -87,18 +87,6 @@ fn endpoint(observer: &HostId, view: &EndpointView) -> Endpoint {
         bandwidth: view.bandwidth,
         policy: view.policy.clone(),
         created: view.created,
-        findings: health_findings(observer, Subject::Endpoint, &view.name, &view.health),
+        findings: Vec::new(),
     }
-}
-
-fn health_findings(observer: &HostId, object: Subject, name: &str, health: &Health) -> Vec<Finding> {
-    let Health::Degraded { code, reason, hint } = health else { return Vec::new() };
-    vec![Finding {
-        code: *code,
-        object,
-        name: name.into(),
-        problem: reason.clone(),
-        hint: hint.clone(),
-        reported_by: vec![observer.clone()],
-    }]
 }

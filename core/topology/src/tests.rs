@@ -145,7 +145,7 @@ fn findings_are_attached_to_their_objects() {
         (Subject::Endpoint, "web", |t| &t.endpoints[1].findings),
         (Subject::Pool, "lan", |t| &t.networks[0].findings),
         (Subject::Parent, "eth0", |t| &t.hosts[1].interfaces[0].findings),
-        (Subject::Link, "trunkline parent eth0", |t| &t.hosts[1].interfaces[0].findings),
+        (Subject::Link, "eth0", |t| &t.hosts[1].interfaces[0].findings),
         (Subject::Host, "h0", |t| &t.hosts[0].findings),
         (Subject::Claim, "10.0.0.9", |t| &t.store.findings),
         (Subject::Endpoint, "removed", |t| &t.hosts[1].findings),

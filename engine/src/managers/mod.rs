@@ -3,8 +3,8 @@
 //! A manager never calls an operation. It returns a [`Repair`], or calls a manager that it was constructed with.
 //! Unless a field says otherwise, a manager's mutexes are innermost: no other lock is taken while one is held.
 
-pub(crate) mod alarms;
 pub(crate) mod bandwidth;
+pub(crate) mod board;
 pub(crate) mod bonds;
 pub(crate) mod dhcp;
 pub(crate) mod dns;

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::alarms::AlarmManager;
 use crate::managers::bandwidth::BandwidthManager;
+use crate::managers::board::Board;
 use crate::managers::bonds::BondManager;
 use crate::managers::dhcp::{DhcpManager, keys};
 use crate::managers::dns::DnsManager;
@@ -34,7 +34,7 @@ use crate::managers::{Manager, wireguard};
 
 /// All managers. The named fields are for feature-specific calls, such as obtaining a DHCP lease.
 pub(crate) struct Managers {
-    pub(crate) alarms: Arc<AlarmManager>,
+    pub(crate) board: Arc<Board>,
     pub(crate) bandwidth: Arc<BandwidthManager>,
     pub(crate) dhcp: Arc<DhcpManager>,
     pub(crate) probe: Arc<ProbeManager>,
@@ -58,9 +58,9 @@ impl Managers {
     /// Creates the built-in managers, followed by `extra`.
     pub(crate) fn new(extra: Vec<Arc<dyn Manager>>) -> Self {
         let probe = Arc::new(ProbeManager::default());
-        let alarms = Arc::new(AlarmManager::default());
+        let board = Arc::new(Board::default());
         let host_access = Arc::new(HostAccessManager::new(Arc::clone(&probe)));
-        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&alarms), Arc::clone(&host_access)));
+        let dhcp = Arc::new(DhcpManager::new(Arc::clone(&probe), Arc::clone(&board), Arc::clone(&host_access)));
         let dns = Arc::new(DnsManager::new(dhcp.clone()));
         let floating = Arc::new(FloatingManager::default());
         let guard = Arc::new(GuardManager::new(dhcp.clone()));
@@ -99,12 +99,12 @@ impl Managers {
             Arc::new(RouteExportManager::default()),
             Arc::new(BondManager),
             stats.clone(),
-            alarms.clone(),
+            board.clone(),
         ];
         ordered.extend(extra);
 
         Self {
-            alarms,
+            board,
             bandwidth,
             dhcp,
             probe,

@@ -1,7 +1,7 @@
 //! Builds the findings and hints that several modules report.
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, LinkName, Problem, Subject};
+use model::{Endpoint, FindingCode, LinkName, Network, Problem, Subject};
 use plan::nft::policy::elements::DOCKER_BRIDGE;
 
 /// Advice for problems that the periodic audit repairs.
@@ -20,6 +20,12 @@ pub(crate) fn endpoint_finding(code: FindingCode, endpoint: &Endpoint, message: 
 /// Describes drift on a managed host interface.
 pub(crate) fn host_drift_problem(ops: &[plan::Op]) -> Problem {
     Problem::new(FindingCode::ConfigurationDrift, format!("{}; hint: {AUTO_REPAIR_HINT}", changes(ops)))
+}
+
+/// Reports drift on the interface through which the host reaches the containers on `network`.
+pub(crate) fn host_access_drift(network: &Network, ops: &[plan::Op]) -> Finding {
+    let message = format!("host-access interface: {}; hint: {AUTO_REPAIR_HINT}", changes(ops));
+    Finding::new(FindingCode::ConfigurationDrift, Subject::Network, &network.name, message)
 }
 
 /// Returns the hint for a parent that is the bridge of a container runtime, and so does not lead to the LAN.

@@ -13,9 +13,17 @@ const WINDOW_MINUTES: u64 = 10;
 /// The time within which repairs of an object's entries probably have one cause, such as a flush.
 const BURST: Duration = Duration::from_secs(10);
 
-/// The times of the latest repairs, by the object's type and name.
+/// The time before and after a deliberate change in which repairs are part of that change.
+const DELIBERATE: Duration = Duration::from_secs(3);
+
+/// The recent repairs.
 #[derive(Default)]
-pub(crate) struct RepairLog(Mutex<BTreeMap<(Subject, String), VecDeque<Instant>>>);
+pub(crate) struct RepairLog {
+    /// The times of the latest repairs, by the object's type and name.
+    times: Mutex<BTreeMap<(Subject, String), VecDeque<Instant>>>,
+    /// The time of the latest deliberate change.
+    excused: Mutex<Option<Instant>>,
+}
 
 impl RepairLog {
     pub(crate) fn record(&self, object: Subject, name: &str) {
@@ -27,8 +35,21 @@ impl RepairLog {
         self.insert(object, name, Instant::now(), BURST);
     }
 
+    /// Disregards the repairs around now, because the user is removing a network or restarting an interface.
+    pub(crate) fn excuse(&self) {
+        let now = Instant::now();
+        *self.excused.lock() = Some(now);
+        for times in self.times.lock().values_mut() {
+            times.retain(|time| now.saturating_duration_since(*time) >= DELIBERATE);
+        }
+    }
+
     fn insert(&self, object: Subject, name: &str, now: Instant, min_gap: Duration) {
-        let mut log = self.0.lock();
+        if self.excused.lock().is_some_and(|time| now.saturating_duration_since(time) < DELIBERATE) {
+            return;
+        }
+
+        let mut log = self.times.lock();
         log.retain(|_, times| times.back().is_some_and(|latest| is_recent(*latest, now)));
 
         let times = log.entry((object, name.to_owned())).or_default();
@@ -43,7 +64,7 @@ impl RepairLog {
 
     /// Returns one finding for each type of object, because one program usually changes all of them.
     pub(crate) fn findings(&self, now: Instant) -> Vec<Finding> {
-        let log = self.0.lock();
+        let log = self.times.lock();
         let mut repeated: BTreeMap<Subject, Vec<&str>> = BTreeMap::new();
         for ((object, name), times) in &*log {
             if times.iter().filter(|time| is_recent(**time, now)).count() == THRESHOLD {

@@ -1,11 +1,9 @@
 //! Describes this host without reading the shared store, so that all hosts of a cluster can be polled.
 
-use model::view::{Finding, NetworkView};
-use model::{FindingCode, Subject};
+use model::view::NetworkView;
 
 use crate::context::Context;
 use crate::managers::set::Managers;
-use crate::ops::reconcile::check;
 use crate::ops::view::objects;
 
 /// A handle for reading this host's own state. Its cost does not depend on the size of the cluster.
@@ -24,16 +22,6 @@ impl<'a> LocalView<'a> {
     /// that this host uses.
     pub fn networks(self) -> Vec<NetworkView> {
         objects::list_networks_with_local_endpoints(self.cx, self.managers)
-    }
-
-    /// Returns this host's problems, without those that only a scan of the store finds.
-    pub fn findings(self) -> Vec<Finding> {
-        let mut found = match check::check_host_cached(self.cx, self.managers) {
-            Ok(found) => found,
-            Err(error) => vec![Finding::new(FindingCode::InspectionFailed, Subject::Check, "kernel and store", error)],
-        };
-        found.extend(self.managers.dns.check_server(self.cx));
-        found
     }
 
     /// Returns the store's type and location.

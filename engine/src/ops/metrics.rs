@@ -12,7 +12,7 @@ use crate::managers::bandwidth;
 use crate::managers::floating::FloatingIpHolders;
 use crate::managers::multicast::MulticastStats;
 use crate::managers::set::Managers;
-use crate::ops::reconcile::check;
+use crate::ops::diagnosis::Diagnosis;
 use crate::registry::Registry;
 
 /// A snapshot of the engine's object counts.
@@ -81,11 +81,7 @@ pub struct LeaseCounts {
 }
 
 pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
-    let endpoints = cx.registry.lock().endpoints.len();
-    let findings = managers.stats.findings(endpoints, || match check::check_host_cached(cx, managers) {
-        Ok(found) => found.iter().map(|finding| finding.code).collect(),
-        Err(_) => vec![FindingCode::InspectionFailed],
-    });
+    let findings = Diagnosis::new(cx, managers).problems().iter().map(|finding| finding.code).collect();
     let is_standalone = cx.records.watched_revision().is_none();
     let drops = managers.policy.drops(cx);
     let peers = managers.overlay.peer_counts();

@@ -2,6 +2,7 @@
 
 pub(crate) mod attach;
 pub(crate) mod cluster;
+pub(crate) mod diagnosis;
 pub(crate) mod docker;
 pub(crate) mod endpoint;
 pub(crate) mod export;
@@ -10,7 +11,6 @@ pub(crate) mod integrity;
 pub(crate) mod load;
 pub(crate) mod local_view;
 pub(crate) mod metrics;
-pub(crate) mod monitor;
 pub(crate) mod network;
 mod orphans;
 pub(crate) mod reconcile;

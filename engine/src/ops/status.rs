@@ -1,12 +1,13 @@
 //! Builds the summary for `trunkline status`.
 
-use model::view::{Finding, Health, Status};
-use model::{FindingCode, Problem, Subject};
+use model::view::{Health, Status};
+use model::{FindingCode, Problem};
 
 use crate::context::Context;
 use crate::managers::set::Managers;
 use crate::managers::wireguard::handle::Encryption;
-use crate::ops::reconcile::{check, repair};
+use crate::ops::diagnosis::Diagnosis;
+use crate::ops::reconcile::repair;
 use crate::ops::view::hosts;
 
 /// The required interface types (`IFLA_INFO_KIND`), each with the kernel module that provides it.
@@ -20,17 +21,13 @@ const KERNEL_MODULES: &[(&str, &str)] = &[
     ("veth", "veth"),
 ];
 
-/// Returns the daemon's version, object counts, kernel module availability and current problems.
+/// Returns the daemon's version, object counts, kernel module availability and the problems on the board.
 pub(crate) fn status(cx: &Context, managers: &Managers) -> Status {
     let modules =
         KERNEL_MODULES.iter().map(|&(kind, module)| (module.to_owned(), module_health(cx, kind, module))).collect();
     let host = hosts::host_views(cx, &[]).into_iter().find(|host| host.this);
 
-    // Reuse `check`, so that both commands describe problems identically.
-    let degraded = check::check(cx, managers).unwrap_or_else(|error| {
-        vec![Finding::new(FindingCode::InspectionFailed, Subject::Check, "kernel and store", error)]
-    });
-    // The check may have found that the store is full.
+    let degraded = Diagnosis::new(cx, managers).problems();
     let store_state = cx.records.store_state();
     let store_epoch = cx.records.store_epoch();
     let networks = repair::ready_networks(cx).len();

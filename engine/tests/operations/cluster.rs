@@ -286,6 +286,6 @@ fn floating_ips_are_reported_if_the_kernel_forbids_rewriting_packets() {
         host.attach("n", &host.name).unwrap();
     }
 
-    until!(cluster.hosts[0].findings().concat().contains("user namespace"));
+    until!(cluster.hosts[0].findings().concat().contains("[floating_ip_unsupported]"));
     until!(cluster.hosts[1].findings().is_empty());
 }

@@ -147,6 +147,7 @@ fn older_docker_needs_an_address_with_a_mac_address_and_is_warned_of_swaps() {
     let warnings = engine.warnings();
     assert_eq!(Vec::from_iter(warnings.iter().map(|warning| warning.name.as_str())), ["a", "b"]);
     let hint = warnings[1].message();
+    assert!(hint.contains("[address_not_pinned]"), "{hint}");
     assert!(hint.contains("ipv4_address"), "{hint}");
     assert!(!hint.contains("--subnet"), "{hint}");
     for name in &["a", "b"] {

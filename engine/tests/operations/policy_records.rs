@@ -118,7 +118,11 @@ fn invalid_record_never_opens_a_network() {
     host.engine().gc(false).unwrap();
     let compiled = host.engine().policies().compiled();
     assert_eq!(["guarded", "open"].map(|network| compiled.covers(network)), [true, false]);
-    assert!(host.findings().iter().any(|finding| finding.contains(KEY)), "{:?}", host.findings());
+    assert!(
+        host.findings().iter().any(|finding| finding.contains(KEY) && finding.contains("[invalid_record]")),
+        "{:?}",
+        host.findings()
+    );
 
     // A host that has never seen a valid record cannot tell which networks have policies.
     host.stop();

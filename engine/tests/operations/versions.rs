@@ -35,6 +35,7 @@ fn unknown_required_feature_blocks_attach_and_is_preserved() {
         let error = host.attach("n", "x").unwrap_err();
         assert_error(&error, ErrorCode::Unsupported, &["network n", "encryption", "upgrade"]);
         assert!(host.links_in("x").is_empty());
+        assert!(host.findings().concat().contains("[network_unsupported]"));
     }
 
     // A lost record is restored with its unknown fields intact.

@@ -11,7 +11,7 @@ use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUp
 use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     CheckReport, DryRun, EndpointView, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
-    ParentView, PeerCheck, PeerView, Pruned, SandboxView, Status, VersionView,
+    ParentView, PeerView, Pruned, SandboxView, Status, VersionView,
 };
 use model::{NetworkSpec, Timestamp};
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyView, RemovePolicies};
@@ -246,8 +246,8 @@ pub fn explain(request: &explain::Request) -> Call<explain::Report> {
     post(path::EXPLAIN, request)
 }
 
-/// Tests underlay connectivity to every other host.
-pub fn check_peers() -> Call<Vec<PeerCheck>> {
+/// Works like [`check`], but also tests the path to every other host.
+pub fn check_peers() -> Call<CheckReport> {
     call(Method::POST, path::CHECK_PEERS)
 }
 

@@ -87,7 +87,7 @@ pub const EVENTS: &str = "/v1/events";
 pub const CHECK: &str = "/v1/check";
 /// POST takes an [`explain::Request`], probes the path and returns an [`explain::Report`].
 pub const EXPLAIN: &str = "/v1/explain";
-/// POST tests underlay connectivity to every other host and returns [`model::view::PeerCheck`]s.
+/// POST works like [`CHECK`], but also tests the path to every other host.
 pub const CHECK_PEERS: &str = "/v1/check/peers";
 /// POST takes a [`capture::CaptureRequest`] and streams one JSON [`capture::CaptureMessage`] per line, for root only.
 pub const CAPTURE: &str = "/v1/capture";

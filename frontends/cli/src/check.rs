@@ -1,12 +1,12 @@
-//! `trunkline check`: tests this host's configuration and traffic, or connectivity between hosts with `--peers`.
+//! `trunkline check`: tests this host's configuration and traffic, and the paths to all other hosts with `--peers`.
 
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use api::call::{self, Call};
-use model::view::{CheckReport, Finding, PeerCheck};
-use model::{Severity, Subject, Timestamp};
+use model::view::{CheckReport, Finding};
+use model::{Severity, Timestamp};
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
@@ -17,12 +17,14 @@ use crate::{cluster, explain, output};
 
 /// The time that the daemon gets to accept a request. At boot, systemd holds requests until the network is online.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
+/// The part of that time after which the user is told what the command is waiting for.
+const QUIET_WAIT: Duration = Duration::from_secs(4);
 /// The time that the daemon gets for all tests and diagnoses.
-const TIMEOUT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Test connectivity to every other host: gossip and tunnel ports, path MTU and TCP through the tunnel
+    /// Also test the path to every other host: tunnel ports, path MTU and TCP through the tunnel
     #[arg(long)]
     peers: bool,
     #[command(flatten)]
@@ -64,48 +66,18 @@ impl Row for Finding {
     }
 }
 
-impl Filtered for PeerCheck {
-    const KEYS: &'static [&'static str] = &["host", "check", "ok", "code"];
-
-    fn matches(&self, key: &str, value: &str) -> bool {
-        match key {
-            "host" => self.host == value,
-            "check" => self.check == value,
-            "code" => self.code.is_some_and(|code| code.as_str() == value),
-            _ => self.ok.to_string() == value,
-        }
-    }
-}
-
-impl Row for PeerCheck {
-    const HEADERS: &'static [&'static str] = &["HOST", "CHECK", "RESULT", "CODE", "DETAIL"];
-    const ENDS_WITH_MESSAGE: bool = true;
-
-    fn cells(&self, _: Timestamp) -> Vec<String> {
-        let result = if !self.ok {
-            "failed"
-        } else if self.code.is_some() {
-            "skipped"
-        } else {
-            "ok"
-        };
-        let code = self.code.map_or("-", |code| code.as_str());
-        vec![self.host.clone(), self.check.clone(), result.into(), code.into(), self.detail.clone()]
+/// Waits until the daemon responds. Says so if that takes a while, even if the output is not a terminal.
+pub(crate) fn await_daemon(session: &Session) -> Result<(), Error> {
+    let mut result = send_within(session, call::version(), QUIET_WAIT);
+    if matches!(result, Err(Error::NoResponse { .. })) {
+        output::note("Waiting for the daemon, which starts once this host's network is online");
+        result = send_within(session, call::version(), START_TIMEOUT.saturating_sub(QUIET_WAIT));
     }
 
-    fn key(&self) -> &str {
-        &self.check
+    match result {
+        Err(Error::NoResponse { .. }) => Err(Error::NoResponse { seconds: START_TIMEOUT.as_secs() }),
+        result => result.map(drop),
     }
-
-    fn hint(&self) -> Option<&str> {
-        self.hint.as_deref()
-    }
-}
-
-/// Sends `call` once the daemon responds, and shows the progress.
-fn request<T: DeserializeOwned + Send + 'static>(session: &Session, activity: &str, call: Call<T>) -> Result<T, Error> {
-    cluster::with_progress("Waiting for the daemon", || send_within(session, call::version(), START_TIMEOUT))?;
-    cluster::with_progress(activity, || send_within(session, call, TIMEOUT))
 }
 
 fn send_within<T: DeserializeOwned + Send + 'static>(
@@ -119,26 +91,14 @@ fn send_within<T: DeserializeOwned + Send + 'static>(
     Ok(response.recv_timeout(limit).map_err(|_| Error::NoResponse { seconds: limit.as_secs() })??)
 }
 
-fn peers(args: &Args, session: &Session) -> Result<u8, Error> {
-    let checks = request(session, "Testing the other hosts", call::check_peers())?;
-    args.listing.print(&checks)?;
-
-    match checks.iter().filter(|check| !check.ok).count() {
-        0 => Ok(0),
-        failed => Err(Error::Underlay { failed, all: checks.len() }),
-    }
-}
-
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    if args.peers {
-        return peers(args, session);
-    }
+    await_daemon(session)?;
+    let call = if args.peers { call::check_peers() } else { call::check() };
+    let report = cluster::with_progress("Testing traffic", || send_within(session, call, TIMEOUT))?;
 
-    let report = request(session, "Testing traffic", call::check())?;
     let mut problems = report.findings.clone();
     problems.retain(|finding| finding.code.is_fault());
     if args.listing.is_table() {
-        problems = merge_networks(problems);
         print_table(&args.listing, &report, &problems)?;
     } else {
         print_for_script(&args.listing, &report)?;
@@ -199,29 +159,9 @@ fn not_tested(subject: &str) -> String {
     format!("Not tested: {}", output::one_line(subject))
 }
 
-/// Combines the findings of networks that have the same problem, such as a shared parent without carrier.
-fn merge_networks(findings: Vec<Finding>) -> Vec<Finding> {
-    let mut merged: Vec<Finding> = Vec::new();
-    for finding in findings {
-        match merged.iter_mut().find(|known| is_same_network_problem(known, &finding)) {
-            Some(known) => known.name = format!("{},{}", known.name, finding.name),
-            None => merged.push(finding),
-        }
-    }
-    merged
-}
-
-fn is_same_network_problem(a: &Finding, b: &Finding) -> bool {
-    a.object == Subject::Network
-        && b.object == Subject::Network
-        && a.code == b.code
-        && a.problem == b.problem
-        && a.hint == b.hint
-}
-
 #[cfg(test)]
 mod tests {
-    use model::FindingCode;
+    use model::{FindingCode, Subject};
 
     use super::*;
     use crate::filter::Filters;
@@ -241,18 +181,17 @@ mod tests {
     }
 
     #[test]
-    fn shared_cause_is_one_row_whose_message_wraps_on_a_narrow_terminal() {
+    fn message_wraps_on_a_narrow_terminal() {
         let message = "parent interface eth0 has no carrier, which is a long story; hint: check the cable";
-        let findings =
-            ["lan", "iot"].map(|name| Finding::new(FindingCode::ParentNoCarrier, Subject::Network, name, message));
+        let findings = [Finding::new(FindingCode::ParentNoCarrier, Subject::Parent, "eth0", message)];
         let expected = [
             "OBJECT    NAME      CODE",
-            "network   lan,iot   parent_no_carrier",
+            "parent    eth0      parent_no_carrier",
             "  parent interface eth0 has no carrier,",
             "  which is a long story",
             "  hint: check the cable",
         ];
-        assert_eq!(table(&merge_networks(findings.into()), Some(40)).lines().collect::<Vec<_>>(), expected);
+        assert_eq!(table(&findings, Some(40)).lines().collect::<Vec<_>>(), expected);
     }
 
     #[test]

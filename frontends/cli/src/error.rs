@@ -90,9 +90,6 @@ pub(crate) enum Error {
          within seconds; if it does not, see its log"
     )]
     Drift { network: String, drifted: usize, all: usize },
-    /// At least one connectivity test in `check --peers` failed.
-    #[error("{failed} of {all} checks between hosts failed")]
-    Underlay { failed: usize, all: usize },
     /// Direct access to a store failed.
     #[error(transparent)]
     Store(#[from] store::Error),
@@ -118,7 +115,7 @@ pub(crate) enum Error {
     /// The user did not confirm `cluster recover`.
     #[error("recovery was not confirmed; hint: power off the old voters, then answer yes or pass --yes")]
     NotConfirmed,
-    /// The daemon did not respond to `check` in time.
+    /// The daemon did not respond to `check` or `status` in time.
     #[error(
         "the daemon did not respond within {seconds} seconds; hint: at boot, it waits until the network is online, \
          so check the router and the cable, and otherwise the daemon's log"
@@ -168,7 +165,7 @@ impl Error {
             Self::KillTimeout { .. } => ErrorCode::SandboxRunning,
             Self::Import { .. } => ErrorCode::StoreError,
             Self::Drift { .. } => ErrorCode::CheckFailed,
-            Self::Multiple { .. } | Self::Underlay { .. } | Self::Problems(_) => return None,
+            Self::Multiple { .. } | Self::Problems(_) => return None,
             Self::Fault(_) | Self::Interrupted { .. } => return None,
         })
     }

@@ -28,7 +28,7 @@ use crate::gossip::Membership;
 use crate::metrics::{Format, Latency, Metrics};
 use crate::public::{self, Redact, StatusCache};
 use crate::response::{ApiError, ApiResult};
-use crate::{body, cluster, cni, events, peer_checks, removal, response};
+use crate::{body, cluster, cni, doctor, events, removal, response};
 
 /// State shared by all request handlers.
 #[derive(Debug, Clone)]
@@ -89,8 +89,8 @@ pub(crate) fn handlers() -> Vec<(&'static str, MethodRouter<App>)> {
         (path::EXITED, post(sandbox_exited)),
         (path::PARENTS, get(parents)),
         (path::EVENTS, get(events::stream)),
-        (path::CHECK, post(crate::check::handle)),
-        (path::CHECK_PEERS, post(check_peers)),
+        (path::CHECK, post(doctor::check)),
+        (path::CHECK_PEERS, post(doctor::check_peers)),
         (path::EXPLAIN, post(crate::explain::handle)),
         (path::GC, post(gc)),
         (path::EXPORT, get(records)),
@@ -223,6 +223,7 @@ pub(crate) async fn version(State(app): State<App>) -> ApiResult {
 async fn status(State(app): State<App>) -> ApiResult {
     app.call(|engine| {
         let members = app.membership.as_ref().map(|m| m.members()).unwrap_or_default();
+        doctor::audit(&app);
         Ok(Status { members, ..engine.status() })
     })
 }
@@ -379,10 +380,6 @@ async fn parents(State(app): State<App>) -> ApiResult {
     app.call(|engine| Ok(engine.parents()?))
 }
 
-async fn check_peers(State(app): State<App>) -> ApiResult {
-    app.call(|engine| peer_checks::peers(engine, app.membership.as_ref()))
-}
-
 /// Exports the shared records for `trunkline store import`, because the embedded store is locked while the daemon runs.
 async fn records(State(app): State<App>) -> ApiResult {
     let mut lines = Vec::new();
@@ -392,6 +389,7 @@ async fn records(State(app): State<App>) -> ApiResult {
 
 pub(crate) async fn metrics(State(app): State<App>, headers: HeaderMap) -> ApiResult {
     let format = Format::negotiate(&headers);
+    doctor::audit_host_if_due(&app);
     let text = app.metrics.encode(&app.engine, app.membership.as_deref(), format);
     let text = text.map_err(|_| ApiError::internal("failed to encode the metrics"))?;
     Ok(([(header::CONTENT_TYPE, format.content_type())], text).into_response())

@@ -18,11 +18,10 @@ use engine::{Engine, Gossip, GossipKey, PEER_LOOKUP};
 use kernel::Kernel;
 pub(crate) use membership::Membership;
 use serf_net::{Change, Event, Member, Query, Transport};
-use underlay_check::Responder;
 
+use crate::Error;
 use crate::config::{Bind, Config};
 use crate::vtep::{self, Address};
-use crate::{Error, peer_checks};
 
 /// Delay before another attempt to start the transport.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -119,15 +118,7 @@ pub(crate) fn start(
     engine.attach_gossip(Box::new(GossipAdapter(Arc::clone(&membership))));
     let mut service = GossipService { membership: Arc::clone(&membership), stop: Vec::new(), threads: Vec::new() };
 
-    let event_loop = EventLoop {
-        engine: Arc::clone(engine),
-        membership,
-        events,
-        key,
-        bound,
-        config: config.clone(),
-        responder: Responder::default(),
-    };
+    let event_loop = EventLoop { engine: Arc::clone(engine), membership, events, key, bound, config: config.clone() };
     service.thread("gossip-events", move |stopped| event_loop.run(stopped))?;
 
     let thread_config = config.clone();
@@ -189,7 +180,6 @@ struct EventLoop {
     /// The addresses that the transport uses, or `None` if it is not running.
     bound: Option<Addresses>,
     config: Config,
-    responder: Responder,
 }
 
 impl EventLoop {
@@ -272,12 +262,6 @@ impl EventLoop {
             // Peer lookups need no signature, because the same information is broadcast to all members.
             PEER_LOOKUP => self.engine.answer_peer_lookup(&request.text),
             engine::ADDRESS_QUERY if request.is_signed => self.engine.answer_address_query(&request.text),
-            // Underlay tests open sockets, so they require a signed query.
-            underlay_check::QUERY if request.is_signed => {
-                let open = peer_checks::tunnel_opener(&self.engine);
-                let Some((vtep, _)) = self.engine.addresses() else { return };
-                self.responder.handle_query(vtep, &request.text, &open)
-            }
             _ => None,
         };
 

@@ -3,6 +3,7 @@
 //! - `service` handles startup and shutdown, using the settings from [`config`] and the sockets from `listen`.
 //! - `serve` accepts connections and enforces their limits.
 //! - `app` defines the API's routes, and `public` defines the read-only subset for unprivileged users.
+//! - `doctor` runs the tests behind `check`, `status` and the metrics.
 //! - `topology` builds the map of the cluster, and `viewer` serves it to the holders of the viewer token.
 //! - `docker`, `cni` and `rootless` handle requests from container runtimes.
 //! - `relay` is the separate process that holds Docker's plugin sockets. It and systemd follow the `heartbeat`.
@@ -16,12 +17,12 @@ mod accounts;
 mod app;
 mod body;
 mod capture;
-mod check;
 mod cluster;
 mod cni;
 pub mod config;
 mod dns_feed;
 mod docker;
+mod doctor;
 mod document;
 mod error;
 mod events;
@@ -36,7 +37,6 @@ mod logs;
 mod memo;
 mod metrics;
 mod openapi;
-mod peer_checks;
 mod policies;
 mod public;
 mod relay;

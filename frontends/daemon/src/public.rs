@@ -92,7 +92,10 @@ pub(crate) fn permission_denied() -> ApiError {
 
 async fn status(State(app): State<App>) -> Result<Response, ApiError> {
     let Some(cache) = &app.public else { return Err(permission_denied()) };
-    let status = cache.get(0, || (app.engine.status().redact(), STATUS_TTL));
+    let status = cache.get(0, || {
+        crate::doctor::audit(&app);
+        (app.engine.status().redact(), STATUS_TTL)
+    });
     Ok(response::json(StatusCode::OK, &status))
 }
 

@@ -28,7 +28,7 @@ use crate::metrics::{InstrumentedStore, Metrics};
 use crate::relay::launch::Launcher;
 use crate::serve::{Limits, Server};
 use crate::vtep::{self, Address};
-use crate::{Error, dns_feed, docker, gossip, logs, peer_checks, public, relay, remote, rootless, sandbox_logs};
+use crate::{Error, dns_feed, docker, doctor, gossip, logs, public, relay, remote, rootless, sandbox_logs};
 
 /// The time that a previous daemon has to release its socket and its store.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -370,10 +370,11 @@ fn serve(
         _ => None,
     };
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
-    stop_on_error(&engine, engine.start_monitor(membership.clone().map(peer_checks::background_query)))?;
 
     let app = App { membership, managed: Some(managed.clone()), metrics, ..App::new(engine.clone(), stopping) };
     stop_on_error(&engine, start_cluster(managed, &app))?;
+    let doctor =
+        stop_on_error(&engine, doctor::schedule::start(app.clone())).map_err(server_error("start a thread"))?;
     let podman = stop_on_error(&engine, start_podman(config, &engine))?;
 
     let exit = next_exit(signals, switch);
@@ -388,6 +389,7 @@ fn serve(
 
     // These threads hold references to the engine, and the store stays open until the last reference is dropped.
     drop(docker_watcher);
+    join_thread(doctor);
     for thread in runtime.block_on(dns_feed).unwrap_or_default() {
         join_thread(thread);
     }
@@ -420,7 +422,7 @@ fn start_podman(config: &Config, engine: &Arc<Engine>) -> Result<Option<JoinHand
 
 fn join_thread(thread: JoinHandle<()>) {
     if thread.join().is_err() {
-        tracing::error!("DNS update or Podman label thread panicked");
+        tracing::error!("background thread panicked");
     }
 }
 

@@ -15,7 +15,7 @@ use crate::packet;
 use crate::protocol::Nonce;
 
 /// Size in bytes of a probe that fits any path, well below the IPv6 minimum MTU (RFC 8200 section 5).
-pub(crate) const SMALL_PROBE_BYTES: u16 = 576;
+pub const SMALL_PROBE_BYTES: u16 = 576;
 
 /// Delay between sending probe packets and looking for them.
 pub(crate) const PROBE_WAIT: Duration = Duration::from_millis(100);
@@ -31,9 +31,10 @@ const MAX_PACKET_BYTES: usize = 65_536;
 
 /// Whether probes may be fragmented on their way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fragmentation {
+pub enum Fragmentation {
     /// As for real VXLAN packets, so a probe is lost only if they are.
     Allowed,
+    /// With the DF bit, which measures the path MTU.
     Forbidden,
 }
 

@@ -1,6 +1,5 @@
 //! Server side of the connectivity test.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -12,8 +11,7 @@ use socket2::Socket;
 
 use crate::packet::TRANSFER_BYTES;
 use crate::probes::{self, Fragmentation, Receiver, SMALL_PROBE_BYTES};
-use crate::protocol;
-use crate::protocol::{Nonce, READY, Request, Start};
+use crate::protocol::{Nonce, Request};
 use crate::tunnel::{self, OpenTunnel, Tunnel};
 
 /// Lifetime of a test session. Its sockets are closed afterward, even if the client has not finished.
@@ -21,9 +19,6 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Maximum number of concurrent sessions. Each tested host and port uses one.
 const MAX_SESSIONS: usize = 16;
-
-/// Number of tests after which the next challenge request generates a new challenge.
-const MAX_TESTS_PER_CHALLENGE: usize = 4096;
 
 /// Accept, read and write timeout for the TCP transfer. It includes the time that the client needs to receive the
 /// response to its query and to create its end of the tunnel.
@@ -43,117 +38,85 @@ type Sessions = Arc<Mutex<Vec<Session>>>;
 
 #[derive(Debug)]
 struct Session {
-    request: Start,
+    nonce: Nonce,
+    /// The client's address, and the port under test.
+    client: SocketAddr,
     /// Whether the transfer has been requested. Each session allows only one, to bound memory use.
     transfer_started: bool,
     receiver: Receiver,
-}
-
-/// A random challenge and the nonces already used with it, which together prevent replay.
-#[derive(Debug)]
-struct Challenge {
-    value: u64,
-    used_nonces: BTreeSet<Nonce>,
 }
 
 /// Serves connectivity tests started by other hosts.
 #[derive(Debug, Default)]
 pub struct Responder {
     sessions: Sessions,
-    /// The current challenge and the previous one, which a client may have received just before rotation.
-    challenges: Mutex<VecDeque<Challenge>>,
 }
 
 impl Responder {
-    /// Handles a control query and returns the response payload. `open` creates the local end of the test tunnel.
+    /// Handles a request from the authenticated host at `caller`. `open` creates the local end of the test tunnel.
     ///
-    /// Returns `None` if the request is invalid or cannot be served, for example because too many tests are running.
-    pub fn handle_query(&self, local_vtep: IpAddr, payload: &[u8], open: OpenTunnel<'_>) -> Option<Vec<u8>> {
-        match protocol::parse_request(payload)? {
-            Request::Challenge => self.challenge().map(|challenge| format!("{challenge:016x}").into_bytes()),
-            Request::Start(request) => ready(self.start_session(&request)),
-            Request::Transfer(nonce) => ready(self.transfer(local_vtep, nonce, open)),
+    /// # Errors
+    ///
+    /// Fails if the session is unknown, too many tests are running, or a socket or the tunnel cannot be created.
+    pub fn handle(
+        &self,
+        local: IpAddr,
+        caller: IpAddr,
+        request: Request,
+        open: OpenTunnel<'_>,
+    ) -> io::Result<Vec<u16>> {
+        match request {
+            Request::Ping => {}
+            Request::Start { nonce, port } => self.start_session(nonce, SocketAddr::new(caller, port))?,
             Request::Results(nonce) => {
-                let mut sessions = self.sessions.lock();
-                let session = sessions.iter_mut().find(|session| session.request.nonce == nonce)?;
-                Some(protocol::encode_results(session.receiver.sizes().iter().copied()).into_bytes())
+                return self.with_session(nonce, |session| session.receiver.sizes().iter().copied().collect());
             }
             Request::Reflect(nonce) => {
-                let sessions = self.sessions.lock();
-                let session = sessions.iter().find(|session| session.request.nonce == nonce)?;
-                let client = SocketAddr::new(session.request.from, session.request.port);
-                drop(sessions);
-                ready(probes::send(local_vtep, client, nonce, &[SMALL_PROBE_BYTES], Fragmentation::Allowed))
+                let client = self.with_session(nonce, |session| session.client)?;
+                probes::send(local, client, nonce, &[SMALL_PROBE_BYTES], Fragmentation::Allowed)?;
             }
-            Request::End(nonce) => {
-                end_session(&self.sessions, nonce);
-                Some(READY.to_vec())
-            }
+            Request::Transfer(nonce) => self.transfer(local, nonce, open)?,
+            Request::End(nonce) => end_session(&self.sessions, nonce),
         }
+        Ok(Vec::new())
     }
 
-    /// Returns the current challenge, rotating it if it is used up. Returns `None` if random number generation fails.
-    fn challenge(&self) -> Option<u64> {
-        let mut challenges = self.challenges.lock();
-        if challenges.back().is_none_or(|current| current.used_nonces.len() >= MAX_TESTS_PER_CHALLENGE) {
-            let value = getrandom::u64().ok()?;
-            challenges.push_back(Challenge { value, used_nonces: BTreeSet::new() });
-            if challenges.len() > 2 {
-                challenges.pop_front();
-            }
-        }
-        challenges.back().map(|current| current.value)
+    fn with_session<T>(&self, nonce: Nonce, read: impl FnOnce(&mut Session) -> T) -> io::Result<T> {
+        let mut sessions = self.sessions.lock();
+        let session = sessions.iter_mut().find(|session| session.nonce == nonce);
+        session.map(read).ok_or_else(|| io::Error::other("the test has expired"))
     }
 
-    /// Records the request's nonce. Returns `false` if the challenge is unknown or the nonce was already used.
-    fn claim_nonce(&self, request: &Start) -> bool {
-        let mut challenges = self.challenges.lock();
-        let Some(challenge) = challenges.iter_mut().find(|challenge| challenge.value == request.challenge) else {
-            return false;
-        };
-        challenge.used_nonces.insert(request.nonce)
-    }
-
-    fn start_session(&self, request: &Start) -> io::Result<()> {
-        // The client retries if a response is lost, so a duplicate request must succeed.
-        if has_session(&self.sessions, request.nonce) {
-            return Ok(());
-        }
-        if self.sessions.lock().len() >= MAX_SESSIONS {
-            return Err(io::Error::other("too many concurrent tests"));
-        }
-        if !self.claim_nonce(request) {
-            return Err(io::Error::other("test request has expired or is for another host"));
-        }
-
-        let receiver = Receiver::open(request.from, request.port, request.nonce)?;
-        let sessions = Arc::clone(&self.sessions);
-        let nonce = request.nonce;
-
+    fn start_session(&self, nonce: Nonce, client: SocketAddr) -> io::Result<()> {
         // Hold the lock, so that the thread finds the session, and no session exists without a thread.
         let mut active = self.sessions.lock();
+        // The client retries if a response is lost, so a duplicate request must succeed.
+        if active.iter().any(|session| session.nonce == nonce) {
+            return Ok(());
+        }
+        if active.len() >= MAX_SESSIONS {
+            return Err(io::Error::other("too many concurrent tests"));
+        }
+
+        let receiver = Receiver::open(client.ip(), client.port(), nonce)?;
+        let sessions = Arc::clone(&self.sessions);
         thread::Builder::new().name("underlay-check".into()).spawn(move || expire_session(&sessions, nonce))?;
-        active.push(Session { request: request.clone(), transfer_started: false, receiver });
+        active.push(Session { nonce, client, transfer_started: false, receiver });
         Ok(())
     }
 
     /// Creates the local end of the test tunnel and spawns a thread to echo one transfer.
-    fn transfer(&self, local_vtep: IpAddr, nonce: Nonce, open: OpenTunnel<'_>) -> io::Result<()> {
-        let mut active = self.sessions.lock();
-        let Some(session) = active.iter_mut().find(|session| session.request.nonce == nonce) else {
-            return Err(io::Error::other("test not found"));
-        };
-        if session.transfer_started {
+    fn transfer(&self, local: IpAddr, nonce: Nonce, open: OpenTunnel<'_>) -> io::Result<()> {
+        let client = self.with_session(nonce, |session| session.client)?;
+        let has_started = self.with_session(nonce, |session| std::mem::replace(&mut session.transfer_started, true))?;
+        if has_started {
             return Ok(());
         }
-        session.transfer_started = true;
-        let request = session.request.clone();
-        drop(active);
 
         let is_client = false;
         // A fixed MTU is safe here, because the client's end limits packets in both directions to the measured path
         // MTU.
-        let end = tunnel::end(nonce, is_client, local_vtep, request.from, request.port, ETHERNET_MTU)
+        let end = tunnel::end(nonce, is_client, local, client.ip(), client.port(), ETHERNET_MTU)
             .ok_or_else(|| io::Error::other("failed to choose a VNI for the test"))?;
         let Tunnel { socket, guard } = open(&end).map_err(io::Error::other)?;
 
@@ -171,14 +134,6 @@ impl Responder {
         })?;
         Ok(())
     }
-}
-
-fn ready(result: io::Result<()>) -> Option<Vec<u8>> {
-    if let Err(error) = result {
-        tracing::warn!(%error, "failed to start a connectivity test");
-        return None;
-    }
-    Some(READY.to_vec())
 }
 
 /// Echoes data on the first connection that arrives within [`IO_TIMEOUT`].
@@ -206,11 +161,11 @@ fn expire_session(sessions: &Sessions, nonce: Nonce) {
 }
 
 fn has_session(sessions: &Sessions, nonce: Nonce) -> bool {
-    sessions.lock().iter().any(|session| session.request.nonce == nonce)
+    sessions.lock().iter().any(|session| session.nonce == nonce)
 }
 
 fn end_session(sessions: &Sessions, nonce: Nonce) {
-    sessions.lock().retain(|session| session.request.nonce != nonce);
+    sessions.lock().retain(|session| session.nonce != nonce);
 }
 
 /// Reads a nonce, a length and a payload, then echoes the payload. Stops reading after [`SESSION_LIFETIME`].

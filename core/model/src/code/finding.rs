@@ -88,6 +88,9 @@ finding_codes! {
         DockerPluginDisabled = "docker_plugin_disabled",
             "Docker uses the network, but the relay that serves Docker's plugin API is not running.",
             "Run `trunkline install --docker`, or remove the Docker network.";
+        DockerNetworkMissing = "docker_network_missing",
+            "Docker no longer has the network from `trunkline setup`, usually because of `docker system prune`.",
+            "Run `trunkline setup` again, or remove the network with `trunkline network rm`.";
         UnknownDockerNetwork = "unknown_docker_network",
             "Docker has a network with a Trunkline driver that is not in the store, so its containers cannot start.",
             "Remove the Docker network and its containers, and create them again.";
@@ -208,10 +211,6 @@ finding_codes! {
             "A network policy names a missing network, or has a selector that matches no running container.",
             "Compare it with the names and labels in `trunkline endpoint ls --format json`.",
             severity: Warning;
-        PolicyBlocksNames = "policy_blocks_names",
-            "A policy closes Docker's resolver for a container, and no DNS server takes its place.",
-            "Start the `trunkline-dns` service.",
-            severity: Warning;
         InterfaceUnprotected = "interface_unprotected",
             "A container that a network policy isolates has another interface, which Trunkline does not manage.",
             "Disconnect the container from that interface's network.";
@@ -271,10 +270,6 @@ finding_codes! {
             "The daemon on another host is unreachable, but its containers may still be running.",
             "Start that daemon. If the host is permanently gone, run `trunkline cluster remove --force`.",
             caused_by: [ISOLATION, &[Self::StoreMemberDown]];
-        HostHeartbeatMissing = "host_heartbeat_missing",
-            "Another host is registered in the store, but no gossip is received from it.",
-            "Open the gossip port (7946 by default) for TCP and UDP, then run `trunkline check --peers`.",
-            caused_by: [ISOLATION];
         GossipUnavailable = "gossip_unavailable",
             "This host cannot take part in gossip, usually because another process has the port.",
             "Stop that process, or choose another port with the `bind` setting. The daemon keeps trying.";
@@ -394,7 +389,7 @@ finding_codes! {
             "Make sure that the container can become healthy without contacting other machines.",
             severity: Warning;
         CheckInconclusive = "check_inconclusive",
-            "`check` got no reply on a path, but could not prove a fault.",
+            "A probe keeps getting no reply, but no fault could be proven.",
             "Run `trunkline check` again. If the warning persists, follow its hint.",
             severity: Inconclusive;
 
@@ -406,19 +401,10 @@ finding_codes! {
             "The daemon could not repair a network or a container's interface, or clean up after a container.",
             "Fix the cause given in the message. The daemon keeps retrying.";
 
-        // Connectivity tests (`trunkline check --peers` and the background checks)
-        PeerAddressMissing = "peer_address_missing",
-            "The other host has not registered an address.",
-            "Check the daemon log and the `--advertise` setting on that host.";
+        // Connectivity tests between hosts
         PeerAddressFamilyMismatch = "peer_address_family_mismatch",
             "One host advertises an IPv4 address and the other an IPv6 address.",
             "Use `--advertise` to select the same address family on all hosts.";
-        GossipTcpUnreachable = "gossip_tcp_unreachable",
-            "The other host's gossip port does not accept TCP connections.",
-            "Check that its daemon is running and that the TCP port (7946 by default) is open.";
-        GossipUdpUnreachable = "gossip_udp_unreachable",
-            "The other host does not respond to gossip queries.",
-            "Check that its daemon is running and that the UDP port (7946 by default) is open in both directions.";
         VxlanBlocked = "vxlan_blocked",
             "VXLAN packets do not reach the other host.",
             "Open the UDP port (4789 by default) on both hosts and on any firewall between them.",
@@ -431,17 +417,9 @@ finding_codes! {
             "VXLAN packets reach the other host, but a TCP transfer over VXLAN fails.",
             "Allow inbound VXLAN on this host. If it is allowed, disable NIC checksum offload on both hosts.",
             caused_by: [ISOLATION, HOST_DOWN];
-        PeerBusy = "peer_busy",
-            "The other host did not start the test, usually because it is running other tests.",
-            "Try again shortly. If the problem persists, check the daemon log on that host.";
-        PeerVersionMismatch = "peer_version_mismatch",
-            "The other host uses an incompatible test protocol.",
-            "Run the same version of Trunkline on both hosts.";
-        PeerTestError = "peer_test_error",
-            "A connectivity test could not be run.",
-            "Check the daemon log on both hosts.";
-        PeerTestSkipped = "peer_test_skipped",
-            "A connectivity test was skipped because an earlier test failed, or a host is behind NAT.",
-            "Fix any earlier failure first.";
+        PeerQueryFailed = "peer_query_failed",
+            "Another host's daemon does not respond to queries, so the path to it cannot be tested.",
+            "Check that its daemon is running, and that TCP port 7947 is open on that host.",
+            caused_by: [ISOLATION, HOST_DOWN];
     }
 }

@@ -17,25 +17,6 @@ pub struct CheckReport {
     pub untested: Vec<String>,
 }
 
-/// The result of one connectivity test between this host and another.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct PeerCheck {
-    /// Name of the remote host.
-    pub host: String,
-    /// Test name: `gossip-tcp`, `gossip-udp`, `vxlan`, `path-mtu`, `transfer` or `wireguard`. Across NAT, it is
-    /// `tunnel` or `nat`.
-    pub check: String,
-    /// Whether the test passed, or was skipped for a reason that is not a fault.
-    pub ok: bool,
-    /// The stable code of the result, if the test failed or was skipped.
-    pub code: Option<FindingCode>,
-    /// The test result, or the reason for the failure.
-    pub detail: String,
-    /// Advice for fixing the problem.
-    pub hint: Option<String>,
-}
-
 /// A problem or cleanup action reported by `check`, `gc` or `status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -48,7 +48,7 @@ pub struct Status {
     pub encryption: crate::encryption::EncryptionView,
     /// Kernel support for each interface type, keyed by module name.
     pub modules: BTreeMap<String, Health>,
-    /// Findings for degraded networks and endpoints.
+    /// This host's problems, which are the findings of `check` without its warnings.
     pub degraded: Vec<Finding>,
 }
 

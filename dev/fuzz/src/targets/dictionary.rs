@@ -636,10 +636,6 @@ pub(super) const GOSSIP: &[&[u8]] = &[
     b"\xf4\x04blue",
 ];
 
-/// Tokens of the protocol behind `check --peers`.
-pub(super) const CHECKS: &[&[u8]] =
-    &[b"begin ", b"seen ", b"0123456789abcdef", b" 192.168.56.11 ", b" fd00::1 ", b"4789", b"1500", b"576 "];
-
 /// Field names and values from Docker plugin requests.
 pub(super) const DOCKER: &[&[u8]] = &[
     b"null",

@@ -21,7 +21,6 @@ mod records;
 mod rootless;
 mod serf;
 mod store;
-mod underlay;
 
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -103,7 +102,6 @@ pub const ALL: &[Target] = &[
     target("cni-answer", cni::response, dictionary::HTTP_RESPONSES),
     target("netavark-network", netavark::network, dictionary::NETAVARK),
     target("netavark-attachment", netavark::attachment, dictionary::NETAVARK),
-    target("underlay-words", underlay::protocol, dictionary::CHECKS),
     target("engine-intent", engine::intent, dictionary::RECORDS),
     target("engine-records", engine::records, dictionary::RECORDS),
 ];

@@ -97,7 +97,7 @@ fn assert_small_mtu_and_host_loss(underlay: &Underlay, cluster: &Cluster<'_>, fi
     let events = finding_events(h0);
     underlay.connect(1, false);
     let report = await_findings(h0, &["host_unreachable"]);
-    await_findings(h1, &["store_unreachable", "underlay_down"]);
+    await_findings(h1, &["underlay_down"]);
     assert_eq!(finding_events(h0), events);
     let status = cli(h0, "status");
     assert!(status.contains("? partial: "), "{status}");

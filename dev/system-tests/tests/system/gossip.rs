@@ -150,10 +150,6 @@ fn forged_datagrams_do_not_disrupt_gossip() {
         daemon.restart().unwrap();
     }
     until!(cluster.cli(0, "check --peers").success() && cluster.cli(1, "check --peers").success());
-    // Unauthenticated members cannot request an underlay check, which would make the daemon open sockets.
-    let query = ["query", "-no-ack", "-timeout=1s", "trunkline-check", "challenge"];
-    let response = attacker.host.run("serf", query).unwrap().stdout;
-    assert!(!response.contains("Response from"), "{response}");
 }
 
 /// Two clusters share a network and a store, and each has a host named h0. One host then switches clusters.

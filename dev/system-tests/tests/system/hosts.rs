@@ -60,12 +60,9 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::start(&underlay, &etcd);
-    until!(cluster.ok(0, "status").contains("192.168.56.12:7946 alive"));
+    until!(cluster.host_status(0, 1) == "alive");
     let good = cluster.ok(0, "check --peers");
-    for check in ["gossip-tcp", "gossip-udp", "vxlan", "path-mtu", "transfer"] {
-        assert_eq!(rows_with(&good, &["h1", check, "ok"]), 1, "{good}");
-    }
-    assert_eq!(good.lines().count(), 6, "{good}");
+    assert!(good.contains("underlay (h1)"), "{good}");
 
     let filter = |rules: &str| {
         let table = format!("table ip f {{ chain c {{ type filter hook input priority 0; {rules}; }}; }}");
@@ -75,10 +72,22 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     filter("udp dport 4789 drop");
     let output = cluster.cli(0, "check --peers");
     assert_eq!(output.code(), Some(1), "{output}");
-    assert_eq!(rows_with(&output.stdout, &["vxlan", "failed"]), 1, "{output}");
     assert!(is_blocked(&output.stdout, "4789"), "{output}");
-    assert!(output.stderr.contains("3 of 5 checks between hosts failed"), "{output}");
+    assert!(output.stderr.contains("found 1 problem"), "{output}");
+    // No overlay uses the port yet.
+    cluster.ok(0, "check");
     underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
+
+    // Dropping VXLAN packets that carry IPv4 TCP simulates a NIC that corrupts their checksums.
+    let rules = [
+        ("udp dport 4789 @th,224,16 0x0800 @th,312,8 6 drop", "vxlan_transfer_failed"),
+        ("tcp dport 7947 reject with tcp reset", "peer_query_failed"),
+    ];
+    for (rule, code) in rules {
+        filter(rule);
+        assert_eq!(cluster.cli(0, "check --peers --format {{.Code}}").stdout.trim(), code);
+        underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
+    }
 
     // Each VXLAN port in use is checked separately.
     for (name, port) in [("usual", 4789), ("moved", 4790)] {
@@ -88,15 +97,10 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     for _ in 0..17 {
         drop(cluster.ok(0, "check --peers"));
     }
-    let both = cluster.ok(0, "check --peers");
-    for port in [4789, 4790] {
-        let rows = both.lines().filter(|line| line.contains("192.168.56.12") && line.ends_with(&format!(" {port}")));
-        assert_eq!(rows.count(), 1, "{both}");
-    }
     filter("udp dport 4790 drop");
     let output = cluster.cli(0, "check --peers");
     assert!(is_blocked(&output.stdout, "4790"), "{output}");
-    assert!(output.stderr.contains("1 of 6 checks between hosts failed"), "{output}");
+    assert!(output.stderr.contains("found 1 problem"), "{output}");
     underlay.hosts[1].run("nft", ["delete table ip f"]).unwrap();
     cluster.ok(0, "network rm moved");
 
@@ -112,10 +116,10 @@ fn peer_check_detects_blocked_ports_and_small_mtu() {
     cluster.ok(0, "network rm usual");
 
     // An encrypted overlay has no tunnel before its first containers.
-    assert_eq!(rows_with(&cluster.ok(0, "check --peers"), &["wireguard", "ok"]), 1);
+    cluster.ok(0, "check --peers");
     filter("udp dport 4799 drop");
     let output = cluster.cli(0, "check --peers");
-    assert_eq!(rows_with(&output.stdout, &["wireguard", "failed"]), 1, "{output}");
+    assert_eq!(rows_with(&output.stdout, &["h1", "wireguard_peer_unreachable"]), 1, "{output}");
 }
 
 /// Simulates a DHCP renewal that changes the host's address while the daemon and containers keep running.

@@ -338,10 +338,8 @@ fn check_status_and_events_report_same_findings() {
     host.wire("lan0", &other, "eth0").unwrap();
     let fixture = TestHost::start(&host);
     fixture.create("-o parent=lan0 --subnet 10.1.0.0/24 lan");
-    let untested = "Not tested: network lan (no running container on this host)";
-    let summary = "No problems found on this host, but not everything was tested.";
-    assert_eq!(fixture.ok("check"), format!("{summary}\nTested: configuration\n{untested}"));
-    assert_eq!(fixture.cli("check --format json").stderr.trim(), untested);
+    // An idle network is left out.
+    assert_eq!(fixture.ok("check"), "No problems found on this host.\nTested: configuration");
     for (change, code, hint, state) in
         [("other", "parent_no_carrier", "cable", "no carrier"), ("host", "parent_down", "ip link set lan0 up", "down")]
     {
@@ -354,7 +352,7 @@ fn check_status_and_events_report_same_findings() {
         assert!(output.code() == Some(1), "{output}");
         assert!(output.stdout.contains(code), "{output}");
         assert_eq!(output.stderr, "trunkline: check found 1 problem\n");
-        assert_eq!(fixture.degraded(), [format!("lan {code}")]);
+        assert_eq!(fixture.degraded(), [format!("lan0 {code}")]);
         for text in [&output.stdout, &fixture.ok("status")] {
             let next = text.lines().skip_while(|line| !line.contains(code)).nth(1).unwrap();
             assert!(next.trim_start_matches([' ', '│']).starts_with("hint: "), "{text}");

@@ -107,7 +107,7 @@ fn conflicts_are_reported_when_carrier_returns() {
     fixture.create(NETWORK);
     let _first = attach(&fixture, 3, 2);
     ip(&host, "link set far down");
-    testkit::until!(fixture.degraded().iter().any(|finding| finding.contains("mcv")));
+    testkit::until!(fixture.degraded().iter().any(|finding| finding == "eth0 parent_no_carrier"));
     fixture.assert_fails("run --rm --net mcv --ip 192.168.1.2 true", &["[address_in_use]", "on eth0"]);
     let _unknown = ["--ip 192.168.1.200", "--ip 192.168.1.201"].map(|flags| fixture.attach("mcv", flags));
     ip(&host, "link set far up");

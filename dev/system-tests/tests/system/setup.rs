@@ -58,6 +58,7 @@ fn docker_network_works_and_survives_repeats_and_a_prune() {
     node.docker("stop web dns by-id");
     assert!(node.docker("network prune --force").contains("lan"));
     node.assert_fails("start web", &["not found"]);
+    crate::background_checks::await_findings(&node.daemon, &["docker_network_missing"]);
     let restored = setup.report(&node.daemon, "");
     assert_eq!(restored["runtimes"], json!([{"runtime": "docker", "created": true, "reconnected": ["dns", "web"]}]));
     assert!(restored["warnings"].to_string().contains("container by-id: "), "{restored}");

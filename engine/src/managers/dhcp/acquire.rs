@@ -12,7 +12,7 @@ use kernel::{LanInterface, Netns};
 use ledger::Holder;
 use model::{
     Attachment, Driver, EndpointId, FindingCode, Lease, LeaseClient, MacAddr, Name, Network, Parent, Problem, Resolved,
-    Subject, VlanStep,
+    VlanStep,
 };
 use plan::LinkInfo;
 use store::Txn;
@@ -20,7 +20,7 @@ use store::Txn;
 use crate::context::Context;
 use crate::host::{lan, mac_filter, netns};
 use crate::machine::system;
-use crate::managers::alarms::{Check, Verdict};
+use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::last_lease::LastLease;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
@@ -292,7 +292,7 @@ impl DhcpManager {
         }
         // A refusal or an unusable offer also shows that a server responds.
         if outcome != Outcome::TimedOut(None) {
-            self.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
+            self.record_response(cx, network);
         }
         if let Outcome::Lease(lease) = outcome {
             self.silence.lock().remove(&network.id);
@@ -314,10 +314,9 @@ impl DhcpManager {
 
         let timeout = Duration::from_secs(network.settings.dhcp_client.timeout.into());
         if problem.code == FindingCode::DhcpServerUnreachable && timeout < CONCLUSIVE_TIMEOUT {
-            self.alarms.suspect(Check::DhcpServer, network.id.as_str());
+            self.board.suspect(test_names::DHCP_SERVER, network.id.as_str());
         } else if problem.code != FindingCode::ParentNoCarrier {
-            let verdict = Verdict::Confirmed(problem.into_finding(Subject::Network, &network.name));
-            self.alarms.record(cx, Check::DhcpServer, network.id.as_str(), verdict);
+            self.record_silence(cx, network, lan, problem);
         }
         reason
     }

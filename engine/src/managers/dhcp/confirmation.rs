@@ -14,7 +14,6 @@ use model::{Endpoint, FindingCode, Lease, Network, NetworkId, Subject};
 use crate::context::Context;
 use crate::host::{lan, mac_filter};
 use crate::machine::system;
-use crate::managers::alarms::Verdict;
 use crate::managers::dhcp::watched_lan::{ParentState, WatchedLan};
 use crate::managers::dhcp::{DhcpManager, watched_lan};
 
@@ -77,10 +76,9 @@ impl DhcpManager {
         lan.parent = parent;
     }
 
-    /// Tests the gateway of the oldest lease on the network with the ID `subject`. Returns `None` if there is none.
-    ///
-    /// Silence is no failure, because some gateways ignore probes.
-    pub(crate) fn check_gateway(&self, cx: &Context, subject: &str) -> Option<Verdict> {
+    /// Returns whether the gateway of the oldest lease on the network with the ID `subject` responds, or `None` if
+    /// there is none.
+    pub(crate) fn check_gateway(&self, cx: &Context, subject: &str) -> Option<bool> {
         let (network, lease) = {
             let registry = cx.registry.lock();
             let network = registry.network(subject).ok()?;
@@ -100,7 +98,7 @@ impl DhcpManager {
             lan.has_changed = true;
             cx.threads.signal.wake();
         }
-        Some(if responds { Verdict::Passed } else { Verdict::Inconclusive })
+        Some(responds)
     }
 
     /// Makes the leases on changed LANs due. Runs between renewals, which discard their result if the lease changes.

@@ -32,7 +32,7 @@ use ipnet::IpNet;
 use model::{Endpoint, EndpointId, MacAddr, NetworkId, Timestamp};
 use parking_lot::Mutex;
 
-use crate::managers::alarms::AlarmManager;
+use crate::managers::board::Board;
 use crate::managers::dhcp::lan_settings::LanSettings;
 use crate::managers::dhcp::lease::{Advance, HeldLease};
 use crate::managers::dhcp::lease6::HeldLease6;
@@ -44,7 +44,7 @@ use crate::registry::Registry;
 /// Owns the leases of local endpoints, which are stored under `lease/`, `lease6/` and `last-lease/`.
 pub(crate) struct DhcpManager {
     probe: Arc<ProbeManager>,
-    alarms: Arc<AlarmManager>,
+    board: Arc<Board>,
     host_access: Arc<HostAccessManager>,
     endpoints: Mutex<BTreeMap<EndpointId, DynamicAddresses>>,
     /// The clients that have leases but no endpoint, by network and client identifier.
@@ -86,14 +86,10 @@ struct Stopped {
 }
 
 impl DhcpManager {
-    pub(crate) fn new(
-        probe: Arc<ProbeManager>,
-        alarms: Arc<AlarmManager>,
-        host_access: Arc<HostAccessManager>,
-    ) -> Self {
+    pub(crate) fn new(probe: Arc<ProbeManager>, board: Arc<Board>, host_access: Arc<HostAccessManager>) -> Self {
         Self {
             probe,
-            alarms,
+            board,
             host_access,
             endpoints: Mutex::default(),
             stopped: Mutex::default(),

@@ -15,7 +15,7 @@ use crate::addresses::slots;
 use crate::context::Context;
 use crate::host::lan;
 use crate::machine::system;
-use crate::managers::alarms::{Check, Verdict};
+use crate::managers::board::test_names;
 use crate::managers::dhcp::keys::LEASES;
 use crate::managers::dhcp::lease::{HeldLease, LeaseRecord, MAX_SLEEP};
 use crate::managers::dhcp::{DhcpManager, acquire, client, keys, last_lease, renewal_request, renumber, routes};
@@ -182,10 +182,10 @@ impl DhcpManager {
     /// Records whether the network's server responded to a renewal.
     fn record_server_health(&self, cx: &Context, network: &Network, outcome: &Outcome) {
         if *outcome == Outcome::TimedOut(None) {
-            self.alarms.suspect(Check::DhcpServer, network.id.as_str());
+            self.board.suspect(test_names::DHCP_SERVER, network.id.as_str());
         } else {
             self.silence.lock().remove(&network.id);
-            self.alarms.record(cx, Check::DhcpServer, network.id.as_str(), Verdict::Passed);
+            self.record_response(cx, network);
         }
     }
 

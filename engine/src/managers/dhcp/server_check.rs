@@ -1,16 +1,17 @@
 //! Checks that a network's DHCP server responds, long before any lease expires.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use dhcp::{Goal, Outcome};
+use dhcp::Goal;
 use kernel::LanInterface;
-use model::{Endpoint, Lease, LeaseClient, Network, Subject};
+use model::{Endpoint, Lease, LeaseClient, Network, Problem, Subject};
 
 use crate::context::Context;
 use crate::host::{lan, mac_filter};
 use crate::machine::system;
-use crate::managers::alarms::Verdict;
+use crate::managers::board::outcome::{Culprit, Fault, Outcome};
+use crate::managers::board::test_names;
 use crate::managers::dhcp::client::DISCOVER_TIMEOUT;
 use crate::managers::dhcp::{DhcpManager, client, release, subnet};
 
@@ -34,7 +35,7 @@ impl DhcpManager {
     ///
     /// It asks to extend an existing lease, which uses no address. Only if that goes unanswered does it ask for an
     /// offer, because a server may ignore requests for leases that it has forgotten (RFC 2131 section 4.3.2).
-    pub(crate) fn check_server(&self, cx: &Context, subject: &str) -> Option<Verdict> {
+    pub(crate) fn check_server(&self, cx: &Context, subject: &str) -> Option<Outcome> {
         let (network, leased) = {
             let registry = cx.registry.lock();
             let network = registry.network(subject).ok().filter(|network| network.settings.dhcp)?.clone();
@@ -53,15 +54,26 @@ impl DhcpManager {
         }
 
         let Some(responded) = self.server_responds(cx, &network, &lan, leased.as_ref()) else {
-            return Some(Verdict::Inconclusive);
+            return Some(Outcome::Unknown("the request could not be sent".into()));
         };
         if responded {
-            return Some(Verdict::Passed);
+            return Some(Outcome::Passed);
         }
 
         let gateway = mac_filter::find_gateway(cx, &lan.parent, &network.subnets);
         let problem = client::silence_problem(cx, &lan, gateway);
-        Some(Verdict::Failed(problem.into_finding(Subject::Network, &network.name)))
+        Some(Outcome::Failed(fault(&network, &lan, problem)))
+    }
+
+    /// Records that a server has responded to a real request.
+    pub(super) fn record_response(&self, cx: &Context, network: &Network) {
+        self.board.record(cx, test_names::DHCP_SERVER, network.id.as_str(), Instant::now(), Outcome::Passed);
+    }
+
+    /// Records that a real request went unanswered, although it was repeated for many seconds.
+    pub(super) fn record_silence(&self, cx: &Context, network: &Network, lan: &LanInterface, problem: Problem) {
+        let outcome = Outcome::Confirmed(fault(network, lan, problem));
+        self.board.record(cx, test_names::DHCP_SERVER, network.id.as_str(), Instant::now(), outcome);
     }
 
     /// Returns whether a server responds to a request for an endpoint's lease or makes an offer, or `None` if asking
@@ -83,10 +95,10 @@ impl DhcpManager {
         }
 
         let outcome = ask_for_offer(cx, network, lan)?;
-        if let Outcome::Lease(offer) = &outcome {
+        if let dhcp::Outcome::Lease(offer) = &outcome {
             self.remember_offer(cx, &network.id, offer);
         }
-        Some(has_responded || outcome != Outcome::TimedOut(None))
+        Some(has_responded || outcome != dhcp::Outcome::TimedOut(None))
     }
 
     /// Returns whether a server responds to a request for `lease`. Only a real renewal acts on the response, but a
@@ -115,12 +127,16 @@ impl DhcpManager {
         if !self.client_ids().contains(&lease.client.id) {
             release::release_unless_kept(cx, network, lease).ok()?;
         }
-        Some(outcome? != Outcome::TimedOut(None))
+        Some(outcome? != dhcp::Outcome::TimedOut(None))
     }
 }
 
+fn fault(network: &Network, lan: &LanInterface, problem: Problem) -> Fault {
+    Fault::of(Culprit::DhcpServer(lan.parent.clone()), problem.into_finding(Subject::Network, &network.name))
+}
+
 /// Asks for an offer with this host's own client identity, and never accepts it. Returns `None` if asking failed.
-pub(super) fn ask_for_offer(cx: &Context, network: &Network, lan: &LanInterface) -> Option<Outcome> {
+pub(super) fn ask_for_offer(cx: &Context, network: &Network, lan: &LanInterface) -> Option<dhcp::Outcome> {
     let mac = if lan.use_macvlan {
         lan.mac
     } else {

@@ -7,56 +7,53 @@ use std::collections::BTreeMap;
 use model::view::{Finding, NameView};
 use model::{FindingCode, Network, Subject};
 
-use crate::Error;
 use crate::context::Context;
 use crate::managers::dns::{DnsManager, names};
 use crate::registry::Registry;
 
-impl DnsManager {
-    /// Reports networks that need the DNS server while it is not running, and aliases that match another endpoint's
-    /// name.
-    pub(crate) fn check_names(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
-        let dns_networks: Vec<String> = {
-            let registry = cx.registry.lock();
-            registry
-                .ready_networks()
-                .filter(|network| network.settings.dns)
-                .map(|network| network.name.to_string())
-                .collect()
-        };
-        if dns_networks.is_empty() {
-            return Ok(self.check_server(cx));
-        }
-
-        let mut names = names::list(cx);
-        names.retain(|name| dns_networks.contains(&name.network));
-        let mut found = alias_conflicts(names);
-        for finding in &mut found {
-            let registry = cx.registry.lock();
-            let mut endpoints = registry.endpoints.values().chain(registry.remote.values());
-            if let Some(endpoint) = endpoints.find(|endpoint| endpoint.name.as_str() == finding.name) {
-                finding.name = endpoint.display_name();
-            }
-        }
-
-        found.extend(self.check_server(cx));
-        Ok(found)
-    }
-
-    /// Reports networks that need the DNS server while it is not running.
-    pub(crate) fn check_server(&self, cx: &Context) -> Vec<Finding> {
-        if !self.is_stopped() {
-            return Vec::new();
-        }
-
+/// Reports aliases that match another endpoint's name.
+pub(crate) fn check_names(cx: &Context) -> Vec<Finding> {
+    let dns_networks: Vec<String> = {
         let registry = cx.registry.lock();
-        let start = model::Installation::detect(std::path::Path::exists).restart_command("trunkline-dns");
-        let problem = &format!("containers use trunkline-dns, but it is not running; hint: run `{start}`");
         registry
             .ready_networks()
-            .filter(|network| self.has_clients_on(&registry, network))
-            .map(|network| Finding::new(FindingCode::DnsNotRunning, Subject::Network, &network.name, problem))
+            .filter(|network| network.settings.dns)
+            .map(|network| network.name.to_string())
             .collect()
+    };
+    if dns_networks.is_empty() {
+        return Vec::new();
+    }
+
+    let mut names = names::list(cx);
+    names.retain(|name| dns_networks.contains(&name.network));
+    let mut found = alias_conflicts(names);
+    for finding in &mut found {
+        let registry = cx.registry.lock();
+        let mut endpoints = registry.endpoints.values().chain(registry.remote.values());
+        if let Some(endpoint) = endpoints.find(|endpoint| endpoint.name.as_str() == finding.name) {
+            finding.name = endpoint.display_name();
+        }
+    }
+    found
+}
+
+impl DnsManager {
+    /// Reports that the DNS server is not running, if any container needs it.
+    pub(crate) fn check_server(&self, cx: &Context) -> Option<Finding> {
+        if !self.is_stopped() {
+            return None;
+        }
+        let registry = cx.registry.lock();
+        let has_clients = registry.ready_networks().any(|network| self.has_clients_on(&registry, network));
+        drop(registry);
+        if !has_clients && !self.has_closed_resolver(cx) {
+            return None;
+        }
+
+        let start = model::Installation::detect(std::path::Path::exists).restart_command("trunkline-dns");
+        let problem = format!("containers use trunkline-dns, but it is not running; hint: run `{start}`");
+        Some(Finding::new(FindingCode::DnsNotRunning, Subject::Dns, "trunkline-dns", problem))
     }
 
     /// Returns whether a local endpoint on `network` sends its queries to the DNS server.
@@ -110,5 +107,6 @@ mod tests {
         let web = || view("web", "lan", &["web", "www"]);
         assert_eq!(of(vec![web(), view("a", "lan", &["www"]), view("b", "back", &["web"])]), [""; 0]);
         assert_eq!(of(vec![web(), view("a", "lan", &["www", "Web"])]), ["a"]);
+        assert_eq!(alias_conflicts(vec![web(), view("a", "lan", &["web"])])[0].code, FindingCode::DnsNameConflict);
     }
 }

@@ -84,11 +84,12 @@ fn container_at(registry: &Registry, neighbor: &Endpoint, address: IpAddr) -> Op
     neighbors.find(|other| other.ep_iface.addresses().any(|own| own.addr() == address)).map(Endpoint::display_name)
 }
 
-/// Returns whether the endpoint holds a name other than the one that Compose generates for its container.
+/// Returns whether the endpoint holds a hostname or an alias. Its container's name does not count, because it has that
+/// in any case, and its users may still expect the service's name.
 fn holds_chosen_name(endpoint: &Endpoint, status: &MdnsStatus) -> bool {
-    let is_generated = |label: &str| {
-        let is_numbered = label.rsplit_once(['-', '_']).is_some_and(|(_, number)| number.parse::<u32>().is_ok());
-        is_numbered && label.eq_ignore_ascii_case(&endpoint.display_name())
-    };
-    status.held.iter().any(|label| !is_generated(label))
+    let hostname = endpoint.container.hostname.as_ref().and_then(|hostname| hostname.as_str().split('.').next());
+    status.held.iter().any(|label| {
+        hostname.is_some_and(|hostname| label.eq_ignore_ascii_case(hostname))
+            || !label.eq_ignore_ascii_case(&endpoint.display_name())
+    })
 }

@@ -1,6 +1,6 @@
 //! Connects the DNS server to networks, streams endpoint records to it, and decides each container's DNS settings.
 
-mod check;
+pub(crate) mod check;
 mod directory;
 mod down_hosts;
 mod hooks;

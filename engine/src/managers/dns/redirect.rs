@@ -112,21 +112,11 @@ impl DnsManager {
         self.redirect_of(registry, id).is_some_and(|redirect| redirect.all)
     }
 
-    /// Reports the containers that resolve no names, because Docker's resolver is closed and no DNS server runs.
-    pub(crate) fn warnings(&self, cx: &Context) -> Vec<Finding> {
-        if !self.is_stopped() {
-            return Vec::new();
-        }
-
+    /// Returns whether a network policy has closed Docker's resolver for any container, which then needs the DNS server.
+    pub(super) fn has_closed_resolver(&self, cx: &Context) -> bool {
         let ids: Vec<EndpointId> = self.upstreams.lock().keys().cloned().collect();
-        let problem = "a network policy closes Docker's resolver, so the container resolves no names; hint: start \
-                       the trunkline-dns service";
         let registry = cx.registry.lock();
-        ids.iter()
-            .filter(|id| self.redirects_all(&registry, id))
-            .filter_map(|id| registry.endpoints.get(id))
-            .map(|endpoint| findings::endpoint_finding(FindingCode::PolicyBlocksNames, endpoint, problem))
-            .collect()
+        ids.iter().any(|id| self.redirects_all(&registry, id) && registry.endpoints.get(id).is_some())
     }
 
     /// Redirects a container's lookups before its process starts.

@@ -2,7 +2,7 @@
 
 use kernel::KernelEvent;
 use model::view::{Finding, NetworkView};
-use model::{Endpoint, NamespaceId, Network, Subject};
+use model::{Endpoint, NamespaceId, Network};
 use store::EventKind;
 
 use crate::Error;
@@ -134,8 +134,8 @@ impl Manager for HostAccessManager {
         let differences = self.link_drift(cx)?;
         let mut findings = differences.foreign;
         findings.retain(|finding| !finding.code.is_warning());
-        for (_, drift) in differences.repairable {
-            findings.push(findings::host_drift_problem(&drift.ops).into_finding(Subject::Link, &drift.plan.link.alias));
+        for (network, drift) in differences.repairable {
+            findings.push(findings::host_access_drift(&network, &drift.ops));
         }
         Ok(findings)
     }

@@ -194,3 +194,22 @@ fn drift(kernel: &dyn Multicast, segment: &Segment) -> Result<Vec<EntryOp>, kern
     }
     Ok(delta(&desired, &observed))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::host::TestHost;
+
+    #[test]
+    fn overload_is_reported() {
+        let host = TestHost::new();
+        let network = host.network("overlay", "n", &[("multicast", "true")]);
+        host.attach(&network, "web");
+        host.engine.stop();
+
+        let mut segments = host.engine.managers.multicast.segments.lock();
+        segments.get_mut(&network.id).unwrap().snooping.as_mut().unwrap().snooper.overload(std::time::Duration::ZERO);
+        drop(segments);
+        assert!(host.engine.check().unwrap().iter().any(|finding| finding.code == FindingCode::MulticastOverload));
+    }
+}

@@ -150,7 +150,7 @@ impl Manager for OverlayAccessManager {
         // The overlay's own check reports a missing namespace.
         let drifts = link::link_drift(cx, network, &overlay).unwrap_or_default();
         let Some((_, drift)) = drifts.first() else { return Ok(Vec::new()) };
-        Ok(vec![findings::host_drift_problem(&drift.ops).into_finding(Subject::Link, &drift.plan.link.alias)])
+        Ok(vec![findings::host_access_drift(network, &drift.ops)])
     }
 }
 

@@ -6,7 +6,7 @@ mod sample;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use model::{Endpoint, FindingCode, HostId, Network, Timestamp};
+use model::{Endpoint, HostId, Network, Timestamp};
 use parking_lot::Mutex;
 use traffic::{Ledger, NetworkTraffic, Sample};
 
@@ -19,12 +19,6 @@ use crate::managers::overlay::OverlayManager;
 /// The time after the latest sample during which detaches read the endpoint's final counters. Prometheus treats a
 /// series as stale after five minutes, so scrapes are more frequent than this.
 const VIEWER_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// The number of endpoints above which scrapes reuse findings. The checks take up to a millisecond per endpoint.
-const CROWDED_HOST: usize = 100;
-
-/// The time for which a crowded host reuses findings.
-const FINDINGS_REUSE: Duration = Duration::from_secs(60);
 
 /// This host's traffic counters at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,8 +39,6 @@ pub(crate) struct StatsManager {
     latest: Mutex<Option<(Arc<Traffic>, Instant)>>,
     last_request: Mutex<Option<Instant>>,
     ledger: Mutex<Ledger>,
-    /// The findings of the latest scrape that ran the checks, and its time.
-    findings: Mutex<Option<(Vec<FindingCode>, Instant)>>,
 }
 
 impl StatsManager {
@@ -57,23 +49,7 @@ impl StatsManager {
             latest: Mutex::default(),
             last_request: Mutex::default(),
             ledger: Mutex::default(),
-            findings: Mutex::default(),
         }
-    }
-
-    /// Returns the findings for a scrape. Runs `check`, unless the host is crowded and has a recent result.
-    pub(crate) fn findings(&self, endpoints: usize, check: impl FnOnce() -> Vec<FindingCode>) -> Vec<FindingCode> {
-        let cached = self.findings.lock().clone();
-        if endpoints > CROWDED_HOST
-            && let Some((found, checked_at)) = cached
-            && checked_at.elapsed() < FINDINGS_REUSE
-        {
-            return found;
-        }
-
-        let found = check();
-        *self.findings.lock() = Some((found.clone(), Instant::now()));
-        found
     }
 
     /// Adds an endpoint's remaining traffic to its network's totals, before its interfaces are deleted. Otherwise, the

@@ -1,6 +1,5 @@
 //! Reports drift in the tunnel, and tests whether other hosts are reachable through it.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kernel::WireguardLink;
@@ -10,7 +9,6 @@ use plan::wireguard::{Change, address};
 
 use crate::Error;
 use crate::context::Context;
-use crate::machine::system;
 use crate::managers::wireguard::{WireguardManager, peers, record, silence, tunnel};
 use crate::messages::findings;
 use crate::messages::findings::AUTO_REPAIR_HINT;
@@ -104,28 +102,8 @@ impl WireguardManager {
                 let record = self.members.lock().records.get(host).copied();
                 Err(silence::problem(cx, host, record))
             }
-            Err(error) => Err(Problem::new(FindingCode::PeerTestError, error)),
+            Err(error) => Err(Problem::new(FindingCode::InspectionFailed, error)),
         })
-    }
-
-    /// Returns the names of the peers whose packets come from another address than their own, so gossip cannot reach
-    /// them.
-    pub(crate) fn hosts_behind_nat(&self, cx: &Context) -> BTreeSet<String> {
-        let Some(link) = self.members.lock().link.clone() else { return BTreeSet::new() };
-        let Ok(device) = cx.kernel.wireguard(&link) else { return BTreeSet::new() };
-        let peers = device.by_address();
-        let registry = cx.registry.lock();
-
-        let mut names = BTreeSet::new();
-        for host in registry.hosts.values().map(|known| &known.host) {
-            if let Some(peer) = peers.get(&address(&host.id).into())
-                && peer.has_session(system::now())
-                && peer.endpoint.is_some_and(|source| source.ip() != host.vtep)
-            {
-                names.insert(host.name.clone());
-            }
-        }
-        names
     }
 }
 

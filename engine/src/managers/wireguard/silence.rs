@@ -53,3 +53,15 @@ fn across_nat(cx: &Context, host: &HostId, endpoint: Option<SocketAddr>) -> Opti
 fn is_hidden(host: &Host, endpoint: SocketAddr, other: &Host) -> bool {
     host.is_hidden_from(other) && endpoint.ip() == host.vtep
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::context::TestContext;
+
+    #[test]
+    fn silence_of_a_host_without_a_key_is_not_blamed_on_its_port() {
+        let fixture = TestContext::new();
+        assert_eq!(problem(&fixture.cx, &HostId::from_entropy([1; 32]), None).code, FindingCode::WireguardKeyMissing);
+    }
+}

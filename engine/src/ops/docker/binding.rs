@@ -189,5 +189,6 @@ mod tests {
         host.restart();
         let reported: Vec<String> = check_plugin(&host.engine.cx).into_iter().map(|found| found.name).collect();
         assert_eq!(reported, ["n"]);
+        assert_eq!(check_plugin(&host.engine.cx)[0].code, FindingCode::DockerPluginDisabled);
     }
 }

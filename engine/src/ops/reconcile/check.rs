@@ -10,8 +10,11 @@ use plan::LinkInfo;
 use crate::Error;
 use crate::context::Context;
 use crate::host::{drift, persist};
+use crate::machine::this_host;
+use crate::managers::board::outcome::Outcome;
+use crate::managers::board::test_names;
 use crate::managers::set::Managers;
-use crate::managers::{ports, route_export};
+use crate::managers::{dns, ports, route_export};
 use crate::messages::findings;
 use crate::nftables::Owner;
 use crate::ops::docker::{binding, link, naming, swaps};
@@ -21,21 +24,35 @@ use crate::ops::integrity::scan;
 use crate::ops::network::{bridge_vlan, mistakes, rollout};
 use crate::ops::orphans;
 use crate::ops::reconcile::claims::ClaimSource;
-use crate::ops::reconcile::{causes, check_store, claims, intents, repair, settled};
+use crate::ops::reconcile::{check_store, check_underlay, claims, intents, repair, settled};
 use crate::ops::view::{duplicates, hosts};
 
-/// Reports inconsistencies between the store, IPAM and the kernel without repairing them.
+/// Runs both audits, records them on the board, and returns its findings that are not warnings.
 pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
-    let found = settled::findings(cx, || check_all(cx, managers));
+    let started = Instant::now();
+    // The records come first, because reading them may reveal an outage, which the host's audit reports.
+    managers.board.record(cx, test_names::RECORDS, "", started, Outcome::Audited(audit_records(cx, managers)?));
+    managers.board.record(cx, test_names::CONFIGURATION, "", started, Outcome::Audited(audit_host(cx, managers)?));
+    Ok(managers.board.findings(cx).into_iter().filter(|finding| !finding.code.is_warning()).collect())
+}
+
+/// Compares this host's records with its kernel, without reading the shared store.
+pub(crate) fn audit_host(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    settled::findings(cx, || host_findings(cx, managers))
+}
+
+/// Looks for invalid, missing and orphaned records in the whole store.
+pub(crate) fn audit_records(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+    let found = settled::findings(cx, || record_findings(cx, managers));
     let Err(Error::Store { source, .. }) = &found else { return found };
     cx.records.report_failure(source);
-    // If the store just became unreachable, run again to report the outage along with the local findings.
-    if cx.records.outage().is_some() { settled::findings(cx, || check_all(cx, managers)) } else { found }
+    // If the store just became unreachable, run again for what can be found without it.
+    if cx.records.outage().is_some() { settled::findings(cx, || record_findings(cx, managers)) } else { found }
 }
 
 /// Reports risks that do not affect traffic yet. Their codes are [warnings](FindingCode::is_warning).
 pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
-    let others = swaps::check(cx).into_iter().chain(managers.policy.warnings(cx)).chain(managers.dns.warnings(cx));
+    let others = swaps::check(cx).into_iter().chain(managers.policy.warnings(cx));
     let others = others.chain(managers.dns.stale_docker_addresses(cx));
 
     let mut found = Vec::new();
@@ -52,27 +69,19 @@ pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
     found
 }
 
-fn check_all(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
+fn record_findings(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     let mut found = Vec::new();
     found.extend(check_store::check_space(cx));
-    found.extend(check_host(cx, managers)?);
+    if cx.records.outage().is_none() {
+        found.extend(claims::check_claims(cx, managers, ClaimSource::Store)?);
+    }
     found.extend(scan::invalid_record_findings(cx)?);
     found.extend(claims::check_orphans(cx)?);
-    found.extend(managers.dns.check_names(cx)?);
+    found.extend(dns::check::check_names(cx));
     Ok(found)
 }
 
-/// Runs the checks that concern only this host.
-pub(crate) fn check_host(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
-    host_findings(cx, managers, ClaimSource::Store)
-}
-
-/// Runs the checks of [`check_host`] without reading the shared store, so that it can be called for every scrape.
-pub(crate) fn check_host_cached(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
-    host_findings(cx, managers, ClaimSource::Watch)
-}
-
-fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Result<Vec<Finding>, Error> {
+fn host_findings(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     let networks = repair::ready_networks(cx);
     let mut found = parent_findings(cx, &networks)?;
     for network in &networks {
@@ -88,60 +97,59 @@ fn host_findings(cx: &Context, managers: &Managers, claims: ClaimSource) -> Resu
     found.extend(binding::check_plugin(cx));
     found.extend(naming::check_conflicts(cx));
 
-    let behind_nat = managers.wireguard.hosts_behind_nat(cx);
-    let gossip_failure = cx.gossip.get().and_then(|gossip| gossip.failure());
-    if let Some(failure) = &gossip_failure {
+    if let Some(failure) = cx.gossip.get().and_then(|gossip| gossip.failure()) {
         found.push(Finding::new(FindingCode::GossipUnavailable, Subject::Host, &cx.this_host.name, failure));
     }
-    for finding in hosts::check_hosts(cx) {
-        let is_expected = finding.code == FindingCode::HostHeartbeatMissing
-            && (gossip_failure.is_some() || behind_nat.contains(&finding.name));
-        if !is_expected {
-            found.push(finding);
-        }
+    if let Err(error) = this_host::require_membership(&cx.config) {
+        found.push(Finding::new(FindingCode::HostRemoved, Subject::Host, &cx.this_host.name, error));
     }
-    if let Some(monitor) = &cx.config.store_monitor {
-        match claims {
-            ClaimSource::Store => found.extend(monitor.findings()),
-            ClaimSource::Watch => found.extend(monitor.local_findings()),
-        }
-    }
+    found.extend(hosts::check_hosts(cx));
     found.extend(check_store::check_writable(cx));
     found.extend(check_store::check_late_hosts(cx));
     found.extend(duplicates::duplicate_findings(&cx.registry.lock(), None));
 
     found.extend(table_findings(cx, &Owner::Host, Subject::Host, cx.this_host.name.as_str()));
     found.extend(managers.findings(|manager| manager.check(cx))?);
-    found.extend(claims::check_claims(cx, managers, claims)?);
+    found.extend(claims::check_claims(cx, managers, ClaimSource::Watch)?);
+    found.extend(managers.dns.check_server(cx));
     found.extend(unknown_links(cx)?);
     found.extend(orphans::check_unknown_links(cx));
     found.extend(orphans::check_orphaned_links(cx)?);
     found.extend(intents::stale_intents(cx)?.iter().map(intents::interrupted_operation).map(findings::with_gc_hint));
 
-    causes::keep_causes(cx, &networks, &mut found);
+    // A host without peers or upstream servers does not need its underlay.
+    let cause = FindingCode::UnderlayDown;
+    if found.iter().any(|finding| finding.code.is_caused_by(cause)) || managers.board.has_symptom_of(cause) {
+        found.extend(check_underlay::disconnected(cx));
+    }
     Ok(found)
 }
 
 /// Reports the problems of the interfaces that `networks` depend on.
 fn parent_findings(cx: &Context, networks: &[Network]) -> Result<Vec<Finding>, Error> {
     let mut found = Vec::new();
-    // Report a down parent with its networks, and not again as interface drift.
-    let mut reported = BTreeSet::new();
     for network in networks {
-        if let Some(reason) = repair::dependency_problem(cx, network) {
-            found.push(reason.into_finding(Subject::Network, &network.name));
-            if let Some(parent) = &network.parent {
-                reported.insert(format!("trunkline parent {parent}"));
+        let problem = match repair::dependency_problem(cx, network) {
+            Some(problem) => Some(problem),
+            None => bridge_vlan::problem(cx, network)?,
+        };
+        let Some(problem) = problem else { continue };
+
+        let finding = match &network.parent {
+            Some(parent) if problem.code != FindingCode::NetworkUnsupported => {
+                problem.into_finding(Subject::Parent, parent)
             }
-        } else if let Some(problem) = bridge_vlan::problem(cx, network)? {
-            found.push(problem.into_finding(Subject::Network, &network.name));
+            _ => problem.into_finding(Subject::Network, &network.name),
+        };
+        // Several networks can have the same parent.
+        if !found.contains(&finding) {
+            found.push(finding);
         }
     }
 
     for (_, drift) in drift::host_drift(cx, repair::parent_plans(cx))? {
-        let alias = &drift.plan.link.alias;
-        if !reported.contains(alias) {
-            found.push(findings::host_drift_problem(&drift.ops).into_finding(Subject::Link, alias));
+        if let Some(name) = drift.plan.link.name.exact() {
+            found.push(findings::host_drift_problem(&drift.ops).into_finding(Subject::Parent, name));
         }
     }
     Ok(found)
@@ -169,6 +177,10 @@ fn network_findings(cx: &Context, managers: &Managers, network: &Network) -> Res
 
         match repair::endpoint_drift(cx, managers, network, &endpoint, plan::delta) {
             Ok(None) => {}
+            // Another plugin may have moved the routes to a table of its own, so only a lookup can tell.
+            Ok(Some(drift)) if drift.ops.iter().all(|op| matches!(op, plan::Op::AddRoute(_))) => {
+                managers.board.suspect(test_names::ROUTES, endpoint.id.as_str());
+            }
             Ok(Some(drift)) => {
                 let problem = findings::container_drift_problem(&drift.ops);
                 found.push(problem.into_finding(Subject::Endpoint, endpoint.display_name()));
@@ -212,3 +224,6 @@ fn unknown_link_finding(link: &LinkInfo) -> Finding {
     );
     Finding::new(FindingCode::UnknownHostInterface, Subject::Link, &link.name, problem)
 }
+
+#[cfg(test)]
+mod tests;

@@ -96,7 +96,7 @@ fn check_defined_parent(cx: &Context, definition: &NetworkSpec) -> Vec<Finding> 
 }
 
 /// Reports the problems that prevent endpoints from attaching to `network`.
-fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
+pub(super) fn check_attachable(cx: &Context, network: &Network) -> Vec<Finding> {
     let mut found = Vec::new();
     if network.in_delete {
         found.push(Finding::new(

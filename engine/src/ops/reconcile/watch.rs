@@ -208,7 +208,7 @@ fn link_changed(cx: &Context, managers: &Managers, link: &plan::LinkInfo) {
             .cloned()
             .collect()
     };
-    repair_networks(cx, managers, &affected);
+    repair_networks(cx, managers, &link.name, &affected);
 }
 
 fn is_degraded(registry: &Registry, network: &Network) -> bool {
@@ -223,12 +223,19 @@ fn link_gone(cx: &Context, managers: &Managers, name: &str) {
         let registry = cx.registry.lock();
         registry.ready_networks().filter(|n| depends_on(&registry, n, name)).cloned().collect()
     };
-    repair_networks(cx, managers, &affected);
+    repair_networks(cx, managers, name, &affected);
 }
 
-fn repair_networks(cx: &Context, managers: &Managers, networks: &[Network]) {
+/// Repairs the `networks` that depend on the interface `changed`.
+fn repair_networks(cx: &Context, managers: &Managers, changed: &str, networks: &[Network]) {
     if networks.is_empty() {
         return;
+    }
+
+    // The user may restart their own interfaces at will, and everything on top of them then needs repairs.
+    let is_managed = cx.registry.lock().parents().values().any(|parent| parent.name.as_str() == changed);
+    if !is_managed {
+        cx.repairs.excuse();
     }
 
     repair::reconcile_host(cx, managers);

@@ -8,22 +8,18 @@ use model::{FindingCode, HostId, Problem, Subject};
 
 use crate::context::Context;
 use crate::host::addresses;
-use crate::machine::system;
 use crate::registry::hosts::HostState;
 
-/// Time after a host registers or loses its lease before its silence is reported as a problem.
+/// Time after a host loses its lease before its silence is reported as a problem.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 pub(crate) fn is_alive_in_gossip(cx: &Context, host: &str) -> bool {
     cx.gossip.get().is_some_and(|gossip| gossip.is_alive(host))
 }
 
-/// Reports hosts whose daemon is unreachable, and registered hosts that send no gossip heartbeat.
+/// Reports hosts whose daemon is unreachable.
 pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
     let hosts: Vec<HostState> = cx.registry.lock().hosts.values().cloned().collect();
-    // Expect a heartbeat only after both hosts have been registered for the grace period.
-    let expects_heartbeats =
-        cx.gossip.is_attached() && hosts.iter().filter(|state| state.host.id == cx.this_host.id).all(is_past_grace);
     let is_outage = cx.records.outage().is_some();
 
     let mut name_counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -44,19 +40,8 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
         if let Some(problem) = registration_problem(state, name) {
             found.push(problem.into_finding(Subject::Host, &host.name));
         }
-        // Gossip cannot probe a host behind NAT. Its lease shows that it is running.
-        if expects_heartbeats
-            && host.nat.is_none()
-            && let Some(problem) = heartbeat_problem(cx, state, name)
-        {
-            found.push(problem.into_finding(Subject::Host, &host.name));
-        }
     }
     found
-}
-
-fn is_past_grace(state: &HostState) -> bool {
-    system::now().0.saturating_sub(state.host.registered.0) > GRACE_PERIOD.as_millis() as u64
 }
 
 /// Reports a host that has lost its registration.
@@ -77,20 +62,6 @@ fn registration_problem(state: &HostState, name: &str) -> Option<Problem> {
     } else {
         None
     }
-}
-
-/// Reports a registered host that sends no gossip heartbeat.
-fn heartbeat_problem(cx: &Context, state: &HostState, name: &str) -> Option<Problem> {
-    let port = state.host.gossip?.port();
-    if state.missing_since.is_some() || !is_past_grace(state) || is_alive_in_gossip(cx, &state.host.name) {
-        return None;
-    }
-
-    let message = format!(
-        "no heartbeat from {name}; hint: check that it is running and that TCP and UDP port {port} are \
-         open, then run `trunkline check --peers`"
-    );
-    Some(Problem::new(FindingCode::HostHeartbeatMissing, message))
 }
 
 /// Lists the hosts of the cluster, sorted by name.
@@ -153,49 +124,5 @@ fn host_view(cx: &Context, state: &HostState, endpoints: usize) -> HostView {
         underlay_mtu: Some(host.underlay_mtu),
         endpoints,
         version: host.version.clone(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use model::{Host, Timestamp};
-
-    use super::*;
-    use crate::messages::gossip::Gossip;
-    use crate::testing::host::TestHost;
-
-    /// A gossip transport that reports no live members.
-    #[derive(Debug)]
-    struct SilentGossip;
-
-    impl Gossip for SilentGossip {
-        fn user_event(&self, _: &str, _: &[u8]) {}
-
-        fn is_alive(&self, _: &str) -> bool {
-            false
-        }
-
-        fn query(&self, _: &str, _: &[u8], _: Duration) -> Option<Vec<u8>> {
-            None
-        }
-    }
-
-    #[test]
-    fn check_reports_registered_host_without_heartbeat() {
-        let local = TestHost::new();
-        let known = |name: &str, registered| {
-            let id = HostId::from_entropy([name.len() as u8; 32]);
-            let gossip = Some("192.0.2.1:7946".parse().unwrap());
-            let host =
-                Host { id, name: name.into(), gossip, registered, ..addresses::local_host_record(&local.engine.cx) };
-            HostState { host, missing_since: None, failed: false }
-        };
-        for host in [known("b", Timestamp(0)), known("new", system::now())] {
-            local.engine.cx.registry.lock().put_host(host);
-        }
-        assert_eq!(check_hosts(&local.engine.cx), []);
-        local.engine.attach_gossip(Box::new(SilentGossip));
-        let reported: Vec<String> = check_hosts(&local.engine.cx).into_iter().map(|found| found.name).collect();
-        assert_eq!(reported, ["b"]);
     }
 }

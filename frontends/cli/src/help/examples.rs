@@ -386,8 +386,8 @@ trunkline status --format json",
 # Check this host
 trunkline check
 
-# Test connectivity to other hosts and show only the failures
-trunkline check --peers --filter ok=false",
+# Also test the paths to other hosts that no overlay uses yet
+trunkline check --peers",
     ),
     (
         "explain",

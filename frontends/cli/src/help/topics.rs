@@ -1,7 +1,7 @@
 //! Help topics: network options, filters, output formats, exit codes and short procedures.
 
 use model::option::{DriverOption, RUNTIME_OPTIONS, RuntimeOption, TABLE, Update};
-use model::view::{EndpointView, Event, Finding, HostView, NetworkView, ParentView, PeerCheck, PeerView, SandboxView};
+use model::view::{EndpointView, Event, Finding, HostView, NetworkView, ParentView, PeerView, SandboxView};
 
 use super::{Block, Entry, Section, literal, text};
 use crate::filter::Filtered;
@@ -31,10 +31,7 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
         "gc" => listing(filter_keys::<Finding>("Filters require `--dry-run`.")),
         "events" => vec![filter_keys::<Event>("For events, `name` must match exactly."), filtering()],
         "check" => vec![
-            filter_keys::<Finding>(&format!(
-                "With `--peers`: {}. Filters do not affect the exit status.",
-                key_list::<PeerCheck>()
-            )),
+            filter_keys::<Finding>("Filters do not affect the exit status."),
             filtering(),
             formatting(),
             exit_status(&[

@@ -12,12 +12,13 @@ mod report;
 mod runtime;
 mod trial;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::time::{Duration, Instant};
 
 use api::{Client, call};
 use model::view::NetworkView;
-use model::{DriverKind, ErrorCode, Name, NameKind};
+use model::{DriverKind, ErrorCode, Name, NameKind, NetworkSpec};
 
 use self::changes::Changes;
 use self::report::{Report, RuntimeReport};
@@ -120,7 +121,7 @@ fn set_up(args: &Args, session: &Session, changes: &mut Changes) -> Result<Repor
             report.runtimes = runtimes.iter().map(RuntimeReport::planned).collect();
             return Ok(report);
         }
-        None => create_network(args, &mut daemon, changes, &mut report)?,
+        None => create_network(args, &mut daemon, &runtimes, changes, &mut report)?,
     };
     if !report.created {
         definition::check_existing(args, &network, &mut report)?;
@@ -183,11 +184,20 @@ fn existing_network(args: &Args, daemon: &mut Client, runtimes: &[Installed]) ->
 fn create_network(
     args: &Args,
     daemon: &mut Client,
+    runtimes: &[Installed],
     changes: &mut Changes,
     report: &mut Report,
 ) -> Result<NetworkView, Error> {
+    // The label lets `check` notice when Docker has pruned its network.
+    let mut labels = BTreeMap::new();
+    if runtimes.iter().any(|installed| matches!(installed.runtime, runtime::Runtime::Docker(_)))
+        && let Some(host) = daemon.send(&call::status())?.host
+    {
+        labels.insert(model::setup::DOCKER_HOST_LABEL.to_owned(), host.id.to_string());
+    }
+
     let chosen = definition::choose(args, daemon, changes, report);
-    match chosen.and_then(|(spec, _)| changes.create_network(daemon, &spec)) {
+    match chosen.and_then(|(spec, _)| changes.create_network(daemon, &NetworkSpec { labels, ..spec })) {
         Ok(()) => report.created = true,
         Err(Error::Client(error)) if error.code() == ErrorCode::NetworkExists => {}
         Err(error) => return Err(error),

@@ -56,7 +56,8 @@ impl Trial {
         let mut daemon = session.daemon()?;
         // The name determines the DHCP identity, so every run on this host is the same client.
         let host = daemon.send(&call::status())?.host;
-        let name = format!("trunkline-setup-{}", host.as_ref().map_or("test", |host| host.id.short()));
+        let name =
+            format!("{}{}", model::setup::CONTAINER_PREFIX, host.as_ref().map_or("test", |host| host.id.short()));
         let container =
             with_progress("Requesting an IP address", || IdleContainer::start(session, &name, network.id.as_str()))?;
 
@@ -67,7 +68,7 @@ impl Trial {
         let mut findings = with_progress("Testing traffic", || daemon.send(&call::check()))?.findings;
         findings.retain(|finding| concerns(finding, &network, &name));
         if let Some(fatal) =
-            findings.iter().find(|finding| finding.object == Subject::Network && FATAL.contains(&finding.code))
+            findings.iter().find(|finding| finding.object != Subject::Endpoint && FATAL.contains(&finding.code))
         {
             return Err(remedy::explain(args, &mut daemon, &network.parent, fatal.clone()));
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::view::{self, HostState, MemberView};
-use model::{FindingCode, HostId, NetworkId, Subject};
+use model::{HostId, NetworkId, Subject};
 use topology::{Endpoint, Finding, Host, Interface, Network, Topology};
 
 use super::tree::{Kind, Node, Problem};
@@ -12,9 +12,6 @@ use super::{features, pool};
 use crate::output;
 use crate::style::{Line, Tone};
 
-/// The problems that every network on a parent interface reports, but that the tree shows once, on the interface.
-const PARENT_PROBLEMS: [FindingCode; 3] =
-    [FindingCode::ParentMissing, FindingCode::ParentDown, FindingCode::ParentNoCarrier];
 /// The subjects that the tree has entries for.
 const PLACED: [Subject; 6] =
     [Subject::Network, Subject::Overlay, Subject::Pool, Subject::Endpoint, Subject::Parent, Subject::Store];
@@ -80,21 +77,13 @@ struct Builder<'a> {
     addresses: BTreeMap<&'a NetworkId, Vec<IpAddr>>,
     /// The networks that appear under a host.
     shown: BTreeSet<&'a NetworkId>,
-    /// The blocked tunnels that are already in the tree. Both of their hosts report them.
-    tunnels: BTreeSet<&'a str>,
 }
 
 impl<'a> Builder<'a> {
     fn new(topology: &'a Topology) -> Self {
         let names = topology.hosts.iter().map(|host| (&host.id, host.name.as_str())).collect();
-        let mut builder = Self {
-            topology,
-            names,
-            endpoints: BTreeMap::new(),
-            addresses: BTreeMap::new(),
-            shown: BTreeSet::new(),
-            tunnels: BTreeSet::new(),
-        };
+        let mut builder =
+            Self { topology, names, endpoints: BTreeMap::new(), addresses: BTreeMap::new(), shown: BTreeSet::new() };
 
         for endpoint in &topology.endpoints {
             builder.endpoints.entry((&endpoint.host, &endpoint.network)).or_default().push(endpoint);
@@ -124,16 +113,7 @@ impl<'a> Builder<'a> {
             node.detail(Tone::Dim, "this host");
         }
 
-        for finding in &host.findings {
-            let is_shared = finding.code == FindingCode::VxlanBlocked && !self.topology.redacted;
-            if is_shared {
-                let is_new = self.tunnels.insert(&finding.problem);
-                if !is_new {
-                    continue;
-                }
-            }
-            node.problems.push(self.problem(finding, Some(host)));
-        }
+        node.problems = host.findings.iter().map(|finding| self.problem(finding, Some(host))).collect();
 
         let mut interfaces: BTreeMap<&str, Node> = host
             .interfaces
@@ -192,13 +172,7 @@ impl<'a> Builder<'a> {
             None => root,
         };
         let mut node = self.network(network);
-        for finding in findings {
-            let owner = if PARENT_PROBLEMS.contains(&finding.code) { &mut *parent } else { &mut node };
-            let problem = self.problem(finding, None);
-            if !owner.problems.contains(&problem) {
-                owner.problems.push(problem);
-            }
-        }
+        node.problems = findings.into_iter().map(|finding| self.problem(finding, None)).collect();
 
         features::add_host_details(&mut node, network, &host.id);
         let endpoints = self.endpoints.get(&(&host.id, &network.id)).map(Vec::as_slice).unwrap_or_default();

@@ -163,12 +163,10 @@ fn each_problem_is_shown_once_in_place() {
     let mut all = small();
     let blocked = "VXLAN packets from h1 (10.0.0.1) do not reach h2 (10.0.0.2)";
     all["hosts"][0]["findings"] = json!([finding("vxlan_blocked", "host", "h1", blocked, 2)]);
-    all["hosts"][1]["findings"] = json!([finding("vxlan_blocked", "host", "h2", blocked, 1)]);
     all["networks"][2]["hosts"] = all["networks"][1]["hosts"].clone();
-    for (index, name) in [(1, "iot"), (2, "spare")] {
-        let problem = "parent interface eth0.20 has no carrier";
-        all["networks"][index]["findings"] = json!([finding("parent_no_carrier", "network", name, problem, 1)]);
-    }
+    let problem = "parent interface eth0.20 has no carrier";
+    all["hosts"][0]["interfaces"][1]["findings"] =
+        json!([finding("parent_no_carrier", "parent", "eth0.20", problem, 1)]);
     all["endpoints"][0]["findings"] = json!([finding("interface_missing", "endpoint", "api", "it is missing", 1)]);
     all["store"]["findings"] = json!([finding("store_not_compacted", "store", "etcd", "history is too long", 1)]);
     (all["hosts"][1]["unavailable"], all["hosts"][1]["interfaces"]) = (json!("request timed out"), json!([]));

@@ -9,7 +9,7 @@ use model::request::{CheckRequest, ConnectRequest, DisconnectRequest, EndpointUp
 use model::update::{NetworkUpdate, NetworkUpdated};
 use model::view::{
     CheckReport, DryRun, EndpointView, Event, Finding, HostView, NameView, NetworkCheck, NetworkCreated, NetworkView,
-    ParentView, PeerCheck, PeerView, Pruned, SandboxView, Status, VersionView,
+    ParentView, PeerView, Pruned, SandboxView, Status, VersionView,
 };
 use model::{NetworkSpec, Timestamp};
 use policy::view::{ApplyPolicies, PoliciesChanged, PolicyView, RemovePolicies};
@@ -320,8 +320,8 @@ fn maintenance(api: &mut Builder) {
         .response::<NetworkCheck>(200, "The result of the check.")
         .error(409, "The network does not match `define`.");
 
-    api.operation("post", path::CHECK_PEERS, "checkPeers", "Test connectivity to the other hosts")
-        .response::<Vec<PeerCheck>>(200, "One result per host and test.");
+    api.operation("post", path::CHECK_PEERS, "checkPeers", "Check this host and its paths to all other hosts")
+        .response::<CheckReport>(200, "The problems found, and what was tested.");
 
     api.operation("post", path::EXPLAIN, "explain", "Explain whether a source can reach a destination")
         .description("Sends probes and inspects the hosts on the path. A path that fails takes 5 to 15 seconds.")

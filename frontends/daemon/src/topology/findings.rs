@@ -1,25 +1,26 @@
-//! Runs this host's checks on demand, without making a request wait long for them.
+//! Audits this host for the map, without making a request wait long for that.
 //!
-//! The checks enter the namespace of every endpoint and run `nft`, which can take seconds on a busy host. Such a host
-//! must not look unreachable, so they run on their own thread.
+//! The audit enters the namespace of every endpoint and runs `nft`, which can take seconds on a busy host. Such a host
+//! must not look unreachable, so the audit runs on its own thread.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use engine::Engine;
 use model::view::Finding;
 use model::{FindingCode, Subject};
 use parking_lot::{Condvar, Mutex};
 
+use crate::app::App;
+use crate::doctor;
+
 /// Time that a request waits for the checks. It leaves a margin within the calling host's timeout.
 const WAIT: Duration = Duration::from_millis(1200);
 
-/// Age up to which the previous findings are returned while the checks are still running.
+/// Age up to which the previous audit is good enough while another is still running.
 const MAX_AGE: Duration = Duration::from_secs(90);
 
-/// The latest findings, and whether newer ones are being computed.
+/// The latest audit, and whether another is running.
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     state: Mutex<State>,
@@ -28,53 +29,45 @@ pub(super) struct Checks {
 
 #[derive(Debug, Default)]
 struct State {
-    latest: Option<Run>,
+    /// The version that the latest audit saw, and the time at which it finished.
+    latest: Option<(u64, Instant)>,
     is_running: bool,
 }
 
-#[derive(Debug)]
-struct Run {
-    findings: Vec<Finding>,
-    version: u64,
-    finished: Instant,
-}
-
 impl Checks {
-    /// Returns this host's findings. Repeats the checks if they are older than `lifetime`, or an event may affect them.
-    pub(super) fn findings(self: &Arc<Self>, engine: &Arc<Engine>, lifetime: Duration) -> Vec<Finding> {
-        let counts = engine.event_counts().into_iter().filter(|((object, action), _)| !is_routine(object, action));
+    /// Returns the problems on the board. Repeats the audit if it is older than `lifetime`, or an event may affect it.
+    pub(super) fn findings(self: &Arc<Self>, app: &App, lifetime: Duration) -> Vec<Finding> {
+        let counts = app.engine.event_counts().into_iter().filter(|((object, action), _)| !is_routine(object, action));
         let version = counts.map(|(_, count)| count).sum();
 
-        let engine = Arc::clone(engine);
-        self.get(version, lifetime, move || engine.local_view().findings())
+        let own = app.clone();
+        let is_current = self.refresh(version, lifetime, move || doctor::audit_host(&own));
+        let mut findings = app.engine.diagnosis().problems();
+        if !is_current {
+            // Without this, the host would appear to be healthy.
+            let message = "the checks are still running; hint: try again, or run `trunkline check` on that host";
+            findings.push(Finding::new(FindingCode::InspectionFailed, Subject::Check, "kernel", message));
+        }
+        findings
     }
 
-    fn get(
-        self: &Arc<Self>,
-        version: u64,
-        lifetime: Duration,
-        check: impl FnOnce() -> Vec<Finding> + Send + 'static,
-    ) -> Vec<Finding> {
+    /// Starts `audit` if it is due, and waits briefly for it. Returns whether a recent one has finished.
+    fn refresh(self: &Arc<Self>, version: u64, lifetime: Duration, audit: impl FnOnce() + Send + 'static) -> bool {
         let mut state = self.state.lock();
-        if state.latest.as_ref().is_none_or(|run| run.version != version || run.finished.elapsed() >= lifetime) {
+        if state.latest.is_none_or(|(seen, finished)| seen != version || finished.elapsed() >= lifetime) {
             if !state.is_running {
                 let checks = Arc::clone(self);
                 let thread = thread::Builder::new().name("checks".into());
-                state.is_running = thread.spawn(move || checks.run(version, check)).is_ok();
+                state.is_running = thread.spawn(move || checks.run(version, audit)).is_ok();
             }
             self.finished.wait_while_for(&mut state, |state| state.is_running, WAIT);
         }
-
-        match &state.latest {
-            Some(run) if run.finished.elapsed() < MAX_AGE => run.findings.clone(),
-            _ => incomplete("the checks are still running"),
-        }
+        state.latest.is_some_and(|(_, finished)| finished.elapsed() < MAX_AGE)
     }
 
-    fn run(&self, version: u64, check: impl FnOnce() -> Vec<Finding>) {
-        let findings = catch_unwind(AssertUnwindSafe(check)).unwrap_or_else(|_| incomplete("the checks failed"));
-        let latest = Some(Run { findings, version, finished: Instant::now() });
-        *self.state.lock() = State { latest, is_running: false };
+    fn run(&self, version: u64, audit: impl FnOnce()) {
+        audit();
+        *self.state.lock() = State { latest: Some((version, Instant::now())), is_running: false };
         self.finished.notify_all();
     }
 }
@@ -82,12 +75,6 @@ impl Checks {
 /// Returns whether an event comes from a container starting or stopping, which is frequent and rarely affects findings.
 fn is_routine(object: &str, action: &str) -> bool {
     object == "sandbox" || matches!(action, "reserve" | "connect" | "disconnect")
-}
-
-/// Reports that there is no result, so that the host does not appear to be healthy.
-fn incomplete(reason: &str) -> Vec<Finding> {
-    let message = format!("{reason}; hint: try again, or run `trunkline check` on that host");
-    vec![Finding::new(FindingCode::InspectionFailed, Subject::Check, "kernel and store", message)]
 }
 
 #[cfg(test)]
@@ -99,10 +86,16 @@ mod tests {
         let checks = Arc::new(Checks::default());
         let hour = Duration::from_secs(3600);
         let (release, released) = std::sync::mpsc::channel();
-        let slow = move || released.recv().unwrap();
-        assert_eq!(checks.get(0, hour, slow)[0].code, FindingCode::InspectionFailed);
-        release.send(Vec::new()).unwrap();
-        testkit::until!(checks.get(0, hour, || incomplete("a second run")).is_empty());
-        testkit::until!(!checks.get(1, hour, || incomplete("a new version")).is_empty());
+        assert!(!checks.refresh(0, hour, move || released.recv().unwrap()));
+        release.send(()).unwrap();
+
+        let (audit, audits) = std::sync::mpsc::channel();
+        let announce = |version| {
+            let audit = audit.clone();
+            move || audit.send(version).unwrap()
+        };
+        testkit::until!(checks.refresh(0, hour, announce(0)));
+        checks.refresh(1, hour, announce(1));
+        assert_eq!(audits.recv(), Ok(1));
     }
 }

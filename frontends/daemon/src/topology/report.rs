@@ -59,8 +59,11 @@ impl Query for ReportQuery {
         if !self.cached {
             // The full check reads the whole store, so only the host that serves the request runs it.
             let findings = match incoming.host() {
-                None => app.engine.status().degraded,
-                Some(_) => checks.findings(&app.engine, Duration::ZERO),
+                None => {
+                    crate::doctor::audit(app);
+                    app.engine.diagnosis().problems()
+                }
+                Some(_) => checks.findings(app, Duration::ZERO),
             };
             return Ok(Some(build(app, &this, findings)));
         }
@@ -90,7 +93,7 @@ fn build(app: &App, this: &HostView, findings: Vec<Finding>) -> Versioned {
 
 /// Returns this host's cached findings. Computing them inspects the namespace of each of the host's `endpoints`.
 pub(super) fn cached_findings(app: &App, endpoints: usize) -> Vec<Finding> {
-    app.topology.report.checks.findings(&app.engine, lifetime(10, 50, endpoints))
+    app.topology.report.checks.findings(app, lifetime(10, 50, endpoints))
 }
 
 /// Returns the number of events since startup, which serves as the version of the cached values.

@@ -79,7 +79,9 @@ fn leaving_during_an_outage_keeps_what_changed_and_leaks_nothing() {
     let before = ["restarted", "stopped"].map(|name| last_word(address(&cluster, name)));
 
     managed::power_off(&mut cluster, 0);
-    until!(cluster.cli(1, "check --format json").stdout.contains("store_unreachable"));
+    until!(cluster.json(1, "status")["store_state"]["state"] == "unreachable");
+    // The voter explains both the outage and its own silence.
+    crate::background_checks::await_findings(&cluster.daemons[1], &["store_member_down"]);
     cluster.ok(1, "rm -f gone restarted stopped");
     cluster.ok(1, "run -d --net kept --name restarted sleep 3600");
     cluster.ok(1, "cluster leave --force");

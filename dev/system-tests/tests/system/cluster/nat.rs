@@ -45,7 +45,8 @@ fn two_homes_answer_queries_and_report_that_they_have_no_tunnel() {
         assert_queries_all(&cluster, host);
         cluster.ok(host, "check");
     }
-    assert_eq!(cluster.ok(0, "check --peers").matches(" skipped ").count(), 2, "an unused tunnel is not a pass");
+    let report = cluster.ok(0, "check --peers");
+    assert!(report.contains("Not tested: underlay to h1, underlay to h2 ("), "an unused tunnel is no pass: {report}");
     assert_eq!(cluster.ok(0, "cluster status").matches("behind NAT").count(), 2);
 
     cluster.ok(0, "network create -d overlay --internal -o dns=false --subnet 10.9.0.0/24 net");

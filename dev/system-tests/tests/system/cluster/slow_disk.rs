@@ -24,6 +24,7 @@ fn slow_disk_is_named_and_containers_still_start() {
         cluster.ok(host, "run -d --net net sleep 3600");
         let printed = cluster.cli(host, "check").stdout;
         assert!(printed.contains("etcd on voter h0 has a slow disk"), "{printed}");
+        assert!(printed.contains("[store_disk_slow]"), "{printed}");
         assert!(!printed.contains("store_member_down"), "{printed}");
     }
     let status = cluster.ok(1, "cluster status");

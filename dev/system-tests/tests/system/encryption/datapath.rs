@@ -141,6 +141,6 @@ fn damage_is_reported_and_repaired() {
     net.converge("net", 2);
     assert_only_wireguard(&wire);
     let peers = net.ok(0, "check --peers");
-    assert!(peers.contains("wireguard"), "{peers}");
+    assert!(peers.contains("underlay (h1"), "{peers}");
     assert!(!peers.contains("vxlan"), "{peers}");
 }

@@ -233,7 +233,7 @@ impl<'a> Expected<'a> {
             if matches!(self.faults, [Fault::Clock(..)]) && self.is_all_on() && says(&["[store_unreachable]"]) {
                 names("the clock", &["clock"])?;
             }
-            is_outage |= says(&["[store_unreachable]"]);
+            is_outage |= node.json("status")?["store_state"]["state"] == "unreachable";
             let blames_itself = says(&[&format!("_unreachable] host h{host}:")]);
             require(!blames_itself, || format!("`check` on h{host} reports its own host as unreachable"))?;
             let mut explained = self.symptoms(host);
@@ -255,13 +255,7 @@ impl<'a> Expected<'a> {
 
     /// Returns parts of the findings that the present faults can cause on a host.
     fn symptoms(&self, host: usize) -> Vec<&'a str> {
-        const CLUSTER: &[&str] = &[
-            "[store_",
-            "_unreachable] host ",
-            "[host_heartbeat_missing]",
-            "[wireguard_peer_",
-            "[gateway_container_missing]",
-        ];
+        const CLUSTER: &[&str] = &["[store_", "_unreachable] host ", "[wireguard_peer_", "[gateway_container_missing]"];
         let of_fault = |fault: &Fault| match *fault {
             Fault::Router => &["[dhcp_", "[gateway_unreachable]", "[dns_upstream_unreachable]"],
             Fault::Parent(there) if there == host => &["eth1"][..],

@@ -73,5 +73,10 @@ fn replicas_share_a_name_and_another_project_waits_for_it() {
         start(bed, "wiki-web-1", &format!("{} --hostname=wiki", service("wiki", "web")));
         await_names(bed, "wiki-web-1", "wiki.local wiki-web-1.local");
         assert!(!check(bed).contains("mdns_name_conflict"));
+
+        // A container's own name does not replace its service's.
+        start(bed, "photos", &service("photos", "web"));
+        await_names(bed, "photos", "photos.local");
+        until!(check(bed).contains("web.local belongs to container blog-web-1"));
     });
 }

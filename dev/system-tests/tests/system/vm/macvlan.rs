@@ -152,7 +152,7 @@ fn parent_down() {
     host.add_dummy("dummytap0").unwrap();
     let fixture = TestHost::start(&host);
     fixture.create("-d macvlan -o parent=dummytap0 --subnet 172.28.160.0/24 --gateway 172.28.160.1 down");
-    assert_eq!(fixture.degraded(), ["down parent_down"]);
+    assert_eq!(fixture.degraded(), ["dummytap0 parent_down"]);
     let one = fixture.attach("down", "");
     let two = fixture.attach("down", "");
     assert!(default_routes(&one).starts_with("default via 172.28.160.1 dev eth0"));

@@ -320,8 +320,8 @@ fn network_recovers_when_missing_parent_appears() {
     assert_eq!(host.links().unwrap(), ["lo"]);
     fixture.daemon.launch().unwrap();
     let degraded = fixture.degraded();
-    assert!(degraded.contains(&"plain parent_missing".to_owned()), "{degraded:?}");
-    assert!(degraded.contains(&"tagged parent_missing".to_owned()), "{degraded:?}");
+    assert!(degraded.contains(&"eth1 parent_missing".to_owned()), "{degraded:?}");
+    assert!(degraded.contains(&"eth1.30 parent_missing".to_owned()), "{degraded:?}");
     let late = Host::new("late").unwrap();
     fixture.assert_fails(&fixture.connect_line("plain", "", &late), &["eth1"]);
 
@@ -348,7 +348,7 @@ fn traffic_recovers_after_parent_flap_or_deletion() {
     let sandbox = fixture.attach("m215", "");
     ping(&sandbox, "192.168.215.1");
     host.set_down("eth0").unwrap();
-    assert_eq!(fixture.degraded(), ["m215 parent_down"]);
+    assert_eq!(fixture.degraded(), ["eth0.215 parent_down"]);
     host.set_up("eth0").unwrap();
     while !fixture.degraded().is_empty() || !fixture.cli("check").success() {}
     ping_both((&sandbox, "192.168.215.2"), (&router, "192.168.215.1"));

@@ -1,0 +1,80 @@
+//! Tests the gateways of a container on a LAN. Many routers ignore pings, but none can ignore ARP.
+
+use std::net::IpAddr;
+
+use engine::{Outcome, test_names};
+use explain::Family;
+use explain::observation::Route;
+use model::FindingCode;
+
+use super::{Test, every};
+use crate::doctor::confirm::{Failure, Probe};
+use crate::doctor::container::Container;
+use crate::doctor::round::Round;
+use crate::doctor::sender::{SHORT_WAIT, Sender, WAIT};
+
+/// In the background, this runs only if the gateway has ignored the probes of the switch port's test.
+pub(super) const TEST: Test = Test { retry: every(5), ..Test::of_containers(test_names::GATEWAY, run) };
+
+fn run(round: &Round<'_>, id: &str) -> Outcome {
+    let Some(container) = Container::open(round, TEST.name, FindingCode::GatewayUnreachable, id) else {
+        return Outcome::NotApplicable;
+    };
+
+    let gateways = [Family::Ipv4, Family::Ipv6].into_iter().filter_map(|family| find(&container, family));
+    super::combine(gateways.map(|(gateway, is_default)| probe(&container, gateway, is_default)))
+}
+
+/// Returns the endpoint's gateway, and whether the container's default route uses it.
+pub(super) fn find(container: &Container<'_>, family: Family) -> Option<(IpAddr, bool)> {
+    let driver = container.network.settings.driver;
+    if container.network.internal || driver.is_overlay() || driver.is_routed() {
+        return None;
+    }
+
+    if let Some(Route::Via { link, gateway, .. }) = container.sender().default_route(family)
+        && link == container.link
+    {
+        return Some((gateway?, true));
+    }
+    let gateway = container.endpoint.gateways.iter().find(|gateway| Family::of(**gateway) == family)?;
+    Some((*gateway, false))
+}
+
+fn probe(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> Outcome {
+    let sender = container.sender();
+    let is_expected = should_exist(container, gateway, is_default);
+    if container.round.is_background() && !is_expected {
+        return Outcome::NotApplicable;
+    }
+
+    // A ping is tried too, because the host and an ipvlan container can be a gateway without answering ARP.
+    let responds = || sender.pings(gateway, SHORT_WAIT) || sender.finds(container.link, gateway, WAIT);
+    if sender.finds(container.link, gateway, SHORT_WAIT) || (is_expected && responds()) {
+        container.remember_response(TEST.name, gateway);
+        return Outcome::Passed;
+    }
+    if !is_expected {
+        return Outcome::Skipped(format!("{gateway} is silent, but the LAN may have no router"));
+    }
+
+    let message = format!(
+        "gateway {gateway} does not respond to {} on {}; hint: check the router and the VLANs of the switch port, or \
+         recreate the network with --internal if its LAN has no router",
+        sender.name(),
+        container.network.parent
+    );
+    let request = sender.request(gateway);
+    container.confirm(&Failure { probe: Probe::Arp, message, target: gateway, request, retry: &responds })
+}
+
+/// Returns whether there is a sign of a router. Runtimes assign a gateway address, even on a LAN without one.
+fn should_exist(container: &Container<'_>, gateway: IpAddr, is_default: bool) -> bool {
+    if container.has_responded(TEST.name, gateway) {
+        return true;
+    }
+
+    let is_leased = container.endpoint.lease.is_some() && gateway.is_ipv4();
+    let is_site_routed = Sender::Host.router(Family::of(gateway)).is_some();
+    is_default && (is_leased || is_site_routed || container.sender().knows(gateway))
+}
