@@ -16,8 +16,8 @@ use crate::session::Session;
 use crate::{cluster, explain, output};
 
 /// The time that the daemon gets to accept a request. At boot, systemd holds requests until the network is online.
-const START_TIMEOUT: Duration = Duration::from_secs(15);
-/// The part of that time after which the user is told what the command is waiting for.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time before that, after which the user is told what the command is waiting for.
 const QUIET_WAIT: Duration = Duration::from_secs(4);
 /// The time that the daemon gets for all tests and diagnoses.
 const TIMEOUT: Duration = Duration::from_secs(150);
@@ -66,17 +66,14 @@ impl Row for Finding {
     }
 }
 
-/// Waits until the daemon responds. Says so if that takes a while, even if the output is not a terminal.
-pub(crate) fn await_daemon(session: &Session) -> Result<(), Error> {
-    let mut result = send_within(session, call::version(), QUIET_WAIT);
-    if matches!(result, Err(Error::NoResponse { .. })) {
-        output::note("Waiting for the daemon, which starts once this host's network is online");
-        result = send_within(session, call::version(), START_TIMEOUT.saturating_sub(QUIET_WAIT));
-    }
-
-    match result {
-        Err(Error::NoResponse { .. }) => Err(Error::NoResponse { seconds: START_TIMEOUT.as_secs() }),
-        result => result.map(drop),
+/// Waits briefly for the daemon, and returns whether it has responded. If not, says so even without a terminal.
+pub(crate) fn greet_daemon(session: &Session) -> Result<bool, Error> {
+    match send_within(session, call::version(), QUIET_WAIT) {
+        Err(Error::NoResponse { .. }) => {
+            output::note("Waiting for the daemon, which starts once this host's network is online");
+            Ok(false)
+        }
+        result => result.map(|_| true),
     }
 }
 
@@ -92,7 +89,9 @@ fn send_within<T: DeserializeOwned + Send + 'static>(
 }
 
 pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
-    await_daemon(session)?;
+    if !greet_daemon(session)? {
+        send_within(session, call::version(), START_TIMEOUT)?;
+    }
     let call = if args.peers { call::check_peers() } else { call::check() };
     let report = cluster::with_progress("Testing traffic", || send_within(session, call, TIMEOUT))?;
 

@@ -115,7 +115,7 @@ pub(crate) enum Error {
     /// The user did not confirm `cluster recover`.
     #[error("recovery was not confirmed; hint: power off the old voters, then answer yes or pass --yes")]
     NotConfirmed,
-    /// The daemon did not respond to `check` or `status` in time.
+    /// The daemon did not respond to `check` in time.
     #[error(
         "the daemon did not respond within {seconds} seconds; hint: at boot, it waits until the network is online, \
          so check the router and the cable, and otherwise the daemon's log"

@@ -61,7 +61,7 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
         return Err(Error::Value { what: "format", text: "json".into(), expected });
     }
 
-    crate::check::await_daemon(session)?;
+    crate::check::greet_daemon(session)?;
     let mut daemon = session.daemon()?;
     let status = daemon.send(&call::status())?;
     if is_json {

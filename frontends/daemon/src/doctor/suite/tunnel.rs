@@ -28,6 +28,10 @@ pub(super) const TEST: Test =
     Test { name: "tunnel", scope: Scope::Check, interval: every(10), retry: every(5), subjects, run };
 
 fn subjects(round: &Round<'_>) -> Vec<String> {
+    if round.app.engine.watched_revision().is_none() {
+        return Vec::new();
+    }
+
     let others = round.hosts().iter().filter(|host| !host.this);
     if round.is_background() {
         return others.map(|host| host.id.to_string()).collect();
