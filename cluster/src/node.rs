@@ -40,9 +40,6 @@ pub(crate) enum Restart {
     Staggered,
 }
 
-/// The running engine, and a function that tells gossip that the named host is gone.
-pub(crate) type Attached = (Arc<Engine>, Arc<dyn Fn(&str) + Send + Sync>);
-
 struct Process {
     /// The process that systemd ran at the last check.
     pid: Option<u32>,
@@ -69,7 +66,7 @@ pub(crate) struct Node {
     state: Mutex<Arc<State>>,
     /// A member's certificate for the cluster port. It is issued at each start and never saved in the state file.
     server_identity: Mutex<Option<Identity>>,
-    engine: Mutex<Option<Attached>>,
+    engine: Mutex<Option<Arc<Engine>>>,
     /// Set while this host requests its own removal, during which it must not use the store.
     detached: AtomicBool,
     /// Set when the daemon stops or switches modes. Requests that are still in progress then change nothing.
@@ -89,7 +86,7 @@ impl Node {
     /// Opens the store client. The store need not be reachable.
     pub(crate) fn open(paths: Paths, mut state: State, etcd: Etcd, table: Arc<StoreFirewall>) -> Result<Self> {
         // The agent completes the removals that the previous daemon left unfinished.
-        state.must_rotate |= state.removals > 0;
+        state.must_purge |= state.removals > 0;
         state.removals = 0;
         state.export_certificates(&paths)?;
 
@@ -184,23 +181,23 @@ impl Node {
         self.detached.load(SeqCst)
     }
 
-    pub(crate) fn attach(&self, engine: Attached) {
+    pub(crate) fn attach(&self, engine: Arc<Engine>) {
         *self.engine.lock() = Some(engine);
     }
 
-    pub(crate) fn engine(&self) -> Result<Attached> {
+    pub(crate) fn engine(&self) -> Result<Arc<Engine>> {
         self.engine.lock().clone().ok_or_else(Error::restarting)
     }
 
     /// Returns this host's current advertised and local address.
     pub(crate) fn addresses(&self) -> Result<(IpAddr, IpAddr)> {
-        let (engine, _) = self.engine()?;
+        let engine = self.engine()?;
         engine.addresses().ok_or_else(|| Error::state("this host has no address"))
     }
 
     /// Returns the public address of the host `id` if it is behind NAT.
     pub(crate) fn nat_of(&self, id: &HostId) -> Option<IpAddr> {
-        let (engine, _) = self.engine().ok()?;
+        let engine = self.engine().ok()?;
         engine.find_host(&|host| host.id == *id)?.nat
     }
 
@@ -422,10 +419,10 @@ impl Node {
         self.etcd.stop()?;
         self.detect_etcd_version();
 
-        // The member that removed the host did not wait for this restart before it replaced the gossip key.
+        // The removed member may have written to this etcd since its records were deleted.
         self.update(|state| {
             state.enforced = revoked;
-            state.must_rotate |= restart == Restart::Staggered;
+            state.must_purge |= restart == Restart::Staggered;
         })
     }
 

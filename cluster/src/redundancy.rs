@@ -50,7 +50,7 @@ pub(crate) fn warning(node: &Node) -> Option<Finding> {
         return None;
     }
 
-    let (engine, _) = node.engine().ok()?;
+    let engine = node.engine().ok()?;
     let running = engine.cached_hosts().into_iter().filter(|host| host.status == HostState::Alive);
     let hosts = running.filter(|host| node.nat_of(&host.id).is_none()).count();
     if hosts < VOTERS {

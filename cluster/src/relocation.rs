@@ -37,7 +37,7 @@ fn current_address(node: &Node, state: &State, member: &Member) -> Option<IpAddr
         return Some(if has_old_address { member.address } else { advertised });
     }
 
-    let (engine, _) = node.engine().ok()?;
+    let engine = node.engine().ok()?;
     let host = engine.cached_hosts().into_iter().find(|host| host.id == member.id)?;
     if host.status == HostState::Alive && node.store.health().reachable { host.vtep } else { None }
 }

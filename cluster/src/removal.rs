@@ -1,7 +1,7 @@
 //! Removes a host from the cluster. This runs on a member, also for a host that leaves by itself.
 //!
 //! The order matters. A voter gives up its vote first, so that the store keeps its quorum. The host then loses its
-//! access, and only after that does the engine replace the keys that the host knew. The revocation does not depend on
+//! access, and only after that does the engine delete the records of the host. The revocation does not depend on
 //! the store, because a member can disable it.
 
 use std::time::Duration;
@@ -30,10 +30,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) fn remove(node: &Node, reference: &str, force: bool) -> Result<(HostId, Vec<String>)> {
     node.state().require_authority("remove")?;
     let state = node.load_roster().unwrap_or_else(|_| node.state());
-    let views = {
-        let (engine, _) = node.engine()?;
-        engine.hosts()
-    };
+    let views = node.engine()?.hosts();
 
     // A host chooses the name in the engine's records, so they count only if the roster has no such host.
     let enrolled = state.hosts().map(|host| (&host.id, &host.name)).collect();
@@ -121,7 +118,7 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
     // After a failure, the agent releases the host as soon as the store works again.
     let _ = node.update(|state| {
         state.removals = state.removals.saturating_sub(1);
-        state.must_rotate |= released.is_err();
+        state.must_purge |= released.is_err();
     });
     released.map_err(|error| {
         let name = &host.name;
@@ -136,7 +133,7 @@ pub(crate) fn remove_enrolled(node: &Node, host: &Enrollment) -> Result<Vec<Stri
 
 /// Writes a revocation to the store, and releases the host's resources.
 fn release_revoked(node: &Node, revocation: &Signed<Enrollment>) -> Result<()> {
-    // This fails the host's transactions that a member is still reviewing, and keeps the next gossip key from it.
+    // This fails the host's transactions that a member is still reviewing.
     node.store.commit(Txn::new().put(records::key(records::HOSTS, revocation.serial), revocation.to_bytes()))?;
     release(node, &revocation.id, &revocation.name)
 }
@@ -248,16 +245,11 @@ pub(crate) fn apply(node: &Node, update: ClusterUpdate) -> Result<()> {
     Ok(())
 }
 
-/// Runs the ordinary host removal, which releases the host's addresses and rotates the gossip key.
+/// Runs the ordinary host removal, which releases the host's addresses.
 fn release(node: &Node, id: &HostId, name: &str) -> Result<()> {
-    let (engine, forget) = node.engine()?;
+    let engine = node.engine()?;
     engine::unregister_host(&*node.store, id)?;
     engine.release_host(id, name)?;
-
-    // A replacement with the same name must stay in the gossip cluster.
-    if !node.state().hosts().any(|host| host.name == name) {
-        forget(name);
-    }
     Ok(())
 }
 

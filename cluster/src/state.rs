@@ -123,8 +123,8 @@ pub(crate) struct State {
     pub(crate) lost_voters: Vec<HostId>,
     /// The number of revoked members when etcd last started. Those that were revoked since may still be connected.
     pub(crate) enforced: usize,
-    /// Whether a removed host may know the current gossip key, or still have records in the store.
-    pub(crate) must_rotate: bool,
+    /// Whether a removed host may still have records in the store.
+    pub(crate) must_purge: bool,
     /// The number of removals that have revoked a host, but not yet released it.
     #[serde(default)]
     pub(crate) removals: u32,
@@ -158,7 +158,7 @@ impl State {
             announced: None,
             lost_voters: Vec::new(),
             enforced: 0,
-            must_rotate: false,
+            must_purge: false,
             removals: 0,
         }
     }

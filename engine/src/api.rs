@@ -27,15 +27,16 @@ use crate::host::{addresses, test_link};
 use crate::managers::bandwidth::drops::LimitDrops;
 use crate::managers::dns::names;
 use crate::managers::dns::subscriber::DnsSubscriber;
-use crate::managers::overlay::{Counters, gossip, limits};
+use crate::managers::overlay::{Counters, limits};
 use crate::managers::policy::handle::Policies;
 use crate::managers::set::Managers;
 use crate::managers::stats::Traffic;
 use crate::managers::wireguard::handle::Encryption;
 use crate::messages::events::EventSubscriber;
 use crate::messages::gossip::{Gossip, GossipKey};
-use crate::ops::attach::{peers, pipeline};
-use crate::ops::cluster::{eviction, registration, remains};
+use crate::messages::queries::{HostQueries, HostReply, HostRequest};
+use crate::ops::attach::pipeline;
+use crate::ops::cluster::{eviction, lookups, registration, remains, shutdown};
 use crate::ops::diagnosis::Diagnosis;
 use crate::ops::docker::endpoint::{JoinedLink, RuntimeEndpoint, UnjoinedEndpoint};
 use crate::ops::docker::network::RuntimeNetwork;
@@ -814,14 +815,22 @@ impl Engine {
         }
     }
 
-    /// Builds the response to a `peerlookup` query. Returns `None` if this host does not know the address.
-    pub fn answer_peer_lookup(&self, payload: &[u8]) -> Option<Vec<u8>> {
-        gossip::answer_peer_lookup(&self.cx, payload)
+    /// Sets the transport for queries to other hosts. Later calls log an error and have no effect.
+    pub fn attach_queries(&self, queries: Box<dyn HostQueries>) {
+        self.cx.queries.set(queries);
     }
 
-    /// Builds the response to an [`ADDRESS_QUERY`](crate::ADDRESS_QUERY), or `None` if this host has no objection.
-    pub fn answer_address_query(&self, payload: &[u8]) -> Option<Vec<u8>> {
-        peers::answer_address_query(&self.cx, payload)
+    /// Answers the query of another host, which the transport has authenticated as `caller`.
+    pub fn answer_host(&self, caller: &model::HostId, request: &HostRequest) -> HostReply {
+        lookups::answer(&self.cx, &self.managers, caller, request)
+    }
+
+    /// Tells the other hosts that this one is going away on purpose. Call it after [`Self::stop`]. `began` is the time
+    /// at which the machine began to shut down, or `None` if only the daemon stops.
+    ///
+    /// Records nothing during a store outage, on a member of a managed cluster, or if containers keep running.
+    pub fn record_shutdown(&self, began: Option<Timestamp>) {
+        shutdown::record_shutdown(&self.cx, began);
     }
 
     /// Returns a handle to the encryption settings and this host's WireGuard key.

@@ -37,7 +37,7 @@ pub struct EngineConfig {
     pub auto_host_access: Option<bool>,
     /// The cluster's shared store, or `None` on a standalone host.
     pub shared: Option<Arc<dyn Store>>,
-    /// Whether the shared store is that of a managed cluster, which encrypts overlays by default.
+    /// Whether the shared store is that of a managed cluster, which encrypts overlays by default and runs no gossip.
     pub is_managed: bool,
     /// The name and addresses that this host advertises to the cluster.
     pub host: HostConfig,
@@ -148,7 +148,7 @@ pub struct HostConfig {
     /// The address to which other hosts send VXLAN packets, if known. The daemon defaults to the source address of the
     /// route to the store, or of the default route.
     pub vtep: Option<IpAddr>,
-    /// The address on which this host listens for gossip.
+    /// The address on which this host listens for gossip, if its store is an external one.
     pub gossip: Option<SocketAddr>,
 }
 

@@ -14,6 +14,7 @@ use crate::config::EngineConfig;
 use crate::machine::this_host::ThisHost;
 use crate::messages::events::EventLog;
 use crate::messages::gossip::GossipSlot;
+use crate::messages::queries::QuerySlot;
 use crate::messages::repairs::RepairLog;
 use crate::nftables::Nftables;
 use crate::records::Records;
@@ -45,5 +46,6 @@ pub(crate) struct Context {
     pub(crate) postponed_repairs: Mutex<BTreeSet<EndpointId>>,
     pub(crate) intents: Intents,
     pub(crate) gossip: GossipSlot,
+    pub(crate) queries: QuerySlot,
     pub(crate) threads: Threads,
 }

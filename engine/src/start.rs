@@ -17,8 +17,9 @@ use crate::machine::this_host::ThisHost;
 use crate::managers::Manager;
 use crate::managers::set::Managers;
 use crate::messages::gossip::GossipSlot;
+use crate::messages::queries::QuerySlot;
 use crate::nftables::Nftables;
-use crate::ops::cluster::{liveness, maintenance, registration, sync};
+use crate::ops::cluster::{liveness, lookups, maintenance, registration, sync};
 use crate::ops::integrity::{guard, scan};
 use crate::ops::reconcile::{recover, repair, watch};
 use crate::ops::{load, restored};
@@ -30,9 +31,6 @@ use crate::records::intent::Intents;
 use crate::records::local::LocalRecords;
 use crate::registry::Registry;
 use crate::registry::watch_scope::Subscription;
-
-/// Number of threads that resolve overlay peers through gossip. Each lookup can block for a second.
-const LOOKUP_THREADS: usize = 4;
 
 /// The engine's components after construction, before records are loaded or threads are started.
 pub(crate) struct Wiring {
@@ -153,6 +151,7 @@ pub(crate) fn wire(
         events,
         intents,
         gossip: GossipSlot::default(),
+        queries: QuerySlot::default(),
         threads,
     };
     Ok(Wiring { cx: Arc::new(cx), cluster, kernel_events })
@@ -208,8 +207,6 @@ fn spawn_threads(wiring: Wiring, managers: &Arc<Managers>) -> Result<(), Error> 
     spawn("lease", |cx, _, cluster| registration::keep_registered(cx, cluster))?;
     spawn("store-maintain", |cx, _, cluster| maintenance::maintain_store(cx, cluster))?;
     spawn("liveness", liveness::detect_failures)?;
-    for _ in 0..LOOKUP_THREADS {
-        spawn("lookup", |cx, managers, _| managers.overlay.run_peer_lookups(cx))?;
-    }
+    spawn("lookup", |cx, managers, _| lookups::run_lookups(cx, managers))?;
     Ok(())
 }

@@ -84,6 +84,8 @@ tests:
         values: 1x30
       - series: trunkline_hosts{job="trunkline",instance="bad",state="alive"}
         values: 2x30
+      - series: trunkline_hosts{job="other",instance="good",state="stopped"}
+        values: 1x30
       - series: trunkline_hosts{job="other",instance="good",state="failed"}
         values: 0x30
       - series: trunkline_hosts{job="other",instance="good",state="alive"}

@@ -36,7 +36,7 @@ groups:
           description: Changes since the backup may be lost. Run `trunkline check` on each host.
 
       - alert: TrunklineHostDown
-        expr: max by (job) (trunkline_hosts{state!="alive"}) > 0
+        expr: max by (job) (trunkline_hosts{state=~"unknown|failed"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::HostId;
 use parking_lot::Mutex;
-use store::gateway::{Client, Rules, Visibility};
+use store::gateway::{Client, Rules};
 use store::{Change, Commit, Condition, Endpoint, Error, Txn};
 
 use crate::node::Node;
@@ -87,15 +87,8 @@ impl Rules for Caller {
         known.is_some()
     }
 
-    fn visibility(&self, key: &str) -> Visibility {
-        if key == engine::GOSSIP_KEY {
-            // A removal replaces this key, possibly before this member has learned of it.
-            Visibility::WhileEnrolled
-        } else if is_for_members(key) && !self.is_key_holder() {
-            Visibility::Hidden
-        } else {
-            Visibility::Visible
-        }
+    fn is_visible(&self, key: &str) -> bool {
+        !is_for_members(key) || self.is_key_holder()
     }
 
     fn commit(&self, mut txn: Txn, listing: &Mutex<()>) -> Result<Commit, Error> {

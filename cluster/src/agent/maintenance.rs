@@ -45,7 +45,7 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
     let mut search = Task::new("find the store", Duration::from_secs(5));
     let mut snapshot = Task::new("take a snapshot", Duration::from_secs(60));
     let mut pruning = Task::new("delete expired tokens", Duration::from_secs(86_400));
-    let mut rotation = Task::new("complete the removal of a host", Duration::from_secs(2));
+    let mut purge = Task::new("complete the removal of a host", Duration::from_secs(2));
     let mut rebuild = Task::new("request a new copy of the store", Duration::from_secs(2));
     let mut version = Task::new("record the version of etcd", Duration::from_secs(5));
     let mut generation = node.state().directory.generation;
@@ -82,11 +82,11 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
 
         version.run(|| upgrade::record_version(node));
         rebuild.run(|| health::request_rebuild(node));
-        if state.must_rotate {
-            rotation.run(|| {
+        if state.must_purge {
+            purge.run(|| {
                 removal::release_remaining(node)?;
-                engine::rotate_gossip_key(&*node.store)?;
-                node.update(|state| state.must_rotate = false)
+                engine::announce_removal(&*node.store)?;
+                node.update(|state| state.must_purge = false)
             });
         } else if state.authority.is_some() {
             snapshot.run(|| backup::snapshot_if_due(node));

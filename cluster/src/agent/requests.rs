@@ -262,7 +262,7 @@ impl Requests {
 
         // Unlike a client, a member joins overlays with host access.
         if is_new {
-            let (engine, _) = self.node.engine()?;
+            let engine = self.node.engine()?;
             engine.reconcile();
         }
         Ok(())

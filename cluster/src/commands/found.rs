@@ -74,8 +74,8 @@ fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised)
     Version::installed()?;
     ensure_no_quorum(node, &state, backup.is_some())?;
 
-    // A backup can bring back the records of a removed host, and a gossip key that it or an unenrolled host knows.
-    let must_rotate = state.must_rotate || backup.is_some();
+    // A backup can bring back the records of a removed host.
+    let must_purge = state.must_purge || backup.is_some();
     let lost_voters = if backup.is_some() { Vec::new() } else { lost_voters(node, &state) };
     let backup = match backup {
         Some(backup) => Some(backup),
@@ -84,7 +84,7 @@ fn recover_in_place(node: &Node, backup: Option<Backup>, advertised: Advertised)
         None => Some(stop_and_snapshot(node, &state)?),
     };
 
-    let mut next = State { lost_voters, must_rotate, ..State::clone(&state) };
+    let mut next = State { lost_voters, must_purge, ..State::clone(&state) };
     if let Some(backup) = &backup {
         restore(&mut next, backup, &authority)?;
         system::write_file(&node.paths.seed(), backup.records.as_bytes(), None)?;
@@ -145,7 +145,7 @@ fn recover_on_new_host(cluster: &Cluster, backup: &Backup, advertised: Advertise
     let old = backup.directory.clone().verify::<Directory>(&backup.ca)?;
     let mut state = new_state(cluster, authority.clone(), next_generation(&old), advertised)?;
     state.phase = Phase::Founding { recovering: true, was_standalone: true };
-    state.must_rotate = true;
+    state.must_purge = true;
     let entries = restore(&mut state, backup, &authority)?;
     engine::transfer::check(&*cluster.local, &entries)?;
 

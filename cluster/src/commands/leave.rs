@@ -42,7 +42,7 @@ pub(super) fn leave(cluster: &Cluster, node: &Node, force: bool) -> Result<Vec<S
         }
     }
 
-    if !was_last && node.engine()?.0.cached_hosts().iter().any(|host| host.this && host.endpoints > 0) {
+    if !was_last && node.engine()?.cached_hosts().iter().any(|host| host.this && host.endpoints > 0) {
         warnings.push("this host's containers keep their addresses, which the cluster may now assign to others".into());
     }
 

@@ -160,18 +160,12 @@ impl Cluster {
     }
 
     /// Starts serving queries with `service` if the store is shared, and the background threads of a managed cluster.
-    /// `on_removed` receives the name of each host that this host removes.
-    pub fn start(
-        &self,
-        engine: &Arc<Engine>,
-        service: impl Service,
-        on_removed: impl Fn(&str) + Send + Sync + 'static,
-    ) -> Result<()> {
+    pub fn start(&self, engine: &Arc<Engine>, service: impl Service) -> Result<()> {
         *self.queries.lock() = queries::start(self, engine, Box::new(service))?;
 
         let Some(node) = self.node.lock().clone() else { return Ok(()) };
         let Some(queries) = self.queries() else { return Ok(()) };
-        node.attach((Arc::clone(engine), Arc::new(on_removed)));
+        node.attach(Arc::clone(engine));
         *self.agent.lock() = Some(Agent::start(node, queries)?);
         Ok(())
     }

@@ -131,8 +131,8 @@ fn seed_store(store: &dyn Store, node: &Node, state: &State) -> Result<()> {
     for host in removed {
         engine::isolate_host(store, &host.id)?;
     }
-    if state.must_rotate {
-        engine::rotate_gossip_key(store)?;
+    if state.must_purge {
+        engine::announce_removal(store)?;
     }
 
     // The engines then start a new epoch, and reject the old store permanently.

@@ -1,10 +1,11 @@
 //! Hosts that share a store.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{FindingCode, HostId, NamespaceId, Problem, Timestamp};
+use crate::{FindingCode, HostId, NamespaceId, NetworkId, Problem, Timestamp};
 
 /// The stored record of a host. It is attached to a store lease that the host's daemon renews.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,7 +16,7 @@ pub struct Host {
     pub name: String,
     /// Address to which other hosts send VXLAN packets.
     pub vtep: IpAddr,
-    /// Gossip listen address.
+    /// Gossip listen address. Only hosts with an external store have one.
     pub gossip: Option<SocketAddr>,
     /// MTU of the VTEP's interface, in bytes.
     pub underlay_mtu: u32,
@@ -32,6 +33,16 @@ pub struct Host {
     /// The host's public address, if it is a client of a managed cluster and behind NAT.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nat: Option<IpAddr>,
+    /// Set in the permanent copy of the record from a clean shutdown until the host registers again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown: Option<Shutdown>,
+}
+
+/// What a host records when it shuts down cleanly.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shutdown {
+    /// The networks of the containers that ran until the shutdown. Other containers on them may depend on the host.
+    pub networks: BTreeSet<NetworkId>,
 }
 
 impl Host {

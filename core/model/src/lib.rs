@@ -60,7 +60,7 @@ pub use endpoint::{
 pub use endpoint_options::EndpointOptions;
 pub use error::Error;
 pub use handoff::{Handoff, HandoffInterface, Stage};
-pub use host::Host;
+pub use host::{Host, Shutdown};
 pub use id::{EndpointId, HostId, NetworkId, SandboxId};
 pub use installation::Installation;
 pub use label::Labels;

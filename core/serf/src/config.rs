@@ -61,10 +61,10 @@ pub struct Timing {
     pub gossip_nodes: usize,
     /// How long dead nodes stay in the node table and receive gossip, so that they can refute a false failure.
     pub gossip_to_dead: Duration,
-    /// Minimum interval between eager rounds, which send new events and queries ahead of the regular gossip round. Zero
+    /// Minimum interval between eager rounds, which send new events ahead of the regular gossip round. Zero
     /// disables eager rounds, matching Serf.
     pub event_gap: Duration,
-    /// Number of recipients in an eager round for a local event or query. Rebroadcasts use `gossip_nodes`.
+    /// Number of recipients in an eager round for a local event. Rebroadcasts use `gossip_nodes`.
     pub event_nodes: usize,
     /// Transmissions per broadcast, scaled by log₁₀ of the cluster size (`RetransmitMult`).
     pub retransmit_factor: u32,

@@ -67,28 +67,13 @@ pub enum Error {
         /// Length of the rejected key in bytes.
         length: usize,
     },
-    /// The key is not installed in the keyring.
-    #[error("requested key is not in the keyring")]
-    UnknownKey,
-    /// The primary key cannot be removed.
-    #[error("removing the primary key is not allowed; hint: make another key the primary key first")]
-    PrimaryKey,
-    /// A key operation was requested while encryption is disabled.
-    #[error("cannot modify the keyring because encryption is not enabled")]
-    NoKeyring,
     /// No member has the requested name.
     #[error("member {name:?} not found")]
     UnknownMember {
         /// The requested member name.
         name: String,
     },
-    /// The query's response deadline has passed.
-    #[error("query {name:?} expired before the response was sent")]
-    QueryExpired {
-        /// The query's name.
-        name: String,
-    },
-    /// The limit on streams, queries or keys has been reached.
+    /// The limit on streams or keys has been reached.
     #[error("too many {what} (the limit is {limit})")]
     TooMany {
         /// Name of the limited resource, in the plural.

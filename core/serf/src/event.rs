@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 
 use crate::member::Member;
-use crate::query::{Query, QueryId};
 
 /// The type of a membership event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -46,22 +45,6 @@ pub enum Event {
     },
     /// A user event from any member, including the local one.
     User(UserEvent),
-    /// A query whose filters match this member. Includes locally issued queries.
-    Query(Query),
-    /// A member responded to a locally issued query.
-    Response {
-        /// ID of the original query.
-        query: QueryId,
-        /// Name of the responding member.
-        from: String,
-        /// Response payload.
-        payload: Vec<u8>,
-    },
-    /// A locally issued query ended and accepts no more responses.
-    QueryFinished {
-        /// ID of the finished query.
-        query: QueryId,
-    },
     /// A join attempt succeeded or failed.
     Joined {
         /// Address of the contacted peer.
@@ -74,6 +57,4 @@ pub enum Event {
         /// Address of the conflicting member.
         address: SocketAddr,
     },
-    /// A key query modified the keyring. The caller should persist [`crate::Serf::keyring`].
-    KeysChanged,
 }

@@ -299,7 +299,6 @@ impl Serf {
             left: left.map(|(name, _)| &**name).collect(),
             event_time: self.event_clock.time(),
             events: events.filter(|at| !at.events.is_empty()).collect(),
-            query_time: self.query_clock.time(),
         };
         let user_state = state.encode();
 
@@ -344,9 +343,6 @@ impl Serf {
 
         if self.event_clock.merge(state.event_time) {
             self.event_buffer = Default::default();
-        }
-        if self.query_clock.merge(state.query_time) {
-            self.query_buffer = Default::default();
         }
     }
 

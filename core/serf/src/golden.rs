@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use crate::message::event::UserEventMessage;
 use crate::message::intent::Intent;
 use crate::message::kind as inner;
-use crate::message::query::{QueryMessage, Response};
-use crate::message::relay::Relay;
 use crate::message::state::UserState;
 use crate::tags;
 use crate::wire::envelope::Envelope;
@@ -55,9 +53,7 @@ fn reencode_serf_message(message: &[u8]) -> Vec<u8> {
     match message[0] {
         inner::LEAVE | inner::JOIN => Intent::decode(message[0] == inner::LEAVE, body).unwrap().encode(),
         inner::USER_EVENT => UserEventMessage::decode(body).unwrap().encode(),
-        inner::QUERY => QueryMessage::decode(body).unwrap().encode(),
-        inner::QUERY_RESPONSE => Response::decode(body).unwrap().encode(),
-        inner::RELAY => Relay::decode(body).unwrap().encode(),
+        inner::QUERY | inner::QUERY_RESPONSE | inner::RELAY => message.to_vec(),
         other => panic!("Serf message type {other}"),
     }
 }
@@ -101,32 +97,15 @@ fn captured_datagrams_reencode_identically() {
 }
 
 #[test]
-fn captured_docker_events_and_queries_decode() {
+fn captured_docker_events_decode() {
     let mut events = Vec::new();
-    let mut queries = Vec::new();
-    let mut responses = Vec::new();
     for text in [GOSSIP, L3MISS] {
-        messages(text, &mut |message| match message {
-            [kind::USER, inner::USER_EVENT, body @ ..] => {
+        messages(text, &mut |message| {
+            if let [kind::USER, inner::USER_EVENT, body @ ..] = message {
                 let event = UserEventMessage::decode(body).unwrap();
                 assert!(event.coalesce);
                 events.push((event.name.to_owned(), String::from_utf8(event.payload.to_vec()).unwrap()));
             }
-            [kind::USER, inner::QUERY, body @ ..] => {
-                let query = QueryMessage::decode(body).unwrap();
-                queries.push((
-                    query.name.to_owned(),
-                    String::from_utf8(query.payload.to_vec()).unwrap(),
-                    query.timeout,
-                ));
-            }
-            [kind::USER, inner::QUERY_RESPONSE, body @ ..] => {
-                let response = Response::decode(body).unwrap();
-                if !response.ack {
-                    responses.push(String::from_utf8(response.payload.to_vec()).unwrap());
-                }
-            }
-            _ => {}
         });
     }
     let (name, payload) = events.iter().find(|(_, payload)| payload.starts_with("join 192.168.0.100 ")).unwrap();
@@ -134,12 +113,6 @@ fn captured_docker_events_and_queries_decode() {
     assert!(name.split(' ').count() == 4, "{name}");
     assert_eq!(payload, "join 192.168.0.100 255.255.255.0 02:42:c0:a8:00:64");
     assert!(events.iter().any(|(_, payload)| payload.starts_with("leave ")));
-    let (name, payload, timeout) = queries.first().unwrap();
-    // Serf's default timeout is 16 gossip intervals, although Docker only waits one second.
-    assert_eq!((name.as_str(), timeout.as_millis()), ("peerlookup", 3200));
-    assert_eq!(payload.split(' ').count(), 2, "{payload}");
-    // A response contains the MAC address, netmask and VTEP address.
-    assert!(responses.iter().any(|response| response.contains(" 255.255.255.0 192.168.56.")), "{responses:?}");
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! datagrams, stream actions and events. The caller owns the sockets, threads and clock, so tests can simulate a
 //! thousand members in virtual time.
 //!
+//! Only membership and user events are implemented. Queries, including those of `serf keys`, are ignored.
+//!
 //! The local member never announces a leave, because its containers outlive it. Other members can leave gracefully,
 //! and [`Serf::force_leave`] removes one that is gone.
 //!
@@ -41,13 +43,11 @@ mod event_buffer;
 mod exchange;
 #[cfg(test)]
 mod golden;
-mod keys;
 mod member;
 mod membership;
 mod message;
 mod msgpack;
 mod names;
-mod query;
 mod random;
 mod rotation;
 #[cfg(test)]
@@ -67,9 +67,6 @@ pub use error::Error;
 pub use event::{Change, Event, UserEvent};
 pub use exchange::{StreamAction, StreamId};
 pub use member::{Member, Status};
-pub use message::filter::Filter;
-pub use message::key::{base64, from_base64};
-pub use query::{Query, QueryId, QueryOptions};
 pub use random::{Random, Seeded};
 pub use secret::{Purpose, Secret};
 pub use serf::Serf;
@@ -77,4 +74,4 @@ pub use snapshot::Snapshot;
 pub use stats::Stats;
 pub use swim::Transmit;
 pub use tags::{MAX_TAG_BYTES, Tags, decode_tags, encode_tags};
-pub use wire::keyring::Keyring;
+pub use wire::keyring::{Keyring, from_base64};

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use crate::tags;
 use crate::tags::Tags;
-use crate::wire::message::Versions;
 
 /// Membership status of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -51,7 +50,6 @@ pub struct Member {
 pub(crate) struct MemberState {
     pub(crate) address: SocketAddr,
     pub(crate) meta: Arc<[u8]>,
-    pub(crate) versions: Versions,
     /// Whether the member's metadata is signed with the cluster secret.
     pub(crate) is_host: bool,
     pub(crate) status: Status,

@@ -51,14 +51,12 @@ impl Serf {
         let Some(node) = self.swim.table.get(name) else { return };
         let address = node.address;
         let meta = node.meta.clone();
-        let versions = node.versions;
         let is_host = node.is_host;
 
         match self.members.get_mut(name) {
             Some(record) => {
                 record.address = address;
                 record.meta = meta;
-                record.versions = versions;
                 record.is_host = is_host;
                 record.status = Status::Alive;
             }
@@ -69,7 +67,6 @@ impl Serf {
                 let record = MemberState {
                     address,
                     meta,
-                    versions,
                     is_host,
                     status: if leaving { Status::Leaving } else { Status::Alive },
                     status_time: intent.map_or(0, |intent| intent.time),
@@ -126,7 +123,6 @@ impl Serf {
 
         record.address = node.address;
         record.meta = node.meta.clone();
-        record.versions = node.versions;
         record.is_host = node.is_host;
         self.emit_member_event(Change::Update, name);
     }

@@ -201,10 +201,6 @@ impl<'a> Reader<'a> {
         self.integer()
     }
 
-    pub(crate) fn i64(&mut self) -> Result<i64> {
-        self.integer()
-    }
-
     pub(crate) fn u32(&mut self) -> Result<u32> {
         self.integer()
     }

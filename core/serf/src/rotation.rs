@@ -1,4 +1,4 @@
-//! Rotation of the cluster secret that signs messages. Encryption keys have their own protocol in [`crate::keys`].
+//! Rotation of the cluster secret that signs messages.
 //!
 //! Hosts receive a new secret at different times, and must not lose each other in between:
 //!
@@ -21,8 +21,8 @@ impl Serf {
         self.config.secret.as_ref()
     }
 
-    /// Replaces the cluster secret. Live hosts remain members while they catch up, but their events and queries are no
-    /// longer valid. Any other host needs the new secret to join.
+    /// Replaces the cluster secret. Live hosts remain members while they catch up, but their events are no longer
+    /// valid. Any other host needs the new secret to join.
     ///
     /// # Errors
     /// Returns [`Error::TooLong`](crate::Error::TooLong) if the signed tags exceed the size limit.

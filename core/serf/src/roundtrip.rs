@@ -1,16 +1,12 @@
 //! Property tests: every message round-trips, and decoders never panic.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::message::event::UserEventMessage;
-use crate::message::filter::Filter;
 use crate::message::intent::Intent;
-use crate::message::query::{QueryMessage, Response};
-use crate::message::relay::Relay;
 use crate::message::state::{EventsAt, UserState};
 use crate::wire::envelope::Envelope;
 use crate::wire::framer::Framer;
@@ -111,40 +107,11 @@ proptest! {
     }
 
     #[test]
-    fn query_messages_round_trip(
-        time: u64,
-        id: u32,
-        source in address(),
-        node in name(),
-        filters in vec(bytes(), 0..5),
-        flags in 0u32..4,
-        relay_factor: u8,
-        timeout in 0..i64::MAX,
-        payload in bytes(),
-        ack: bool,
-    ) {
-        let filters: Vec<&[u8]> = filters.iter().map(Vec::as_slice).collect();
-        let timeout = Duration::from_nanos(timeout as u64);
-        let query = QueryMessage { time, id, source, source_node: &node, filters, flags, relay_factor, timeout,
-            name: &node, payload: &payload };
-        let encoded = query.encode();
-        prop_assert_eq!(QueryMessage::decode(&encoded[1..]), Ok(query.clone()));
-        let payload = if ack { &[][..] } else { &payload };
-        let response = Response { time, id, from: &node, ack, payload };
-        let encoded = response.encode();
-        prop_assert_eq!(Response::decode(&encoded[1..]), Ok(response));
-        let message = response.encode();
-        let relay = Relay { to: source, name: &node, message: &message };
-        let encoded = relay.encode();
-        prop_assert_eq!(Relay::decode(&encoded[1..]), Ok(relay.clone()));
-    }
-
-    #[test]
     fn push_pull_round_trips(
         join: bool,
         nodes in vec((name(), ip(), any::<u16>(), bytes(), any::<u32>(), state(),
         any::<Option<[u8; 6]>>()), 0..8),
-        times: [u64; 3],
+        times: [u64; 2],
         events in vec((any::<u64>(), vec((name(), bytes()), 0..3)), 0..4),
         envelope in envelope(),
         chunk_size in 1usize..97,
@@ -161,7 +128,6 @@ proptest! {
                 time: *time,
                 events: events.iter().map(|(name, payload)| (name.as_str(), payload.as_slice())).collect(),
             }).collect(),
-            query_time: times[2],
         };
         let user_state = state.encode();
         prop_assert_eq!(UserState::decode(&user_state), Ok(state.clone()));
@@ -205,15 +171,6 @@ proptest! {
     }
 
     #[test]
-    fn filters_round_trip(names in vec(name(), 0..4), expression: String) {
-        for filter in [Filter::Nodes(names.clone()), Filter::Tag { name: names.concat(),
-            expression: expression.clone() }] {
-            prop_assert_eq!(Filter::decode(&filter.encode()), Ok(filter.clone()));
-            let _ = filter.matches("a", &crate::Tags::new());
-        }
-    }
-
-    #[test]
     fn decoders_never_panic_on_arbitrary_input(input in vec(any::<u8>(), 0..600)) {
         let _ = Ping::decode(&input);
         let _ = IndirectPing::decode(&input);
@@ -221,10 +178,6 @@ proptest! {
         let _ = Alive::decode(&input);
         let _ = PushPull::decode(&input);
         let _ = UserState::decode(&[&[2], &input[..]].concat());
-        let _ = QueryMessage::decode(&input);
-        let _ = Response::decode(&input);
-        let _ = Relay::decode(&input);
-        let _ = Filter::decode(&input);
         let _ = Snapshot::decode(&input);
         let _ = framer::user_message(&input);
         let _ = compound::for_each(&input, &mut |_| ());

@@ -35,10 +35,6 @@ pub enum Purpose {
     Member,
     /// The payload of a user event; the context is its name.
     Event,
-    /// The payload of a query; the context is its name.
-    Query,
-    /// The payload of a query response; the context is the query's payload.
-    Response,
 }
 
 /// A 32-byte HMAC key shared by all hosts in a cluster, and the keys that it recently replaced.
@@ -128,11 +124,6 @@ impl Secret {
         is_valid.then_some(text)
     }
 
-    /// Derives a key for encrypting gossip from the current key.
-    pub fn encryption_key(&self) -> [u8; 32] {
-        self.mac(Purpose::Member, &[b"encryption"]).finalize().into_bytes().into()
-    }
-
     /// Returns the public cluster ID derived from this secret.
     pub fn cluster(&self) -> String {
         self.sign(Purpose::Member, &[b"cluster"])[..CLUSTER_ID_DIGITS].to_owned()
@@ -199,7 +190,7 @@ mod tests {
         assert!(sealed.len() == 14 + SIGNATURE_DIGITS);
         assert_eq!(secret.open(Purpose::Event, b"jl a", &sealed), Some(&b"join 10.0.0.1"[..]));
         assert_eq!(secret.open(Purpose::Event, b"jl b", &sealed), None);
-        assert_eq!(secret.open(Purpose::Query, b"jl a", &sealed), None);
+        assert_eq!(secret.open(Purpose::Member, b"jl a", &sealed), None);
         assert_eq!(other.open(Purpose::Event, b"jl a", &sealed), None);
         for at in 0..sealed.len() {
             let mut changed = sealed.clone();
@@ -226,7 +217,7 @@ mod tests {
     proptest! {
         #[test]
         fn open_rejects_arbitrary_input(context: Vec<u8>, sealed: Vec<u8>) {
-            prop_assert_eq!(Secret::new([1; 32]).open(Purpose::Response, &context, &sealed), None);
+            prop_assert_eq!(Secret::new([1; 32]).open(Purpose::Event, &context, &sealed), None);
         }
     }
 }

@@ -13,17 +13,14 @@ use crate::event_buffer::EventBuffer;
 use crate::exchange::{Stream, StreamAction, StreamId};
 use crate::member::{Member, MemberState, Status};
 use crate::membership::BufferedIntent;
-use crate::message::filter::ExpressionBudget;
 use crate::message::kind;
 use crate::names::{NameMap, SeededState};
-use crate::query::{PendingQuery, QueryBuffer};
 use crate::random::Random;
 use crate::snapshot::Snapshot;
 use crate::stats::Stats;
 use crate::swim::{Swim, Transmit};
 use crate::tags::Tags;
 use crate::timers::Timers;
-use crate::wire::keyring::Keyring;
 use crate::wire::{self, compound};
 
 #[derive(Debug)]
@@ -31,8 +28,6 @@ pub(crate) enum Timer {
     PushPull,
     Reap,
     Reconnect,
-    /// Expires the local query with this Lamport time.
-    QueryEnd(u64),
     /// Times out a stream.
     Stream(StreamId),
     /// Prunes the named member after its leave has propagated.
@@ -53,11 +48,7 @@ pub struct Serf {
     pub(crate) intents: NameMap<BufferedIntent>,
     pub(crate) clock: Clock,
     pub(crate) event_clock: Clock,
-    pub(crate) query_clock: Clock,
     pub(crate) event_buffer: EventBuffer,
-    pub(crate) query_buffer: QueryBuffer,
-    pub(crate) expressions: ExpressionBudget,
-    pub(crate) pending_queries: BTreeMap<u64, PendingQuery>,
     pub(crate) streams: BTreeMap<StreamId, Stream>,
     pub(crate) next_stream: u64,
     pub(crate) actions: VecDeque<StreamAction>,
@@ -93,11 +84,7 @@ impl Serf {
             intents: NameMap::with_hasher(hasher),
             clock: Clock::new(),
             event_clock: Clock::new(),
-            query_clock: Clock::new(),
             event_buffer: EventBuffer::default(),
-            query_buffer: QueryBuffer::default(),
-            expressions: ExpressionBudget::default(),
-            pending_queries: BTreeMap::new(),
             streams: BTreeMap::new(),
             next_stream: 0,
             actions: VecDeque::new(),
@@ -158,9 +145,8 @@ impl Serf {
         match kind {
             kind::LEAVE | kind::JOIN => self.handle_intent_message(now, kind == kind::LEAVE, message, body),
             kind::USER_EVENT => self.handle_user_event_message(message, body),
-            kind::QUERY => self.handle_query_message(now, message, body),
-            kind::QUERY_RESPONSE => self.handle_response_message(body),
-            kind::RELAY => self.handle_relay_message(body),
+            // These are valid messages from a stock agent, so they do not count as rejected.
+            kind::QUERY | kind::QUERY_RESPONSE | kind::RELAY => Ok(()),
             _ => crate::error::malformed("Serf message type"),
         }
     }
@@ -175,7 +161,6 @@ impl Serf {
                 Timer::PushPull => self.push_pull_tick(now),
                 Timer::Reap => self.reap_tick(now),
                 Timer::Reconnect => self.reconnect_tick(now),
-                Timer::QueryEnd(time) => self.query_end(time),
                 Timer::Stream(id) => self.stream_timeout(now, id),
                 Timer::Prune(name) => self.prune_due(&name),
                 Timer::RetireKeys => self.retire_keys(now),
@@ -250,16 +235,6 @@ impl Serf {
     /// Returns whether the named member is authenticated by the cluster secret. Always `false` without a secret.
     pub fn is_host(&self, name: &str) -> bool {
         self.swim.table.get(name).is_some_and(|node| node.is_host)
-    }
-
-    /// Replaces all encryption keys. Members that have none of the new keys appear to have failed.
-    pub fn set_keyring(&mut self, keyring: Keyring) {
-        self.swim.envelope.keyring = Some(keyring);
-    }
-
-    /// Returns the current keyring, including changes from key queries, or `None` if encryption is disabled.
-    pub fn keyring(&self) -> Option<&Keyring> {
-        self.swim.envelope.keyring.as_ref()
     }
 
     /// Returns the current protocol counters and gauges.

@@ -24,7 +24,6 @@ pub struct Snapshot {
     pub(crate) incarnation: u32,
     pub(crate) time: u64,
     pub(crate) event_time: u64,
-    pub(crate) query_time: u64,
     /// Names and addresses of the alive and failed members.
     pub(crate) members: Vec<(String, SocketAddr)>,
 }
@@ -44,7 +43,6 @@ impl Snapshot {
                 b"Incarnation" => snapshot.incarnation = value.u32()?,
                 b"Clock" => snapshot.time = value.u64()?,
                 b"EventClock" => snapshot.event_time = value.u64()?,
-                b"QueryClock" => snapshot.query_time = value.u64()?,
                 b"Cluster" => value.str()?.clone_into(&mut snapshot.cluster),
                 b"Members" => {
                     for index in 0..value.array()? {
@@ -68,13 +66,12 @@ impl Snapshot {
     /// Encodes the snapshot as MessagePack.
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::default();
-        writer.map(7);
+        writer.map(6);
         writer.str("Cluster").str(&self.cluster);
         writer.str("Version").uint(VERSION);
         writer.str("Incarnation").uint(self.incarnation.into());
         writer.str("Clock").uint(self.time);
         writer.str("EventClock").uint(self.event_time);
-        writer.str("QueryClock").uint(self.query_time);
 
         writer.str("Members").array(self.members.len());
         for (name, address) in &self.members {
@@ -128,14 +125,13 @@ impl Serf {
             incarnation: self.swim.incarnation(),
             time: self.clock.time(),
             event_time: self.event_clock.time(),
-            query_time: self.query_clock.time(),
             members: known.into_iter().map(|(name, record)| (name.to_string(), record.address)).collect(),
         }
     }
 
     /// Returns a value that changes when the snapshot needs to be saved again.
     pub fn snapshot_revision(&self) -> (u64, u64, u32) {
-        (self.revision, self.query_clock.time().max(self.clock.time()), self.swim.incarnation())
+        (self.revision, self.clock.time(), self.swim.incarnation())
     }
 
     fn cluster(&self) -> String {
@@ -150,11 +146,9 @@ impl Serf {
 
         self.clock.restore(snapshot.time);
         self.event_clock.restore(snapshot.event_time);
-        self.query_clock.restore(snapshot.query_time);
 
-        // Do not redeliver events and queries from before the restart.
+        // Do not redeliver events from before the restart.
         self.event_buffer.raise_min_time(snapshot.event_time.min(self.event_clock.time()));
-        self.query_buffer.raise_min_time(snapshot.query_time.min(self.query_clock.time()));
 
         self.rejoin = snapshot
             .members
@@ -174,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn snapshot_round_trips(cluster: String, incarnation: u32, time: u64, event_time: u64, query_time: u64,
+        fn snapshot_round_trips(cluster: String, incarnation: u32, time: u64, event_time: u64,
             names: Vec<String>, v4: [u8; 4], v6: [u8; 16], port: u16) {
             let v6 = std::net::IpAddr::from(v6).to_canonical();
             let members = names
@@ -182,7 +176,7 @@ mod tests {
                 .enumerate()
                 .map(|(at, name)| (name, SocketAddr::new(if at % 2 == 0 { v4.into() } else { v6 }, port)))
                 .collect();
-            let snapshot = Snapshot { cluster, incarnation, time, event_time, query_time, members };
+            let snapshot = Snapshot { cluster, incarnation, time, event_time, members };
             prop_assert_eq!(Snapshot::decode(&snapshot.encode()), Ok(snapshot));
         }
 

@@ -29,8 +29,6 @@ pub struct Stats {
     pub conflicts: u64,
     /// User events delivered.
     pub events: u64,
-    /// Queries delivered.
-    pub queries: u64,
     /// Lifeguard local health score, from 0 (healthy) to 7 by default.
     pub health: u32,
     /// Broadcasts currently queued.

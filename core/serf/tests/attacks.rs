@@ -6,7 +6,7 @@ mod simulator;
 
 use std::net::SocketAddr;
 
-use serf::{Config, Event, QueryOptions, Secret, Serf, Status};
+use serf::{Config, Event, Secret, Serf, Status};
 use simulator::{RELIABLE, Simulation, address, config, forge, ms, name, s};
 
 const ATTACKER: &str = "10.9.9.9:4444";
@@ -51,20 +51,13 @@ fn run(simulation: &mut Simulation, seconds: u64, hosts: usize) {
     }
 }
 
-/// Asserts that an event and a query from each host reach every host.
+/// Asserts that an event from each host reaches every host.
 fn assert_broadcasts_delivered(simulation: &mut Simulation, hosts: usize, round: &str) {
     let names: Vec<String> = (0..hosts).map(|host| format!("{round} {host}")).collect();
     for (host, name) in names.iter().enumerate() {
-        for host in &mut simulation.hosts {
-            host.other_events.clear();
-        }
         simulation.with(host, |serf, now| serf.user_event(now, name, b"", false)).unwrap();
-        simulation.with(host, |serf, now| serf.query(now, name, b"", &QueryOptions::default())).unwrap();
         simulation.run(s(2));
         for (other, it) in simulation.hosts.iter().enumerate().take(hosts) {
-            let got_query =
-                it.other_events.iter().any(|event| matches!(event, Event::Query(query) if query.name == *name));
-            assert!(got_query, "{round}: host {other} did not receive the query of host {host}");
             let got_event = it.user_events.iter().any(|event| event.name == *name);
             assert!(got_event, "{round}: host {other} did not receive the event of host {host}");
         }
@@ -90,7 +83,6 @@ fn broadcasts_recover_after_forged_lamport_times() {
                 for host in hosts {
                     for message in [
                         forge::user_event("forged", time),
-                        forge::query("forged", time, 1),
                         forge::intent(1, &name(1), time),
                         forge::intent(0, &name(1), time),
                     ] {
@@ -112,7 +104,6 @@ fn broadcasts_recover_after_event_flood() {
     for n in 0..30_000_u64 {
         let long = format!("{n:0900}");
         send(&mut simulation, 0, &forge::user_event(&long, 1 + n / 40));
-        send(&mut simulation, 0, &forge::query(&long, 1 + n / 2000, n as u32));
         if n % 1000 == 0 {
             simulation.run(ms(100));
         }
@@ -223,26 +214,6 @@ fn fake_members_do_not_displace_hosts() {
         assert!(!simulation.serf(host).is_host(&member.name));
     }
     assert_eq!(simulation.false_failures(), 0);
-}
-
-#[test]
-fn forged_response_does_not_suppress_real_response() {
-    let mut simulation = Simulation::cluster(1, RELIABLE, 2, with_secret);
-    simulation.with(0, |serf, now| serf.query(now, "who", b"", &QueryOptions::default())).unwrap();
-    simulation.run(s(1));
-    let query = simulation.hosts[1].other_events.iter().find_map(|event| match event {
-        Event::Query(query) => Some(query.clone()),
-        _ => None,
-    });
-    let query = query.unwrap();
-    simulation.with(1, |serf, now| serf.respond(now, &query, b"forged")).unwrap();
-    simulation.with(1, |serf, now| serf.respond(now, &query, b"true")).unwrap();
-    simulation.run(s(1));
-    let responses = simulation.hosts[0].other_events.iter().filter_map(|event| match event {
-        Event::Response { payload, .. } => Some(payload.clone()),
-        _ => None,
-    });
-    assert_eq!(responses.collect::<Vec<_>>(), [b"forged".to_vec(), b"true".to_vec()]);
 }
 
 /// Moves a host between two clusters that each have a `host0`, then adds a listener that joins both.

@@ -1,11 +1,10 @@
-//! Member lifecycle tests: packet loss, partitions, crashes, restarts, leaves, queries and key rotation.
+//! Member lifecycle tests: packet loss, partitions, crashes, restarts, leaves and name conflicts.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests panic on unexpected results")]
 
 mod simulator;
 
-use serf::{Event, Keyring, QueryOptions, Status};
-use simulator::forge::{self, Value};
+use serf::{Event, Keyring, Status};
 use simulator::{LOSSY, LinkFaults, RELIABLE, Simulation, address, config, ms, name, s, seeds};
 
 /// No member is declared failed at 5% packet loss with delays, duplication and reordering.
@@ -168,88 +167,6 @@ fn failed_and_left_members_are_reaped() {
     simulation.until("membership converges", s(60), Simulation::converged);
     simulation.run(s(200));
     assert!((0..3).all(|host| simulation.serf(host).members().len() == 3));
-}
-
-/// Advances time while every host responds to every query. Returns the number of queries each host received.
-fn run_and_respond(simulation: &mut Simulation, time: std::time::Duration) -> Vec<usize> {
-    let mut received = vec![0; simulation.hosts.len()];
-    for _ in 0..time.as_millis() / 100 {
-        simulation.run(ms(100));
-        for (host, times) in received.iter_mut().enumerate() {
-            for event in std::mem::take(&mut simulation.hosts[host].other_events) {
-                match event {
-                    Event::Query(query) => {
-                        *times += 1;
-                        let response = format!("I, {host}");
-                        simulation.with(host, |serf, now| serf.respond(now, &query, response.as_bytes())).unwrap();
-                    }
-                    other => simulation.hosts[host].other_events.push(other),
-                }
-            }
-        }
-    }
-    received
-}
-
-/// Returns the number of responses that `host` received for a finished query.
-fn count_responses(simulation: &Simulation, host: usize, query: serf::QueryId) -> usize {
-    let events = &simulation.hosts[host].other_events;
-    assert_eq!(events.last(), Some(&Event::QueryFinished { query }));
-    events.iter().filter(|event| matches!(event, Event::Response { query: q, .. } if *q == query)).count()
-}
-
-/// Relaying delivers responses despite packet loss, and neither queries nor responses are duplicated.
-#[test]
-fn queries_and_responses_are_delivered_once() {
-    let options = QueryOptions { relay_factor: 3, timeout: Some(s(5)), ..QueryOptions::default() };
-    for seed in seeds(10) {
-        // With four members, the first gossip round reaches all of them.
-        let mut simulation = Simulation::cluster(seed, RELIABLE, 4, |_| ());
-        let query = simulation.with(2, |serf, now| serf.query(now, "who", b"?", &options)).unwrap();
-        assert_eq!(run_and_respond(&mut simulation, s(6)), [1; 4]);
-        assert_eq!(count_responses(&simulation, 2, query), 4);
-
-        let mut simulation = Simulation::cluster(seed, LOSSY, 12, |_| ());
-        let query = simulation.with(2, |serf, now| serf.query(now, "who", b"?", &options)).unwrap();
-        let received = run_and_respond(&mut simulation, s(6));
-        let recipients: usize = received.iter().sum();
-        assert!(received.iter().all(|times| *times <= 1), "{received:?}");
-        assert!(recipients >= 11, "{received:?}");
-        assert_eq!(count_responses(&simulation, 2, query), recipients);
-    }
-}
-
-#[test]
-fn direct_queries_reach_only_their_recipient_and_leave_broadcasts_working() {
-    let mut simulation = Simulation::cluster(1, RELIABLE, 4, |_| ());
-    let options = QueryOptions { direct: Some(address(1)), timeout: Some(ms(400)), ..QueryOptions::default() };
-    // This is more than the window of Lamport times, and more than the IDs that are remembered for one time.
-    for _ in 0..1100 {
-        let query = simulation.with(2, |serf, now| serf.query(now, "who", b"?", &options)).unwrap();
-        assert_eq!(run_and_respond(&mut simulation, ms(500)), [0, 1, 0, 0]);
-        assert_eq!(count_responses(&simulation, 2, query), 1);
-    }
-    simulation.with(0, |serf, now| serf.query(now, "who", b"?", &QueryOptions::default())).unwrap();
-    assert_eq!(run_and_respond(&mut simulation, s(4)), [1; 4]);
-}
-
-#[test]
-fn key_rotation_keeps_cluster_connected() {
-    let old = [1; 16];
-    let new = [2; 32];
-    let mut simulation = Simulation::cluster(1, RELIABLE, 5, |config| {
-        config.keyring = Some(Keyring::new(&old).unwrap());
-    });
-    for (name, key) in [("_serf_install-key", &new[..]), ("_serf_use-key", &new), ("_serf_remove-key", &old)] {
-        let request = forge::message(&[7], &[("Key", Value::Bytes(key))]);
-        let query = simulation.with(3, |serf, now| serf.query(now, name, &request, &QueryOptions::default())).unwrap();
-        simulation.run(s(5));
-        assert_eq!(count_responses(&simulation, 3, query), 5, "{name}");
-    }
-    assert!((0..5).all(|host| simulation.serf(host).keyring().unwrap().keys().eq([&new[..]])));
-    simulation.run(s(60));
-    assert!(simulation.converged());
-    assert!(simulation.false_failures() == 0);
 }
 
 /// A member that joins with a duplicate name gets a conflict event. It keeps running, and the owner keeps the name.

@@ -57,7 +57,7 @@ pub struct Host {
     pub name: String,
     /// Whether this is the host that served the request.
     pub this: bool,
-    /// Liveness according to the store and gossip.
+    /// Liveness according to the host's lease and direct probes.
     pub state: HostState,
     /// Trunkline version.
     pub version: String,

@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::error::outage::Outage;
 use crate::machine::system;
 use crate::messages::events::EventKind;
+use crate::registry::hosts::HostState;
 use crate::registry::{Registry, in_use, request};
 use crate::schema::{access, sticky};
 use crate::{Error, schema};
@@ -59,7 +60,7 @@ fn failed_holders(registry: &Registry, network: &Network, addresses: &[IpAddr], 
     let mut holders = Vec::new();
     for endpoint in registry.remote.on(&network.id) {
         let has_address = endpoint.ep_iface.addresses().any(|own| addresses.contains(&own.addr()));
-        let has_failed = registry.hosts.get(&endpoint.host).is_some_and(|host| host.failed);
+        let has_failed = registry.hosts.get(&endpoint.host).is_some_and(HostState::has_failed);
         if has_failed && (has_address || mac_holder == Some(&endpoint.id)) {
             holders.push(endpoint.clone());
         }

@@ -13,6 +13,7 @@ use store::Txn;
 
 use crate::addresses::{choice, claims, slots};
 use crate::context::Context;
+use crate::registry::hosts::HostState;
 use crate::registry::in_use;
 use crate::schema::access;
 use crate::schema::claim::Claim;
@@ -145,7 +146,7 @@ fn ask(cx: &Context, network: &Network, key: &str, recall: Recall) -> Result<Ans
 
         let registration = schema::host_key(&host);
         let is_registered = cx.store.get(&registration).map_err(cx.records.failed("read", &registration))?.is_some();
-        let has_failed = cx.registry.lock().hosts.get(&host).is_some_and(|known| known.failed);
+        let has_failed = cx.registry.lock().hosts.get(&host).is_some_and(HostState::has_failed);
         let is_over = started.elapsed() >= ANSWER_TIMEOUT;
         let txn = Txn::new().unchanged(key, entry.revision);
 

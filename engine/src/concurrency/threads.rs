@@ -99,3 +99,17 @@ impl Threads {
         Ok(())
     }
 }
+
+/// Calls `work` for all `items` at once, and returns the results in the same order. An item whose thread cannot be
+/// started or panics yields `None`.
+pub(crate) fn concurrently<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<Option<R>> {
+    let name = std::thread::current().name().unwrap_or_default().to_owned();
+    let work = &work;
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for item in items {
+            threads.push(std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, move || work(item)));
+        }
+        threads.into_iter().map(|thread| thread.ok()?.join().ok()).collect()
+    })
+}

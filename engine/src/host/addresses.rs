@@ -30,6 +30,7 @@ pub(crate) fn local_host_record(cx: &Context) -> Host {
         machine: Some(cx.this_host.namespace.clone()),
         credential: cx.config.credential.clone(),
         nat: nat(cx),
+        shutdown: None,
     }
 }
 

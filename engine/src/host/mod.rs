@@ -12,5 +12,6 @@ pub(crate) mod obsolete;
 pub(crate) mod persist;
 pub(crate) mod port_filter;
 pub(crate) mod ports;
+pub(crate) mod queries;
 pub(crate) mod sandbox;
 pub(crate) mod test_link;

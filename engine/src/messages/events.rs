@@ -49,6 +49,7 @@ impl EventKind {
     pub(crate) const FINDING_CLEAR: Self = Self::info("finding", "clear");
     pub(crate) const HOST_REGISTER: Self = Self::info("host", "register");
     pub(crate) const HOST_UNKNOWN: Self = Self::info("host", "unknown");
+    pub(crate) const HOST_STOP: Self = Self::info("host", "stop");
     pub(crate) const HOST_FAILED: Self = Self::warning("host", "failed");
     pub(crate) const HOST_RELEASED: Self = Self::info("host", "released");
     pub(crate) const HOST_REMOVE: Self = Self::info("host", "remove");

@@ -1,9 +1,7 @@
-//! The gossip messages that announce and locate overlay endpoints.
+//! The gossip events that announce overlay endpoints. Only hosts with an external store gossip.
 //!
-//! The format follows libnetwork (drivers/overlay/ov_serf.go), so a stock `serf agent` can observe and query it:
-//!
-//! - The user event `jl <vtep> <network> <endpoint>` has the payload `join|leave <ip> <mask> <mac>`.
-//! - The query `peerlookup` has the payload `<network> <ip>` and the response `<mac> <mask> <vtep>`.
+//! The format follows libnetwork (drivers/overlay/ov_serf.go), so a stock `serf agent` can observe it: the user event
+//! `jl <vtep> <network> <endpoint>` has the payload `join|leave <ip> <mask> <mac>`.
 //!
 //! The [`Gossip`] transport verifies signatures, but a signed event can still be replayed. Each event therefore has a
 //! second line, `<revision> <number>`. The sender's store revision decides between competing owners of an address, and
@@ -12,29 +10,15 @@
 use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use model::{Endpoint, EndpointId, MacAddr, NetworkId};
 
 use crate::machine::system;
 
-/// Name of the gossip query that resolves an overlay address to its VTEP.
-pub const PEER_LOOKUP: &str = "peerlookup";
-/// Name of the gossip query `<host> <network> <ip>...`, which asks whether another host uses one of the addresses. Only
-/// such a host responds, with `<host> <ip>`.
-pub const ADDRESS_QUERY: &str = "addressuser";
-
-/// The gossip transport. Implementations deliver only messages signed with the cluster's key. Only [`Gossip::query`]
-/// may block.
+/// The gossip transport. Implementations deliver only events signed with the cluster's key, and do not block.
 pub trait Gossip: Send + Sync + std::fmt::Debug {
     /// Broadcasts an event to all members.
     fn user_event(&self, name: &str, payload: &[u8]);
-
-    /// Returns whether the named host is a live member.
-    fn is_alive(&self, host: &str) -> bool;
-
-    /// Queries all members and returns the first response, or `None` on timeout.
-    fn query(&self, name: &str, payload: &[u8], timeout: Duration) -> Option<Vec<u8>>;
 
     /// Returns the reason why the transport has failed to start, with a hint.
     fn failure(&self) -> Option<String> {
@@ -46,7 +30,6 @@ pub trait Gossip: Send + Sync + std::fmt::Debug {
 #[derive(Debug, Default)]
 pub(crate) struct GossipSlot {
     gossip: OnceLock<Box<dyn Gossip>>,
-    attached_at: OnceLock<Instant>,
     last: AtomicU64,
 }
 
@@ -55,18 +38,8 @@ impl GossipSlot {
         self.gossip.get().map(AsRef::as_ref)
     }
 
-    pub(crate) fn is_attached(&self) -> bool {
-        self.gossip.get().is_some()
-    }
-
-    /// Returns how long the transport has been attached.
-    pub(crate) fn age(&self) -> Duration {
-        self.attached_at.get().map_or(Duration::ZERO, Instant::elapsed)
-    }
-
     /// Sets the transport. Later calls log an error and have no effect.
     pub(crate) fn set(&self, gossip: Box<dyn Gossip>) {
-        self.attached_at.get_or_init(Instant::now);
         if self.gossip.set(gossip).is_err() {
             tracing::error!("gossip is already initialized");
         }

@@ -13,7 +13,6 @@ use store::{Entry, Event, EventKind};
 
 use crate::addresses::hints::Hints;
 use crate::addresses::{hints, slots};
-use crate::messages::gossip;
 use crate::registry::change::{Change, Listing};
 use crate::registry::hosts::Eviction;
 use crate::registry::phase::Phase;
@@ -225,11 +224,12 @@ fn publish_subscribed(registry: &mut Registry, local_host: &HostId, events: &Las
     }
 }
 
-/// Applies changes to the gossip key and the revision of the address space.
+/// Applies the removal of a host, and changes to the gossip key and the revision of the address space.
 fn apply_cluster_keys(registry: &mut Registry, events: &LastEvents<'_>, changes: &mut SyncActions) {
+    // Only a listing drops the records of a removed host whose deletion this host has ignored.
+    changes.relist |= events.puts(schema::LAST_REMOVAL).next().is_some();
+
     for (_, value) in events.puts(schema::GOSSIP_KEY) {
-        // Each removal ends with a new key. Only a listing drops the records whose deletion this host has ignored.
-        changes.relist |= registry.sync.gossip_key() != gossip::read_key(value);
         registry.sync.put_gossip_key(value);
     }
     // Gossip needs the key, and listing the store generates a new one.
@@ -401,6 +401,7 @@ fn endpoint_put(registry: &mut Registry, local_host: &HostId, event: &Event, val
         }
         return;
     }
+    registry.announced.supersede(&endpoint.host, &endpoint.id);
     registry.remote.put(&endpoint, event.revision);
 }
 

@@ -1,11 +1,14 @@
 //! Applies host records from the shared store to the registry.
 
+use std::time::Instant;
+
 use model::HostId;
 use store::Event;
 
 use crate::registry::Registry;
 use crate::registry::change::Change;
 use crate::registry::hosts::HostState;
+use crate::registry::liveness::{Lease, Liveness};
 use crate::schema;
 use crate::schema::{keys, validate};
 
@@ -13,8 +16,12 @@ use crate::schema::{keys, validate};
 pub(super) fn known_host_put(registry: &mut Registry, event: &Event, value: &[u8]) {
     match validate::host(&event.key, value) {
         Ok(host) => {
-            let unseen = HostState { host, missing_since: Some(std::time::Instant::now()), failed: false };
-            registry.hosts.entry(unseen.host.id.clone()).or_insert(unseen);
+            if let Some(known) = registry.hosts.get_mut(&host.id) {
+                known.host.shutdown = host.shutdown;
+            } else {
+                let missing_since = Some(Instant::now());
+                registry.put_host(HostState { host, missing_since, liveness: Liveness::Disconnected });
+            }
         }
         Err(error) => keys::log_invalid_record(&error),
     }
@@ -45,9 +52,12 @@ pub(super) fn host_put(registry: &mut Registry, event: &Event, value: &[u8], cha
         changed.push(id.clone());
     }
 
-    let failed = known.is_some_and(|h| h.failed);
+    // A store that recovers extends the leases of dead hosts too, so only a new registration clears a silent host.
+    let liveness = known.map_or(Liveness::Alive, |h| h.liveness);
+    let is_doubtful = liveness == Liveness::Silent && known.is_some_and(|h| h.host.registered == host.registered);
     let has_moved = known.is_some_and(|h| h.host.vtep != host.vtep);
-    registry.put_host(HostState { host, missing_since: None, failed });
+    registry.put_host(HostState { host, missing_since: None, liveness });
+    registry.judge_host(&id, if is_doubtful { Lease::Unverified } else { Lease::Held }, None);
     if has_moved {
         registry.changes.publish(Change::Host(id));
     }
@@ -56,7 +66,8 @@ pub(super) fn host_put(registry: &mut Registry, event: &Event, value: &[u8], cha
 pub(super) fn host_deleted(registry: &mut Registry, key: &str, changed: &mut Vec<HostId>) {
     let Some(id) = keys::parts(key, schema::HOSTS).first().and_then(|id| id.parse::<HostId>().ok()) else { return };
     if let Some(host) = registry.hosts.get_mut(&id).filter(|h| h.missing_since.is_none()) {
-        host.missing_since = Some(std::time::Instant::now());
+        host.missing_since = Some(Instant::now());
+        registry.judge_host(&id, Lease::Missing, None);
         changed.push(id);
     }
 }

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use model::{EndpointId, Host};
 
+use crate::registry::liveness::Liveness;
 use crate::schema::Removal;
 
 /// A host that shares the store.
@@ -12,8 +13,14 @@ pub(crate) struct HostState {
     pub(crate) host: Host,
     /// When the host's lease was first observed missing, or `None` while the host is registered.
     pub(crate) missing_since: Option<Instant>,
-    /// Whether the host is considered failed, which removes its endpoints from the local forwarding tables.
-    pub(crate) failed: bool,
+    /// Changed only by [`Registry::judge_host`](crate::registry::Registry::judge_host).
+    pub(crate) liveness: Liveness,
+}
+
+impl HostState {
+    pub(crate) fn has_failed(&self) -> bool {
+        self.liveness == Liveness::Failed
+    }
 }
 
 /// This host's eviction from the cluster, and the local endpoints that it applies to.

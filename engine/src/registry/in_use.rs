@@ -72,7 +72,7 @@ pub(crate) fn release_hint(registry: &Registry, holder: &Endpoint) -> String {
     }
 
     let name = &host.host.name;
-    if host.failed {
+    if host.has_failed() {
         format!(
             "; hint: {name} has failed, so run `trunkline cluster remove --force {name}`, or let addresses move \
              automatically with `trunkline network update -o failover=true {}`",

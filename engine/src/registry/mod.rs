@@ -4,6 +4,7 @@
 
 pub(crate) mod address_space;
 mod addresses;
+pub(crate) mod announced;
 pub(crate) mod apply;
 mod apply_hosts;
 pub(crate) mod change;
@@ -14,6 +15,7 @@ pub(crate) mod hosts;
 pub(crate) mod in_use;
 pub(crate) mod index;
 pub(crate) mod learned_subnets;
+pub(crate) mod liveness;
 pub(crate) mod mirror;
 pub(crate) mod needed_networks;
 pub(crate) mod network_record;
@@ -48,11 +50,13 @@ use crate::addresses::slots;
 use crate::machine::system;
 use crate::machine::this_host::ThisHost;
 use crate::registry::addresses::Addresses;
+use crate::registry::announced::AnnouncedEndpoints;
 use crate::registry::change::{Change, ChangeFeed};
 use crate::registry::contention::Contention;
 use crate::registry::endpoints::LocalEndpoints;
 use crate::registry::hosts::HostState;
 use crate::registry::index::Key;
+use crate::registry::liveness::Lease;
 use crate::registry::networks::KnownNetworks;
 use crate::registry::orphans::OrphanedLinks;
 use crate::registry::overlay_hosts::OverlayHosts;
@@ -86,6 +90,7 @@ pub(crate) struct Registry {
     /// This host's endpoints.
     pub(crate) endpoints: LocalEndpoints,
     pub(crate) remote: RemoteEndpoints,
+    pub(crate) announced: AnnouncedEndpoints,
     /// The hosts in the cluster, including this one.
     pub(crate) hosts: BTreeMap<HostId, HostState>,
     pub(crate) overlay_hosts: OverlayHosts,
@@ -124,6 +129,7 @@ impl Registry {
             this_host: Some((host.id.clone(), host.name.clone())),
             endpoints: LocalEndpoints::new(Arc::clone(changes)),
             remote: RemoteEndpoints::new(Arc::clone(changes)),
+            announced: AnnouncedEndpoints::new(Arc::clone(changes)),
             addresses: Addresses::new(services),
             changes: Arc::clone(changes),
             ..Self::default()
@@ -134,16 +140,23 @@ impl Registry {
         self.hosts.insert(host.host.id.clone(), host);
     }
 
-    /// Marks a host as failed or recovered, and returns whether that is a change. A registered host cannot fail.
-    pub(crate) fn set_host_failed(&mut self, id: &HostId, failed: bool) -> bool {
+    /// Updates the liveness of a host from new evidence. Returns whether the host has failed or recovered just now.
+    pub(crate) fn judge_host(&mut self, id: &HostId, lease: Lease, responds: Option<bool>) -> bool {
         let Some(host) = self.hosts.get_mut(id) else { return false };
-        if host.failed == failed || (failed && host.missing_since.is_none()) {
+        let had_failed = host.has_failed();
+        host.liveness = host.liveness.judge(lease, responds);
+        if host.has_failed() == had_failed {
             return false;
         }
 
-        host.failed = failed;
         self.changes.publish(Change::Host(id.clone()));
         true
+    }
+
+    /// Returns whether a host was shut down cleanly, and no local container shares a network with those that it ran.
+    pub(crate) fn is_stopped(&self, known: &HostState) -> bool {
+        let Some(shutdown) = &known.host.shutdown else { return false };
+        known.missing_since.is_some() && shutdown.networks.iter().all(|network| self.endpoints.count_on(network) == 0)
     }
 
     pub(crate) fn parents(&self) -> &BTreeMap<LinkName, ProvisionedLink> {

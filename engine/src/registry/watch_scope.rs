@@ -87,6 +87,7 @@ pub(crate) fn cluster_prefixes(local_host: &HostId, subscriptions: &[Subscriptio
         schema::HOSTS.to_owned(),
         schema::KNOWN_HOSTS.to_owned(),
         schema::removed_key(local_host),
+        schema::LAST_REMOVAL.to_owned(),
         schema::GOSSIP_KEY.to_owned(),
         schema::ADDRESS_SPACE.to_owned(),
         schema::epoch::PREFIX.to_owned(),

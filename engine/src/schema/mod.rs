@@ -62,8 +62,10 @@ pub(crate) const HOSTS: &str = "host/";
 pub(crate) const KNOWN_HOSTS: &str = "known-host/";
 pub(crate) const REMOVED_HOSTS: &str = "removed-host/";
 pub(crate) const ADDRESS_SPACE: &str = "address-space/";
-/// The key that hosts sign their gossip with.
-pub const GOSSIP_KEY: &str = "gossip-key/";
+/// Gets a random value whenever a host is removed, which makes every host list the store again.
+pub(crate) const LAST_REMOVAL: &str = "last-removal/";
+/// The key that hosts sign their gossip with. A managed cluster has none.
+pub(crate) const GOSSIP_KEY: &str = "gossip-key/";
 /// Prefix of the records in [`host_addresses`].
 pub(crate) const HOST_ACCESS: &str = "host-access/";
 pub(crate) const PARENTS: &str = "parent/";

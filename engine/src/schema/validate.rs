@@ -118,6 +118,7 @@ mod tests {
             machine: None,
             credential: None,
             nat: None,
+            shutdown: None,
         };
         for key in [schema::host_key(&id), schema::known_key(&id)] {
             assert_eq!(host(&key, &json(&good)).unwrap(), good);

@@ -1,8 +1,8 @@
 //! Tests host failure detection, recovery, removal and gossip.
 
-use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use model::request::EndpointSpec;
 use model::view::HostState;
@@ -12,6 +12,7 @@ use trunkline_engine::{Gossip, Kind};
 
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, Condition, TTL, TestHost};
+use crate::fixture::queries;
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
@@ -24,44 +25,35 @@ fn status(observer: &TestHost, target: &TestHost) -> Option<HostState> {
     observer.engine().hosts().into_iter().find(|h| h.name == target.name).map(|h| h.status)
 }
 
-/// A fake gossip layer that records events and queries, and returns configured responses.
+/// A fake gossip layer that records events.
 #[derive(Debug, Default, Clone)]
 struct FakeGossip {
-    alive: Arc<Mutex<BTreeSet<String>>>,
     sent: Arc<Mutex<Vec<String>>>,
-    response: Arc<Mutex<Option<String>>>,
-    queries: Arc<Mutex<Vec<String>>>,
-    latency: Duration,
 }
 
 impl Gossip for FakeGossip {
     fn user_event(&self, name: &str, payload: &[u8]) {
         self.sent.lock().unwrap().push(format!("{name}|{}", String::from_utf8_lossy(payload)));
     }
-    fn is_alive(&self, host: &str) -> bool {
-        self.alive.lock().unwrap().contains(host)
-    }
-    fn query(&self, name: &str, payload: &[u8], _: Duration) -> Option<Vec<u8>> {
-        self.queries.lock().unwrap().push(format!("{name} {}", String::from_utf8_lossy(payload)));
-        std::thread::sleep(self.latency);
-        self.response.lock().unwrap().clone().map(String::into_bytes)
-    }
 }
 
 #[test]
-fn host_fails_only_when_lease_gossip_and_probe_all_fail() {
+fn host_fails_only_when_lease_daemon_and_probe_all_fail() {
     let (cluster, d0) = Cluster::with_two_endpoints();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
-    let gossip = FakeGossip::default();
-    gossip.alive.lock().unwrap().insert(b.name.clone());
-    a.engine().attach_gossip(Box::new(gossip.clone()));
-    a.kernel.set_answering(b.vtep, true);
-    b.stop();
+    let connections = queries::connect(a, &[b]);
+    b.disconnect_store();
     until("b is unknown", || status(a, b) == Some(HostState::Unknown));
     std::thread::sleep(TTL * 3);
-    assert!(status(a, b) == Some(HostState::Unknown), "b still gossips and responds to probes");
-    assert!(a.has_peer("n", &d0), "b still gossips and responds to probes");
-    gossip.alive.lock().unwrap().clear();
+    assert!(status(a, b) == Some(HostState::Unknown), "the daemon of b still responds");
+    assert!(a.has_peer("n", &d0), "the daemon of b still responds");
+
+    a.kernel.set_answering(b.vtep, true);
+    // A probe that began earlier must not find both paths closed.
+    std::thread::sleep(TTL);
+    connections.is_cut.store(true, Ordering::SeqCst);
+    b.stop();
+    b.connection.set(Condition::Healthy);
     std::thread::sleep(TTL * 2);
     assert!(status(a, b) == Some(HostState::Unknown), "b still responds to probes");
     assert!(a.has_peer("n", &d0), "b still responds to probes");
@@ -90,6 +82,64 @@ fn host_fails_only_when_lease_gossip_and_probe_all_fail() {
     b.start();
     until("b is alive again", || status(a, b) == Some(HostState::Alive) && a.has_peer("n", &d0));
     cluster.converge("n");
+}
+
+#[test]
+fn clean_shutdown_is_a_fault_only_for_hosts_that_shared_a_network() {
+    let cluster = Cluster::new(3);
+    let [user, bystander, laptop] = &cluster.hosts[..] else { unreachable!() };
+    cluster.overlay("n", NET, &[]);
+    user.attach("n", "web").unwrap();
+    let shut_down = |began| {
+        let engine = laptop.engine();
+        until!(laptop.store_reachable() && laptop.is_published());
+        engine.stop();
+        engine.record_shutdown(began);
+        drop(engine);
+        laptop.stop();
+    };
+    let reports = |host: &TestHost| host.engine().check().unwrap().iter().any(|found| found.name == laptop.name);
+
+    shut_down(None);
+    for host in [user, bystander] {
+        until!(status(host, laptop) == Some(HostState::Stopped));
+    }
+    std::thread::sleep(TTL * 2);
+    assert_eq!((status(user, laptop), reports(user)), (Some(HostState::Stopped), false));
+
+    laptop.start();
+    until!(status(user, laptop) == Some(HostState::Alive));
+    until!(laptop.attach("n", "db").is_ok());
+    shut_down(Some(model::Timestamp(0)));
+    until!(status(user, laptop) == Some(HostState::Failed) && reports(user));
+    until!(status(bystander, laptop) == Some(HostState::Stopped));
+    assert!(!reports(bystander));
+
+    // A container that outlives its daemon matters to every host.
+    laptop.start();
+    until!(status(bystander, laptop) == Some(HostState::Alive));
+    shut_down(None);
+    until!(status(bystander, laptop) == Some(HostState::Failed) && reports(bystander));
+}
+
+#[test]
+fn endpoint_that_restarts_without_the_store_is_announced() {
+    let (cluster, old) = Cluster::with_two_endpoints();
+    let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    queries::connect(a, &[b]);
+    queries::connect(b, &[a]);
+    b.disconnect_store();
+    b.detach("n", "d0").unwrap();
+
+    let ip = Some(old.addresses[0].addr().to_string());
+    let restarted = EndpointSpec { ip, mac_address: Some("02:00:00:00:00:01".into()), ..EndpointSpec::default() };
+    let new = b.attach_as("n", "d0", restarted).unwrap();
+    until!(a.has_peer("n", &new));
+    b.detach("n", "d0").unwrap();
+    until!(!a.has_peer("n", &new));
+
+    b.reconnect_store();
+    until!(a.peers("n").unwrap().is_empty());
 }
 
 #[test]
@@ -246,42 +296,22 @@ fn lazy_overlay_programs_peers_on_demand() {
     assert_eq!(a.findings(), [""; 0]);
     b.detach("n", "d0").unwrap();
     until("the entries of d0 are removed", || a.peers("n").unwrap().len() == 1);
-    // During a store outage, a miss triggers a single gossip query, off the watcher thread.
-    let latency = Duration::from_millis(300);
-    let gossip = FakeGossip { latency, ..FakeGossip::default() };
-    a.engine().attach_gossip(Box::new(gossip.clone()));
+    // A host that is cut off from the store learns of new endpoints from their own hosts.
+    let connections = queries::connect(a, &[b]);
     miss("10.9.0.99");
-    std::thread::sleep(Duration::from_millis(50));
-    assert!(gossip.queries.lock().unwrap().is_empty(), "gossip must not be queried while the store is reachable");
-    std::thread::sleep(Duration::from_secs(1));
-    a.disconnect_store();
-    *gossip.response.lock().unwrap() = Some("02:42:0a:09:00:63 255.255.255.0 192.168.56.12".into());
-    for _ in 0..20 {
-        miss("10.9.0.99");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    // The watcher keeps resolving other misses while the query is pending.
-    a.kernel.miss(&overlay_netns.id, &link, kernel::MissTarget::Address(d1.addresses[0].addr()));
+    miss(&d1.addresses[0].addr().to_string());
     until!(a.has_peer("n", &d1));
-    until("the gossip response is programmed", || {
-        // The kernel repeats a miss, and the earlier ones may all have hit the negative cache.
-        miss("10.9.0.99");
-        a.peers("n").unwrap().len() == 4
+    assert_eq!(connections.lookups.load(Ordering::SeqCst), 0, "a host with the store needs no lookup");
+    a.disconnect_store();
+    let new = b.attach("n", "d2").unwrap();
+    until("the reply is programmed", || {
+        // The kernel repeats a miss.
+        miss(&new.addresses[0].addr().to_string());
+        a.has_peer("n", &new)
     });
-    // On a busy machine, the misses can span several intervals of the rate limit.
-    let queries = gossip.queries.lock().unwrap().clone();
-    assert!((1..5).contains(&queries.len()), "{queries:?}");
-    *gossip.response.lock().unwrap() = None;
-    let queries = || gossip.queries.lock().unwrap().iter().filter(|query| query.ends_with("10.9.0.98")).count() as u64;
-    let started = Instant::now();
-    for _ in 0..60 {
-        miss("10.9.0.98");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    until!(queries() > 0);
-    assert!(queries() <= 1 + started.elapsed().as_secs(), "a negative response should be cached for a second");
+    b.detach("n", "d2").unwrap();
+    until!(!a.has_peer("n", &new));
     a.reconnect_store();
-    until("gossip-only peers are pruned", || a.peers("n").unwrap().len() == 2);
     assert!(a.has_peer("n", &d1));
 }
 
@@ -305,10 +335,6 @@ fn gossip_events_apply_only_during_outage() {
         freshness.to_owned()
     };
     let first = sent("join");
-    let query = format!("{} {}", d0.network_id, d0.addresses[0].addr());
-    let response = a.engine().answer_peer_lookup(query.as_bytes()).unwrap();
-    assert_eq!(String::from_utf8(response).unwrap(), format!("{} 255.255.255.0 {}", d0.mac.unwrap(), b.vtep));
-    assert_eq!(a.engine().answer_peer_lookup(format!("{} 10.9.0.250", d0.network_id).as_bytes()), None);
     let new = "f".repeat(64);
     let join = format!("jl {} {} {new}", b.vtep, c0.network_id);
     let deliver = |payload: &str| a.engine().handle_gossip_event(&join, payload.as_bytes());

@@ -8,11 +8,11 @@ use model::view::EndpointView;
 use model::{ErrorCode, FindingCode};
 use store::{Entry, Txn};
 use testkit::until;
-use trunkline_engine::{Engine, Gossip, RuntimeEndpoint, RuntimeNetwork, promote_store};
+use trunkline_engine::{Gossip, RuntimeEndpoint, RuntimeNetwork, promote_store};
 
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, Condition, Server, TestHost};
-use crate::fixture::spec;
+use crate::fixture::{queries, spec};
 
 const NET: &[&str] = &["10.9.0.0/24"];
 
@@ -47,31 +47,6 @@ struct Recorder(Arc<Mutex<Vec<UserEvent>>>);
 impl Gossip for Recorder {
     fn user_event(&self, name: &str, payload: &[u8]) {
         self.0.lock().unwrap().push((name.into(), payload.into()));
-    }
-    fn is_alive(&self, _: &str) -> bool {
-        true
-    }
-    fn query(&self, _: &str, _: &[u8], _: Duration) -> Option<Vec<u8>> {
-        None
-    }
-}
-
-/// Delivers queries to one other host.
-struct Peer(Arc<Engine>);
-
-impl std::fmt::Debug for Peer {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Peer")
-    }
-}
-
-impl Gossip for Peer {
-    fn user_event(&self, _: &str, _: &[u8]) {}
-    fn is_alive(&self, _: &str) -> bool {
-        true
-    }
-    fn query(&self, _: &str, payload: &[u8], _: Duration) -> Option<Vec<u8>> {
-        self.0.answer_peer_lookup(payload)
     }
 }
 
@@ -143,7 +118,7 @@ fn address_of_late_host_is_not_allocated_again() {
         assert!(epoch.restored.is_some(), "{disaster:?}: {epoch:?}");
         assert!(epoch.late_hosts == 1, "{disaster:?}: {epoch:?}");
         assert!(codes(other).contains(&FindingCode::HostNotResynced), "{disaster:?}");
-        other.engine().attach_gossip(Box::new(Peer(owner.engine())));
+        queries::connect(other, &[owner]);
         let error = other.attach_as("n", "thief", at(&running)).unwrap_err();
         assert_error(&error, ErrorCode::AddressInUse, &[&owner.name]);
         owner.reconnect_store();

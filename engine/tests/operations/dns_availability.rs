@@ -1,16 +1,17 @@
 //! Tests what the DNS server learns about failed hosts and unhealthy containers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use model::ErrorCode;
 use model::dns::{Availability, DnsUpdate};
+use model::view::HostState;
 use testkit::until;
-use trunkline_engine::{Caller, DnsSubscriber, Gossip};
+use trunkline_engine::{Caller, DnsSubscriber};
 
 use crate::assert_error;
 use crate::fixture::cluster::{Cluster, TestHost};
+use crate::fixture::queries;
 
 /// Follows one endpoint as the DNS server does.
 struct Follower {
@@ -36,34 +37,6 @@ impl Follower {
     }
 }
 
-/// Gossip whose view of all other hosts the test controls.
-#[derive(Debug, Clone, Default)]
-struct Members {
-    are_alive: Arc<AtomicBool>,
-    lookups: Arc<AtomicUsize>,
-}
-
-impl Members {
-    /// Waits until the engine has judged the other hosts again from start to finish.
-    fn await_round(&self) {
-        let before = self.lookups.load(Ordering::SeqCst);
-        until!(self.lookups.load(Ordering::SeqCst) > before + 2);
-    }
-}
-
-impl Gossip for Members {
-    fn user_event(&self, _: &str, _: &[u8]) {}
-
-    fn is_alive(&self, _: &str) -> bool {
-        self.lookups.fetch_add(1, Ordering::SeqCst);
-        self.are_alive.load(Ordering::SeqCst)
-    }
-
-    fn query(&self, _: &str, _: &[u8], _: Duration) -> Option<Vec<u8>> {
-        None
-    }
-}
-
 #[test]
 fn failed_host_is_avoided_across_restarts_until_it_returns() {
     let (cluster, remote) = Cluster::with_two_endpoints();
@@ -84,22 +57,36 @@ fn failed_host_is_avoided_across_restarts_until_it_returns() {
 #[test]
 fn host_is_avoided_during_store_outage_only_if_it_is_silent() {
     let (cluster, remote) = Cluster::with_two_endpoints();
-    let ([observer, other], members) = (&cluster.hosts[..], Members::default()) else { unreachable!() };
-    members.are_alive.store(true, Ordering::SeqCst);
-    observer.engine().attach_gossip(Box::new(members.clone()));
+    let [observer, other] = &cluster.hosts[..] else { unreachable!() };
+    // On a busy machine, a short lease can be missing at the moment when the outage begins.
+    let is_registered =
+        || observer.engine().cached_hosts().iter().any(|host| !host.this && host.status == HostState::Alive);
+    other.stop();
+    until!(!is_registered());
+    *other.lease_ttl.lock().unwrap() = Duration::from_secs(600);
+    other.start();
+    until!(is_registered() && observer.has_peer("n", &remote));
+
+    let connections = queries::connect(observer, &[other]);
+    let state = || {
+        let view = observer.engine().cached_hosts().into_iter().find(|host| !host.this).unwrap();
+        (Follower::new(observer, &remote).availability(), view.status)
+    };
     observer.disconnect_store();
-    for (is_in_gossip, answers_probes, expected) in [
-        (true, false, Availability::Ready),
-        (false, true, Availability::Ready),
-        (false, false, Availability::HostDown),
-        (false, true, Availability::Ready),
-        (false, false, Availability::HostDown),
-        (true, false, Availability::Ready),
+    let before = connections.pings.load(Ordering::SeqCst);
+    until!(connections.pings.load(Ordering::SeqCst) >= before + 2);
+    assert_eq!(state(), (Availability::Ready, HostState::Alive));
+
+    for (daemon_responds, answers_probes, expected) in [
+        (false, false, (Availability::HostDown, HostState::Unknown)),
+        (false, true, (Availability::Ready, HostState::Alive)),
+        (false, false, (Availability::HostDown, HostState::Unknown)),
+        (true, false, (Availability::Ready, HostState::Alive)),
     ] {
         observer.kernel.set_answering(other.vtep, answers_probes);
-        members.are_alive.store(is_in_gossip, Ordering::SeqCst);
-        members.await_round();
-        assert_eq!(Follower::new(observer, &remote).availability(), expected, "{is_in_gossip} {answers_probes}");
+        connections.is_cut.store(!daemon_responds, Ordering::SeqCst);
+        until!(state() == expected);
+        assert!(observer.has_peer("n", &remote), "an outage must not interrupt traffic");
     }
 }
 

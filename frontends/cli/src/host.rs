@@ -15,7 +15,8 @@ pub(crate) enum Command {
     /// List the hosts in the cluster
     ///
     /// An asterisk marks this host. The status is `alive` if the host's daemon is connected to the store, `unknown` if
-    /// it is not, and `failed` if the host itself has also stopped responding. A container counts once for each of its
+    /// it is not, and `failed` if the host itself has also stopped responding. It is `stopped` after a clean shutdown,
+    /// unless the host ran containers on a network that this host uses. A container counts once for each of its
     /// networks.
     #[command(visible_alias = "list")]
     Ls(Listing),
@@ -62,6 +63,7 @@ pub(crate) fn state_name(state: HostState) -> &'static str {
         HostState::Alive => "alive",
         HostState::Unknown => "unknown",
         HostState::Failed => "failed",
+        HostState::Stopped => "stopped",
     }
 }
 

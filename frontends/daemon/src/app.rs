@@ -34,7 +34,7 @@ use crate::{body, cluster, cni, doctor, events, removal, response};
 #[derive(Debug, Clone)]
 pub(crate) struct App {
     pub(crate) engine: Arc<Engine>,
-    /// The gossip membership, or `None` if the store is not shared.
+    /// The gossip membership, or `None` unless the store is an external one.
     pub(crate) membership: Option<Arc<Membership>>,
     /// The managed cluster, or `None` if the router is used without the daemon.
     pub(crate) managed: Option<Arc<cluster::Managed>>,
@@ -128,6 +128,11 @@ impl App {
             public: None,
             stopping,
         }
+    }
+
+    /// Returns whether this host has a shared store.
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.engine.watched_revision().is_some()
     }
 
     /// Runs a privileged engine call and returns its result as JSON. The call blocks, and completes even if the client

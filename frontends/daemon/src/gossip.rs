@@ -1,4 +1,4 @@
-//! Connects the engine to the Serf gossip cluster.
+//! Connects the engine to the Serf gossip cluster of an external store. A managed cluster runs no gossip.
 //!
 //! The daemon does not leave the cluster on shutdown, because other hosts must not mistake a restart for a departure.
 //! `trunkline cluster remove` announces that a host has been removed permanently.
@@ -10,27 +10,23 @@ mod membership;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread::JoinHandle;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use engine::{Engine, Gossip, GossipKey, PEER_LOOKUP};
-use kernel::Kernel;
+use engine::{Engine, Gossip, GossipKey};
 pub(crate) use membership::Membership;
-use serf_net::{Change, Event, Member, Query, Transport};
+use serf_net::{Change, Event, Member, Transport};
 
 use crate::Error;
 use crate::config::{Bind, Config};
-use crate::vtep::{self, Address};
+use crate::vtep::Address;
+use crate::worker::{Worker, wait_for_stop};
 
 /// Delay before another attempt to start the transport.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum wait for a gossip event before checking for shutdown, a new signing key or a new local address.
 const EVENT_POLL_TIMEOUT: Duration = Duration::from_millis(250);
-
-/// Interval for checking whether this host's underlay address has changed.
-const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Name of the Serf tag that contains the daemon's version.
 const VERSION_TAG: &str = "trunkline";
@@ -56,6 +52,11 @@ fn sockets(bind: Option<Bind>, (vtep, local): Addresses) -> (SocketAddr, SocketA
 
 fn bind_setting(config: &Config) -> Option<Bind> {
     config.bind.as_ref().map(|bind| bind.value)
+}
+
+/// Returns the gossip address that other hosts use while this host has the address `own`.
+pub(crate) fn advertised(config: &Config, own: &Address) -> SocketAddr {
+    sockets(bind_setting(config), (own.advertised, own.local)).1
 }
 
 /// Returns whether gossip must wait, because the address `local` is not usable yet.
@@ -87,7 +88,6 @@ fn transport(config: &Config, own: Addresses, key: Option<GossipKey>) -> Result<
         tags: tags.map(|(key, value)| (key.to_owned(), value)).into_iter().collect(),
         secret: key.map(serf_net::Secret::new),
         keyring_file: config.keyring.clone(),
-        encrypts_with_secret: ::cluster::is_configured(&config.state_dir),
         snapshot: Some(config.state_dir.join(SNAPSHOT_FILE)),
         ..serf_net::Config::new(&config.host_name)
     };
@@ -95,12 +95,7 @@ fn transport(config: &Config, own: Addresses, key: Option<GossipKey>) -> Result<
 }
 
 /// Starts gossip and connects it to the engine. Joins the other members in the background.
-pub(crate) fn start(
-    config: &Config,
-    address: Address,
-    engine: &Arc<Engine>,
-    kernel: Arc<dyn Kernel>,
-) -> Result<GossipService, Error> {
+pub(crate) fn start(config: &Config, address: &Address, engine: &Arc<Engine>) -> Result<GossipService, Error> {
     let key = engine.gossip_key();
     let membership = Arc::new(Membership::default());
     let own = (address.advertised, address.local);
@@ -116,60 +111,34 @@ pub(crate) fn start(
 
     let bound = events.is_some().then_some(own);
     engine.attach_gossip(Box::new(GossipAdapter(Arc::clone(&membership))));
-    let mut service = GossipService { membership: Arc::clone(&membership), stop: Vec::new(), threads: Vec::new() };
 
-    let event_loop = EventLoop { engine: Arc::clone(engine), membership, events, key, bound, config: config.clone() };
-    service.thread("gossip-events", move |stopped| event_loop.run(stopped))?;
-
-    let thread_config = config.clone();
-    let thread_engine = Arc::clone(engine);
-    service.thread("underlay-address", move |stopped| {
-        watch_address(&thread_config, address, &thread_engine, &*kernel, stopped);
-    })?;
+    let event_loop = EventLoop {
+        engine: Arc::clone(engine),
+        membership: Arc::clone(&membership),
+        events,
+        key,
+        bound,
+        config: config.clone(),
+    };
+    let events = Worker::start("gossip-events", move |stopped| event_loop.run(stopped))?;
 
     let engine = Arc::clone(engine);
-    let membership = Arc::clone(&service.membership);
+    let tracked = Arc::clone(&membership);
     let has_seeds = !config.join.is_empty();
-    service.thread("gossip-hosts", move |stopped| {
-        hosts::track_hosts(&engine, &membership, has_seeds, |wait| wait_for_stop(stopped, wait));
+    let hosts = Worker::start("gossip-hosts", move |stopped| {
+        hosts::track_hosts(&engine, &tracked, has_seeds, |wait| wait_for_stop(stopped, wait));
     })?;
-    Ok(service)
+    Ok(GossipService { membership, _workers: [events, hosts] })
 }
 
-/// The gossip membership and its background threads. Dropping the `stop` senders makes the threads exit.
+/// The gossip membership and its background threads.
 pub(crate) struct GossipService {
     pub(crate) membership: Arc<Membership>,
-    stop: Vec<Sender<()>>,
-    threads: Vec<JoinHandle<()>>,
+    /// Held only to stop the threads when the service is dropped.
+    _workers: [Worker; 2],
 }
 
-impl GossipService {
-    fn thread(&mut self, name: &str, work: impl FnOnce(&Receiver<()>) + Send + 'static) -> Result<(), Error> {
-        let (stop, stopped) = channel();
-        let started = std::thread::Builder::new().name(name.into()).spawn(move || work(&stopped));
-        let thread = started.map_err(|source| Error::Server { operation: "start a thread", source })?;
-        self.threads.push(thread);
-        self.stop.push(stop);
-        Ok(())
-    }
-
-    /// Stops the background threads and waits for them to exit.
-    pub(crate) fn stop(self) {
-        drop(self.stop);
-        for thread in self.threads {
-            if thread.join().is_err() {
-                tracing::error!("gossip thread panicked");
-            }
-        }
-    }
-}
-
-/// Waits up to `wait` for a stop request, and returns whether there was one.
-fn wait_for_stop(stopped: &Receiver<()>, wait: Duration) -> bool {
-    !matches!(stopped.recv_timeout(wait), Err(RecvTimeoutError::Timeout))
-}
-
-/// Dispatches gossip events and queries to the engine, and applies key and address changes to the transport.
+/// Dispatches gossip events to the engine, and applies key and address changes to the transport.
 struct EventLoop {
     engine: Arc<Engine>,
     membership: Arc<Membership>,
@@ -228,7 +197,6 @@ impl EventLoop {
                     self.engine.handle_gossip_event(&event.name, payload);
                 }
             }
-            Event::Query(query) => self.handle_query(&query),
             Event::Member { change, member } => self.log_member_change(change, &member),
             Event::NameTaken { address } => {
                 tracing::error!(%address, "gossip: duplicate host name; hint: give each host a unique --host-name");
@@ -255,41 +223,6 @@ impl EventLoop {
             tracing::debug!(member = %name, %address, "gossip: external member {description}");
         }
     }
-
-    fn handle_query(&self, query: &Query) {
-        let request = self.membership.decode_query(query);
-        let response = match query.name.as_str() {
-            // Peer lookups need no signature, because the same information is broadcast to all members.
-            PEER_LOOKUP => self.engine.answer_peer_lookup(&request.text),
-            engine::ADDRESS_QUERY if request.is_signed => self.engine.answer_address_query(&request.text),
-            _ => None,
-        };
-
-        if let Some(response) = response {
-            self.membership.respond(query, &request, &response);
-        }
-    }
-}
-
-/// Polls this host's underlay address and reports changes to the engine. A new address must be observed twice in a row,
-/// because a DHCP renewal can briefly remove the interface's address.
-fn watch_address(config: &Config, mut current: Address, engine: &Engine, kernel: &dyn Kernel, stopped: &Receiver<()>) {
-    let mut last = None;
-    while !wait_for_stop(stopped, ADDRESS_POLL_INTERVAL) {
-        let observed = vtep::successor(config, kernel, &current).filter(|observed| *observed != current);
-        if observed == last
-            && let Some(new) = observed.clone()
-        {
-            let own = (new.advertised, new.local);
-            if own != (current.advertised, current.local) {
-                let (_, gossip) = sockets(bind_setting(config), own);
-                engine.set_address(new.advertised, new.local, Some(gossip));
-            }
-            new.remember(config);
-            current = new;
-        }
-        last = observed;
-    }
 }
 
 /// Implements the engine's [`Gossip`] trait on top of [`Membership`].
@@ -299,14 +232,6 @@ struct GossipAdapter(Arc<Membership>);
 impl Gossip for GossipAdapter {
     fn user_event(&self, name: &str, payload: &[u8]) {
         self.0.broadcast(name, payload);
-    }
-
-    fn is_alive(&self, host: &str) -> bool {
-        self.0.is_alive(host)
-    }
-
-    fn query(&self, name: &str, payload: &[u8], timeout: Duration) -> Option<Vec<u8>> {
-        self.0.query_all(name, payload, timeout)
     }
 
     fn failure(&self) -> Option<String> {

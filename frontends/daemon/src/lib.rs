@@ -9,11 +9,12 @@
 //! - `relay` is the separate process that holds Docker's plugin sockets. It and systemd follow the `heartbeat`.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
 //! - `remote` sends typed queries to other hosts, and dispatches theirs. `capture` streams packets through it.
-//! - `gossip` connects the engine to the other hosts, and `dns_feed` connects it to the DNS server.
+//! - `gossip` carries join and leave events with an external store, and `dns_feed` connects the engine to the DNS server.
 
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod address_watch;
 mod app;
 mod body;
 mod capture;
@@ -47,11 +48,13 @@ mod rootless;
 mod sandbox_logs;
 mod serve;
 mod service;
+mod shutdown;
 mod startup_error;
 mod stats;
 mod topology;
 mod viewer;
 mod vtep;
+mod worker;
 
 pub use app::router;
 pub use config::{Config, Flags, StoreConfig, StoreFlags};

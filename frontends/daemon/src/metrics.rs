@@ -133,10 +133,15 @@ impl Metrics {
     fn collect_cluster(engine: &Engine, gauges: &Gauges, scrape: &mut Scrape) {
         scrape.gauge("trunkline_pending_deletions", "Endpoint deletions not yet written to the store.", gauges.held);
         let hosts = engine.cached_hosts();
-        let by_state = [(HostState::Alive, "alive"), (HostState::Unknown, "unknown"), (HostState::Failed, "failed")]
-            .map(|(state, label)| {
-                (scrape::labels([("state", label)]), hosts.iter().filter(|host| host.status == state).count())
-            });
+        let states = [
+            (HostState::Alive, "alive"),
+            (HostState::Unknown, "unknown"),
+            (HostState::Failed, "failed"),
+            (HostState::Stopped, "stopped"),
+        ];
+        let by_state = states.map(|(state, label)| {
+            (scrape::labels([("state", label)]), hosts.iter().filter(|host| host.status == state).count())
+        });
         scrape.gauges("trunkline_hosts", "Number of hosts that share the store, by status.", by_state);
 
         let drops = [("ingress", gauges.ingress_drops), ("egress", gauges.egress_drops)];
@@ -262,7 +267,6 @@ fn collect_gossip(membership: &Membership, scrape: &mut Scrape) {
         ("trunkline_gossip_refutations_total", "Times this host refuted a report that it was down.", serf.refutations),
         ("trunkline_gossip_conflicts_total", "Gossip member name conflicts.", serf.conflicts),
         ("trunkline_gossip_events_total", "Gossip user events received.", serf.events),
-        ("trunkline_gossip_queries_total", "Gossip queries received.", serf.queries),
     ] {
         scrape.counter(name, help, count);
     }

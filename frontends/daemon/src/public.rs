@@ -53,7 +53,7 @@ fn routes_with_lock(app: App, lock: RequestLock) -> Router {
         .route(path::NETWORK, get(app::network))
         .route(path::ENDPOINTS, get(app::endpoints))
         .route(path::NAMES, get(app::names));
-    if app.membership.is_some() {
+    if app.is_clustered() {
         listings = listings.route_layer(from_fn_with_state(Arc::default(), listing_cache::serve));
     }
 

@@ -69,7 +69,7 @@ pub(crate) fn remove_host(
         Ok(records) => warnings.extend(records),
         Err(error) => warnings.push(format!("failed to check the store for remaining records: {error}")),
     }
-    if app.managed.as_ref().is_some_and(|managed| managed.config.keyring.is_some()) {
+    if app.membership.is_some() && app.managed.as_ref().is_some_and(|managed| managed.config.keyring.is_some()) {
         warnings.push(format!("{reference} can still listen to gossip; hint: replace the keys in the `keyring` file"));
     }
     Ok(Outcome { warnings })

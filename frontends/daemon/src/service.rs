@@ -28,7 +28,10 @@ use crate::metrics::{InstrumentedStore, Metrics};
 use crate::relay::launch::Launcher;
 use crate::serve::{Limits, Server};
 use crate::vtep::{self, Address};
-use crate::{Error, dns_feed, docker, doctor, gossip, logs, public, relay, remote, rootless, sandbox_logs};
+use crate::{
+    Error, address_watch, dns_feed, docker, doctor, gossip, logs, public, relay, remote, rootless, sandbox_logs,
+    shutdown,
+};
 
 /// The time that a previous daemon has to release its socket and its store.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -153,16 +156,17 @@ fn serve_all_modes(
     mut process: Process,
 ) -> Result<(), Error> {
     loop {
+        let has_gossip = config.is_shared();
         let (config, shared) = match process.managed.cluster.resume()? {
             Some(managed) => (process.managed.configure(&managed), Some(managed.store)),
             None => (config.clone(), resources.shared.clone()),
         };
-        if !config.is_shared() {
+        if !has_gossip {
             gossip::forget_members(&config);
         }
 
         let address = vtep::at_startup(&config, &*resources.kernel)?;
-        let gossip = gossip_address(&config, address.as_ref())?;
+        let gossip = if has_gossip { gossip_address(&config, address.as_ref())? } else { None };
         if let Some(address) = &address {
             address.remember(&config);
         }
@@ -257,7 +261,7 @@ struct Resources {
     local: Arc<Redb>,
     shared: Option<Arc<dyn Store>>,
     address: Option<Address>,
-    /// The gossip address advertised to other hosts.
+    /// The gossip address advertised to other hosts, or `None` unless the store is an external one.
     gossip: Option<SocketAddr>,
 }
 
@@ -341,6 +345,7 @@ fn serve(
     let metrics = Arc::new(Metrics { max_endpoints: config.metrics_endpoints, ..Metrics::default() });
     let kernel: Arc<dyn kernel::Kernel> = resources.kernel.clone();
     let address = resources.address.clone();
+    let has_gossip = resources.gossip.is_some();
     let local = Arc::clone(&resources.local);
     let engine = open_engine(settings, resources, &metrics)?;
     // The engine has read the previous copy in the runtime directory, so it can now be replaced.
@@ -365,14 +370,22 @@ fn serve(
     };
     let (docker_names, docker_watcher) = docker.unzip();
 
-    let gossip = match address {
-        Some(own) if config.is_shared() => Some(stop_on_error(&engine, gossip::start(config, own, &engine, kernel))?),
-        _ => None,
-    };
+    let mut gossip = None;
+    let mut address_watch = None;
+    if config.is_shared()
+        && let Some(own) = address
+    {
+        if has_gossip {
+            gossip = Some(stop_on_error(&engine, gossip::start(config, &own, &engine))?);
+        }
+        let started = address_watch::start(config.clone(), own, Arc::clone(&engine), kernel, has_gossip);
+        address_watch = Some(stop_on_error(&engine, started)?);
+    }
     let membership = gossip.as_ref().map(|gossip| Arc::clone(&gossip.membership));
 
     let app = App { membership, managed: Some(managed.clone()), metrics, ..App::new(engine.clone(), stopping) };
-    stop_on_error(&engine, start_cluster(managed, &app))?;
+    stop_on_error(&engine, managed.cluster.start(&engine, remote::Service(app.clone())))?;
+    engine.attach_queries(Box::new(remote::EngineQueries(Arc::clone(managed))));
     let doctor =
         stop_on_error(&engine, doctor::schedule::start(app.clone())).map_err(server_error("start a thread"))?;
     let podman = stop_on_error(&engine, start_podman(config, &engine))?;
@@ -382,10 +395,11 @@ fn serve(
     let outcome = heartbeat.while_serving(&engine, runtime.handle(), || runtime.block_on(serving));
 
     managed.cluster.stop();
-    if let Some(gossip) = gossip {
-        gossip.stop();
-    }
+    drop((address_watch, gossip));
     engine.stop();
+    if config.is_shared() && matches!(outcome, Ok(Exit::Signal)) {
+        engine.record_shutdown(shutdown::began());
+    }
 
     // These threads hold references to the engine, and the store stays open until the last reference is dropped.
     drop(docker_watcher);
@@ -403,16 +417,6 @@ fn start_snapshots(config: &Config, local: Arc<Redb>) -> Result<Snapshots, Error
     let is_included: fn(&str) -> bool = if config.is_shared() { engine::is_in_cluster_snapshot } else { |_| true };
     Snapshots::start(local, &config.local, config.run_dir.join(engine::STORE_COPY), is_included)
         .map_err(server_error("start the snapshot thread"))
-}
-
-fn start_cluster(managed: &Managed, app: &App) -> Result<(), Error> {
-    let membership = app.membership.as_ref().map(Arc::downgrade).unwrap_or_default();
-    managed.cluster.start(&app.engine, remote::Service(app.clone()), move |host: &str| {
-        if let Some(membership) = membership.upgrade() {
-            membership.force_leave(host);
-        }
-    })?;
-    Ok(())
 }
 
 fn start_podman(config: &Config, engine: &Arc<Engine>) -> Result<Option<JoinHandle<()>>, Error> {

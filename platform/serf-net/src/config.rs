@@ -20,10 +20,8 @@ pub struct Config {
     pub tags: Tags,
     /// Shared secret that authenticates the cluster's hosts. Members without it can join only as listeners.
     pub secret: Option<Secret>,
-    /// Path of the encryption keys, in the format of `serf agent -keyring-file`. Rewritten on key rotation.
+    /// Path of the encryption keys, in the format of `serf agent -keyring-file`.
     pub keyring_file: Option<PathBuf>,
-    /// Whether to encrypt with a key derived from the secret, unless there is a `keyring_file`.
-    pub encrypts_with_secret: bool,
     /// Path of the file that preserves members and Lamport clocks across restarts.
     pub snapshot: Option<PathBuf>,
 }
@@ -39,7 +37,6 @@ impl Config {
             tags: Tags::new(),
             secret: None,
             keyring_file: None,
-            encrypts_with_secret: false,
             snapshot: None,
         }
     }

@@ -1,13 +1,13 @@
 //! Connects the Serf state machine to its sockets and event channels.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, SyncSender, TrySendError};
+use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
-use serf::{QueryId, Serf, StreamAction, StreamId};
+use serf::{Serf, StreamAction, StreamId};
 use tracing::{debug, info, warn};
 
 use crate::event::Event;
@@ -31,14 +31,12 @@ pub(crate) struct Core {
     streams: Streams,
     /// Addresses whose last join attempt failed. Used to warn only once across retries.
     unreachable: BTreeSet<SocketAddr>,
-    queries: BTreeMap<QueryId, Sender<Vec<u8>>>,
     events: SyncSender<Event>,
     missed: u64,
     start: Instant,
     buffer: Vec<u8>,
     /// Time at which to resume accepting connections after an accept error.
     accept_paused_until: Option<Duration>,
-    pub(crate) keys_changed: bool,
     pub(crate) stopped: bool,
     pub(crate) send_failures: u64,
 }
@@ -50,13 +48,11 @@ impl Core {
             sockets,
             streams: Streams::default(),
             unreachable: BTreeSet::new(),
-            queries: BTreeMap::new(),
             events,
             missed: 0,
             start,
             buffer: vec![0; 1 << 16],
             accept_paused_until: None,
-            keys_changed: false,
             stopped: false,
             send_failures: 0,
         }
@@ -72,10 +68,6 @@ impl Core {
 
     pub(crate) fn is_accepting(&self) -> bool {
         self.accept_paused_until.is_none()
-    }
-
-    pub(crate) fn register_query(&mut self, query: QueryId, responses: Sender<Vec<u8>>) {
-        self.queries.insert(query, responses);
     }
 
     /// Returns the earliest timer deadline, relative to `start`.
@@ -130,11 +122,6 @@ impl Core {
                 self.emit(Event::Member { change, member });
             }
             serf::Event::User(event) => self.emit(Event::User(event)),
-            serf::Event::Query(query) => self.emit(Event::Query(query)),
-            serf::Event::Response { query, payload, .. } => self.deliver_response(query, payload),
-            serf::Event::QueryFinished { query } => {
-                self.queries.remove(&query);
-            }
             serf::Event::Joined { address, result: Ok(()) } => {
                 self.unreachable.remove(&address);
                 info!(%address, "gossip: joined");
@@ -147,19 +134,7 @@ impl Core {
                 }
             }
             serf::Event::NameTaken { address } => self.emit(Event::NameTaken { address }),
-            serf::Event::KeysChanged => self.keys_changed = true,
             _ => {}
-        }
-    }
-
-    fn deliver_response(&mut self, query: QueryId, payload: Vec<u8>) {
-        let delivered = match self.queries.get(&query) {
-            Some(sender) => sender.send(payload).is_ok(),
-            None => false,
-        };
-        if !delivered {
-            self.queries.remove(&query);
-            self.serf.cancel_query(query);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use serf::{Change, Member, Query, UserEvent};
+use serf::{Change, Member, UserEvent};
 
 /// A cluster event, received on the channel returned by [`crate::Transport::start`].
 #[derive(Debug, Clone, PartialEq)]
@@ -17,8 +17,6 @@ pub enum Event {
     },
     /// A user event from any member, including the local one.
     User(UserEvent),
-    /// A query for this member, possibly issued locally. Reply with [`crate::Transport::respond`].
-    Query(Query),
     /// Another member claims the local name.
     NameTaken {
         /// Address of the conflicting member.

@@ -1,11 +1,11 @@
-//! Persistence of the snapshot and keyring.
+//! Reads the keyring, and reads and writes the snapshot.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-use serf::{Keyring, Snapshot, base64, from_base64};
+use serf::{Keyring, Snapshot, from_base64};
 use tracing::warn;
 
 use crate::Error;
@@ -58,16 +58,6 @@ pub(crate) fn parse_keyring(text: &[u8]) -> Result<Option<Keyring>, serf::Error>
     Ok(keyring)
 }
 
-pub(crate) fn write_keyring(path: &Path, keyring: &Keyring) -> Result<(), Error> {
-    write(path, &keyring_text(keyring))
-}
-
-/// Serializes a keyring in the keyring file format.
-pub(crate) fn keyring_text(keyring: &Keyring) -> Vec<u8> {
-    let keys: Vec<String> = keyring.keys().map(base64).collect();
-    serde_json::to_vec_pretty(&keys).unwrap_or_default()
-}
-
 /// Replaces a file atomically and durably, with mode 0600.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let failed = |source| Error::File { operation: "write", path: path.to_owned(), source };
@@ -94,15 +84,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keyring_file_round_trips_and_rejects_invalid_contents() {
+    fn keyring_file_must_have_valid_keys() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("keyring");
         assert!(read_keyring(&path).unwrap().is_none());
-        let mut keyring = Keyring::new(&[1; 16]).unwrap();
-        keyring.install(&[2; 32]).unwrap();
-        write_keyring(&path, &keyring).unwrap();
-        let reloaded = read_keyring(&path).unwrap().unwrap();
-        assert!(reloaded.keys().eq(keyring.keys()));
+        write(&path, br#"["AAECAwQFBgcICQoLDA0ODw==", "Dw4NDAsKCQgHBgUEAwIBAA8ODQwLCgkIBwYFBAMCAQA="]"#).unwrap();
+        assert_eq!(format!("{:?}", read_keyring(&path).unwrap().unwrap()), "Keyring(2 keys)");
         for wrong in ["", "[]", "{}", "[\"x\"]"] {
             write(&path, wrong.as_bytes()).unwrap();
             assert!(matches!(read_keyring(&path), Err(Error::KeyringFile { .. })), "{wrong}");

@@ -1,4 +1,4 @@
-//! Exposes the keyring file codec to fuzz targets. Requires the `fuzzing` feature.
+//! Exposes the keyring file parser to fuzz targets. Requires the `fuzzing` feature.
 
 use serf::{Error, Keyring};
 
@@ -10,9 +10,4 @@ use crate::files;
 /// Fails if a key has an invalid length or there are too many keys.
 pub fn keyring(text: &[u8]) -> Result<Option<Keyring>, Error> {
     files::parse_keyring(text)
-}
-
-/// Serializes a keyring in the keyring file format.
-pub fn keyring_text(keyring: &Keyring) -> Vec<u8> {
-    files::keyring_text(keyring)
 }

@@ -13,10 +13,8 @@
 //! let (gossip, events) = Transport::start(config)?;
 //! gossip.user_event("hello", b"world", true)?;
 //! for event in events {
-//!     match event {
-//!         Event::User(event) => println!("{}: {:?}", event.name, event.payload),
-//!         Event::Query(query) if query.name == "load" => gossip.respond(&query, b"0.1")?,
-//!         _ => {}
+//!     if let Event::User(event) = event {
+//!         println!("{}: {:?}", event.name, event.payload);
 //!     }
 //! }
 //! # Ok(()) }
@@ -38,7 +36,7 @@ mod streams;
 use core::Core;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel, sync_channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -47,8 +45,8 @@ pub use error::Error;
 pub use event::Event;
 use run::Shared;
 use rustix::event::{EventfdFlags, eventfd};
-pub use serf::{Change, Filter, Member, PORT, Purpose, Query, QueryOptions, Secret, Status, Tags, UserEvent};
-use serf::{Keyring, Random, Serf};
+pub use serf::{Change, Member, PORT, Purpose, Secret, Status, Tags, UserEvent};
+use serf::{Random, Serf};
 use sockets::Sockets;
 
 /// Number of events buffered for the application before new ones are dropped.
@@ -86,12 +84,11 @@ impl Random for OsRandom {
 }
 
 /// Handle to a running cluster member. Dropping it stops the member without leaving, so peers detect a failure.
-/// Pending changes to the snapshot and keyring are saved first.
+/// Pending changes to the snapshot are saved first.
 pub struct Transport {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     advertise: SocketAddr,
-    derives_keyring: bool,
 }
 
 impl Transport {
@@ -113,7 +110,7 @@ impl Transport {
             Some(path) => files::read_keyring(path)?,
             None => None,
         };
-        let mut member = serf::Config {
+        let member = serf::Config {
             tags: config.tags.clone(),
             secret: config.secret.clone(),
             keyring,
@@ -125,15 +122,6 @@ impl Transport {
             operation: "generate random numbers",
             source: std::io::Error::other(error.to_string()),
         })?;
-        let derives_keyring = config.encrypts_with_secret && member.keyring.is_none();
-        if derives_keyring {
-            let key = match &member.secret {
-                Some(secret) => secret.encryption_key(),
-                // Until there is a secret, use a key that nobody has.
-                None => std::array::from_fn(|_| random.bits() as u8),
-            };
-            member.keyring = Some(Keyring::new(&key)?);
-        }
 
         let start = Instant::now();
         let serf = Serf::new(Duration::ZERO, member, Box::new(random), snapshot.as_ref())?;
@@ -142,7 +130,7 @@ impl Transport {
         let wake = eventfd(0, flags).map_err(Error::kernel("create an eventfd"))?;
         let shared = Arc::new(Shared::new(Core::new(serf, Arc::new(sockets), sender, start), wake));
 
-        let mut transport = Self { shared, threads: Vec::new(), advertise, derives_keyring };
+        let mut transport = Self { shared, threads: Vec::new(), advertise };
         transport.spawn(config)?;
         Ok((transport, events))
     }
@@ -150,10 +138,8 @@ impl Transport {
     fn spawn(&mut self, config: Config) -> Result<(), Error> {
         self.thread("gossip", Shared::run)?;
 
-        let snapshot = config.snapshot;
-        let keyring = config.keyring_file;
-        if snapshot.is_some() || keyring.is_some() {
-            self.thread("gossip-files", move |shared| shared.persist(snapshot, keyring))?;
+        if let Some(path) = config.snapshot {
+            self.thread("gossip-files", move |shared| shared.persist(&path))?;
         }
         if !config.join.is_empty() {
             self.thread("gossip-join", move |shared| shared.join(&config.join))?;
@@ -183,28 +169,6 @@ impl Transport {
     /// Fails if the event is too large, or this member has stopped.
     pub fn user_event(&self, name: &str, payload: &[u8], coalesce: bool) -> Result<u64, Error> {
         self.shared.with(|core, now| core.serf.user_event(now, name, payload, coalesce))
-    }
-
-    /// Sends a query to all members that match its filters and returns a channel with the payloads of their responses.
-    /// The channel closes when the query times out.
-    ///
-    /// # Errors
-    /// Fails if the query is too large, too many queries are pending, or this member has stopped.
-    pub fn query(&self, name: &str, payload: &[u8], options: &QueryOptions) -> Result<Receiver<Vec<u8>>, Error> {
-        let (sender, responses) = channel();
-        self.shared.with(|core, now| {
-            let query = core.serf.query(now, name, payload, options)?;
-            core.register_query(query, sender);
-            Ok(responses)
-        })
-    }
-
-    /// Sends a response to a query.
-    ///
-    /// # Errors
-    /// Fails if the query has expired, the response is too large, or this member has stopped.
-    pub fn respond(&self, query: &Query, payload: &[u8]) -> Result<(), Error> {
-        self.shared.with(|core, now| core.serf.respond(now, query, payload))
     }
 
     /// Returns all known members, including the local one, sorted by name.
@@ -256,18 +220,10 @@ impl Transport {
 
     /// Replaces the cluster secret. See [`Serf::set_secret`].
     ///
-    /// A derived encryption key is replaced at once, so that a removed host can neither send nor listen.
-    ///
     /// # Errors
     /// Fails if the signed tags are too large, or this member has stopped.
     pub fn set_secret(&self, secret: Secret) -> Result<(), Error> {
-        self.shared.with(|core, now| {
-            if self.derives_keyring {
-                let keyring = Keyring::new(&secret.encryption_key())?;
-                core.serf.set_keyring(keyring);
-            }
-            core.serf.set_secret(now, Some(secret))
-        })
+        self.shared.with(|core, now| core.serf.set_secret(now, Some(secret)))
     }
 
     /// Returns whether the named member is authenticated by the cluster secret.
@@ -328,18 +284,6 @@ mod tests {
             assert_eq!(resolve(text).unwrap().to_string(), address);
         }
         assert!(matches!(resolve("no such host"), Err(Error::Resolve { .. })));
-    }
-
-    #[test]
-    fn derived_encryption_key_follows_the_secret() {
-        let config = Config { bind: "127.0.0.1:0".parse().unwrap(), encrypts_with_secret: true, ..Config::new("a") };
-        let (transport, _events) = Transport::start(config).unwrap();
-        let keys = || Vec::from_iter(transport.shared.lock().serf.keyring().unwrap().keys().map(<[u8]>::to_vec));
-        assert_eq!(keys().len(), 1, "a member without a secret must not send cleartext");
-        for secret in [1, 2].map(|byte| Secret::new([byte; 32])) {
-            transport.set_secret(secret.clone()).unwrap();
-            assert_eq!(keys(), [secret.encryption_key()]);
-        }
     }
 
     #[test]

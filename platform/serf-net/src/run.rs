@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -140,39 +140,29 @@ impl Shared {
         Ok(ready)
     }
 
-    /// Saves the snapshot and keyring whenever they change, with a final check at shutdown.
-    pub(crate) fn persist(&self, snapshot: Option<PathBuf>, keyring: Option<PathBuf>) {
+    /// Saves the snapshot whenever it changes, with a final check at shutdown.
+    pub(crate) fn persist(&self, path: &Path) {
         let mut saved_revision = None;
         let mut is_failing = false;
         let mut stopped = false;
         while !stopped {
             stopped = self.wait_for_stop(CHECK_INTERVAL);
 
-            let mut core = self.lock();
-            let keys = if core.keys_changed { core.serf.keyring().cloned() } else { None };
-            core.keys_changed = false;
+            let core = self.lock();
             let revision = core.serf.snapshot_revision();
-            let is_outdated = saved_revision != Some(revision) && snapshot.is_some();
-            let state = is_outdated.then(|| core.serf.snapshot().encode());
+            if saved_revision == Some(revision) {
+                continue;
+            }
+            let bytes = core.serf.snapshot().encode();
             drop(core);
 
-            if let Some(path) = &snapshot
-                && let Some(bytes) = state
-            {
-                let written = files::write(path, &bytes);
-                match &written {
-                    Ok(()) => saved_revision = Some(revision),
-                    Err(_) if is_failing => {}
-                    Err(error) => warn!(%error, "gossip: failed to save the snapshot; will retry"),
-                }
-                is_failing = written.is_err();
+            let written = files::write(path, &bytes);
+            match &written {
+                Ok(()) => saved_revision = Some(revision),
+                Err(_) if is_failing => {}
+                Err(error) => warn!(%error, "gossip: failed to save the snapshot; will retry"),
             }
-            if let Some(path) = &keyring
-                && let Some(keys) = keys
-                && let Err(error) = files::write_keyring(path, &keys)
-            {
-                warn!(%error, "gossip: failed to save the keyring");
-            }
+            is_failing = written.is_err();
         }
     }
 

@@ -21,7 +21,7 @@ export interface Host {
   id: string;
   name: string;
   this: boolean;
-  state: "alive" | "unknown" | "failed";
+  state: "alive" | "unknown" | "failed" | "stopped";
   version: string;
   address: string | null;
   unavailable: string | null;

@@ -166,6 +166,7 @@ export function findItem(cluster: Cluster, kind: Item["kind"], slug: string): It
 
 /** Describes an object's health in a word or two. */
 export function healthLabel(item: Item): string {
+  if (item.kind === "host" && item.data.state === "stopped") return "Shut down";
   if (item.kind === "host" && isSilent(item.data)) return item.data.state === "failed" ? "Down" : "Not responding";
   return { ok: "OK", warning: "Degraded", down: "Down", unknown: "Unknown" }[item.health];
 }

@@ -62,6 +62,7 @@ impl TestHost {
             machine: None,
             credential: Some(identity.credential()),
             nat: None,
+            shutdown: None,
         };
         let records = Records::default();
         let (queries, port) = Self::listen(&identity, &records, vtep);

@@ -286,7 +286,7 @@ finding_codes! {
             "Another running host has this host's ID, because it was cloned and started during a store outage.",
             "Reboot the clone while the original is running.";
         DuplicateHostName = "duplicate_host_name",
-            "Several running hosts have the same name, so gossip cannot tell them apart.",
+            "Several running hosts have the same name, so that name is ambiguous.",
             "Give each host a unique `host_name` and restart its daemon.";
         DuplicateHostAddress = "duplicate_host_address",
             "Several running hosts advertise the same IP address, so overlay traffic cannot reach all of them.",

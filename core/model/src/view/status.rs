@@ -35,7 +35,7 @@ pub struct Status {
     pub store_epoch: Option<StoreEpoch>,
     /// This host's registration in the store.
     pub host: Option<HostView>,
-    /// Gossip members. Empty with the embedded store.
+    /// Gossip members. Empty unless the store is an external one.
     pub members: Vec<MemberView>,
     /// Number of networks.
     pub networks: usize,
@@ -143,13 +143,16 @@ pub struct Event {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum HostState {
-    /// The host's store lease is current.
+    /// The host's store lease is current. During a store outage, the host is not known to be silent.
     Alive,
-    /// The host's store lease has expired. Traffic is still forwarded to its endpoints.
+    /// The host's store lease has expired, or the host is silent during a store outage. Traffic is still forwarded to
+    /// its endpoints.
     Unknown,
-    /// The host's store lease has expired, and it responds to neither gossip nor VTEP probes. Its endpoints are removed
-    /// from the forwarding tables until it recovers.
+    /// The host's store lease has expired, and it does not respond to probes. Its endpoints are removed from the
+    /// forwarding tables until it recovers.
     Failed,
+    /// The host was shut down cleanly, and nothing on this host depends on it.
+    Stopped,
 }
 
 /// A host that shares the store.
@@ -166,7 +169,7 @@ pub struct HostView {
     pub status: HostState,
     /// VXLAN tunnel endpoint (VTEP) address.
     pub vtep: Option<IpAddr>,
-    /// IP address and port used for gossip.
+    /// IP address and port used for gossip, if the store is an external one.
     pub gossip: Option<SocketAddr>,
     /// MTU of the underlay interface, in bytes.
     pub underlay_mtu: Option<u32>,

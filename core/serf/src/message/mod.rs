@@ -1,11 +1,7 @@
 //! Serf messages, which are carried in memberlist user messages and push/pull user state.
 
 pub(crate) mod event;
-pub(crate) mod filter;
 pub(crate) mod intent;
-pub(crate) mod key;
-pub(crate) mod query;
-pub(crate) mod relay;
 pub(crate) mod state;
 
 /// Message type bytes (Serf's `messages.go`).
@@ -16,8 +12,5 @@ pub(crate) mod kind {
     pub(crate) const USER_EVENT: u8 = 3;
     pub(crate) const QUERY: u8 = 4;
     pub(crate) const QUERY_RESPONSE: u8 = 5;
-    pub(crate) const CONFLICT_RESPONSE: u8 = 6;
-    pub(crate) const KEY_REQUEST: u8 = 7;
-    pub(crate) const KEY_RESPONSE: u8 = 8;
     pub(crate) const RELAY: u8 = 9;
 }

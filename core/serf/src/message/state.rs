@@ -29,7 +29,6 @@ pub(crate) struct UserState<'a> {
     pub(crate) left: Vec<&'a str>,
     pub(crate) event_time: u64,
     pub(crate) events: Vec<EventsAt<'a>>,
-    pub(crate) query_time: u64,
 }
 
 impl<'a> UserState<'a> {
@@ -42,7 +41,6 @@ impl<'a> UserState<'a> {
             match key {
                 b"LTime" => state.time = value.u64()?,
                 b"EventLTime" => state.event_time = value.u64()?,
-                b"QueryLTime" => state.query_time = value.u64()?,
                 b"LeftMembers" => {
                     state.left.clear();
                     for _ in 0..check_count(value.array()?, MAX_NODES)? {
@@ -72,7 +70,7 @@ impl<'a> UserState<'a> {
     /// Encodes the state, including its type byte. Omits empty event slots, because Serf does not require all 512.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::message(kind::PUSH_PULL);
-        writer.map(6);
+        writer.map(5);
         writer.str("EventLTime").uint(self.event_time);
         writer.str("Events").array(self.events.len());
         for at in &self.events {
@@ -92,7 +90,6 @@ impl<'a> UserState<'a> {
             writer.str(name);
         }
 
-        writer.str("QueryLTime").uint(self.query_time);
         writer.str("StatusLTimes").map(self.status_times.len());
         for (name, time) in &self.status_times {
             writer.str(name).uint(*time);

@@ -19,7 +19,7 @@ const MAX_ROUNDS: usize = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Selection {
     All,
-    /// The events and queries that have never been sent.
+    /// The events that have never been sent.
     Fresh,
 }
 
@@ -92,8 +92,8 @@ impl Swim {
         let limit = queue::transmit_limit(self.timing.retransmit_factor, self.size());
         let take = TakeOptions { overhead: compound::PART_OVERHEAD, fresh };
 
-        // Reserve half of the space for queries and events. Otherwise a mass join would fill every datagram with
-        // membership updates for about 30 s. Eager rounds carry only queries and events.
+        // Reserve half of the space for events. Otherwise a mass join would fill every datagram with
+        // membership updates for about 30 s. Eager rounds carry only events.
         let (events, members) = self.queues.split_at_mut(Topic::Membership as usize);
         let events_only = fresh || members.iter().all(Queue::is_empty);
         let reserved = if events_only { space } else { space / 2 };
@@ -120,7 +120,7 @@ impl Swim {
         });
     }
 
-    /// Sends new events and queries ahead of the regular gossip round, in up to [`MAX_ROUNDS`] rounds.
+    /// Sends new events ahead of the regular gossip round, in up to [`MAX_ROUNDS`] rounds.
     pub(super) fn eager_gossip(&mut self, now: Duration) {
         self.eager_scheduled = false;
         self.last_eager = Some(now);
@@ -140,7 +140,7 @@ impl Swim {
         self.queues[..Topic::Membership as usize].iter().any(Queue::has_fresh)
     }
 
-    /// Queues a locally originated query or event, whose first round uses the larger `event_nodes` fan-out.
+    /// Queues a locally originated event, whose first round uses the larger `event_nodes` fan-out.
     pub(crate) fn broadcast_local(&mut self, topic: Topic, message: Vec<u8>) {
         self.has_local_events = true;
         self.broadcast(topic, message);

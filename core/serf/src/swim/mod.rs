@@ -65,7 +65,7 @@ enum Timer {
     /// Timeout of a ping sent on behalf of another node.
     Forward(u32),
     Gossip,
-    /// Sends new events and queries ahead of the regular gossip round.
+    /// Sends new events ahead of the regular gossip round.
     EagerGossip,
     Suspicion(Arc<str>),
 }
@@ -73,7 +73,6 @@ enum Timer {
 /// Selects a broadcast queue. Queues fill a datagram in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Topic {
-    Query,
     Event,
     Membership,
     Intent,
@@ -93,7 +92,7 @@ pub(crate) struct Swim {
     max_members: usize,
     incarnation: u32,
     awareness: Awareness,
-    queues: [Queue; 4],
+    queues: [Queue; 3],
     sequence: u32,
     ack_handlers: BTreeMap<u32, AckHandler>,
     probe: Option<Probe>,
@@ -102,7 +101,7 @@ pub(crate) struct Swim {
     gossip_scheduled: bool,
     last_gossip: Option<Duration>,
     eager_scheduled: bool,
-    /// Whether a locally originated event or query is waiting for its first transmission.
+    /// Whether a locally originated event is waiting for its first transmission.
     has_local_events: bool,
     last_eager: Option<Duration>,
     out: VecDeque<Transmit>,

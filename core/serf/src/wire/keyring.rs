@@ -6,6 +6,8 @@ use aes_gcm::aead::consts::U12;
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use aes_gcm::aes::Aes192;
 use aes_gcm::{Aes128Gcm, Aes256Gcm, AesGcm, Nonce, Tag};
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+use base64::{Engine, alphabet};
 
 use crate::error::{Error, Result};
 
@@ -21,6 +23,14 @@ pub(crate) const OVERHEAD: usize = 1 + NONCE + TAG;
 
 /// Maximum number of installed keys. Bounds the cost of decryption, which tries each key.
 const MAX_KEYS: usize = 32;
+
+/// Padded base64 that accepts nonzero trailing bits, like Go's `base64.StdEncoding`.
+const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+
+/// Decodes a key from padded base64 (RFC 4648 section 4). Returns `None` if `text` is invalid.
+pub fn from_base64(text: &str) -> Option<Vec<u8>> {
+    BASE64.decode(text).ok()
+}
 
 #[derive(Clone)]
 enum Cipher {
@@ -104,36 +114,6 @@ impl Keyring {
 
         self.keys.push(Key::new(key)?);
         Ok(())
-    }
-
-    /// Makes `key` the primary key.
-    ///
-    /// # Errors
-    /// Returns [`Error::UnknownKey`] if the key is not installed.
-    pub(crate) fn use_key(&mut self, key: &[u8]) -> Result<()> {
-        let at = self.position(key).ok_or(Error::UnknownKey)?;
-        self.keys[..=at].rotate_right(1);
-        Ok(())
-    }
-
-    /// Removes a key. Does nothing if it is not installed.
-    ///
-    /// # Errors
-    /// Returns [`Error::PrimaryKey`] if `key` is the primary key.
-    pub fn remove(&mut self, key: &[u8]) -> Result<()> {
-        match self.position(key) {
-            Some(0) => Err(Error::PrimaryKey),
-            Some(at) => {
-                self.keys.remove(at);
-                Ok(())
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Returns the installed keys, primary key first.
-    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.keys.iter().map(|key| &key.bytes[..])
     }
 
     fn position(&self, key: &[u8]) -> Option<usize> {
@@ -230,24 +210,18 @@ mod tests {
     }
 
     #[test]
-    fn old_key_decrypts_until_removed() {
+    fn any_installed_key_decrypts() {
         let old = [1; 16];
-        let new = [2; 32];
-        let mut keyring = Keyring::new(&old).unwrap();
-        let sealed = keyring.seal([9; 12], b"label", b"plain").unwrap();
+        let sealed = Keyring::new(&old).unwrap().seal([9; 12], b"label", b"plain").unwrap();
         assert_eq!(sealed.len(), 5 + OVERHEAD);
-        keyring.install(&new).unwrap();
-        keyring.install(&new).unwrap();
-        assert_eq!(keyring.remove(&old), Err(Error::PrimaryKey));
-        keyring.use_key(&new).unwrap();
-        assert_eq!(keyring.keys().collect::<Vec<_>>(), [&new[..], &old[..]]);
+        let mut keyring = Keyring::new(&[2; 32]).unwrap();
+        assert_eq!(keyring.open(b"label", &sealed), Err(Error::Undecryptable));
+        keyring.install(&old).unwrap();
+        keyring.install(&old).unwrap();
         assert_eq!(keyring.open(b"label", &sealed), Ok(b"plain".to_vec()));
         assert_eq!(keyring.open(b"other", &sealed), Err(Error::Undecryptable));
-        keyring.remove(&old).unwrap();
-        assert_eq!(keyring.open(b"label", &sealed), Err(Error::Undecryptable));
-        assert_eq!(keyring.use_key(&old), Err(Error::UnknownKey));
         assert_eq!(keyring.install(&[0; 17]), Err(Error::KeyLength { length: 17 }));
-        assert_eq!(format!("{keyring:?}"), "Keyring(1 keys)");
+        assert_eq!(format!("{keyring:?}"), "Keyring(2 keys)");
         for length in [16, 24, 32] {
             let keyring = Keyring::new(&vec![7; length]).unwrap();
             let mut sealed = keyring.seal([0; 12], b"", b"x").unwrap();

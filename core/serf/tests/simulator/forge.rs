@@ -81,20 +81,6 @@ pub(crate) fn user_event(name: &str, time: u64) -> Vec<u8> {
     message(&[8, 3], &fields)
 }
 
-pub(crate) fn query(name: &str, time: u64, id: u32) -> Vec<u8> {
-    let fields = [
-        ("LTime", Value::Int(time)),
-        ("ID", Value::Int(id.into())),
-        ("Addr", Value::Bytes(&[10, 9, 9, 9])),
-        ("Port", Value::Int(7946)),
-        ("SourceNode", Value::Text("nobody")),
-        ("Timeout", Value::Int(1_000_000_000)),
-        ("Name", Value::Text(name)),
-        ("Payload", Value::Bytes(b"")),
-    ];
-    message(&[8, 4], &fields)
-}
-
 /// Builds a push/pull message with no nodes and all three Lamport clocks set to `time`.
 pub(crate) fn push_pull(time: u64) -> Vec<u8> {
     let clocks = [("LTime", Value::Int(time)), ("EventLTime", Value::Int(time)), ("QueryLTime", Value::Int(time))];

@@ -106,7 +106,7 @@ impl Cluster<'_> {
         const GOSSIP: &[&str] = &["trunkline_gossip_bytes_total", "trunkline_gossip_stream_bytes_total"];
         let started = Instant::now();
         let bytes = self.lab.store_bytes()?;
-        let gossip = self.average(GOSSIP)?;
+        let gossip = if self.has_gossip() { Some(self.average(GOSSIP)?) } else { None };
         let cpu = self.average_cpu_ms();
         let etcd_cpu = self.etcd_cpu_ms();
         let members_cpu = total_cpu_ms(self.members());
@@ -117,7 +117,9 @@ impl Cluster<'_> {
         add("etcd_cpu_ms_per_s", (self.etcd_cpu_ms() - etcd_cpu) / seconds);
         self.add_member_costs((total_cpu_ms(self.members()) - members_cpu) / seconds, add)?;
         let seconds = started.elapsed().as_secs_f64();
-        add("gossip_bytes_per_s", (self.average(GOSSIP)? - gossip) / seconds);
+        if let Some(before) = gossip {
+            add("gossip_bytes_per_s", (self.average(GOSSIP)? - before) / seconds);
+        }
         let read = self.lab.store_bytes()?.into_iter().zip(bytes).map(|(after, before)| after - before);
         add(
             "store_read_bytes_per_s",
@@ -160,8 +162,15 @@ impl Cluster<'_> {
     fn wait_until_converged(&self) -> Result<(), Error> {
         let hosts = self.daemons.len() as f64;
         self.await_all("trunkline_hosts{state=\"alive\"}", hosts)?;
+        if !self.has_gossip() {
+            return Ok(());
+        }
         self.await_all("trunkline_gossip_members{state=\"alive\"}", hosts)?;
         self.await_all("trunkline_gossip_queued", 0.0)
+    }
+
+    fn has_gossip(&self) -> bool {
+        self.daemons.first().is_some_and(|daemon| scrape(daemon, &["trunkline_gossip_queued"]).is_ok())
     }
 
     fn await_all(&self, metric: &str, value: f64) -> Result<(), Error> {

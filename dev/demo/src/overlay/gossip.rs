@@ -128,11 +128,6 @@ pub(super) fn join_and_leave(player: &mut Player<'_>, hosts: &Hosts) -> Result<(
     let received = agent.wait_for(&["New event: user", "jl 192.168.56.12", &net])
         && agent.wait_for(&["join 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);
     player.expect("the agent receives a join event in Docker's format", received);
-    let query = player.run_on(&hosts.demo, &format!("serf query peerlookup '{net} 192.168.0.10'"))?;
-    player.expect(
-        "a peer lookup returns the container's MAC address, netmask and VTEP",
-        query.stdout.contains("02:42:c0:a8:00:0a 255.255.255.0 192.168.56.12"),
-    );
     player.expect_output("trunkline rm -f temp", "the container is removed", &[])?;
     let received = agent.wait_for(&["New event: user", "jl 192.168.56.12", &net])
         && agent.wait_for(&["leave 192.168.0.10 255.255.255.0 02:42:c0:a8:00:0a"]);

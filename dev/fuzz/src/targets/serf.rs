@@ -227,14 +227,12 @@ pub(super) fn tags(input: &[u8]) {
     }
 }
 
-/// Checks that a valid keyring file round-trips and that a member can start with it.
+/// Checks that a member can start with any valid keyring file.
 pub(super) fn keyring(input: &[u8]) {
     match ::serf_net::fuzzing::keyring(input) {
         Err(error) => check_message(error),
         Ok(None) => {}
         Ok(Some(keyring)) => {
-            let again = ::serf_net::fuzzing::keyring(&::serf_net::fuzzing::keyring_text(&keyring));
-            assert!(again.is_ok_and(|again| again.is_some_and(|again| again.keys().eq(keyring.keys()))));
             assert!(member(Some(keyring), None).is_some());
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use store::gateway::{Client, Gateway, Rules, Visibility};
+use store::gateway::{Client, Gateway, Rules};
 use store::{Address, Commit, Endpoint, Error, Options, Store, Txn, conformance};
 use testkit::{EtcdServer, StoreServer, until};
 
@@ -37,12 +37,8 @@ impl Rules for Member {
         record.is_none()
     }
 
-    fn visibility(&self, key: &str) -> Visibility {
-        match key {
-            "hidden" => Visibility::Hidden,
-            "secret" => Visibility::WhileEnrolled,
-            _ => Visibility::Visible,
-        }
+    fn is_visible(&self, key: &str) -> bool {
+        key != "hidden"
     }
 
     fn commit(&self, txn: Txn, _listing: &Mutex<()>) -> Result<Commit, Error> {
@@ -180,21 +176,16 @@ fn client_cannot_use_the_leases_or_fences_of_others() {
 }
 
 #[test]
-fn client_gets_no_hidden_key_and_no_secret_from_after_its_removal() {
+fn client_gets_no_hidden_key() {
     let etcd = EtcdServer::start().unwrap();
     let member = Member::start(&etcd, &options(), 0);
     let store = member.connect(&options());
     let mut watch = store.watch("", None).unwrap();
 
-    member.store.commit(Txn::new().put("hidden", "").put("secret", "old")).unwrap();
+    member.store.commit(Txn::new().put("hidden", "").put("visible", "")).unwrap();
     assert_eq!(watch.recv().unwrap().events.len(), 1);
     assert_eq!(store.list("").unwrap().0.len(), 1);
     assert_eq!(store.get("hidden"), Ok(None));
-
-    // Only the store knows of this removal.
-    member.store.commit(Txn::new().put("revoked", "").put("secret", "new")).unwrap();
-    until!(watch.disconnected_since().is_some());
-    assert_eq!(watch.try_recv(), Ok(None));
 }
 
 #[test]

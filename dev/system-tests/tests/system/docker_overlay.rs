@@ -3,6 +3,7 @@
 mod by_name;
 mod mss;
 mod neighbors;
+mod outage;
 mod restored_host;
 
 use std::net::UdpSocket;

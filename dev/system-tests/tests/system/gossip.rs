@@ -8,7 +8,7 @@ use std::process::{Child, Stdio};
 use tempfile::TempDir;
 use testkit::{Host, Port, StoreServer, TestDaemon, until};
 
-use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
+use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss, gossips_with};
 use crate::fixtures::forge;
 
 /// An untrusted `serf agent` on the underlay that has joined the gossip cluster.
@@ -128,14 +128,16 @@ fn forged_datagrams_do_not_disrupt_gossip() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
     let mut cluster = Cluster::start(&underlay, &etcd);
-    until!(cluster.cli(0, "check --peers").success());
+    let is_joined = |cluster: &Cluster<'_>| {
+        gossips_with(&cluster.daemons[0], "192.168.56.12") && gossips_with(&cluster.daemons[1], "192.168.56.11")
+    };
+    until!(is_joined(&cluster));
     let attacker = Attacker::join(&underlay);
     let socket = attacker.host.enter(|| UdpSocket::bind("192.168.56.66:0")).unwrap().unwrap();
     for time in [u64::MAX, i64::MAX as u64 - 1, i64::MAX as u64 - 2, 1 << 40, 1 << 32] {
         for (host, name) in [("192.168.56.11:7946", "h1"), ("192.168.56.12:7946", "h0")] {
             for message in [
                 forge::user_event("forged", time),
-                forge::query("trunkline-check", time, 1),
                 forge::intent(0, name, time),
                 forge::intent(1, name, time),
                 forge::suspect_or_dead(forge::DEAD, name, name, time as u32),
@@ -145,11 +147,11 @@ fn forged_datagrams_do_not_disrupt_gossip() {
             }
         }
     }
-    until!(cluster.cli(0, "check --peers").success() && cluster.cli(1, "check --peers").success());
+    until!(is_joined(&cluster));
     for daemon in &mut cluster.daemons {
         daemon.restart().unwrap();
     }
-    until!(cluster.cli(0, "check --peers").success() && cluster.cli(1, "check --peers").success());
+    until!(is_joined(&cluster));
 }
 
 /// Two clusters share a network and a store, and each has a host named h0. One host then switches clusters.
@@ -167,18 +169,15 @@ fn store_prefix_isolates_gossip_clusters() {
     let files = [settings("0", "h0", "a"), settings("1", "h1", "a"), settings("2", "h0", "b")];
     let start = |n: usize| TestDaemon::start_with(&underlay.hosts[n], &["--config", &files[n]]).unwrap();
     let mut daemons = [start(0), start(1), start(2)];
-    let gossip = |daemon: &TestDaemon<'_>, address: &str| {
-        daemon.ok(["status"]).unwrap().lines().any(|line| line.contains(address) && line.contains("alive"))
-    };
     let is_healthy = |daemon: &TestDaemon<'_>| daemon.cli(["check", "--peers"]).unwrap().success();
-    until!(gossip(&daemons[0], "192.168.56.12:7946") && is_healthy(&daemons[0]));
+    until!(gossips_with(&daemons[0], "192.168.56.12") && is_healthy(&daemons[0]));
     settings("1", "h1", "b");
     daemons[1].restart().unwrap();
-    until!(gossip(&daemons[1], "192.168.56.13:7946") && gossip(&daemons[2], "192.168.56.12:7946"));
+    until!(gossips_with(&daemons[1], "192.168.56.13") && gossips_with(&daemons[2], "192.168.56.12"));
     until!(is_healthy(&daemons[1]) && is_healthy(&daemons[2]));
-    until!(!gossip(&daemons[0], "192.168.56.12:7946"));
-    assert!(!gossip(&daemons[1], "192.168.56.11:7946"));
-    assert!(!gossip(&daemons[2], "192.168.56.11:7946"));
+    until!(!gossips_with(&daemons[0], "192.168.56.12"));
+    assert!(!gossips_with(&daemons[1], "192.168.56.11"));
+    assert!(!gossips_with(&daemons[2], "192.168.56.11"));
 }
 
 /// h2 and h3 cannot reach the store, but keep gossiping with the old key. Only h3 is removed.
@@ -187,15 +186,12 @@ fn host_removal_rotates_key_without_losing_other_hosts() {
     let underlay = Underlay::new(4);
     let etcd = underlay.etcd(1);
     let cluster = Cluster::with_net(&underlay, &etcd);
-    let sees = |observer: usize, host: usize| {
-        let status = cluster.ok(observer, "status");
-        let address = format!("192.168.56.{}:7946", 11 + host);
-        status.lines().any(|line| line.contains(&address) && (line.contains("alive") || line.contains("leaving")))
-    };
+    let sees =
+        |observer: usize, host: usize| gossips_with(&cluster.daemons[observer], &format!("192.168.56.{}", 11 + host));
     until!((0..4).all(|observer| (0..4).all(|host| sees(observer, host))));
     let nft = |host: usize, script: &str| drop(underlay.hosts[host].run("nft", [script]).unwrap());
     for host in [2, 3] {
-        nft(host, "table ip cut { chain out { type filter hook output priority 0; tcp dport 2379 drop; }; }");
+        nft(host, "table ip cut { chain out { type filter hook output priority 0; tcp dport { 2379, 7947 } drop; }; }");
     }
     until!(cluster.host_status(0, 3) == "unknown" && cluster.ok(2, "status").contains("unreachable since "));
     cluster.ok(0, "host rm --force h3");

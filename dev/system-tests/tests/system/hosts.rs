@@ -8,7 +8,7 @@ use std::process::{Child, Stdio};
 use testkit::{ConsulOptions, ConsulServer, Host, Ping, StoreServer, TestDaemon, until};
 
 use crate::fixtures::advice;
-use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss};
+use crate::fixtures::cluster::{Cluster, Underlay, assert_no_packet_loss, gossips_with};
 use crate::fixtures::host::unwrapped;
 
 fn lines(text: &str) -> Vec<Vec<&str>> {
@@ -23,7 +23,7 @@ fn rows_with(text: &str, args: &[&str]) -> usize {
 fn listings_show_cluster_state() {
     let underlay = Underlay::new(2);
     let etcd = underlay.etcd(1);
-    let cluster = Cluster::with_net(&underlay, &etcd);
+    let mut cluster = Cluster::with_net(&underlay, &etcd);
     cluster.ok(1, "exec c1 ping -c 1 10.9.0.10");
 
     let hosts = cluster.ok(0, "host ls");
@@ -46,13 +46,22 @@ fn listings_show_cluster_state() {
     {
         assert!(status.contains(part), "{part} in:\n{status}");
     }
-    until!(cluster.ok(0, "status").contains("h1  192.168.56.12:7946 alive"));
+    assert!(status.contains("✓ h1  192.168.56.12\n"), "{status}");
 
     // Active hosts cannot be removed, and unknown names are rejected.
     cluster.assert_fails(0, "host rm h0", &["[host_active]", "h0", "local host"]);
     cluster.assert_fails(0, "host rm h1", &["[host_active]", "h1", "alive"]);
     cluster.assert_fails(0, "host rm nobody", &["[host_not_found]", "nobody", "host ls"]);
     cluster.assert_fails(0, "peers nothing", &["[network_not_found]", "nothing"]);
+
+    // A host without containers can be switched off without alarming anyone.
+    cluster.ok(1, "rm -f c1");
+    cluster.daemons[1].stop().unwrap();
+    until!(cluster.host_status(0, 1) == "stopped");
+    cluster.ok(0, "check");
+    let status = cluster.ok(0, "status");
+    assert!(status.contains("· h1  192.168.56.12  shut down"), "{status}");
+    assert!(!status.contains("partial"), "{status}");
 }
 
 #[test]
@@ -136,7 +145,7 @@ fn overlay_recovers_after_host_address_change() {
     until!(cluster.cli(0, "exec c0 ping -c 1 -W 1 10.9.0.11").success());
     until!(cluster.cli(1, "exec c1 ping -c 1 -W 1 10.9.0.10").success());
     assert!(cluster.ok(0, "host ls").contains("192.168.56.22"));
-    until!(cluster.ok(0, "status").contains("192.168.56.22:7946 alive"));
+    until!(gossips_with(&cluster.daemons[0], "192.168.56.22"));
 }
 
 #[test]
@@ -320,9 +329,6 @@ fn serf_agent_joins_with_shared_keyring() {
     let expected = format!("user jl 192.168.56.12 {network} ");
     let written = || fs::read_to_string(&event_log).unwrap_or_default();
     until!(written().contains(&expected) && written().contains("join 10.9.0.9 255.255.255.0 02:42:0a:09:00:09"));
-    let query = ["query", "-no-ack", "-timeout=1s", "peerlookup", &format!("{network} 10.9.0.9")];
-    let response = underlay.hosts[0].run("serf", query).unwrap().stdout;
-    assert!(response.contains("02:42:0a:09:00:09 255.255.255.0 192.168.56.12"), "{response}");
     ok(1, "rm -f c");
     until!(written().contains("leave 10.9.0.9 255.255.255.0 02:42:0a:09:00:09"));
     assert!(written().contains("member-join "), "{}", written());

@@ -132,7 +132,7 @@ fn edited_saved_ruleset_and_catch_all_element_are_repaired() {
         let intact = contents(nft, table);
         let saved = nft(&format!("list table {table}"));
         // The saved table includes its fingerprint, and the edit changes only a literal set.
-        let edited = saved.replace("7946", "7945");
+        let edited = saved.replace("4789", "4788");
         assert_ne!(edited, saved);
         host.run("nft", [format!("delete table {table}\n{edited}")]).unwrap();
         until!(contents(nft, table) == intact);

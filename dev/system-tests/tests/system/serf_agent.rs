@@ -1,9 +1,7 @@
 //! Interoperability tests between Trunkline's Serf implementation and Debian's `serf agent`.
 
-use std::time::Duration;
-
-use serf_net::{Change, Event, Filter, QueryOptions, Status, Tags};
-use testkit::wait_for;
+use serf_net::{Change, Event, Status, Tags};
+use testkit::{until, wait_for};
 
 use crate::fixtures::agent::{Agent, Net, TestMember};
 
@@ -48,43 +46,6 @@ fn user_events_work_in_both_directions() {
         _ => None,
     });
     assert_eq!((event.payload, event.coalesce), (b"version 7".to_vec(), false));
-}
-
-#[test]
-fn queries_work_in_both_directions() {
-    let net = Net::new(2);
-    let agent = Agent::start(&net.hosts[1], "agent", "10.9.0.2", 7373, &["-tag=role=echo"]);
-    let node =
-        TestMember::start(&net.hosts[0], "ours", "10.9.0.1:7946", |config| config.join = vec!["10.9.0.2".into()]);
-    node.wait_for_status(&[("ours", Status::Alive), ("agent", Status::Alive)]);
-    agent.wait_for_status("ours", "alive", "");
-
-    let answer = std::thread::scope(|scope| {
-        let client = scope.spawn(|| agent.cli(&["query", "-timeout=5s", "peerlookup", "net1 10.0.0.100"]));
-        let query = node.next("the agent's query", |event| match event {
-            Event::Query(query) if query.name == "peerlookup" => Some(query),
-            _ => None,
-        });
-        assert_eq!((query.payload.as_slice(), query.source.as_str()), (&b"net1 10.0.0.100"[..], "agent"));
-        node.gossip.respond(&query, b"02:42:0a:00:00:64 255.255.255.0 10.9.0.1").unwrap();
-        client.join().unwrap()
-    });
-    assert!(answer.contains("Ack from 'ours'"), "{answer}");
-    assert!(answer.contains("Response from 'ours': 02:42:0a:00:00:64 255.255.255.0 10.9.0.1"), "{answer}");
-
-    let only = |expression: &str| QueryOptions {
-        filters: vec![Filter::Tag { name: "role".into(), expression: expression.into() }],
-        timeout: Some(Duration::from_secs(2)),
-        ..QueryOptions::default()
-    };
-    let answers: Vec<Vec<u8>> = node.gossip.query("echo", b"hello", &only("^ec")).unwrap().iter().collect();
-    assert_eq!(answers, [b"you said hello"]);
-    assert_eq!(node.gossip.query("echo", b"hello", &only("^other")).unwrap().iter().count(), 0);
-    // Trunkline honors the node filter in the agent's query.
-    let answer = agent.cli(&["query", "-timeout=1s", "-node=agent", "peerlookup", "x"]);
-    assert!(!answer.contains("ours"), "{answer}");
-    let answer = agent.cli(&["reachability"]);
-    assert!(answer.contains("Successfully contacted all live nodes"), "{answer}");
 }
 
 #[test]
@@ -139,48 +100,10 @@ fn member_rejoins_from_snapshot() {
 }
 
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODw==";
-const NEXT_KEY: &str = "Dw4NDAsKCQgHBgUEAwIBAA8ODQwLCgkIBwYFBAMCAQA=";
 
-/// Both implementations use the same keyring file format.
 #[test]
-fn agent_rotates_keys() {
+fn only_an_agent_with_the_key_joins() {
     let net = Net::new(3);
-    let directory = tempfile::tempdir().unwrap();
-    let node_file = directory.path().join("ours");
-    let agent_file = directory.path().join("agent");
-    for file in [&node_file, &agent_file] {
-        std::fs::write(file, format!("[\"{KEY}\"]")).unwrap();
-    }
-    let node = TestMember::start(&net.hosts[0], "ours", "10.9.0.1:7946", |config| {
-        config.keyring_file = Some(node_file.clone())
-    });
-    let keyring = format!("-keyring-file={}", agent_file.display());
-    let agent = Agent::start(&net.hosts[1], "agent", "10.9.0.2", 7373, &["-join=10.9.0.1", &keyring]);
-    agent.wait_for_status("ours", "alive", "");
-    // An agent without the key cannot join.
-    let keyless = Agent::start(&net.hosts[2], "keyless", "10.9.0.3", 7373, &[]);
-    keyless.cli(&["event", "ignored"]);
-    node.gossip.join(&["10.9.0.3".to_owned()]).unwrap();
-
-    agent.cli(&["keys", "-install", NEXT_KEY]);
-    agent.cli(&["keys", "-use", NEXT_KEY]);
-    agent.cli(&["keys", "-remove", KEY]);
-    let listed = agent.cli(&["keys", "-list"]);
-    assert!(listed.contains(&format!("{NEXT_KEY}  [2/2]")), "{listed}");
-    assert!(!listed.contains(KEY), "{listed}");
-    wait_for("the file has the new key", || {
-        let text = std::fs::read_to_string(&node_file).unwrap();
-        (text.contains(NEXT_KEY) && !text.contains(KEY)).then_some(())
-    });
-    node.gossip.user_event("secret", b"kept", false).unwrap();
-    agent.wait_for_event("user secret kept");
-    node.wait_for_status(&[("ours", Status::Alive), ("agent", Status::Alive)]);
-    assert!(!keyless.cli(&["members"]).contains("ours"));
-}
-
-#[test]
-fn agent_joins_with_encrypt_flag() {
-    let net = Net::new(2);
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("ours");
     std::fs::write(&file, format!("[\"{KEY}\"]")).unwrap();
@@ -191,6 +114,11 @@ fn agent_joins_with_encrypt_flag() {
     agent.wait_for_status("ours", "alive", "");
     agent.cli(&["event", "hello"]);
     node.next("the event", |event| matches!(event, Event::User(event) if event.name == "hello").then_some(()));
+
+    let keyless = Agent::start(&net.hosts[2], "keyless", "10.9.0.3", 7373, &[]);
+    node.gossip.join(&["10.9.0.3".to_owned()]).unwrap();
+    until!(node.gossip.stats().serf.stream_failures > 0);
+    assert!(!keyless.cli(&["members"]).contains("ours"));
 }
 
 #[test]
@@ -206,8 +134,6 @@ fn local_and_remote_agents_join_over_ipv6() {
     node.gossip.user_event("hello", b"six", false).unwrap();
     local.wait_for_event("user hello six");
     other.wait_for_event("user hello six");
-    let answer = other.cli(&["reachability"]);
-    assert!(answer.contains("Successfully contacted all live nodes"), "{answer}");
 }
 
 /// Runs three Trunkline members and three agents in one cluster.

@@ -19,8 +19,6 @@ use crate::registry::index::Key;
 
 /// Default ports of etcd (client, peer) and Consul (RPC, gossip, HTTP, gRPC), which endpoints must not reach.
 const STORE_PORTS: [u16; 9] = [2379, 2380, 8300, 8301, 8302, 8500, 8501, 8502, 8503];
-/// Default gossip port of Serf and memberlist.
-const GOSSIP_PORT: u16 = 7946;
 /// The lowest port that is not reserved for a well-known service.
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
@@ -51,10 +49,10 @@ fn store_sockets(server: SocketAddr) -> impl Iterator<Item = SocketAddr> {
     STORE_PORTS.into_iter().chain([server.port()]).map(move |port| SocketAddr::new(server.ip(), port))
 }
 
-/// Returns the gossip port and the VXLAN or WireGuard port of every overlay, so that containers cannot inject frames
+/// Returns any gossip port and the VXLAN or WireGuard port of every overlay, so that containers cannot inject frames
 /// into other hosts or take over a tunnel's flows. All hosts are assumed to use the same ports.
 pub(crate) fn closed_ports(cx: &Context, registry: &Registry) -> BTreeSet<u16> {
-    let mut ports = BTreeSet::from([VXLAN_PORT, GOSSIP_PORT]);
+    let mut ports = BTreeSet::from([VXLAN_PORT]);
     ports.extend(&cx.config.closed_ports);
     if let Some(gossip) = cx.this_host.address().gossip {
         ports.insert(gossip.port());

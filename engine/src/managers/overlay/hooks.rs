@@ -9,7 +9,7 @@ use model::{Endpoint, FindingCode, Network, Subject};
 use crate::Error;
 use crate::context::Context;
 use crate::host::namespaces;
-use crate::managers::overlay::{OverlayManager, gossip, limits};
+use crate::managers::overlay::{OverlayManager, limits};
 use crate::managers::{Manager, Repair};
 use crate::messages::findings;
 use crate::registry::change::Change;
@@ -17,7 +17,7 @@ use crate::registry::index::Key;
 
 impl Manager for OverlayManager {
     fn stop(&self) {
-        self.peer_queries.close();
+        self.lookups.request(|requests| requests.is_closed = true);
     }
 
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
@@ -28,7 +28,7 @@ impl Manager for OverlayManager {
     }
 
     fn on_attached(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
-        gossip::broadcast_endpoint(cx, network, endpoint, "join");
+        self.announce_endpoint(cx, network, endpoint, "join");
     }
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {

@@ -58,7 +58,7 @@ impl OverlayManager {
     fn host_peer(&self, registry: &Registry, network: &NetworkId, host: &HostId) -> Option<Peer> {
         let record = registry.overlay_hosts.get(network, host)?;
         let network = registry.networks.get(network).filter(|network| network.settings.driver.has_stored_peers())?;
-        let state = registry.hosts.get(host).filter(|state| !state.failed)?;
+        let state = registry.hosts.get(host).filter(|state| !state.has_failed())?;
 
         let peer = Peer {
             addresses: record.addresses.clone(),

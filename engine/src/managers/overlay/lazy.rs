@@ -1,77 +1,39 @@
 //! Installs the entries of lazy overlays when the kernel reports a miss, and expires idle ones.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-
 use kernel::MissTarget;
 use model::{NamespaceId, Network, NetworkId};
 use plan::{PeerEntry, PeerOp};
 
 use crate::context::Context;
 use crate::managers::overlay::tables::PeerTables;
-use crate::managers::overlay::{OverlayManager, OverlayNamespace, gossip, peers, tables};
+use crate::managers::overlay::{OverlayManager, OverlayNamespace, peers, tables};
 
 impl OverlayManager {
-    /// Removes the entries of lazy overlays that were learned from gossip during an outage and are not in the store.
-    pub(crate) fn prune_gossip_only_peers(&self, cx: &Context) {
-        let mut tables = self.tables.lock();
-        for id in tables.lazy.networks() {
-            let known = all_entries(&tables, &id);
-            let ops = tables.lazy.retain(&id, |entry, _| known.contains(entry));
-            if ops.is_empty() {
-                continue;
-            }
-
-            let Some(overlay_ns) = self.namespace(&id) else { continue };
-            if let Err(error) = cx.kernel.program(&overlay_ns.namespace, &ops) {
-                tracing::warn!(network = id.short(), %error, "failed to remove peer entries learned from gossip");
-            }
-        }
-    }
-
-    /// Handles a kernel neighbor or FDB miss by installing the peer's entries or queuing a gossip lookup.
+    /// Handles a kernel neighbor or FDB miss by installing the peer's entries or, during a store
+    /// outage, by having the other hosts asked. The kernel repeats the miss until it is resolved.
     pub(super) fn resolve_miss(&self, cx: &Context, namespace: &NamespaceId, target: &MissTarget) {
         let Some((network, overlay_ns)) = self.network_of_namespace(cx, namespace) else { return };
         let mut tables = self.tables.lock();
-        if !peers::is_lazy(&network) || tables.lazy.recently_unresolved(&network.id, target) {
+        if !peers::is_lazy(&network) {
+            return;
+        }
+        let found = known_entries(&tables, &network, target);
+        if found.is_empty() && tables.lazy.recently_unresolved(&network.id, target) {
             return;
         }
 
         self.counters.lock().misses += 1;
-        let found = known_entries(&tables, &network, target);
         if !found.is_empty() {
             program_resolved(cx, &mut tables, &network, &overlay_ns, &found);
-        } else if let MissTarget::Address(address) = target
-            && gossip::should_query_gossip(cx, &network, *address)
-        {
-            self.peer_queries.push((network.id, *address));
-        } else {
-            self.record_unresolved(&mut tables, &network.id, target);
+            return;
         }
-    }
 
-    /// Looks up a peer through gossip and installs its entries.
-    fn query_peer(&self, cx: &Context, (id, address): &(NetworkId, IpAddr)) {
-        let Some(network) = cx.registry.lock().networks.get(id).cloned() else { return };
-        let gossiped = self.lookup_peer(cx, &network, *address);
-        let Some(overlay_ns) = self.namespace(id) else { return };
-
-        let mut tables = self.tables.lock();
-        // Prefer the store's data, in case the store reconnected during the lookup.
-        let target = MissTarget::Address(*address);
-        let known = known_entries(&tables, &network, &target);
-        let found = if known.is_empty() && cx.records.outage().is_some() { gossiped } else { known };
-
-        if found.is_empty() {
-            self.record_unresolved(&mut tables, id, &target);
-        } else {
-            program_resolved(cx, &mut tables, &network, &overlay_ns, &found);
-        }
-    }
-
-    fn record_unresolved(&self, tables: &mut PeerTables, network: &NetworkId, target: &MissTarget) {
         self.counters.lock().misses_unanswered += 1;
-        tables.lazy.record_unresolved(network, target);
+        tables.lazy.record_unresolved(&network.id, target);
+        drop(tables);
+        if cx.records.outage().is_some() {
+            self.lookups.request(|requests| requests.has_miss = true);
+        }
     }
 
     /// Removes idle entries from lazy overlays.
@@ -87,21 +49,6 @@ impl OverlayManager {
             }
         }
     }
-
-    /// Resolves queued misses through gossip, until shutdown.
-    pub(crate) fn run_peer_lookups(&self, cx: &Context) {
-        while let Some(query) = self.peer_queries.next() {
-            self.query_peer(cx, &query);
-            self.peer_queries.done(&query);
-        }
-    }
-}
-
-/// Returns the entries of all known peers on `network`.
-fn all_entries(tables: &PeerTables, network: &NetworkId) -> BTreeSet<PeerEntry> {
-    let Some(link) = tables::vxlan() else { return BTreeSet::new() };
-    let Some(table) = tables.peers(network) else { return BTreeSet::new() };
-    table.entries(&link)
 }
 
 fn program_resolved(

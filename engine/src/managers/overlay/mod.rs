@@ -1,20 +1,20 @@
 //! VXLAN overlays: their namespaces, the endpoints' bridge ports, and the FDB and neighbor entries of remote peers.
 
+mod announced;
 mod check;
 mod conflicts;
 mod filters;
 mod flood_list;
-pub(crate) mod gossip;
-mod gossip_limits;
+mod gossip;
 mod hooks;
 mod host_peers;
 mod lazy;
 mod lazy_entries;
 pub(crate) mod limits;
 pub(crate) mod links;
+pub(crate) mod lookup_queue;
 mod namespace;
 pub(crate) mod observer;
-mod peer_queries;
 mod peer_view;
 mod peers;
 mod tables;
@@ -33,8 +33,8 @@ use plan::PeerTable;
 use plan::nft::vxlan::VxlanPolicy;
 
 use crate::managers::egress::EgressManager;
+use crate::managers::overlay::lookup_queue::LookupQueue;
 use crate::managers::overlay::observer::PeerObserver;
-use crate::managers::overlay::peer_queries::PeerQueries;
 use crate::managers::overlay::tables::PeerTables;
 use crate::managers::overlay::underlay::Underlay;
 
@@ -45,7 +45,7 @@ pub(crate) struct OverlayManager {
     namespaces: Mutex<OverlayNamespaces>,
     /// Held while entries are computed and programmed, to keep both in the same order. Taken before the registry lock.
     tables: Mutex<PeerTables>,
-    peer_queries: PeerQueries,
+    lookups: LookupQueue,
     counters: Mutex<Counters>,
     /// Held while the rules for the VXLAN ports are computed and installed. Taken before the registry lock.
     vxlan_guard: Mutex<VxlanGuard>,
@@ -60,12 +60,16 @@ impl OverlayManager {
             egress,
             namespaces: Mutex::default(),
             tables: Mutex::default(),
-            peer_queries: PeerQueries::default(),
+            lookups: LookupQueue::default(),
             counters: Mutex::default(),
             vxlan_guard: Mutex::default(),
             logged_filter_error: AtomicBool::new(false),
             observers: Mutex::default(),
         }
+    }
+
+    pub(crate) fn lookups(&self) -> &LookupQueue {
+        &self.lookups
     }
 
     pub(crate) fn counters(&self) -> Counters {

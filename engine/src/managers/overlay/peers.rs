@@ -13,6 +13,7 @@ use crate::managers::overlay::tables::{PeerSource, PeerTables};
 use crate::managers::overlay::{OverlayManager, OverlayNamespace, tables};
 use crate::registry::Registry;
 use crate::registry::change::Change;
+use crate::registry::hosts::HostState;
 
 impl OverlayManager {
     /// Returns the overlay's namespace, if one is registered on this host.
@@ -172,7 +173,10 @@ impl OverlayManager {
             Change::RemoteEndpoint { network, id, revision } => {
                 match registry.remote.get(id).filter(|endpoint| endpoint.network == *network) {
                     Some(endpoint) => self.submit_stored_peer(tables, registry, endpoint, *revision),
-                    None => tables.submit(PeerSource::Store, network, id, None),
+                    None => {
+                        let announced = self.announced_peer(registry, network, id, *revision);
+                        tables.submit(PeerSource::Store, network, id, announced);
+                    }
                 }
             }
             Change::Host(host) => {
@@ -197,7 +201,7 @@ impl OverlayManager {
         if !network.settings.driver.has_stored_peers() {
             return;
         }
-        if registry.hosts.get(&endpoint.host).is_some_and(|host| host.failed) {
+        if registry.hosts.get(&endpoint.host).is_some_and(HostState::has_failed) {
             tables.submit(PeerSource::Store, &network.id, &endpoint.id, None);
             return;
         }

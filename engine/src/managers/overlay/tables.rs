@@ -10,6 +10,7 @@ use crate::managers::overlay::lazy_entries::LazyEntries;
 /// The origin of a peer entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerSource {
+    /// The registry, which has the records from the store and the endpoints that hosts have announced.
     Store,
     /// Gossip from the peer's host, which is used only while the store is unreachable.
     Gossip,

@@ -1,4 +1,4 @@
-//! Keeps the WireGuard interface's peers in line with the store. Gossip never adds or changes one.
+//! Keeps the WireGuard interface's peers in line with the registry. Their keys come only from the store.
 
 use std::net::IpAddr;
 
@@ -27,6 +27,7 @@ pub(super) fn apply_change(cx: &Context, members: &mut Members, change: &Change)
                 Some(endpoint) if is_encrypted && endpoint.network == *network => {
                     Some((network.clone(), endpoint.host.clone()))
                 }
+                None if is_encrypted => registry.announced.get(id).map(|(host, _)| (network.clone(), host.clone())),
                 _ => None,
             };
             members.set_endpoint(id, membership)

@@ -23,7 +23,7 @@ impl WireguardManager {
         let names: Vec<&str> = peers
             .iter()
             .filter_map(|id| registry.hosts.get(id))
-            .filter(|known| known.missing_since.is_some() && !known.failed)
+            .filter(|known| known.missing_since.is_some() && !known.has_failed())
             .map(|known| known.host.name.as_str())
             .collect();
         if names.is_empty() {

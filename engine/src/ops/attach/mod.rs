@@ -1,7 +1,7 @@
 //! The attach pipeline that Docker, Podman, CNI and `trunkline run` share. Start with [`pipeline`].
 
 mod commit;
-pub(crate) mod peers;
+mod peers;
 pub(crate) mod pipeline;
 mod prepare;
 mod reserve;

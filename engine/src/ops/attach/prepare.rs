@@ -15,9 +15,8 @@ use crate::host::links;
 use crate::machine::this_host;
 use crate::managers::dhcp::lease::HeldLease;
 use crate::managers::dhcp::static_address;
-use crate::managers::overlay::gossip;
 use crate::managers::set::Managers;
-use crate::ops::attach::{HandoffRequest, Workload};
+use crate::ops::attach::{HandoffRequest, Workload, peers};
 use crate::ops::endpoint;
 use crate::ops::endpoint::{detach, teardown};
 use crate::ops::network::{first_use, late_parent};
@@ -163,7 +162,7 @@ pub(super) fn prepare(
     teardown::finish_failed(cx, managers, &network, workload.request.holder().container.name.as_ref())?;
     failover::release_failed_holders(cx, &network, &workload.addresses(), workload.request.mac)?;
     recall::recall_addresses(cx, &network, &workload.addresses())?;
-    gossip::reject_unrecorded_addresses(cx, &network, &workload.addresses())?;
+    peers::reject_unrecorded_addresses(cx, &network, &workload.addresses())?;
 
     managers.deliver_changes(cx);
     managers.egress.prepare(cx, &network, &workload.namespace)?;

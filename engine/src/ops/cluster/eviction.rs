@@ -30,9 +30,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Removes a failed host from the cluster and releases its endpoints and addresses.
 pub(crate) fn remove_host(cx: &Context, reference: &str) -> Result<HostView, Error> {
     let view = find_host(cx, reference)?;
-    // Probe a failed host again, because the outage may have been temporary.
-    if view.status == HostState::Unknown || (view.status == HostState::Failed && liveness::answers_probe(cx, &view.id))
-    {
+    let may_run_containers = match view.status {
+        HostState::Alive => false,
+        HostState::Unknown => true,
+        // Probe the host again, because the outage may have been temporary.
+        HostState::Failed => liveness::answers_probe(cx, &view.id),
+        HostState::Stopped => view.endpoints > 0 && liveness::answers_probe(cx, &view.id),
+    };
+    if may_run_containers {
         return Err(Error::Conflict(
             ErrorCode::HostActive,
             format!(
@@ -177,7 +182,19 @@ pub fn isolate_host(store: &dyn Store, id: &HostId) -> Result<(), Error> {
     access::commit_to(store, "isolate host", id.short(), txn.delete(wireguard::record::host_key(id)))
 }
 
-/// Deletes everything that belongs to a host that is not registered, and replaces the gossip key.
+/// Makes every host list the store again, and so drop whatever it has cached of removed hosts.
+///
+/// # Errors
+/// Fails if the store cannot be written.
+pub fn announce_removal(store: &dyn Store) -> Result<(), Error> {
+    access::commit_to(store, "announce", "the removal of a host", Txn::new().put(schema::LAST_REMOVAL, nonce()?))
+}
+
+fn nonce() -> Result<String, Error> {
+    Ok(system::entropy::<16>()?.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// Deletes everything that belongs to a host that is not registered, and makes the other hosts drop what they cached.
 pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), Error> {
     if let Some(reason) = cx.records.outage() {
         return Err(Error::HostRemovalOffline { host: name.to_owned(), reason });
@@ -188,8 +205,7 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
     let networks = access::stored_networks(&*cx.store)?;
     let mut released = Vec::new();
     // If the host reconnects, this tombstone makes it detach its endpoints.
-    let nonce = system::entropy::<16>()?.iter().map(|byte| format!("{byte:02x}")).collect();
-    let removal = Removal { nonce, by: cx.this_host.name.clone(), at: system::now() };
+    let removal = Removal { nonce: nonce()?, by: cx.this_host.name.clone(), at: system::now() };
     let tombstone_key = schema::removed_key(id);
 
     for endpoint in all.into_iter().filter(|e| e.host == *id) {
@@ -215,9 +231,11 @@ pub(crate) fn release_host(cx: &Context, id: &HostId, name: &str) -> Result<(), 
         .delete(schema::known_key(id))
         .delete(schema::epoch::host_key(id))
         .delete(wireguard::record::host_key(id))
-        .put(tombstone_key, schema::json(&removal));
+        .put(tombstone_key, schema::json(&removal))
+        .put(schema::LAST_REMOVAL, removal.nonce);
     // The removed host knows the gossip key, so the same transaction replaces it.
-    commit_release(cx, id, name, gossip_key::put_new_gossip_key(txn)?)?;
+    let txn = if cx.config.is_managed { txn } else { gossip_key::put_new_gossip_key(txn)? };
+    commit_release(cx, id, name, txn)?;
 
     cx.registry.lock().hosts.remove(id);
     // A claim that changed during the removal is now an orphan.

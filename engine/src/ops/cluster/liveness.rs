@@ -1,40 +1,43 @@
-//! Detects the failure and recovery of other hosts.
-//!
-//! A control plane outage must not interrupt traffic. A host's endpoints are therefore removed from the peer tables
-//! only if its lease has expired, the store has since been reachable for a full TTL, gossip does not report it alive,
-//! and its VTEP does not respond to a probe. They are restored when the host recovers.
+//! Probes the hosts that the store cannot vouch for. [`Liveness::judge`] draws the conclusions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use model::{Host, HostId};
 
+use crate::concurrency::threads;
 use crate::context::Context;
-use crate::machine::system;
 use crate::managers::overlay::limits;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
-use crate::ops::view::{duplicates, hosts};
+use crate::messages::queries::HostRequest;
+use crate::ops::view::duplicates;
 use crate::records::cluster::ClusterRecords;
 use crate::records::cluster::reachability::ConnectionState;
 use crate::registry::hosts::HostState;
+use crate::registry::liveness::{Lease, Liveness};
 
-/// Minimum interval between liveness checks.
-const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between probes that check whether a failed host has recovered.
-const RECOVERY_PROBE_INTERVAL_SECS: usize = 5;
-/// Time to wait for a VTEP to respond to a probe.
+/// Minimum interval between rounds.
+const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum number of hosts that a round probes, concurrently. During a store outage, every host can be a suspect.
+const PROBES_PER_ROUND: usize = 8;
+/// Number of rounds from one probe of a failed host to the next, however many have failed.
+const ROUNDS_PER_RECOVERY_PROBE: usize = 5;
+/// Time to wait for the reply to an echo request.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time to wait for a daemon, which allows for a TLS handshake through a member.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Handles the creation, update or expiry of a host's registration.
-pub(super) fn host_changed(cx: &Context, managers: &Managers, id: &HostId) {
+pub(super) fn host_changed(cx: &Context, id: &HostId) {
     let Some(known) = cx.registry.lock().hosts.get(id).cloned() else { return };
     let host = &known.host;
     if known.missing_since.is_some() {
-        cx.events.emit(EventKind::HOST_UNKNOWN, id.as_str(), &host.name, &[]);
+        let kind = if host.shutdown.is_some() { EventKind::HOST_STOP } else { EventKind::HOST_UNKNOWN };
+        cx.events.emit(kind, id.as_str(), &host.name, &[]);
         return;
     }
 
-    restore_host(cx, managers, id);
     cx.events.emit(EventKind::HOST_REGISTER, id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
 
     warn_of_mtu(cx, host);
@@ -53,99 +56,92 @@ fn warn_of_mtu(cx: &Context, host: &Host) {
     }
 }
 
-/// Marks hosts as failed if their lease has expired and they respond to neither gossip nor probes.
-fn check_liveness(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
-    // After a store outage, give hosts one lease TTL to register again.
-    let ConnectionState::Reachable { since } = cluster.reachability.state() else { return };
-    if since.elapsed() <= cx.config.lease_ttl {
-        return;
-    }
-
-    let suspects: Vec<Host> = cx
-        .registry
-        .lock()
-        .hosts
-        .values()
-        .filter(|known| known.host.id != cx.this_host.id && !known.failed)
-        .filter(|known| known.missing_since.is_some_and(|since| since.elapsed() > cx.config.lease_ttl))
-        .map(|known| known.host.clone())
-        .collect();
-
-    for host in suspects {
-        // Gossip identifies members by name, so it cannot vouch for a host whose name another host has taken.
-        let has_name = duplicates::namesake(&cx.registry.lock(), &host).is_none();
-        if has_name && hosts::is_alive_in_gossip(cx, &host.name) || is_reachable(cx, managers, &host) {
-            continue;
-        }
-        mark_host_failed(cx, managers, &host);
-    }
-    probe_failed_host(cx, managers);
-}
-
-/// Restores a failed host whose VTEP responds, because its containers can run without the daemon. Probes one host per
-/// call in round-robin order, because probing a dead host blocks until the timeout.
-fn probe_failed_host(cx: &Context, managers: &Managers) {
-    let seconds = usize::try_from(system::now().0 / 1000).unwrap_or_default();
-    if !seconds.is_multiple_of(RECOVERY_PROBE_INTERVAL_SECS) {
-        return;
-    }
-
-    let failed: Vec<Host> = {
-        let registry = cx.registry.lock();
-        registry.hosts.values().filter(|h| h.failed && h.missing_since.is_some()).map(|h| h.host.clone()).collect()
+/// Returns what the lease of `known` proves while the store is in `state`.
+fn lease_of(cx: &Context, state: &ConnectionState, known: &HostState) -> Lease {
+    let ttl = cx.config.lease_ttl;
+    let ConnectionState::Reachable { since } = state else {
+        return if known.missing_since.is_some() { Lease::Missing } else { Lease::Unverified };
     };
-    let next = failed.get(seconds / RECOVERY_PROBE_INTERVAL_SECS % failed.len().max(1));
-    if let Some(host) = next
-        && is_reachable(cx, managers, host)
-    {
-        restore_host(cx, managers, &host.id);
+
+    match known.missing_since {
+        // After a store outage, give hosts one lease period to register again.
+        Some(missing) if missing.elapsed().min(since.elapsed()) > ttl => Lease::Expired,
+        Some(_) => Lease::Missing,
+        // A store that recovers extends every lease, including those of hosts that failed during the outage.
+        None if known.liveness.is_down() && since.elapsed() <= 2 * ttl => Lease::Unverified,
+        None => Lease::Held,
     }
 }
 
-/// Updates the hosts that DNS avoids. Probes only the one whose turn it is in `round`, because a probe can block.
-///
-/// A host cannot be marked as failed without the store, which may have run on that host. DNS only prefers other
-/// answers, so it needs less: the store does not vouch for the host, and it responds to neither gossip nor a probe.
-fn track_down_hosts(cx: &Context, managers: &Managers, cluster: &ClusterRecords, round: usize) {
-    let mut down = managers.dns.down_hosts();
+/// Judges all other hosts by their leases, and returns those for which a probe can change something.
+fn find_suspects(cx: &Context, cluster: &ClusterRecords) -> Vec<(HostId, Liveness)> {
     let state = cluster.reachability.state();
-    let mut suspects: Vec<HostState> = cx
-        .registry
-        .lock()
-        .hosts
-        .values()
-        .filter(|known| known.host.id != cx.this_host.id)
-        .filter(|known| !store_vouches_for(cx, &state, known, down.contains(&known.host.id)))
-        .cloned()
-        .collect();
-    suspects.retain(|known| known.failed || !hosts::is_alive_in_gossip(cx, &known.host.name));
-
-    down.retain(|id| suspects.iter().any(|known| known.host.id == *id));
-    let (failed, silent): (Vec<_>, Vec<_>) = suspects.into_iter().partition(|known| known.failed);
-    down.extend(failed.into_iter().map(|known| known.host.id));
-
-    if cx.gossip.is_attached()
-        && let Some(HostState { host, .. }) = silent.get(round % silent.len().max(1))
-    {
-        if is_reachable(cx, managers, host) {
-            down.remove(&host.id);
-        } else {
-            down.insert(host.id.clone());
+    let mut registry = cx.registry.lock();
+    let mut suspects = Vec::new();
+    let mut cleared = Vec::new();
+    for (id, known) in registry.hosts.iter().filter(|(id, _)| **id != cx.this_host.id) {
+        let is_suspect = match lease_of(cx, &state, known) {
+            Lease::Held => {
+                if known.liveness != Liveness::Alive {
+                    cleared.push(id.clone());
+                }
+                false
+            }
+            Lease::Expired => true,
+            // Until then, the result matters only for DNS. Echo requests alone would misjudge a host that drops them.
+            Lease::Missing | Lease::Unverified => {
+                let has_endpoints = registry.remote.networks_of(id).next().is_some();
+                known.liveness.is_down() || (has_endpoints && cx.queries.is_attached())
+            }
+        };
+        if is_suspect {
+            suspects.push((id.clone(), known.liveness));
         }
     }
-    managers.dns.set_down_hosts(cx, &down);
+
+    for id in &cleared {
+        registry.judge_host(id, Lease::Held, None);
+    }
+    suspects
 }
 
-/// Returns whether a host has a lease that shows it to be alive.
-fn store_vouches_for(cx: &Context, state: &ConnectionState, known: &HostState, was_down: bool) -> bool {
-    let ConnectionState::Reachable { since } = state else { return false };
-    // A store that recovers extends every lease, including those of hosts that failed during the outage.
-    known.missing_since.is_none() && (!was_down || since.elapsed() > 2 * cx.config.lease_ttl)
+/// Chooses the suspects that have waited longest for a probe. `probed` has the round of each one's latest probe.
+fn choose(mut suspects: Vec<(HostId, Liveness)>, probed: &mut BTreeMap<HostId, usize>, round: usize) -> Vec<HostId> {
+    probed.retain(|id, _| suspects.iter().any(|(suspect, _)| suspect == id));
+    suspects.sort_by_key(|(id, _)| probed.get(id).copied());
+    let (failed, others): (Vec<_>, Vec<_>) = suspects.into_iter().partition(|(_, state)| *state == Liveness::Failed);
+
+    let mut chosen: Vec<HostId> = others.into_iter().take(PROBES_PER_ROUND).map(|(id, _)| id).collect();
+    // The containers of a failed host can come back without its daemon.
+    if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) {
+        chosen.extend(failed.into_iter().next().map(|(id, _)| id));
+    }
+    for id in &chosen {
+        probed.insert(id.clone(), round);
+    }
+    chosen
 }
 
-/// Returns whether `host` responds at its VTEP or, as a host behind NAT can only do, through the WireGuard tunnel.
-fn is_reachable(cx: &Context, managers: &Managers, host: &Host) -> bool {
-    answers_probe(cx, &host.id) || managers.wireguard.probe_peer(cx, &host.id, PROBE_TIMEOUT) == Some(Ok(()))
+/// Records the result of a probe. The lease is read afterward, because the host may have registered meanwhile.
+fn record_probe(cx: &Context, cluster: &ClusterRecords, id: &HostId, responds: bool) {
+    let state = cluster.reachability.state();
+    let mut registry = cx.registry.lock();
+    let Some(known) = registry.hosts.get(id).cloned() else { return };
+    let has_changed = registry.judge_host(id, lease_of(cx, &state, &known), Some(responds));
+    let is_expected = registry.is_stopped(&known);
+    drop(registry);
+
+    if has_changed && !known.has_failed() && !is_expected {
+        cx.events.emit(EventKind::HOST_FAILED, id.as_str(), &known.host.name, &[("vtep", known.host.vtep.to_string())]);
+    }
+}
+
+/// Returns whether a host responds at its VTEP, through the WireGuard tunnel or with its daemon. Only the first two
+/// work without the daemon, and only the last two through NAT or a firewall that drops ICMP.
+fn responds(cx: &Context, managers: &Managers, id: &HostId) -> bool {
+    answers_probe(cx, id)
+        || managers.wireguard.probe_peer(cx, id, PROBE_TIMEOUT) == Some(Ok(()))
+        || cx.queries.call(id, &HostRequest::Ping, QUERY_TIMEOUT).is_some()
 }
 
 /// Returns whether a host's VTEP responds to a probe. Returns `true` if the probe cannot be sent.
@@ -173,32 +169,68 @@ pub(super) fn answers_probe(cx: &Context, id: &HostId) -> bool {
     })
 }
 
-fn mark_host_failed(cx: &Context, managers: &Managers, host: &Host) {
-    if cx.registry.lock().set_host_failed(&host.id, true) {
-        managers.deliver_changes(cx);
-        cx.events.emit(EventKind::HOST_FAILED, host.id.as_str(), &host.name, &[("vtep", host.vtep.to_string())]);
+/// Restores the results of the probes from before a restart of the daemon.
+fn restore_down_hosts(cx: &Context, managers: &Managers) {
+    let down = managers.dns.down_hosts();
+    let mut registry = cx.registry.lock();
+    for id in &down {
+        registry.judge_host(id, Lease::Unverified, Some(false));
     }
 }
 
-fn restore_host(cx: &Context, managers: &Managers, id: &HostId) {
-    if cx.registry.lock().set_host_failed(id, false) {
-        managers.deliver_changes(cx);
-    }
+fn down_hosts(cx: &Context) -> BTreeSet<HostId> {
+    let registry = cx.registry.lock();
+    registry.hosts.values().filter(|known| known.liveness.is_down()).map(|known| known.host.id.clone()).collect()
+}
+
+/// Returns the pause between the rounds of the threads that contact other hosts.
+pub(super) fn round_interval(cx: &Context) -> Duration {
+    (cx.config.lease_ttl / 4).clamp(MIN_ROUND_INTERVAL, Duration::from_secs(1))
 }
 
 /// Checks the liveness of the other hosts periodically, until shutdown.
 pub(crate) fn detect_failures(cx: &Context, managers: &Managers, cluster: &ClusterRecords) {
-    let interval = (cx.config.lease_ttl / 4).clamp(MIN_CHECK_INTERVAL, Duration::from_secs(1));
+    restore_down_hosts(cx, managers);
+
     let signal = &cx.threads.signal;
-    let mut next = Instant::now() + interval;
-    let mut round = 0;
+    let mut next = Instant::now() + round_interval(cx);
+    let mut probed = BTreeMap::new();
+    let mut round = 0_usize;
     while signal.wait(signal.wakes(), next.saturating_duration_since(Instant::now())) {
-        if Instant::now() >= next {
-            check_liveness(cx, managers, cluster);
-            track_down_hosts(cx, managers, cluster, round);
-            managers.egress.refresh_rules(cx);
-            next = Instant::now() + interval;
-            round = round.wrapping_add(1);
+        if Instant::now() < next {
+            continue;
         }
+
+        let chosen = choose(find_suspects(cx, cluster), &mut probed, round);
+        let results = threads::concurrently(&chosen, |id| responds(cx, managers, id));
+        for (id, result) in chosen.iter().zip(results) {
+            if let Some(responds) = result {
+                record_probe(cx, cluster, id, responds);
+            }
+        }
+        if !chosen.is_empty() {
+            managers.deliver_changes(cx);
+        }
+
+        managers.dns.set_down_hosts(cx, &down_hosts(cx));
+        managers.egress.refresh_rules(cx);
+        next = Instant::now() + round_interval(cx);
+        round = round.wrapping_add(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_suspect_is_probed_with_bounded_work_per_round() {
+        let state = |number: u8| if number < 10 { Liveness::Failed } else { Liveness::Alive };
+        let suspects: Vec<_> = (0..200).map(|number| (HostId::from_entropy([number; 32]), state(number))).collect();
+        let mut probed = BTreeMap::new();
+        for round in 0..50 {
+            assert!(choose(suspects.clone(), &mut probed, round).len() <= PROBES_PER_ROUND + 1);
+        }
+        assert_eq!(probed.len(), suspects.len());
     }
 }

@@ -74,7 +74,7 @@ fn put_own_state(cx: &Context, cluster: &ClusterRecords, confirmed: bool) -> Res
 fn failed_hosts(cx: &Context) -> BTreeSet<HostId> {
     let lost = cx.config.store_monitor.as_ref().map(|monitor| monitor.lost_voters()).unwrap_or_default();
     let registry = cx.registry.lock();
-    registry.hosts.values().filter(|known| known.failed).map(|known| known.host.id.clone()).chain(lost).collect()
+    registry.hosts.values().filter(|known| known.has_failed()).map(|known| known.host.id.clone()).chain(lost).collect()
 }
 
 /// Waits until the epoch is open. `entries` is the listing that showed which records were lost.

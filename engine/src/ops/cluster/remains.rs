@@ -19,7 +19,10 @@ pub(crate) fn remaining_access(cx: &Context, managers: &Managers, id: &HostId) -
     let registry = cx.registry.lock();
     let is_known = registry.hosts.contains_key(id);
     let access = [
-        ("gossip", registry.sync.gossip_key() != key.and_then(|key| gossip::read_key(&key.value))),
+        (
+            "gossip",
+            !cx.config.is_managed && registry.sync.gossip_key() != key.and_then(|key| gossip::read_key(&key.value)),
+        ),
         ("queries", is_known),
         ("VXLAN", is_known || registry.remote.networks_of(id).next().is_some()),
         ("WireGuard", is_peer),

@@ -171,7 +171,6 @@ fn publish_deferred(cx: &Context, managers: &Managers, cluster: &ClusterRecords)
 /// Runs the work that was deferred while the store was unreachable.
 fn catch_up(cx: &Context, managers: &Managers) {
     claims::flush_or_defer(cx);
-    managers.overlay.prune_gossip_only_peers(cx);
     if let Err(error) = intents::roll_back_stale_intents(cx, managers) {
         tracing::warn!(%error, "failed to clean up an interrupted operation; will retry");
     }
@@ -315,7 +314,7 @@ fn run_sync_actions(cx: &Context, managers: &Managers, cluster: &ClusterRecords,
         manager.after_sync(cx);
     }
     for host in &changes.hosts {
-        liveness::host_changed(cx, managers, host);
+        liveness::host_changed(cx, host);
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use model::{Driver, Host, HostId};
 
 use crate::context::Context;
+use crate::registry::liveness::Liveness;
 
 /// The largest packet that the shared overlays send in one way.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +34,7 @@ pub struct Tunnels {
 pub(super) fn tunnels_to(cx: &Context, id: &HostId) -> Option<Tunnels> {
     let registry = cx.registry.lock();
     let remote_state = registry.hosts.get(id)?;
-    if remote_state.missing_since.is_some() {
+    if remote_state.liveness != Liveness::Alive {
         return None;
     }
     let local_state = registry.hosts.get(&cx.this_host.id)?;

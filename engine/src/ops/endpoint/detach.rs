@@ -8,7 +8,6 @@ use model::{Endpoint, EndpointId, Stage};
 use crate::Error;
 use crate::context::Context;
 use crate::host::{netns, persist};
-use crate::managers::overlay::gossip;
 use crate::managers::set::Managers;
 use crate::messages::events::EventKind;
 use crate::ops::endpoint::{permission, target, teardown};
@@ -78,7 +77,7 @@ pub(crate) fn detach(cx: &Context, managers: &Managers, id: &EndpointId) -> Resu
     // If the runtime called `Leave`, the disconnect event has already been emitted.
     let has_left = persist::handoff_stage(cx, id) == Some(Stage::Returned);
     teardown::run(cx, managers, &network, &endpoint, true)?;
-    gossip::broadcast_endpoint(cx, &network, &endpoint, "leave");
+    managers.overlay.announce_endpoint(cx, &network, &endpoint, "leave");
     if !has_left {
         let attributes = [("network", network.name.to_string())];
         cx.events.emit(EventKind::ENDPOINT_DISCONNECT, id.as_str(), &endpoint.display_name(), &attributes);

@@ -12,7 +12,7 @@ fn registered(registry: &Registry) -> impl Iterator<Item = &Host> {
 }
 
 /// Returns another registered host that has the name of `host`.
-pub(crate) fn namesake<'a>(registry: &'a Registry, host: &Host) -> Option<&'a Host> {
+fn namesake<'a>(registry: &'a Registry, host: &Host) -> Option<&'a Host> {
     registered(registry).find(|other| other.id != host.id && other.name == host.name)
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn duplicate_findings(registry: &Registry, of: Option<&Host>) -> Vec<
     let mut found = Vec::new();
     for (name, hosts) in duplicates(registry, of, |host| &host.name) {
         let problem = format!(
-            "several hosts have the same name, so gossip cannot tell them apart: {}; hint: give each host a unique \
+            "several hosts have the same name, so that name is ambiguous: {}; hint: give each host a unique \
              --host-name",
             list(&hosts, |host| host.vtep.to_string())
         );

@@ -8,30 +8,29 @@ use model::{FindingCode, HostId, Problem, Subject};
 
 use crate::context::Context;
 use crate::host::addresses;
+use crate::registry::Registry;
 use crate::registry::hosts::HostState;
+use crate::registry::liveness::Liveness;
 
-/// Time after a host loses its lease before its silence is reported as a problem.
+/// Time after a host loses its lease before its absence is reported as a problem.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
-pub(crate) fn is_alive_in_gossip(cx: &Context, host: &str) -> bool {
-    cx.gossip.get().is_some_and(|gossip| gossip.is_alive(host))
-}
-
-/// Reports hosts whose daemon is unreachable.
+/// Reports the hosts that are down or whose daemon is unreachable, unless their absence is expected.
 pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
-    let hosts: Vec<HostState> = cx.registry.lock().hosts.values().cloned().collect();
     let is_outage = cx.records.outage().is_some();
+    let registry = cx.registry.lock();
 
     let mut name_counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for state in &hosts {
+    for state in registry.hosts.values() {
         *name_counts.entry(&state.host.name).or_default() += 1;
     }
 
     let mut found = Vec::new();
-    for state in &hosts {
+    for state in registry.hosts.values() {
         let host = &state.host;
-        // Without the store, no host can register, so a missing registration says nothing about a daemon that gossips.
-        if host.id == cx.this_host.id || (is_outage && is_alive_in_gossip(cx, &host.name)) {
+        // Without the store, no host can register, so a missing registration says nothing about one that responds.
+        let is_excused = is_outage && !state.liveness.is_down();
+        if host.id == cx.this_host.id || is_excused || registry.is_stopped(state) {
             continue;
         }
 
@@ -47,21 +46,31 @@ pub(crate) fn check_hosts(cx: &Context) -> Vec<Finding> {
 /// Reports a host that has lost its registration.
 fn registration_problem(state: &HostState, name: &str) -> Option<Problem> {
     let missing_since = state.missing_since?;
-    if state.failed {
-        let message = format!(
-            "host is unreachable, so traffic is not forwarded to its containers; hint: if the host is \
-             permanently gone, run `trunkline cluster remove --force {name}`"
-        );
-        Some(Problem::new(FindingCode::HostUnreachable, message))
-    } else if missing_since.elapsed() > GRACE_PERIOD {
-        let message = format!(
-            "daemon is unreachable, but its containers may still be running; hint: start the daemon, \
-             or run `trunkline cluster remove --force {name}` if the host is permanently gone"
-        );
-        Some(Problem::new(FindingCode::HostDaemonUnreachable, message))
-    } else {
-        None
+    if !state.has_failed() && missing_since.elapsed() <= GRACE_PERIOD {
+        return None;
     }
+
+    let remove = format!("run `trunkline cluster remove --force {name}`");
+    let problem = if state.host.shutdown.is_some() {
+        let message = format!(
+            "host was shut down while its containers shared a network with those of this host; hint: start the host, \
+             or {remove} if it is permanently gone"
+        );
+        Problem::new(FindingCode::HostUnreachable, message)
+    } else if state.has_failed() {
+        let message = format!(
+            "host is unreachable, so traffic is not forwarded to its containers; hint: if the host is permanently \
+             gone, {remove}"
+        );
+        Problem::new(FindingCode::HostUnreachable, message)
+    } else {
+        let message = format!(
+            "daemon is unreachable, but its containers may still be running; hint: start the daemon, or {remove} if \
+             the host is permanently gone"
+        );
+        Problem::new(FindingCode::HostDaemonUnreachable, message)
+    };
+    Some(problem)
 }
 
 /// Lists the hosts of the cluster, sorted by name.
@@ -81,7 +90,7 @@ pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<Hos
         registry
             .hosts
             .values()
-            .map(|state| host_view(cx, state, counts.get(&state.host.id).copied().unwrap_or_default()))
+            .map(|state| host_view(cx, &registry, state, counts.get(&state.host.id).copied().unwrap_or_default()))
             .collect()
     };
 
@@ -104,13 +113,12 @@ pub(crate) fn host_views(cx: &Context, unwatched: &[model::Endpoint]) -> Vec<Hos
     views
 }
 
-fn host_view(cx: &Context, state: &HostState, endpoints: usize) -> HostView {
-    let status = if state.missing_since.is_none() {
-        HostStatus::Alive
-    } else if state.failed {
-        HostStatus::Failed
-    } else {
-        HostStatus::Unknown
+fn host_view(cx: &Context, registry: &Registry, state: &HostState, endpoints: usize) -> HostView {
+    let status = match state.liveness {
+        Liveness::Alive => HostStatus::Alive,
+        _ if registry.is_stopped(state) => HostStatus::Stopped,
+        Liveness::Disconnected | Liveness::Silent => HostStatus::Unknown,
+        Liveness::Failed => HostStatus::Failed,
     };
 
     let host = &state.host;

@@ -16,17 +16,10 @@ pub(crate) fn put_new_gossip_key(txn: Txn) -> Result<Txn, Error> {
     Ok(txn.put(schema::GOSSIP_KEY, text))
 }
 
-/// Replaces the gossip key in a shared store.
-///
-/// # Errors
-/// Fails if the store cannot be written.
-pub fn rotate_gossip_key(store: &dyn store::Store) -> Result<(), Error> {
-    access::commit_to(store, "replace", "the gossip key", put_new_gossip_key(Txn::new())?)
-}
-
-/// Generates the gossip key unless `entries` contains one. If several hosts race, all use the first key committed.
+/// Generates the gossip key unless `entries` contains one, or the cluster is managed and has no gossip. If several
+/// hosts race, all use the first key committed.
 pub(crate) fn ensure_gossip_key(cluster: &ClusterRecords, entries: &[Entry]) -> Result<(), store::Error> {
-    if entries.iter().any(|entry| entry.key == schema::GOSSIP_KEY) {
+    if cluster.config.is_managed || entries.iter().any(|entry| entry.key == schema::GOSSIP_KEY) {
         return Ok(());
     }
 

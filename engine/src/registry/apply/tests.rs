@@ -248,6 +248,7 @@ fn live_host_survives_deletion_of_its_persistent_record() {
         machine: None,
         credential: None,
         nat: None,
+        shutdown: None,
     };
     let lease = schema::host_key(&host.id);
     let known = schema::known_key(&host.id);

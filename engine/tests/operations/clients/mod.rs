@@ -9,12 +9,13 @@ use std::time::Duration;
 use model::request::EndpointSpec;
 use model::view::EndpointView;
 use model::{Container, EndpointId, HostId, Owner, Runtime};
+use plan::PeerEntry;
 use store::Txn;
 use testkit::until;
-use trunkline_engine::{commit_for, transfer};
+use trunkline_engine::{AnnouncedEndpoint, HostReply, commit_for, transfer};
 
 use crate::fixture::cluster::{Cluster, TestHost};
-use crate::fixture::spec;
+use crate::fixture::{queries, spec};
 
 const PLAIN: (&str, &str) = ("encrypted", "false");
 const HOST_ACCESS: (&str, &str) = ("host_access", "true");
@@ -119,12 +120,13 @@ fn client_cannot_take_the_key_or_the_name_of_another_host() {
 }
 
 #[test]
-fn gossip_does_not_override_the_store() {
+fn announcements_do_not_override_the_store() {
     let cluster = managed_cluster();
     let [observer, member, client] = &cluster.hosts[..] else { panic!() };
     cluster.overlay("n", &["10.9.0.0/24"], &[PLAIN]);
     attach(observer, "n", "local", "10.9.0.10", None);
     let victim = attach(member, "n", "running", "10.9.0.11", Some(CHOSEN_MAC));
+    attach(client, "n", "own", "10.9.0.13", None);
     attach(member, "n", "stopped", "10.9.0.12", None);
     member.detach("n", "stopped").unwrap();
     cluster.converge("n");
@@ -134,22 +136,33 @@ fn gossip_does_not_override_the_store() {
     let before = observer.peers("n").unwrap();
     let own = EndpointId::on(&id(client), [1; 32]);
     let invented = EndpointId::on(&id(member), [1; 32]);
-    for (sender, endpoint, action, address, mac, added) in [
-        (client, &own, "join", 11, "02:00:00:00:00:66", 0),
-        (client, &own, "join", 10, "02:00:00:00:00:66", 0),
-        (client, &own, "join", 12, "02:00:00:00:00:66", 0),
-        (client, &own, "join", 1, "02:00:00:00:00:66", 0),
-        (client, &own, "join", 66, CHOSEN_MAC, 0),
-        (client, &own, "join", 66, "02:42:0a:09:00:0c", 0),
-        (client, &invented, "join", 12, "02:42:0a:09:00:0c", 0),
-        (member, &invented, "join", 11, "02:00:00:00:00:66", 0),
-        (member, &victim.id, "leave", 11, CHOSEN_MAC, 0),
-        (member, &invented, "join", 12, "02:42:0a:09:00:0c", 2),
-    ] {
-        let name = format!("jl {} {} {endpoint}", sender.vtep, victim.network_id);
-        let payload = format!("{action} 10.9.0.{address} 255.255.255.0 {mac}\n999999 1");
-        observer.engine().handle_gossip_event(&name, payload.as_bytes());
-        let after = observer.peers("n").unwrap();
-        assert_eq!((&after ^ &before).len(), added, "{name} {payload}");
+    let announce = |id: &EndpointId, address: u8, mac: &str| AnnouncedEndpoint {
+        id: id.clone(),
+        network: victim.network_id.clone(),
+        addresses: vec![[10, 9, 0, address].into()],
+        mac: mac.parse().unwrap(),
+    };
+    let connections = queries::connect(observer, &[client]);
+    for (round, forged) in (100..).zip([
+        announce(&own, 11, "02:00:00:00:00:66"),
+        announce(&own, 10, "02:00:00:00:00:66"),
+        announce(&own, 12, "02:00:00:00:00:66"),
+        announce(&own, 1, "02:00:00:00:00:66"),
+        announce(&own, 66, CHOSEN_MAC),
+        announce(&own, 66, "02:42:0a:09:00:0c"),
+        announce(&invented, 66, "02:00:00:00:00:66"),
+        announce(&victim.id, 66, "02:00:00:00:00:66"),
+    ]) {
+        // The arrival of a valid endpoint shows that the reply was applied.
+        let valid = announce(&EndpointId::on(&id(client), [2; 32]), round, "02:00:00:00:00:77");
+        let address = valid.addresses[0];
+        *connections.forged.lock().unwrap() = Some(HostReply::Endpoints(vec![forged.clone(), valid]));
+        until("only the valid endpoint is added", || {
+            let added = &observer.peers("n").unwrap() ^ &before;
+            let is_valid =
+                |entry: &PeerEntry| matches!(entry, PeerEntry::Neighbor { address: at, .. } if *at == address);
+            added.len() == 2 && added.iter().any(is_valid)
+        });
+        assert!(observer.has_peer("n", &victim), "{forged:?}");
     }
 }

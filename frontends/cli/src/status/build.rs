@@ -31,7 +31,7 @@ pub(super) fn build(topology: &Topology, members: &[MemberView]) -> Vec<Node> {
 
     let (local, others): (Vec<&Host>, Vec<&Host>) = topology.hosts.iter().partition(|host| host.this);
     for host in local.into_iter().chain(others) {
-        roots.push(builder.host(host, members.iter().find(|member| member.name == host.name)));
+        roots.push(builder.host(host));
     }
 
     let mut unused = Node::new(Kind::Section, "Unused networks");
@@ -93,21 +93,20 @@ impl<'a> Builder<'a> {
         builder
     }
 
-    fn host(&mut self, host: &'a Host, member: Option<&MemberView>) -> Node {
+    fn host(&mut self, host: &'a Host) -> Node {
         let mut node = Node::new(Kind::Host, &host.name);
         node.is_local = host.this;
-        node.is_checked = host.this || !self.topology.redacted;
+        node.is_checked = host.this || (!self.topology.redacted && host.state == HostState::Alive);
         node.partial.clone_from(&host.unavailable);
 
-        if let Some(member) = member {
-            node.detail(Tone::Dim, format!("{} {}", member.address, member.status));
-        } else if let Some(address) = host.address {
+        if let Some(address) = host.address {
             node.detail(Tone::Dim, address.to_string());
         }
         match host.state {
             HostState::Alive => {}
             HostState::Unknown => node.detail(Tone::Warning, "not connected to the store"),
             HostState::Failed => node.detail(Tone::Bad, "down"),
+            HostState::Stopped => node.detail(Tone::Dim, "shut down"),
         }
         if host.this && self.topology.clustered {
             node.detail(Tone::Dim, "this host");

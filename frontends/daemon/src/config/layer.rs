@@ -17,11 +17,11 @@ pub struct Flags {
     /// store]
     #[arg(long, value_name = "INTERFACE|IP", help_heading = "Cluster options")]
     pub advertise: Option<String>,
-    /// Listen address for gossip (TCP and UDP), once this host is in a cluster [env: TRUNKLINE_BIND] [default: port
-    /// 7946 on the advertised address]
+    /// Listen address for gossip (TCP and UDP), which runs only with an external store [env: TRUNKLINE_BIND] [default:
+    /// port 7946 on the advertised address]
     #[arg(long, value_name = "IP[:PORT]", help_heading = "Cluster options")]
     pub bind: Option<String>,
-    /// Hosts to contact when joining the gossip cluster [env: TRUNKLINE_JOIN] [default: the hosts
+    /// Hosts to contact when joining the gossip of an external store [env: TRUNKLINE_JOIN] [default: the hosts
     /// registered in the store]
     #[arg(long, value_name = "HOST[:PORT]", num_args = 1.., value_delimiter = ',', help_heading = "Cluster options")]
     pub join: Option<Vec<String>>,

@@ -41,7 +41,8 @@ pub(crate) fn inventory(app: &App, hosts: &[HostView]) -> Result<Inventory, ApiE
     let starting = "this host has not registered yet; hint: check `trunkline status`";
     let this =
         hosts.iter().find(|host| host.this).ok_or_else(|| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, starting))?;
-    let failed_hosts = hosts.iter().filter(|host| host.status == HostState::Failed && !host.this);
+    let failed_hosts =
+        hosts.iter().filter(|host| matches!(host.status, HostState::Failed | HostState::Stopped) && !host.this);
     Ok(Inventory {
         this: this.id.clone(),
         hosts: hosts.iter().map(|host| (host.id.clone(), host.name.clone(), host.vtep)).collect(),

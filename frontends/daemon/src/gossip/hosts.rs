@@ -46,12 +46,7 @@ pub(super) fn track_hosts(
         }
 
         let others = hosts.iter().filter(|host| !host.this && host.status == HostState::Alive);
-        let (present, mut missing): (Vec<&HostView>, Vec<_>) = others.partition(|host| membership.is_alive(&host.name));
-        // A host behind NAT joins by itself. Its private address may belong to any device here.
-        let this = hosts.iter().find(|host| host.this).and_then(|this| engine.find_host(&|host| host.id == this.id));
-        if let Some(this) = this {
-            missing.retain(|view| engine.find_host(&|host| host.id == view.id && host.is_hidden_from(&this)).is_none());
-        }
+        let (present, missing): (Vec<&HostView>, Vec<_>) = others.partition(|host| membership.is_alive(&host.name));
         let missing: BTreeSet<SocketAddr> =
             missing.iter().filter_map(|host| host.gossip).filter(|at| engine.is_valid_peer_address(at.ip())).collect();
         if !missing.is_empty() {

@@ -1,15 +1,13 @@
-//! Sends and verifies gossip events and queries.
+//! Sends and verifies gossip events.
 //!
-//! Any Serf agent can join the cluster, so hosts sign their messages with a key from the shared store. Each query
-//! includes a nonce, which prevents a recorded response from being replayed for another query.
+//! Any Serf agent can join the cluster, so hosts sign their events with a key from the shared store.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 use engine::GossipKey;
 use model::view::MemberView;
 use parking_lot::RwLock;
-use serf_net::{Filter, Purpose, Query, QueryOptions, Secret, Stats, Status, Transport};
+use serf_net::{Purpose, Secret, Stats, Status, Transport};
 
 use crate::Error;
 
@@ -26,14 +24,6 @@ impl std::fmt::Debug for Membership {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Membership").field("advertise", &self.advertise()).finish()
     }
-}
-
-/// The payload of a received query and the result of verifying its signature.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct DecodedQuery {
-    pub(crate) text: Vec<u8>,
-    /// Whether the query was signed with the shared store's key.
-    pub(crate) is_signed: bool,
 }
 
 impl Membership {
@@ -150,67 +140,5 @@ impl Membership {
     /// Returns an event's payload without its signature, or `None` if the signature cannot be verified.
     pub(crate) fn verify_event<'a>(&self, name: &str, payload: &'a [u8]) -> Option<&'a [u8]> {
         self.secret()?.open(Purpose::Event, name.as_bytes(), payload)
-    }
-
-    /// Verifies a query and strips its signature and nonce. Returns the payload unchanged if verification fails.
-    pub(crate) fn decode_query(&self, query: &Query) -> DecodedQuery {
-        let signed = self.secret().and_then(|secret| {
-            let text = secret.open(Purpose::Query, query.name.as_bytes(), &query.payload)?;
-            let end = text.iter().rposition(|byte| *byte == b' ')?;
-            Some(text[..end].to_vec())
-        });
-        match signed {
-            Some(text) => DecodedQuery { text, is_signed: true },
-            None => DecodedQuery { text: query.payload.clone(), is_signed: false },
-        }
-    }
-
-    /// Responds to a query. The response is signed only if the query was.
-    pub(crate) fn respond(&self, query: &Query, request: &DecodedQuery, response: &[u8]) {
-        let secret = if request.is_signed { self.secret() } else { None };
-        let signed = secret.map(|secret| secret.seal(Purpose::Response, &query.payload, response));
-        let response = signed.as_deref().unwrap_or(response);
-        if let Some(Err(error)) = self.with_transport(|transport| transport.respond(query, response)) {
-            tracing::debug!(query = query.name, %error, "gossip: failed to respond to query");
-        }
-    }
-
-    /// Queries one member with a single packet. Returns `None` if no correctly signed response arrives in time.
-    pub(crate) fn query_member(&self, member: &str, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
-        let known = self.with_transport(|transport| transport.member(member)).flatten()?;
-        let direct = Some(known.address);
-        let filters = vec![Filter::Nodes(vec![member.to_owned()])];
-        self.send_query(query, text, QueryOptions { filters, direct, ..QueryOptions::default() }, timeout)
-    }
-
-    /// Queries all members and returns the first correctly signed response, or `None` after `timeout`.
-    pub(crate) fn query_all(&self, query: &str, text: &[u8], timeout: Duration) -> Option<Vec<u8>> {
-        self.send_query(query, text, QueryOptions::default(), timeout)
-    }
-
-    fn send_query(&self, name: &str, text: &[u8], options: QueryOptions, timeout: Duration) -> Option<Vec<u8>> {
-        let secret = self.secret()?;
-        let mut nonce = [0; 8];
-        getrandom::fill(&mut nonce).ok()?;
-        let text = [text, format!(" {:016x}", u64::from_be_bytes(nonce)).as_bytes()].concat();
-        let request = secret.seal(Purpose::Query, name.as_bytes(), &text);
-
-        let options = QueryOptions { timeout: Some(timeout), ..options };
-        let sent = self.with_transport(|transport| transport.query(name, &request, &options))?;
-        let responses = match sent {
-            Ok(responses) => responses,
-            Err(error) => {
-                tracing::warn!(query = name, %error, "gossip: failed to send query");
-                return None;
-            }
-        };
-
-        let deadline = Instant::now() + timeout;
-        loop {
-            let payload = responses.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()?;
-            if let Some(response) = secret.open(Purpose::Response, &request, &payload) {
-                return Some(response.to_vec());
-            }
-        }
     }
 }

@@ -4,6 +4,7 @@
 //! special case for it or for a standalone daemon. All functions block. `cluster::Queries` provides the transport.
 
 mod handlers;
+mod lookups;
 
 use std::time::Duration;
 use std::{io, thread};
@@ -11,6 +12,7 @@ use std::{io, thread};
 use axum::http::StatusCode;
 use cluster::Sink;
 pub(crate) use handlers::Service;
+pub(crate) use lookups::EngineQueries;
 use model::view::{HostState, HostView};
 use model::{ErrorCode, HostId};
 use serde::Serialize;
@@ -85,8 +87,9 @@ fn call_unless_failed<Q: Query>(
     timeout: Duration,
 ) -> Result<Q::Response, ApiError> {
     // Otherwise, every poll would wait for the timeout until the host is removed.
-    if host.status == HostState::Failed && !host.this {
-        let message = format!("host {} has failed; hint: check `trunkline host ls`", host.name);
+    if matches!(host.status, HostState::Failed | HostState::Stopped) && !host.this {
+        let state = if host.status == HostState::Failed { "has failed" } else { "is shut down" };
+        let message = format!("host {} {state}; hint: check `trunkline host ls`", host.name);
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).with_code(ErrorCode::ClusterUnreachable));
     }
     send(app, host, query, timeout, None)

@@ -86,7 +86,7 @@ fn redacted(app: &App) -> Topology {
     let replies = hosts.iter().map(|host| (host, if host.this { Reply::Report(&report) } else { Reply::NotQueried }));
 
     Topology::assemble(&Sources {
-        clustered: app.membership.is_some(),
+        clustered: app.is_clustered(),
         redacted: true,
         store_name: public::store_type(app.engine.local_view().store_name()),
         store_state: app.engine.store_state().redact(),

@@ -89,10 +89,11 @@ impl Replies {
     pub(super) fn assemble(&self, app: &App) -> Topology {
         let hosts = self.hosts.iter().map(|(host, outcome)| match outcome {
             Ok(versioned) => (host, Reply::Report(&versioned.report)),
+            Err(_) if host.status == HostState::Stopped => (host, Reply::NotQueried),
             Err(reason) => (host, Reply::Failed(reason)),
         });
         Topology::assemble(&Sources {
-            clustered: app.membership.is_some(),
+            clustered: app.is_clustered(),
             redacted: false,
             store_name: app.engine.local_view().store_name().to_owned(),
             store_state: self.store_state.clone(),

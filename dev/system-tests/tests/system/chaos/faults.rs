@@ -18,7 +18,7 @@ pub(super) enum Fault {
     KillEtcd,
     FreezeEtcd,
     Isolate,
-    /// Gossip and container traffic continue, because they use UDP.
+    /// Container traffic continues, because it uses UDP.
     BlockTcp,
     DropIncomingTcp,
 }

@@ -77,10 +77,9 @@ fn put(cluster: &Cluster<'_>, host: usize, key: &str, value: &str) {
     until!(etcdctl(cluster, host, &format!("put trunkline/v1/{key} '{value}'")).success());
 }
 
-fn gossip_key(cluster: &Cluster<'_>) -> String {
-    let key = get(cluster, "gossip-key/");
-    assert!(!key.is_empty());
-    key
+/// Returns the value that changes with each removal of a host.
+fn last_removal(cluster: &Cluster<'_>) -> String {
+    get(cluster, "last-removal/")
 }
 
 /// Waits until `host` can attach a new container to `net`.

@@ -3,7 +3,7 @@
 use serde_json::json;
 use testkit::until;
 
-use super::{client_store, etcdctl, etcdctl_line, get, gossip_key, put, request, state, voter_and_client};
+use super::{client_store, etcdctl, etcdctl_line, get, last_removal, put, request, state, voter_and_client};
 use crate::fixtures::advice;
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::managed::{self, roles};
@@ -26,14 +26,14 @@ fn host_that_joined_after_the_backup_needs_a_new_token() {
     cluster.ok(0, "cluster init");
     let old_token = cluster.ok(0, "cluster token -q --client-only");
     let restore = back_up(&cluster);
-    let key = gossip_key(&cluster);
+    let before = last_removal(&cluster);
     let tokens = etcdctl(&cluster, 0, "get --prefix trunkline/v1/cluster/token/").stdout;
     cluster.ok(1, &format!("cluster join {old_token}"));
     // Leaving erases everything that h0 knows about h1.
     cluster.ok(0, "cluster leave --force");
     cluster.ok(0, &restore);
     until!(cluster.ok(1, "cluster status").contains("no certificate"));
-    until!(gossip_key(&cluster) != key);
+    until!(last_removal(&cluster) != before);
 
     // h1 can neither deliver its own enrollment, nor use a token that an accomplice writes back.
     let update = json!({"update": {"directory": null, "revocation": state(&cluster, 1)["host"]["raw"]}});
@@ -62,17 +62,17 @@ fn restore_does_not_undo_a_removal_that_the_member_knows() {
     let record = format!("known-host/{}/", state(&cluster, 1)["host"]["value"]["id"].as_str().unwrap());
     until!(!get(&cluster, &record).is_empty());
     let restore = back_up(&cluster);
-    let key = gossip_key(&cluster);
+    let before = last_removal(&cluster);
     cluster.daemons[1].kill9().unwrap();
     cluster.ok(0, "cluster remove h1");
     cluster.ok(0, &restore);
     assert_eq!(get(&cluster, &record), "");
-    until!(gossip_key(&cluster) != key);
+    until!(last_removal(&cluster) != before);
     assert!(!has_access(&cluster, 1));
 }
 
 #[test]
-fn member_that_missed_the_removal_of_a_member_replaces_the_gossip_key_again() {
+fn member_that_missed_the_removal_of_a_member_disconnects_it_later() {
     let underlay = Underlay::new(4);
     let mut cluster = managed::standalone(&underlay, &[]);
     cluster.ok(0, "cluster init");
@@ -82,22 +82,22 @@ fn member_that_missed_the_removal_of_a_member_replaces_the_gossip_key_again() {
     let seen = cluster.daemons[2].run_dir().join("seen");
     let credentials = cluster.daemons[2].state_dir().join("cluster");
     let watch =
-        format!("exec {} > {}", etcdctl_line(&credentials, "watch --prefix trunkline/v1/gossip"), seen.display());
+        format!("exec {} > {}", etcdctl_line(&credentials, "watch --prefix trunkline/v1/last-removal"), seen.display());
     let mut watch = underlay.hosts[2].spawn(underlay.hosts[2].command("sh", ["-c", &watch])).unwrap();
     let has_seen = |text: &str| std::fs::read_to_string(&seen).is_ok_and(|seen| seen.contains(text));
-    until!(etcdctl(&cluster, 0, "put trunkline/v1/gossip-test/ ready").success() && has_seen("ready"));
+    until!(etcdctl(&cluster, 0, "put trunkline/v1/last-removal-test/ ready").success() && has_seen("ready"));
     cluster.daemons[2].kill9().unwrap();
     cluster.daemons[0].kill9().unwrap();
 
-    // The voter's etcd keeps running, and sends the new key to the removed host.
+    // The voter's etcd keeps running, and sends its changes to the removed host.
     let removal = cluster.cli(1, "cluster remove h2");
     assert!(removal.stderr.contains("can still use the etcd on h0"), "{removal}");
     assert!(removal.stderr.contains("host h0 may still accept h2"), "{removal}");
-    let leaked = gossip_key(&cluster);
+    let leaked = last_removal(&cluster);
     until!(has_seen(&leaked));
     cluster.daemons[0].launch().unwrap();
-    until!(gossip_key(&cluster) != leaked);
-    assert!(!has_seen(&gossip_key(&cluster)));
+    until!(last_removal(&cluster) != leaked);
+    assert!(!has_seen(&last_removal(&cluster)));
     watch.kill().and_then(|()| watch.wait()).unwrap();
 }
 

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use store::{Error, Txn};
 use testkit::until;
 
-use super::{attach, client_store, etcdctl, gossip_key, request, state, voter_and_client};
+use super::{attach, client_store, etcdctl, last_removal, request, state, voter_and_client};
 use crate::fixtures::advice;
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::managed::{self, roles};
@@ -44,14 +44,15 @@ fn hostile_host_cannot_evade_its_removal() {
     cluster.ok(2, &format!("cluster join {}", cluster.ok(0, "cluster token -q --client-only")));
     // Without its records, the engine does not know h1.
     let id = cluster.json(0, "cluster status")["hosts"][1]["id"].clone();
-    let before = gossip_key(&cluster);
+    let before = last_removal(&cluster);
     cluster.daemons[1].kill9().unwrap();
     for kind in ["host", "known-host"] {
         assert!(etcdctl(&cluster, 0, &format!("del trunkline/v1/{kind}/{}/", id.as_str().unwrap())).success());
     }
     cluster.ok(0, "cluster remove h1");
-    let after = gossip_key(&cluster);
+    let after = last_removal(&cluster);
     assert_ne!(after, before);
+    assert_eq!(super::get(&cluster, "gossip-key/"), "");
 
     // A removal must not depend on the store, which a member can disable.
     for command in ["user add root --no-password", "auth enable"] {
@@ -67,7 +68,7 @@ fn hostile_host_cannot_evade_its_removal() {
     until!(etcdctl(&cluster, 0, "get x").success());
     assert!(client_store(&cluster, 2).get("x").is_err());
     // The interrupted removal is completed.
-    until!(gossip_key(&cluster) != after && cluster.json(0, "host ls").as_array().unwrap().len() == 1);
+    until!(last_removal(&cluster) != after && cluster.json(0, "host ls").as_array().unwrap().len() == 1);
 }
 
 #[test]
@@ -128,7 +129,7 @@ fn client_changes_only_its_own_networks_and_containers() {
         cluster.assert_fails(1, command, &["permission_denied", "on a voter or learner"]);
     }
     let store = client_store(&cluster, 1);
-    for prefix in ["endpoint", "claim", "network", "policy", "removed-host", "gossip-key", "cluster/coordinator"] {
+    for prefix in ["endpoint", "claim", "network", "policy", "removed-host", "last-removal", "cluster/coordinator"] {
         let outcome = store.commit(Txn::new().put(format!("{prefix}/"), "x"));
         assert!(matches!(outcome, Err(Error::Denied(_))), "{prefix}: {outcome:?}");
     }

@@ -28,7 +28,7 @@ fn public_host(internet: &Switch, rules: &str) -> Host {
 fn home_and_vps_recipe_works() {
     let internet = Switch::plain().unwrap();
     // Only the ports that the recipe lists are open.
-    let public = public_host(&internet, "tcp dport 7946-7947 accept; udp dport { 4799, 7946 } accept");
+    let public = public_host(&internet, "tcp dport 7947 accept; udp dport 4799 accept");
     let (private, _router) = home::behind_router("home", &internet, "203.0.113.99/24");
 
     let vps = Node::with_package(&public);

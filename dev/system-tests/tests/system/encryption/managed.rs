@@ -1,16 +1,10 @@
 //! Encryption in a cluster that `cluster init` and `cluster join` create.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
 use testkit::until;
 
 use crate::fixtures::cluster::{Cluster, Underlay};
 use crate::fixtures::encrypted::Encrypted;
 use crate::fixtures::{advice, managed};
-
-/// The type of an encrypted message on a gossip stream.
-const ENCRYPTED_MESSAGE: u8 = 10;
 
 fn is_encrypted(cluster: &Cluster<'_>, host: usize, flags: &str, name: &str) -> bool {
     cluster.ok(host, &format!("network create -d overlay {flags} {name}"));
@@ -63,16 +57,12 @@ fn tunnel_carries_over_into_a_cluster_and_drops_a_removed_host() {
     net.wait_for_traffic(0, 1);
     assert_eq!(net.peer_keys(0), [net.public_key(1)]);
 
-    // Gossip is encrypted, so a stream that starts with a cleartext ping gets no cleartext answer.
+    // A managed cluster runs no gossip.
     until!(net.cli(0, "check --peers").success());
-    let ping = || {
-        let mut stream = TcpStream::connect("192.168.56.11:7946").unwrap();
-        stream.write_all(b"\x00\x82\xa5SeqNo\x01\xa4Node\xa2h0").unwrap();
-        let mut first = [ENCRYPTED_MESSAGE];
-        let _ = stream.read(&mut first);
-        first
-    };
-    assert_eq!(underlay.store.enter(ping).unwrap(), [ENCRYPTED_MESSAGE]);
+    for host in &underlay.hosts {
+        let sockets = host.run("ss", ["-Hlntu"]).unwrap().stdout;
+        assert!(sockets.contains(":7947 ") && !sockets.contains(":7946 "), "{sockets}");
+    }
 
     // The removal returns once it is in force, and finds nothing left.
     let removal = net.cli(0, "cluster remove --force h1");

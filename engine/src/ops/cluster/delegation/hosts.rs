@@ -22,7 +22,7 @@ impl Review<'_> {
             return Ok(true);
         }
 
-        // Gossip identifies a host by its name, and queries by its credential.
+        // Commands identify a host by its name, and queries by its credential.
         let known = self.list(schema::KNOWN_HOSTS)?;
         for other in known.iter().filter_map(|entry| parse::<Host>(&entry.value)) {
             let is_same = other.name == new.name || (new.credential.is_some() && other.credential == new.credential);

@@ -95,7 +95,7 @@ fn client_changes_only_its_own_endpoints_and_claims() {
         ("delete a host", Txn::new().delete(schema::known_key(&host(1)))),
         ("delete a hold", Txn::new().delete(format!("network-hold/{}/{}/", network.id, host(1)))),
         ("delete the policies", Txn::new().delete(schema::POLICY)),
-        ("replace the gossip key", Txn::new().put(schema::GOSSIP_KEY, "0".repeat(64))),
+        ("announce a removal", Txn::new().put(schema::LAST_REMOVAL, "0")),
         ("start an epoch", Txn::new().put(epoch::PROMOTE, "")),
         ("fake a restore", Txn::new().put(LAST_WRITE, "1")),
         ("write an unknown key", Txn::new().put("cluster/coordinator/", "")),

@@ -55,24 +55,13 @@ pub trait Rules: Send + Sync {
     /// Returns whether the client has access, given the current value of [`Client::enrollment`].
     fn is_enrolled(&self, record: Option<&[u8]>) -> bool;
 
-    /// Returns whether the client may read `key`.
-    fn visibility(&self, key: &str) -> Visibility;
+    /// Returns whether the client may read `key`. Reads and watches omit the other keys.
+    fn is_visible(&self, key: &str) -> bool;
 
     /// Reviews and commits a valid transaction, whose first condition is on the client's fence. This may block.
     ///
     /// All reviews for this client share the lock `listing`. Hold it while a list of records is in memory.
     fn commit(&self, txn: Txn, listing: &Mutex<()>) -> Result<Commit, Error>;
-}
-
-/// Whether a client may read a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Visibility {
-    /// The client may read it.
-    Visible,
-    /// The client gets a value only if it is still enrolled after the value was written.
-    WhileEnrolled,
-    /// Reads and watches omit the key.
-    Hidden,
 }
 
 /// The state that the connections of all clients share.

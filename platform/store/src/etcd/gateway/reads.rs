@@ -7,7 +7,6 @@ use hyper::body::Bytes;
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::Visibility;
 use super::session::{self, Session};
 use crate::MAX_KEY;
 use crate::etcd::grpc::{self, ResponseStream, Status};
@@ -50,13 +49,7 @@ pub(super) async fn range(session: &Arc<Session>, request: RangeRequest) -> Resu
 }
 
 async fn read(session: Arc<Session>, request: RangeRequest, permit: OwnedSemaphorePermit) -> Result<Bytes, Status> {
-    let keys_only = request.keys_only;
     let page = read_page(&session, request).await?;
-
-    // A health check reads only a key, and must not cost a second read.
-    if !keys_only && page.kvs.iter().any(|kv| visibility(&session, kv) == Visibility::WhileEnrolled) {
-        session.confirm_enrollment().await?;
-    }
     Ok(counted(grpc::frame(&page), permit))
 }
 
@@ -83,7 +76,7 @@ async fn read_page(session: &Session, request: RangeRequest) -> Result<RangeResp
             if page.kvs.len() as u64 == limit || bytes >= PAGE_BYTES {
                 return Ok(RangeResponse { more: true, ..page });
             }
-            if visibility(session, &kv) != Visibility::Hidden {
+            if is_visible(session, &kv) {
                 bytes += kv.encoded_len();
                 page.kvs.push(kv);
             }
@@ -102,11 +95,7 @@ pub(super) async fn events(session: &Session, responses: &mut ResponseStream) ->
     let permit = session.account.reserve(&session.socket, length).await.map_err(session::unavailable)?;
     let mut response: WatchResponse = grpc::decode(&responses.next().await?.ok_or_else(closed)?)?;
     session.etcd().await?;
-    response.events.retain(|event| visibility(session, &event.kv) != Visibility::Hidden);
-
-    if response.events.iter().any(|event| visibility(session, &event.kv) == Visibility::WhileEnrolled) {
-        session.confirm_enrollment().await?;
-    }
+    response.events.retain(|event| is_visible(session, &event.kv));
     Ok(counted(grpc::frame(&response), permit))
 }
 
@@ -114,8 +103,8 @@ pub(super) fn closed() -> Status {
     session::unavailable("etcd closed the stream")
 }
 
-fn visibility(session: &Session, kv: &KeyValue) -> Visibility {
-    session.relative(&kv.key).map_or(Visibility::Hidden, |key| session.client.rules.visibility(key))
+fn is_visible(session: &Session, kv: &KeyValue) -> bool {
+    session.relative(&kv.key).is_ok_and(|key| session.client.rules.is_visible(key))
 }
 
 /// The prefixes of one watch.
