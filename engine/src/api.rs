@@ -641,7 +641,7 @@ impl Engine {
         audit::gc(&self.cx, &self.managers, dry_run)
     }
 
-    /// Audits the store and the kernel without repairing them, and returns the problems that are then on the board.
+    /// Audits the store and the kernel without repairing them, and returns the findings that are then on the board.
     ///
     /// # Errors
     ///

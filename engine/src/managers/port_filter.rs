@@ -103,12 +103,12 @@ mod tests {
 
     use super::*;
     use crate::host::netns;
-    use crate::ops::reconcile::check::check_host;
+    use crate::ops::reconcile::check::audit_host;
     use crate::ops::reconcile::repair::reconcile_all;
     use crate::testing::host::TestHost;
 
     fn findings(host: &TestHost) -> Vec<FindingCode> {
-        check_host(&host.engine.cx, &host.engine.managers).unwrap().iter().map(|finding| finding.code).collect()
+        audit_host(&host.engine.cx, &host.engine.managers).unwrap().iter().map(|finding| finding.code).collect()
     }
 
     #[test]

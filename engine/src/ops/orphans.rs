@@ -258,7 +258,7 @@ mod tests {
 
     use crate::error::Error;
     use crate::host::netns;
-    use crate::ops::reconcile::check::check_host;
+    use crate::ops::reconcile::check::audit_host;
     use crate::ops::reconcile::repair::reconcile_all;
     use crate::testing::host::TestHost;
 
@@ -292,7 +292,7 @@ mod tests {
             (host.namespaces(), host.created_links(), host.engine.managers.egress.prefixes()),
             (1, links, bridge)
         );
-        let findings = check_host(&host.engine.cx, &host.engine.managers).unwrap();
+        let findings = audit_host(&host.engine.cx, &host.engine.managers).unwrap();
         assert!(matches!(&*findings, [one] if one.code == FindingCode::UnknownContainerInterface), "{findings:?}");
         assert!(host.engine.gc(false).unwrap().is_empty());
 
@@ -312,7 +312,7 @@ mod tests {
         host.kernel.destroy_namespace(&netns.namespace().unwrap().id);
         reconcile_all(&host.engine.cx, &host.engine.managers);
         assert_eq!((host.namespaces(), host.created_links().len()), (0, 0));
-        assert!(check_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());
+        assert!(audit_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());
         publish(&host, "n", "y").unwrap();
     }
 
@@ -343,7 +343,7 @@ mod tests {
         let copy = host.copy_of_store();
         let endpoint = host.attach(&network, "a");
         host.replace_store(copy);
-        let findings = check_host(&host.engine.cx, &host.engine.managers).unwrap();
+        let findings = audit_host(&host.engine.cx, &host.engine.managers).unwrap();
         assert!(matches!(&*findings, [one] if one.code == FindingCode::UnknownContainerInterface), "{findings:?}");
         assert_ne!(host.attach(&network, "b").ep_iface.addr, endpoint.ep_iface.addr);
     }
@@ -370,9 +370,9 @@ mod tests {
         let network = host.network("macvlan", "n", &[("parent", "eth0")]);
         let endpoint = host.attach_docker(&network);
         host.engine.join_endpoint(&endpoint, Path::new("/run/netns/other")).unwrap();
-        assert!(check_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());
+        assert!(audit_host(&host.engine.cx, &host.engine.managers).unwrap().is_empty());
         host.lose_store();
-        let findings = check_host(&host.engine.cx, &host.engine.managers).unwrap();
+        let findings = audit_host(&host.engine.cx, &host.engine.managers).unwrap();
         assert!(matches!(&*findings, [one] if one.code == FindingCode::UnusedResource), "{findings:?}");
         assert_eq!(host.engine.gc(false).unwrap().len(), 1);
         assert_eq!(host.created_links(), [""; 0]);

@@ -140,13 +140,13 @@ fn flushed_rules_are_restored_and_blocked_egress_is_reported() {
         a.kernel.flush_rules();
         until("the rules are restored", || a.kernel.host_rules("trunkline-egress").is_some());
     }
-    let degraded = || a.engine().status().degraded.iter().map(|f| f.code).collect::<Vec<_>>();
+    let degraded = || a.engine().check().unwrap().iter().map(|f| f.code).collect::<Vec<_>>();
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));
     a.kernel.block_forwarding(&["dropped by a foreign chain"]);
-    until("status reports blocked egress", || degraded() == [FindingCode::EgressBlocked]);
+    until("check reports blocked egress", || degraded() == [FindingCode::EgressBlocked]);
     assert_eq!(a.findings(), [format!("host {}: dropped by a foreign chain [egress_blocked]", a.name)]);
     a.kernel.block_forwarding(&[]);
-    until("status is no longer degraded", || degraded().is_empty());
+    until("check passes", || degraded().is_empty());
     a.detach("open", "c0").unwrap();
     a.kernel.block_forwarding(&["dropped by a foreign chain"]);
     assert_eq!((a.findings(), degraded()), (vec![], vec![]));

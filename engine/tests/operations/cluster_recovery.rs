@@ -328,8 +328,8 @@ fn full_store_is_reported_and_allows_detaches() {
         assert_error(&a.attach("n", sandbox).unwrap_err(), ErrorCode::StoreFull, &["compact", "defrag", "disarm"]);
     }
     // The other host has not tried to write.
-    assert_eq!(b.engine().status().store_state.name(), "full");
     assert!(codes(b).contains(&FindingCode::StoreFull));
+    assert_eq!(b.engine().status().store_state.name(), "full");
     a.detach("n", "c0").unwrap();
     let reused = a.attach("n", "c1").unwrap();
     assert!(a.has_peer("n", &remote));

@@ -519,7 +519,8 @@ fn network_recovers_when_parent_reappears() {
     fixture.kernel().remove_host_link("eth0");
     until("the network is degraded", || fixture.engine.network("n").unwrap().health != Health::Ready);
     until("the endpoint has lost its link", || fixture.links_in(&sandbox).is_empty());
-    assert_eq!(fixture.engine.status().degraded.iter().filter(|f| f.object == Subject::Network).count(), 1);
+    assert_eq!(fixture.engine.check().unwrap().iter().filter(|f| f.object == Subject::Parent).count(), 1);
+    assert!(fixture.engine.status().degraded.iter().any(|finding| finding.code == FindingCode::ParentMissing));
     fixture.kernel().add_physical("eth0");
     until("the endpoint's link is re-created", || fixture.links_in(&sandbox) == ["eth0"]);
     until("the network is ready", || fixture.engine.network("n").unwrap().health == Health::Ready);

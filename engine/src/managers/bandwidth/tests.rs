@@ -8,7 +8,7 @@ use plan::LinkInfo;
 use plan::shaping::Change;
 
 use crate::host::netns::netns_of;
-use crate::ops::reconcile::check::check_host;
+use crate::ops::reconcile::check::audit_host;
 use crate::ops::reconcile::repair::reconcile_all;
 use crate::testing::host::TestHost;
 
@@ -30,7 +30,7 @@ fn counts(host: &TestHost, endpoint: &Endpoint) -> [usize; 2] {
 }
 
 fn findings(host: &TestHost) -> Vec<FindingCode> {
-    check_host(&host.engine.cx, &host.engine.managers).unwrap().iter().map(|finding| finding.code).collect()
+    audit_host(&host.engine.cx, &host.engine.managers).unwrap().iter().map(|finding| finding.code).collect()
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::ops::attach::reserve::{Attempt, reserve};
 use crate::ops::attach::{HandoffRequest, Workload};
 use crate::ops::docker::endpoint::{RuntimeEndpoint, host_attachment};
 use crate::ops::docker::network::RuntimeNetwork;
-use crate::ops::reconcile::check::check_host;
+use crate::ops::reconcile::check::audit_host;
 use crate::registry::Registry;
 use crate::registry::request::EndpointRequest;
 use crate::request::caller::Caller;
@@ -115,7 +115,7 @@ fn failing_manager_rejects_attach_cleanly_for_every_runtime() {
                 *manager.fail_in.lock() = Some(hook);
                 assert_eq!(attach_as(&host, runtime, &sandbox).unwrap_err().to_string(), "denied by policy", "{case}");
                 assert_eq!(snapshot(), before, "{case}");
-                assert_eq!(check_host(&host.engine.cx, &host.engine.managers).unwrap(), [], "{case}");
+                assert_eq!(audit_host(&host.engine.cx, &host.engine.managers).unwrap(), [], "{case}");
                 assert!(manager.active.lock().is_empty(), "{case}");
             }
             *manager.fail_in.lock() = None;

@@ -27,13 +27,13 @@ use crate::ops::reconcile::claims::ClaimSource;
 use crate::ops::reconcile::{check_store, check_underlay, claims, intents, repair, settled};
 use crate::ops::view::{duplicates, hosts};
 
-/// Runs both audits, records them on the board, and returns its findings that are not warnings.
+/// Runs both audits, records them on the board, and returns its findings.
 pub(crate) fn check(cx: &Context, managers: &Managers) -> Result<Vec<Finding>, Error> {
     let started = Instant::now();
     // The records come first, because reading them may reveal an outage, which the host's audit reports.
     managers.board.record(cx, test_names::RECORDS, "", started, Outcome::Audited(audit_records(cx, managers)?));
     managers.board.record(cx, test_names::CONFIGURATION, "", started, Outcome::Audited(audit_host(cx, managers)?));
-    Ok(managers.board.findings(cx).into_iter().filter(|finding| !finding.code.is_warning()).collect())
+    Ok(managers.board.findings(cx))
 }
 
 /// Compares this host's records with its kernel, without reading the shared store.
