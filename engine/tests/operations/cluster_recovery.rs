@@ -321,6 +321,9 @@ fn old_store_is_refused_until_it_is_promoted() {
 fn full_store_is_reported_and_allows_detaches() {
     let (cluster, remote) = Cluster::with_two_endpoints();
     let [a, b] = &cluster.hosts[..] else { unreachable!() };
+    a.connection.set(Condition::Uncompacted);
+    assert!(codes(a).contains(&FindingCode::StoreNotCompacted));
+
     for host in &cluster.hosts {
         host.connection.set(Condition::Full);
     }

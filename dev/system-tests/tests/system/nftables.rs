@@ -109,7 +109,11 @@ fn every_damage_to_every_table_is_reported_and_repaired() {
                 assert_eq!(nft(&commands), "", "{commands}");
                 // The daemon repairs the host's tables at once, and the others in its next audit.
                 let report = format!("nftables table {} is missing", table.split_once(' ').unwrap().1);
-                let is_reported = lab.cli(0, "check --format json").stdout.contains(&report);
+                let findings = lab.cli(0, "check --format json").stdout;
+                let is_reported = findings.contains(&report);
+                if is_reported && table.contains("policy") {
+                    assert!(findings.contains("policy_not_enforced"), "{findings}");
+                }
                 assert!(is_reported || contents(*nft, table) == *intact, "{title}: {table}");
             }
             // Changing an interface of a network makes the daemon reconcile it before the next audit.

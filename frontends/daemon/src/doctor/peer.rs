@@ -65,8 +65,8 @@ pub(super) fn query(round: &Round<'_>, host: &HostView, request: Request) -> Res
 /// Describes a blocked direction. Both hosts report the same finding, so that the map shows it once.
 pub(super) fn vxlan_blocked(from: &Host, to: &Host, port: u16) -> Finding {
     let message = format!(
-        "VXLAN packets from {} ({}) do not reach {} ({}); hint: open UDP port {port} on both hosts and on any \
-         firewall between them",
+        "VXLAN packets from {} ({}) do not reach {} ({}) on UDP port {port}; hint: open that port on both hosts \
+         and on any firewall between them",
         from.name, from.vtep, to.name, to.vtep
     );
     Finding::new(FindingCode::VxlanBlocked, Subject::Host, &to.name, message)

@@ -7,6 +7,8 @@ use model::{FindingCode, Network};
 use store::{Store, Txn};
 
 use crate::host::guard;
+use crate::registry::hosts::HostState;
+use crate::registry::liveness::Liveness;
 use crate::testing::host::{self, TestHost};
 
 /// Returns a host with a container on a network. Its threads are stopped, so that they repair nothing.
@@ -90,7 +92,7 @@ fn host_inside_the_egress_subnet_is_reported() {
     let vtep = host.engine.endpoints()[0].egress.as_ref().unwrap().addresses[0].addr();
     let id = model::HostId::from_entropy([7; 32]);
     let other = model::Host { id, name: "other".into(), vtep, ..crate::host::addresses::local_host_record(cx) };
-    cx.registry.lock().put_host(crate::registry::hosts::HostState { host: other, missing_since: None, failed: false });
+    cx.registry.lock().put_host(HostState { host: other, missing_since: None, liveness: Liveness::Alive });
     assert!(codes(&host).contains(&FindingCode::EgressSubnetConflict), "{:?}", codes(&host));
 }
 
@@ -101,7 +103,7 @@ fn host_whose_lease_has_long_expired_is_reported() {
     let id = model::HostId::from_entropy([7; 32]);
     let other = model::Host { id, name: "other".into(), ..crate::host::addresses::local_host_record(cx) };
     let missing_since = std::time::Instant::now().checked_sub(Duration::from_secs(20));
-    cx.registry.lock().put_host(crate::registry::hosts::HostState { host: other, missing_since, failed: false });
+    cx.registry.lock().put_host(HostState { host: other, missing_since, liveness: Liveness::Alive });
     assert!(codes(&host).contains(&FindingCode::HostDaemonUnreachable), "{:?}", codes(&host));
 }
 
@@ -111,4 +113,14 @@ fn network_that_is_being_removed_accepts_no_containers() {
     let removing = Network { in_delete: true, ..network };
     let found = crate::ops::reconcile::check_network::check_attachable(&host.engine.cx, &removing);
     assert_eq!(found[0].code, FindingCode::NetworkRemoving);
+}
+
+#[test]
+fn interface_that_cannot_be_recreated_marks_its_endpoint() {
+    let (host, _) = with_container("macvlan", &[("parent", "eth0")]);
+    host.kernel.remove_link(&host.engine.endpoints()[0].namespace, "eth0");
+    host.kernel.set_unsupported("macvlan");
+    host.engine.reconcile();
+    let health = host.engine.endpoints().remove(0).health;
+    assert!(matches!(health, model::view::Health::Degraded { code: FindingCode::RepairFailed, .. }), "{health:?}");
 }

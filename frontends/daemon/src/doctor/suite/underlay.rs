@@ -1,12 +1,12 @@
 //! Tests everything that overlays need of the path to another host, whether or not one uses it yet: the UDP ports,
 //! the path MTU without fragmentation, and TCP inside VXLAN.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use engine::Outcome;
 use model::view::{Finding, HostState, HostView};
-use model::{FindingCode, Host, Subject};
+use model::{FindingCode, Host, Problem, Subject};
 use underlay_check::{Error, Fragmentation, SMALL_PROBE_BYTES, Session, TestEnd};
 
 use super::{Test, every};
@@ -97,13 +97,11 @@ impl<'a> Path<'a> {
         let tunnel = engine.encryption().probe(&remote.id, WIREGUARD_TIMEOUT);
 
         let mut found = Vec::new();
-        if local.vtep.is_ipv4() != remote.vtep.is_ipv4() && (tunnel.is_none() || !ports.is_empty()) {
-            let message = format!(
-                "this host ({}) and its peer ({}) use different address families; hint: use --advertise to select the \
-                 same family on both hosts",
-                local.vtep, remote.vtep
-            );
-            return Ok(vec![self.finding(FindingCode::PeerAddressFamilyMismatch, &message)]);
+        // WireGuard can have endpoints of its own.
+        if let Some(problem) = family_mismatch(local.vtep, remote.vtep)
+            && (tunnel.is_none() || !ports.is_empty())
+        {
+            return Ok(vec![problem.into_finding(Subject::Host, &remote.name)]);
         }
 
         if let Some((first, others)) = ports.split_first() {
@@ -170,5 +168,29 @@ impl<'a> Path<'a> {
             }
         }
         Ok(found)
+    }
+}
+
+fn family_mismatch(local: IpAddr, remote: IpAddr) -> Option<Problem> {
+    if local.is_ipv4() == remote.is_ipv4() {
+        return None;
+    }
+
+    let message = format!(
+        "this host ({local}) and its peer ({remote}) use different address families; hint: use --advertise to select \
+         the same family on both hosts"
+    );
+    Some(Problem::new(FindingCode::PeerAddressFamilyMismatch, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_need_the_same_address_family() {
+        let [one, two, ipv6] = ["192.0.2.1", "192.0.2.2", "fd00::1"].map(|text| text.parse().unwrap());
+        assert_eq!(family_mismatch(one, two), None);
+        assert_eq!(family_mismatch(one, ipv6).unwrap().code, FindingCode::PeerAddressFamilyMismatch);
     }
 }
