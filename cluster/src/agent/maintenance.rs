@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use model::view::StoreState;
+
 use crate::agent::requests::Port;
 use crate::agent::{Reporter, Shared};
 use crate::control::{ClusterUpdate, Request, client};
@@ -83,16 +85,24 @@ pub(super) fn run(shared: &Shared, mut port: Port) {
         version.run(|| upgrade::record_version(node));
         rebuild.run(|| health::request_rebuild(node));
         if state.must_purge {
-            purge.run(|| {
-                removal::release_remaining(node)?;
-                engine::announce_removal(&*node.store)?;
-                node.update(|state| state.must_purge = false)
-            });
+            purge.run(|| purge_removed_hosts(node));
         } else if state.authority.is_some() {
             snapshot.run(|| backup::snapshot_if_due(node));
             pruning.run(|| tokens::prune(node));
         }
     }
+}
+
+/// Deletes the records that removed hosts still have, once the engine has finished any recovery.
+fn purge_removed_hosts(node: &Node) -> Result<()> {
+    // A recovering engine writes back the hosts that it has cached, which can include removed ones.
+    if !matches!(node.engine()?.store_state(), StoreState::Reachable { .. }) {
+        return Ok(());
+    }
+
+    removal::release_remaining(node)?;
+    engine::announce_removal(&*node.store)?;
+    node.update(|state| state.must_purge = false)
 }
 
 /// Records where NAT forwards this host's advertised address, because DHCP can change the private one.

@@ -9,7 +9,7 @@
 //! - `relay` is the separate process that holds Docker's plugin sockets. It and systemd follow the `heartbeat`.
 //! - `cluster` serves the commands of a managed cluster, after which `service` restarts the engine.
 //! - `remote` sends typed queries to other hosts, and dispatches theirs. `capture` streams packets through it.
-//! - `gossip` carries join and leave events with an external store, and `dns_feed` connects the engine to the DNS server.
+//! - `gossip` carries join and leave events with an external store, and `dns_feed` feeds the DNS server.
 
 #![forbid(unsafe_code)]
 
