@@ -9,8 +9,6 @@ use store::{Store, Txn};
 use crate::host::guard;
 use crate::registry::hosts::HostState;
 use crate::registry::liveness::Liveness;
-use crate::registry::hosts::HostState;
-use crate::registry::liveness::Liveness;
 use crate::testing::host::{self, TestHost};
 
 /// Returns a host with a container on a network. Its threads are stopped, so that they repair nothing.
