@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::view::{HostView, MulticastMode, StoreState};
-use model::{DriverKind, HostId, NetworkId};
+use model::view::{self, HostView, MulticastMode, StoreState};
+use model::{DriverKind, HostId, NetworkId, Subject};
 
 use crate::map::{Attachment, Endpoint, Host, Network, Store, Topology};
 use crate::report::{Inventory, Report};
@@ -82,11 +82,30 @@ impl Topology {
             events: events::merge(&reports),
         };
 
-        for (host, report) in reports {
-            topology.add_findings(&host.id, &report.findings);
+        let own = reports.iter().find(|(host, _)| host.this).map(|(_, report)| report.findings.as_slice());
+        for (host, report) in &reports {
+            let mut findings = report.findings.clone();
+            if !host.this {
+                findings.retain(|finding| adds_to(own.unwrap_or_default(), host, finding));
+            }
+            topology.add_findings(&host.id, &findings);
         }
         topology
     }
+}
+
+/// Returns whether the `finding` of another host, `reporter`, adds anything to the serving host's `own` findings.
+///
+/// The serving host asks the store's members itself, and more recently, so a dead member is shown only once.
+fn adds_to(own: &[view::Finding], reporter: &HostView, finding: &view::Finding) -> bool {
+    if finding.object == Subject::Member {
+        return finding.name == reporter.name;
+    }
+
+    let mut members = own.iter().filter(|cause| cause.object == Subject::Member);
+    !members.any(|cause| {
+        finding.code.is_caused_by(cause.code) && (finding.object == Subject::Store || finding.name == cause.name)
+    })
 }
 
 fn host(view: &HostView, reply: Reply<'_>) -> Host {

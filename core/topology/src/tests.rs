@@ -161,6 +161,20 @@ fn findings_are_attached_to_their_objects() {
 }
 
 #[test]
+fn dead_member_is_listed_once() {
+    let about_h2 = |code, object, problem| view::Finding::new(code, object, "h2", problem);
+    let own = vec![about_h2(FindingCode::StoreMemberDown, Subject::Member, "current")];
+    let other = vec![
+        about_h2(FindingCode::StoreMemberDown, Subject::Member, "outdated"),
+        about_h2(FindingCode::HostUnreachable, Subject::Host, "symptom"),
+    ];
+    let reports = [own, other].map(|findings| Report { findings, ..report(network("eth0", 2), vec![]) });
+    let topology = of_reports(&reports);
+    let problems: Vec<_> = topology.hosts.iter().flat_map(|host| &host.findings).map(|it| &it.problem).collect();
+    assert_eq!(problems, ["current"]);
+}
+
+#[test]
 fn same_problem_from_two_hosts_is_listed_once() {
     let report = Report { findings: vec![finding(Subject::Network, "lan")], ..report(network("eth0", 2), vec![]) };
     let topology = of_reports(&[report.clone(), report]);

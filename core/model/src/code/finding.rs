@@ -322,7 +322,7 @@ finding_codes! {
         StoreUnreachable = "store_unreachable",
             "The shared store is unreachable.",
             "Check that etcd or Consul is running and reachable from this host.",
-            caused_by: [ISOLATION, &[Self::StoreMemberDown]];
+            caused_by: [ISOLATION, &[Self::StoreMemberDown, Self::StoreMemberDamaged, Self::StoreDiskFull]];
         InvalidRecord = "invalid_record",
             "A stored record is invalid and was skipped.",
             "Run `trunkline gc` to repair or remove it. Stop any containers that depend on it first.";

@@ -56,11 +56,12 @@ fn only_broken_traffic_is_a_fault() {
     let (host, router) = routed_lan();
     let node = DockerHost::start(&host);
     node.docker(&format!("{CREATE} {LAN} -o host_access=true lan"));
-    node.docker(&format!("{CREATE} --subnet 10.1.0.0/24 idle"));
+    node.docker("network create -d trunkline-overlay --ipam-driver trunkline idle");
     node.docker("network create -d trunkline-overlay --ipam-driver trunkline --internal -o dns=false back");
-    for (name, network) in [("web", "lan"), ("paused", "lan"), ("exited", "lan"), ("db", "back")] {
-        node.start_container(&format!("--net {network} --stop-timeout 0"), name);
+    for (name, host) in [("web", 10), ("paused", 11), ("exited", 12)] {
+        node.start_container(&format!("--net lan --ip 192.168.1.{host} --stop-timeout 0"), name);
     }
+    node.start_container("--net back", "db");
     node.docker("pause paused");
     node.docker("stop exited");
     let ignore_pings = "table ip f { chain c { type filter hook input priority 0; icmp type echo-request drop; }; }";
@@ -71,14 +72,15 @@ fn only_broken_traffic_is_a_fault() {
     inside(&node, "web", own_table);
 
     let report = node.ok("check");
+    node.docker("unpause paused");
     assert!(report.starts_with("No problems found"), "{report}");
-    for left_out in ["idle", "exited", "warning"] {
+    for left_out in ["idle", "exited", "interface_modified"] {
         assert!(!report.contains(left_out), "{report}");
     }
 
     inside(&node, "web", "ip route flush table 100");
     assert_eq!(codes(&node), ["interface_modified"]);
-    node.docker("rm -f web");
+    node.docker("rm -f web paused");
 
     // This server has never responded.
     node.start_container("--net lan --dns 203.0.113.10", "app");

@@ -1,4 +1,4 @@
-//! Decides which faults are only symptoms or repetitions of others. No other code hides a finding.
+//! Decides which faults are only symptoms or repetitions of others.
 
 use std::collections::BTreeMap;
 

@@ -181,7 +181,7 @@ fn intended_silence_is_named_but_is_no_fault() {
         lab.sh("h1", "guard ov1 'policyTypes: [Ingress, Egress]'");
 
         let report = lab.sh("h1", "trunkline check");
-        for expected in ["gateway (2)", "host access of reached1", "overlay traffic of ov1", "policy forbids"] {
+        for expected in ["gateway (1)", "host access of reached1", "overlay traffic of ov1", "policy forbids"] {
             assert!(report.contains(expected), "{report}");
         }
 
