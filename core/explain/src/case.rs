@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 
-use model::HostId;
+use model::{MacAddr, HostId};
 
 use crate::inventory::{Inventory, Site};
-use crate::observation::{Entry, Flow, Mac, Route};
+use crate::observation::{Entry, Flow, Route};
 use crate::query::{Action, Answer, Observer, Outcome, Query};
 use crate::round::Interface;
 use crate::{Place, Protocol};
@@ -124,7 +124,7 @@ impl<'a> Case<'a> {
     }
 
     /// Asks for `targets` on an interface's link. Returns `None` if the requests could not be sent.
-    pub(crate) fn solicit(&self, at: Interface<'_>, targets: &[IpAddr]) -> Option<Vec<(IpAddr, Mac)>> {
+    pub(crate) fn solicit(&self, at: Interface<'_>, targets: &[IpAddr]) -> Option<Vec<(IpAddr, MacAddr)>> {
         let action = Action::Solicit { link: at.link.index, targets: targets.to_vec() };
         let Answer::Owners(owners) = self.act_once(at.site, action)? else { return None };
         Some(owners)

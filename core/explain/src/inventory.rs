@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use model::lookup::Lookup;
 use model::view::{EndpointView, NetworkView};
-use model::{DriverKind, HostId, NetworkId, PortMap, PortProtocol};
+use model::{MacAddr, DriverKind, HostId, NetworkId, PortMap, PortProtocol};
 
-use crate::observation::{Mac, Space};
+use crate::observation::{Space};
 use crate::{Error, Family, Place, Protocol};
 
 /// The cluster's records.
@@ -226,8 +226,8 @@ impl Inventory {
         None
     }
 
-    pub(crate) fn with_mac(&self, mac: Mac) -> impl Iterator<Item = &EndpointView> {
-        self.endpoints().filter(move |endpoint| endpoint.mac.map(Mac::from) == Some(mac))
+    pub(crate) fn with_mac(&self, mac: MacAddr) -> impl Iterator<Item = &EndpointView> {
+        self.endpoints().filter(move |endpoint| endpoint.mac == Some(mac))
     }
 
     /// Returns the endpoint that publishes `at` on `host`, and the address to which the port is forwarded.

@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod any_mac;
 mod case;
 mod cause;
 mod diagnose;
@@ -43,4 +44,5 @@ pub use investigate::explain;
 pub use network_policy::allows_ping;
 pub use query::Observer;
 pub use report::{Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
-pub use request::{Error, Family, Protocol, Request, Target};
+pub use model::Family;
+pub use request::{Error, Protocol, Request, Target};

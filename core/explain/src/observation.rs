@@ -26,29 +26,6 @@ pub enum Space {
     Transit,
 }
 
-/// A MAC address as it appears on the wire. Unlike a [`MacAddr`] in a record, it can be zero or multicast.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mac(pub [u8; 6]);
-
-impl Mac {
-    /// Returns whether this is a multicast or broadcast address.
-    pub fn is_multicast(self) -> bool {
-        MacAddr(self.0).is_multicast()
-    }
-}
-
-impl From<MacAddr> for Mac {
-    fn from(address: MacAddr) -> Self {
-        Self(address.0)
-    }
-}
-
-impl fmt::Display for Mac {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        MacAddr(self.0).fmt(f)
-    }
-}
-
 /// The state of a namespace after a probe, and what happened in it during the probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -116,7 +93,8 @@ pub struct Link {
     /// MTU in bytes.
     pub mtu: u32,
     /// MAC address.
-    pub mac: Option<Mac>,
+    #[serde(with = "crate::any_mac")]
+    pub mac: Option<MacAddr>,
     /// The usable IP addresses.
     pub addresses: Vec<IpNet>,
     /// The index of the bridge or bond that the interface belongs to.
@@ -165,7 +143,8 @@ pub struct Sighting {
     /// Destination address.
     pub destination: SocketAddr,
     /// Source and destination MAC address.
-    pub macs: Option<(Mac, Mac)>,
+    #[serde(with = "crate::any_mac")]
+    pub macs: Option<(MacAddr, MacAddr)>,
     /// Size of the IP packet in bytes.
     pub size: u32,
     /// The maximum segment size in a TCP SYN or SYN-ACK.
@@ -231,7 +210,8 @@ pub struct Tunnel {
     /// The receiving VTEP and its UDP port.
     pub destination: SocketAddr,
     /// The outer destination MAC address.
-    pub mac: Option<Mac>,
+    #[serde(with = "crate::any_mac")]
+    pub mac: Option<MacAddr>,
     /// The VXLAN network identifier.
     pub vni: u32,
 }
@@ -316,7 +296,8 @@ pub struct Entry {
     /// The neighbor's address, or the remote VTEP.
     pub address: Option<IpAddr>,
     /// The MAC address, unless the neighbor is unresolved.
-    pub mac: Option<Mac>,
+    #[serde(with = "crate::any_mac")]
+    pub mac: Option<MacAddr>,
     /// Whether the entry never expires.
     pub permanent: bool,
     /// Whether the entry belongs to the interface's bridge instead of the interface itself.

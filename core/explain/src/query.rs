@@ -3,10 +3,10 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use model::{HostId, Timestamp};
+use model::{MacAddr, HostId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::observation::{Entry, Flow, Mac, Route, Space, State, Traced};
+use crate::observation::{Entry, Flow, Route, Space, State, Traced};
 use crate::{Family, Protocol};
 
 /// Access to the cluster's hosts, the clock and randomness.
@@ -103,7 +103,7 @@ pub enum Action {
     /// Lists the neighbor entries for an address. Answer: `Entries`.
     Neighbors(IpAddr),
     /// Lists the forwarding database entries for a MAC address, and the default ones. Answer: `Entries`.
-    Fdb(Mac),
+    Fdb(#[serde(with = "crate::any_mac")] MacAddr),
     /// Asks who has each address, with ARP or neighbor discovery. Answer: `Owners`.
     Solicit {
         /// Interface index.
@@ -169,7 +169,7 @@ pub enum Answer {
     /// The table entries.
     Entries(Vec<Entry>),
     /// The addresses that were answered, each with the MAC address that answered.
-    Owners(Vec<(IpAddr, Mac)>),
+    Owners(#[serde(with = "crate::any_mac")] Vec<(IpAddr, MacAddr)>),
     /// Whether the container is paused.
     Paused(bool),
     /// The names of environment variables.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use model::Family;
 use serde::{Deserialize, Serialize};
 
 /// A request to test the path from a source to a destination.
@@ -23,30 +24,6 @@ pub struct Request {
     /// Whether to resolve the destination as the source would, even if it is the name of a container or host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dns: bool,
-}
-
-/// An IP version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum Family {
-    /// IPv4.
-    Ipv4,
-    /// IPv6.
-    Ipv6,
-}
-
-impl Family {
-    /// Returns the family of `address`.
-    pub fn of(address: IpAddr) -> Self {
-        if address.is_ipv4() { Self::Ipv4 } else { Self::Ipv6 }
-    }
-}
-
-impl fmt::Display for Family {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Self::Ipv4 { "IPv4" } else { "IPv6" })
-    }
 }
 
 /// The protocol of a probe.

@@ -5,9 +5,11 @@
 
 use std::net::IpAddr;
 
+use model::MacAddr;
+
 use crate::case::Case;
 use crate::inventory::Site;
-use crate::observation::{Class, Flow, Mac, Route, Sighting, Space};
+use crate::observation::{Class, Flow, Route, Sighting, Space};
 use crate::round::{Hop, Interface, Round};
 
 /// Limits the search, whose worst case is exponential. Real trails need fewer than a hundred visits.
@@ -95,7 +97,7 @@ pub(crate) struct Handoff<'a> {
     pub(crate) gateway: Option<IpAddr>,
     pub(crate) table: Option<u32>,
     /// The destination MAC address of the frame, if one was sent.
-    pub(crate) mac: Option<Mac>,
+    pub(crate) mac: Option<MacAddr>,
 }
 
 impl<'a> Handoff<'a> {

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use crate::address::Family;
+use crate::address::{Family, from_number};
 use crate::{Error, Result, address};
 
 /// A prefix that is split into equally sized subnets, as in Docker's `default-address-pools`.
@@ -93,5 +93,5 @@ pub(crate) fn first_free(pool: &SplitPool, taken: &[IpNet]) -> Option<IpNet> {
         first = (taken_last | host).checked_add(1).filter(|&next| next <= end)?;
     }
 
-    IpNet::new(family.address(first), pool.size).ok()
+    IpNet::new(from_number(family, first), pool.size).ok()
 }

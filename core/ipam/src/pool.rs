@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use model::AddressRange;
 
-use crate::address::Family;
+use crate::address::{Family, from_number};
 use crate::dynamic::{Bounds, DynamicRange, Intervals, MAX_RELEASE_HISTORY, Order};
 use crate::{NetworkKey, PoolSpec, address};
 
@@ -194,7 +194,7 @@ impl<N: NetworkKey> Pool<N> {
         self.in_use
             .range(first..=last)
             .filter(move |(_, used)| matches!(used, Use::Endpoint(by) if by == network))
-            .map(|(&n, _)| self.family.address(n))
+            .map(|(&n, _)| from_number(self.family, n))
     }
 
     /// Returns the holder that blocks a static claim on `address`. If several networks reserve it, returns the first.
@@ -226,7 +226,7 @@ impl<N: NetworkKey> Pool<N> {
 
     /// Returns the strictest reservation on address `n`, or `None` if it is not reserved.
     fn reservation(&self, n: u128) -> Option<Reservation<N>> {
-        let address = self.family.address(n);
+        let address = from_number(self.family, n);
         let mut static_only = None;
         for ((network, _), member) in &self.members {
             match member.spec.reservation(network, address) {
@@ -327,7 +327,7 @@ impl<N: NetworkKey> Pool<N> {
     /// Returns the next dynamic address without claiming it, or `None` if the range is exhausted.
     pub(crate) fn next_dynamic(&self, network: &N, subnet: &IpNet, order: Order) -> Option<IpAddr> {
         let member = self.member(network, subnet)?;
-        member.range.free(&self.used, order).next().map(|n| self.family.address(n))
+        member.range.free(&self.used, order).next().map(|n| from_number(self.family, n))
     }
 
     /// Returns the free dynamic addresses that are also in `ranges`, in allocation order.
@@ -340,13 +340,13 @@ impl<N: NetworkKey> Pool<N> {
     ) -> impl Iterator<Item = IpAddr> + use<'a, N> {
         let free =
             self.member(network, subnet).map(|member| member.range.free_within(&self.used, spans(ranges), order));
-        free.into_iter().flatten().map(|n| self.family.address(n))
+        free.into_iter().flatten().map(|n| from_number(self.family, n))
     }
 
     /// Returns up to `count` free addresses in allocation order.
     pub(crate) fn upcoming(&self, network: &N, subnet: &IpNet, count: usize, order: Order) -> Vec<IpAddr> {
         let Some(member) = self.member(network, subnet) else { return Vec::new() };
-        member.range.free(&self.used, order).take(count).map(|n| self.family.address(n)).collect()
+        member.range.free(&self.used, order).take(count).map(|n| from_number(self.family, n)).collect()
     }
 
     /// Releases `address`. Returns `false` if no endpoint of `network` has claimed it.

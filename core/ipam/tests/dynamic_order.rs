@@ -80,7 +80,7 @@ fn deprioritized_address_is_allocated_last() {
 fn address_is_reused_after_65536_later_releases() {
     let mut space = space(&[spec("2001:db8::/64")]);
     let mut use_one = |expected: u32| {
-        let claim = space.claim_dynamic(&"n", Family::V6).unwrap();
+        let claim = space.claim_dynamic(&"n", Family::Ipv6).unwrap();
         assert_eq!(claim.address, ip(&format!("2001:db8::{:x}:{:x}", expected >> 16, expected & 0xffff)));
         space.release(&"n", claim.address).unwrap();
     };
@@ -130,10 +130,10 @@ fn allocation_stays_fast_when_pool_is_nearly_full() {
     let mut space = space(&[spec("10.0.0.0/16")]);
     let mut held = std::collections::VecDeque::new();
     for _ in 0..65534 {
-        held.push_back(space.claim_dynamic(&"n", Family::V4).unwrap().address);
+        held.push_back(space.claim_dynamic(&"n", Family::Ipv4).unwrap().address);
     }
     for _ in 0..100_000 {
-        assert!(matches!(space.claim_dynamic(&"n", Family::V4), Err(Error::Exhausted { .. })));
+        assert!(matches!(space.claim_dynamic(&"n", Family::Ipv4), Err(Error::Exhausted { .. })));
     }
     let mut freed = std::collections::VecDeque::new();
     for _ in 0..655 {
@@ -142,7 +142,7 @@ fn allocation_stays_fast_when_pool_is_nearly_full() {
         freed.push_back(address);
     }
     for _ in 0..100_000 {
-        let address = space.claim_dynamic(&"n", Family::V4).unwrap().address;
+        let address = space.claim_dynamic(&"n", Family::Ipv4).unwrap().address;
         assert_eq!(Some(address), freed.pop_front());
         held.push_back(address);
         let address: IpAddr = held.pop_front().unwrap();
@@ -161,7 +161,7 @@ fn allocation_stays_fast_when_pool_is_fragmented() {
         space.claim(&"n", at(n)).unwrap();
     }
     for n in (2..65535).step_by(2) {
-        assert_eq!(space.claim_dynamic(&"n", Family::V4).unwrap().address, at(n));
+        assert_eq!(space.claim_dynamic(&"n", Family::Ipv4).unwrap().address, at(n));
     }
     assert_eq!(counts(&space, "n", "10.0.0.0/16"), (65536, 0));
 }
@@ -176,7 +176,7 @@ fn ipv6_subnet_supports_sparse_allocation() {
         assert_eq!(next6(&mut space, "n"), expected);
     }
     for _ in 0..100_000 {
-        space.claim_dynamic(&"n", Family::V6).unwrap();
+        space.claim_dynamic(&"n", Family::Ipv6).unwrap();
     }
     let total = 1u128 << 64;
     assert_eq!(counts(&space, "n", "2001:db8::/64"), (100_005, total - 100_005));

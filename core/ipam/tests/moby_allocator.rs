@@ -10,7 +10,7 @@ use trunkline_ipam::{AddressSpace, Error, Family};
 fn fill(space: &mut Space) -> Option<String> {
     let mut last = None;
     loop {
-        match space.claim_dynamic(&"n", Family::V4) {
+        match space.claim_dynamic(&"n", Family::Ipv4) {
             Ok(claim) => last = Some(claim.cidr().to_string()),
             Err(Error::Exhausted { .. }) => return last,
             Err(other) => panic!("{other}"),
@@ -138,7 +138,7 @@ fn every_host_address_can_be_allocated() {
     for len in 16..=31 {
         let mut space = space(&[spec(&format!("10.0.0.0/{len}"))]);
         let mut got = 0u32;
-        while space.claim_dynamic(&"n", Family::V4).is_ok() {
+        while space.claim_dynamic(&"n", Family::Ipv4).is_ok() {
             got += 1;
         }
         let reserved = if len == 31 { 0 } else { 2 };
@@ -219,7 +219,7 @@ fn overlapping_subnets_share_claims() {
         let mut space = space(&[spec(existing)]);
         space.add_pool("m", spec(subnet)).unwrap();
         let small = if net(existing).contains(&net(subnet)) { "m" } else { "n" };
-        let family = if existing.contains(':') { Family::V6 } else { Family::V4 };
+        let family = if existing.contains(':') { Family::Ipv6 } else { Family::Ipv4 };
         let first = space.claim_dynamic(&small, family).unwrap().address;
         let other = if small == "m" { "n" } else { "m" };
         match (space.claim(&other, first), disjoint) {
@@ -292,7 +292,7 @@ fn release_fails_unless_network_holds_address() {
     let mut space = AddressSpace::new();
     space.add_pool("a", ranged("198.168.0.0/23", "198.168.0.0/24")).unwrap();
     space.add_pool("b", ranged("198.168.0.0/23", "198.168.1.0/24")).unwrap();
-    let claim = space.claim_dynamic(&"a", Family::V4).unwrap();
+    let claim = space.claim_dynamic(&"a", Family::Ipv4).unwrap();
     let error = space.release(&"b", claim.address).unwrap_err();
     assert_eq!(
         error.to_string(),

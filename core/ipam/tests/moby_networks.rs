@@ -25,9 +25,9 @@ fn usage_counts_match_moby() {
             match family {
                 // In use: network, gateway, broadcast, container and two auxiliary addresses. The container and
                 // `inrange` occupy two of the four dynamic addresses.
-                Family::V4 => assert_eq!(counts, (6, 2)),
+                Family::Ipv4 => assert_eq!(counts, (6, 2)),
                 // In use: subnet-router anycast, container.
-                Family::V6 => assert_eq!(counts, (2, 254)),
+                Family::Ipv6 => assert_eq!(counts, (2, 254)),
             }
         }
     }
@@ -37,8 +37,8 @@ fn usage_counts_match_moby() {
 #[test]
 fn claims_fail_without_subnets() {
     let mut space = space(&[]);
-    let result = space.claim_dynamic(&"n", Family::V4);
-    assert_eq!(result, Err(Error::NoSubnet { network: "n".into(), family: Family::V4 }));
+    let result = space.claim_dynamic(&"n", Family::Ipv4);
+    assert_eq!(result, Err(Error::NoSubnet { network: "n".into(), family: Family::Ipv4 }));
     assert_eq!(
         space.claim(&"n", ip("10.0.0.1")).unwrap_err().to_string(),
         "invalid address 10.0.0.1: it does not belong to any of this network's subnets (none)"

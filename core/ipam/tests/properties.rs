@@ -215,7 +215,7 @@ fn step(space: &mut Space, model: &mut Model, op: &Op) -> bool {
             removed
         }
         Op::Dynamic(n, v6) => {
-            let family = if *v6 { Family::V6 } else { Family::V4 };
+            let family = if *v6 { Family::Ipv6 } else { Family::Ipv4 };
             let expected = model.dynamic(name(n), |s| Family::of_net(s) == family);
             let expected = model.take(name(n), expected);
             let got = space.claim_dynamic(&name(n), family).ok();

@@ -15,6 +15,7 @@ pub mod encryption;
 mod endpoint;
 mod endpoint_options;
 mod error;
+mod family;
 mod handoff;
 mod hex;
 mod host;
@@ -53,6 +54,7 @@ mod vni;
 pub use bandwidth::{Bandwidth, Limit};
 pub use code::{ErrorCode, FindingCode, Severity, join_hint, split_hint};
 pub use container::Container;
+pub use family::Family;
 pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacPolicy, MacvlanMode, PeersMode};
 pub use endpoint::{
     Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteSettings, RouteTarget,

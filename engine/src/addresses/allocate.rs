@@ -225,7 +225,7 @@ fn claim_each(
         }
     }
 
-    for (family, enabled) in [(Family::V4, network.ipv4()), (Family::V6, network.ipv6())] {
+    for (family, enabled) in [(Family::Ipv4, network.ipv4()), (Family::Ipv6, network.ipv6())] {
         if enabled && !claims.iter().any(|claim| Family::of_net(&claim.subnet) == family) {
             let ranges = choice::family_ranges(registry, network, family);
             let address = choice::choose_except(registry, network, &ranges, &forbidden, previous, request.reach)?;

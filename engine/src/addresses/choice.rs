@@ -66,7 +66,7 @@ pub(crate) fn choose_except(
         return Ok(address);
     }
 
-    let family = if ranges.iter().any(|range| range.first().is_ipv6()) { Family::V6 } else { Family::V4 };
+    let family = if ranges.iter().any(|range| range.first().is_ipv6()) { Family::Ipv6 } else { Family::Ipv4 };
     let exhausted = ipam::Error::Exhausted { network: network.name.to_string(), family, ranges: ranges.to_vec() };
     Err(Error::ipam(&network.name)(exhausted))
 }

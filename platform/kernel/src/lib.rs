@@ -38,7 +38,7 @@ pub use namespace::Namespace;
 pub use netns::{Netns, SandboxPath};
 pub use ports::PortReservation;
 pub use release::too_old;
-pub use rtnl::Rtnl;
+pub use rtnl::{Rtnl, inspect};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use rtnl::fuzzing;
@@ -48,9 +48,8 @@ pub use traits::{
     Kernel, LanInterface, LanProber, LanSocket, LinkRef, RouteTo, WireguardLink,
 };
 
-/// Low-level rtnetlink access, for test networks and `trunkline explain`.
+/// Low-level rtnetlink access, for test networks.
 pub mod raw {
-    pub use crate::rtnl::multicast::entries_for as multicast_entries;
     pub use crate::rtnl::socket::{NetlinkError, Socket};
 
     /// Builders for link, address and route requests.

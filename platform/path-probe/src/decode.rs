@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use model::MacAddr;
 use explain::Protocol;
-use explain::observation::{Class, IcmpError, Mac, Sighting, Tunnel};
+use explain::observation::{Class, IcmpError, Sighting, Tunnel};
 use kernel::sys::Frame;
 use packet::ethertype;
 
@@ -58,7 +59,7 @@ fn is_vlan_tag(bytes: &[u8], offset: usize) -> bool {
 struct LinkLayer<'a> {
     kind: u16,
     /// The source and destination, if the frame has an Ethernet header.
-    macs: Option<(Mac, Mac)>,
+    macs: Option<(MacAddr, MacAddr)>,
     payload: &'a [u8],
 }
 
@@ -69,8 +70,8 @@ impl<'a> LinkLayer<'a> {
             return Some(Self { kind, macs: None, payload: bytes });
         }
 
-        let source = array(bytes, ethernet::SOURCE).map(Mac)?;
-        let destination = array(bytes, ethernet::DESTINATION).map(Mac)?;
+        let source = array(bytes, ethernet::SOURCE).map(MacAddr)?;
+        let destination = array(bytes, ethernet::DESTINATION).map(MacAddr)?;
         let offset = ethernet::ETHERTYPES.into_iter().find(|offset| !is_vlan_tag(bytes, *offset))?;
         let kind = half(bytes, offset)?;
         let payload = bytes.get(offset + size_of::<u16>()..)?;

@@ -7,13 +7,11 @@ mod decode;
 mod filter;
 mod links;
 pub mod liveness;
-mod netlink;
 mod path_mtu;
 mod probe;
 mod processes;
 mod procfs;
 mod resolver;
-mod rules;
 mod simulate;
 mod solicit;
 mod tables;
@@ -51,7 +49,7 @@ pub fn act(namespace: &Namespace, action: &Action) -> io::Result<Answer> {
             Ok(Answer::Echoes { mtu, answered })
         }
         Action::Route { flow, input } => tables::route(flow, *input).map(Answer::Route),
-        Action::Rule { flow, table } => rules::find(flow, *table).map(Answer::Rule),
+        Action::Rule { flow, table } => tables::rule(flow, *table).map(Answer::Rule),
         Action::Neighbors(address) => tables::neighbors(*address).map(Answer::Entries),
         Action::Fdb(mac) => tables::fdb(*mac).map(Answer::Entries),
         Action::Solicit { link, targets } => solicit::owners(*link, capped(targets)).map(Answer::Owners),
@@ -77,5 +75,5 @@ fn capped<T>(items: &[T]) -> &[T] {
 /// # Errors
 /// Fails if the namespace cannot be entered or read.
 pub fn has_address(namespace: &Namespace, address: IpAddr) -> io::Result<bool> {
-    namespace.run(|| Ok(links::addresses()?.iter().any(|(_, own)| own.addr() == address)))
+    namespace.run(|| Ok(kernel::inspect::addresses()?.iter().any(|(_, own)| own.addr() == address)))
 }

@@ -11,7 +11,7 @@ use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto};
 
 use crate::wire::{self, icmp, ipv4};
-use crate::{netlink, simulate, tables};
+use crate::{simulate, tables};
 
 /// The most ICMP messages to read at once, which ends the reading even under a flood.
 const MAX_MESSAGES: usize = 256;
@@ -51,7 +51,7 @@ impl<'a> Discovery<'a> {
         }
 
         // The kernel fills in the source address and the checksum (raw(7)).
-        let addresses = [vec![0; 4], netlink::octets(self.flow.destination.ip())].concat();
+        let addresses = [vec![0; 4], wire::octets(self.flow.destination.ip())].concat();
         let mut packet = simulate::ipv4_header(&addresses, libc::IPPROTO_ICMP as u8, message.len() as u16);
         packet[ipv4::TTL] = sockopt::ip_ttl(self.socket)? as u8;
         packet.extend_from_slice(message);

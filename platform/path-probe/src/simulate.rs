@@ -8,8 +8,9 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use model::MacAddr;
 use explain::Protocol;
-use explain::observation::{Class, Flow, Link, Mac};
+use explain::observation::{Class, Flow, Link};
 use explain::query::Outcome;
 use packet::{ethertype, internet_checksum};
 
@@ -17,7 +18,7 @@ use crate::decode::{Decoder, RST, SYN};
 use crate::filter::Select;
 use crate::tap::Tap;
 use crate::wire::{icmp, icmpv6, ipv4, ipv6, put_half, tcp, udp};
-use crate::{decode, links, netlink};
+use crate::{decode, links, wire};
 
 const HOP_LIMIT: u8 = 64;
 const TCP_WINDOW: u16 = 4096;
@@ -62,7 +63,7 @@ fn can_loop(link: &Link, address: IpAddr) -> bool {
 }
 
 /// Builds the request. `flags` applies only to TCP.
-fn frame(flow: &Flow, source: IpAddr, mac: Mac, flags: u8) -> Vec<u8> {
+fn frame(flow: &Flow, source: IpAddr, mac: MacAddr, flags: u8) -> Vec<u8> {
     let is_ipv6 = source.is_ipv6();
     let (mut body, checksum_at) = match flow.protocol {
         Protocol::Tcp => (tcp_header(flow, flags), tcp::CHECKSUM),
@@ -76,7 +77,7 @@ fn frame(flow: &Flow, source: IpAddr, mac: Mac, flags: u8) -> Vec<u8> {
 
     let protocol = decode::protocol_number(flow.protocol, is_ipv6);
     let length = body.len() as u8;
-    let addresses = [netlink::octets(source), netlink::octets(flow.destination.ip())].concat();
+    let addresses = [wire::octets(source), wire::octets(flow.destination.ip())].concat();
     let has_pseudo_header = is_ipv6 || flow.protocol != Protocol::Icmp;
     let pseudo_header =
         if has_pseudo_header { [&addresses[..], &[0, protocol, 0, length]].concat() } else { Vec::new() };

@@ -4,8 +4,9 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use model::MacAddr;
 use explain::Protocol;
-use explain::observation::{Class, Link, Mac};
+use explain::observation::{Class, Link};
 
 use crate::decode::Decoder;
 use crate::filter::Select;
@@ -22,7 +23,7 @@ const ARP_SENDER: usize = 28;
 const LOCAL_UNICAST: u8 = 0x06;
 
 /// Returns who answers for `targets` on an interface of the calling thread's namespace.
-pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, Mac)>> {
+pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, MacAddr)>> {
     let (link, tap) = open(index)?;
     ask(&link, &tap, targets)
 }
@@ -30,19 +31,19 @@ pub(crate) fn owners(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, 
 /// Like [`owners`], but asks from a MAC address that no interface has.
 ///
 /// The address is always the same for one interface, so that it takes only one entry in the switch's table.
-pub(crate) fn owners_for_spare_mac(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, Mac)>> {
+pub(crate) fn owners_for_spare_mac(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, MacAddr)>> {
     let (link, tap) = open(index)?;
-    let Mac(own) = link.mac.ok_or(io::ErrorKind::Unsupported)?;
+    let MacAddr(own) = link.mac.ok_or(io::ErrorKind::Unsupported)?;
     let mut spare = own.map(|byte| !byte);
     spare[0] = LOCAL_UNICAST;
-    tap.socket.join(index, model::MacAddr(spare))?;
+    tap.socket.join(index, MacAddr(spare))?;
 
     // Without addresses, the requests change no neighbor's cache.
-    ask(&Link { mac: Some(Mac(spare)), addresses: Vec::new(), ..link }, &tap, targets)
+    ask(&Link { mac: Some(MacAddr(spare)), addresses: Vec::new(), ..link }, &tap, targets)
 }
 
 /// Like [`owners`], but sends only probes without a sender address, which some devices ignore.
-pub(crate) fn owners_without_address(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, Mac)>> {
+pub(crate) fn owners_without_address(index: u32, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, MacAddr)>> {
     let (link, tap) = open(index)?;
     ask(&Link { addresses: Vec::new(), ..link }, &tap, targets)
 }
@@ -54,7 +55,7 @@ fn open(index: u32) -> io::Result<(Link, Tap)> {
     Ok((link, tap))
 }
 
-fn ask(link: &Link, tap: &Tap, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, Mac)>> {
+fn ask(link: &Link, tap: &Tap, targets: &[IpAddr]) -> io::Result<Vec<(IpAddr, MacAddr)>> {
     let mac = link.mac.ok_or(io::ErrorKind::Unsupported)?;
 
     // No answer is the normal result for the interface's own addresses, so do not insist.
@@ -103,8 +104,8 @@ fn has_address(link: &Link, address: IpAddr) -> bool {
 }
 
 /// Builds a probe without a sender address (RFC 5227), and an ordinary request for devices that ignore probes.
-pub(crate) fn requests(link: &Link, mac: Mac, target: IpAddr) -> Vec<Vec<u8>> {
-    let mut frames = vec![packet::probe(model::MacAddr(mac.0), target)];
+pub(crate) fn requests(link: &Link, mac: MacAddr, target: IpAddr) -> Vec<Vec<u8>> {
+    let mut frames = vec![packet::probe(mac, target)];
     let sender = link.addresses.iter().find(|own| own.contains(&target) && own.addr() != target);
     if let Some(IpAddr::V4(sender)) = sender.map(|own| own.addr()) {
         let mut request = frames[0].clone();
@@ -118,7 +119,7 @@ pub(crate) fn requests(link: &Link, mac: Mac, target: IpAddr) -> Vec<Vec<u8>> {
     {
         let fallback = link.addresses.iter().find(|own| own.addr().is_ipv6() && target.is_unicast_link_local());
         if let Some(IpAddr::V6(sender)) = sender.or(fallback).map(|own| own.addr()) {
-            frames.push(packet::neighbor_solicitation(model::MacAddr(mac.0), sender, target));
+            frames.push(packet::neighbor_solicitation(mac, sender, target));
         }
     }
     frames

@@ -237,7 +237,7 @@ fn is_unrelated_port(link: &Link, sightings: &[Sighting]) -> bool {
 /// Reads the state for a broadcast or multicast address in the calling thread's namespace.
 fn group_state(space: &Space, group: IpAddr) -> Option<GroupState> {
     let entries = match space {
-        Space::Overlay(_) => kernel::raw::multicast_entries(group).ok()?,
+        Space::Overlay(_) => kernel::inspect::multicast_entries(group).ok()?,
         _ => Vec::new(),
     };
     Some(GroupState {

@@ -163,3 +163,10 @@ pub(crate) mod icmpv6 {
     pub(crate) const FAILED_POLICY: u8 = 5;
     pub(crate) const REJECT_ROUTE: u8 = 6;
 }
+
+pub(crate) fn octets(address: std::net::IpAddr) -> Vec<u8> {
+    match address {
+        std::net::IpAddr::V4(address) => address.octets().into(),
+        std::net::IpAddr::V6(address) => address.octets().into(),
+    }
+}

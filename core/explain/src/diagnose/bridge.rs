@@ -1,9 +1,10 @@
 //! Linux bridges: those of overlays, the egress bridge and Docker's.
 
 use plan::overlay::VXLAN;
+use model::MacAddr;
 
 use super::{Leg, interface};
-use crate::observation::{Mac, Route, Space};
+use crate::observation::{Route, Space};
 use crate::query::Action;
 use crate::round::{Hop, Interface};
 use crate::{Cause, Step, StepKind};
@@ -15,7 +16,7 @@ pub(super) fn forward(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 }
 
 /// Examines why a bridge did not pass on a frame to the owner of `mac`.
-pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: Mac) -> Option<Step> {
+pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<Step> {
     let case = leg.case;
     let site = hop.at.site;
     let bridge = hop.at.master().unwrap_or(hop.at);
@@ -73,7 +74,7 @@ fn hairpin(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
 }
 
 /// Returns the port that leads to `mac`: that of a local container, or else the VXLAN device.
-pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: Mac) -> Option<Interface<'a>> {
+pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: MacAddr) -> Option<Interface<'a>> {
     for port in leg.round.interfaces_in(hop.at.site) {
         if let Some(peer) = leg.round.lower(port)
             && peer.link.mac == Some(mac)
@@ -85,7 +86,7 @@ pub(super) fn port_for<'a>(leg: &Leg<'a>, hop: Hop<'_>, mac: Mac) -> Option<Inte
 }
 
 /// Reports a bridge entry that sends `mac` to another port than `port`.
-pub(super) fn wrong_port(leg: &Leg<'_>, port: Interface<'_>, mac: Mac) -> Option<Step> {
+pub(super) fn wrong_port(leg: &Leg<'_>, port: Interface<'_>, mac: MacAddr) -> Option<Step> {
     let case = leg.case;
     let bridge = port.master()?;
     let entries = case.entries(port.site, Action::Fdb(mac))?;

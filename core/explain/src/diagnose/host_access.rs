@@ -4,9 +4,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use model::view::EndpointView;
+use model::MacAddr;
 
 use super::Leg;
-use crate::observation::{Flow, Mac, Route, Space};
+use crate::observation::{Flow, Route, Space};
 use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Step, StepKind, narrate};
@@ -51,7 +52,7 @@ pub(crate) fn return_path_bypassed(leg: &Leg<'_>) -> Option<Step> {
 /// Returns the MAC address in the permanent neighbor entry that host access plans on `at` for an address of `owner`.
 ///
 /// A container reaches all of its host's addresses through the host-access interface, and not through their own.
-pub(super) fn planned_mac(leg: &Leg<'_>, at: Interface<'_>, owner: Interface<'_>) -> Option<Mac> {
+pub(super) fn planned_mac(leg: &Leg<'_>, at: Interface<'_>, owner: Interface<'_>) -> Option<MacAddr> {
     let is_from_host = at.site.space == Space::Host;
     let (host, container) = if is_from_host { (at, owner) } else { (owner, at) };
     if host.site.space != Space::Host || host.site.host != container.site.host {

@@ -2,10 +2,11 @@
 
 use model::view::EndpointView;
 use plan::overlay::{BRIDGE, GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
+use model::MacAddr;
 
 use super::Leg;
 use crate::inventory::{Side, Site};
-use crate::observation::{Mac, Space};
+use crate::observation::{Space};
 use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Family, Step, StepKind, address};
@@ -75,7 +76,7 @@ pub(super) fn of_receiver(leg: &Leg<'_>) -> Option<Step> {
 
 fn link_of<'a>(leg: &Leg<'a>, side: &Side<'_>, endpoint: &EndpointView) -> Option<Interface<'a>> {
     let site = side.site.as_ref()?;
-    let mac = endpoint.mac.or(endpoint.link_mac).map(Mac::from);
+    let mac = endpoint.mac.or(endpoint.link_mac);
     let links = || leg.round.interfaces_in(site);
 
     links()
@@ -112,7 +113,7 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
         return address::expired_lease(case, at).or(Some(step));
     }
 
-    let mac = Mac::from(endpoint.mac?);
+    let mac = endpoint.mac?;
     let actual = at.link.mac?;
     if mac == actual || !case.inventory.is_overlay(&endpoint.network_id) {
         return None;

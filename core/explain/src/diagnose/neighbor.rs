@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 
+use model::MacAddr;
+
 use super::{Leg, bridge, control, firewall, host_access, routing, switch};
 use crate::inventory::Site;
-use crate::observation::{Class, Mac, Route, Space, Traced};
+use crate::observation::{Class, Route, Space, Traced};
 use crate::query::{Action, Outcome};
 use crate::round::{Hop, Interface};
 use crate::trail::{self, Handoff};
@@ -33,7 +35,7 @@ fn owner<'a>(leg: &Leg<'a>, handoff: &Handoff<'_>) -> Option<Interface<'a>> {
         .find(|at| Some(at.site) == leg.to.site.as_ref() || leg.case.inventory.vtep(&at.site.host) == Some(next_hop))
 }
 
-fn answers(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Vec<Mac>> {
+fn answers(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Vec<MacAddr>> {
     let owners = leg.case.solicit(handoff.at, &[handoff.next_hop()])?;
     Some(owners.into_iter().map(|(_, mac)| mac).collect())
 }

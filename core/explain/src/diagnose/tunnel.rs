@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use model::HostId;
+use model::{MacAddr, HostId};
 
 use super::{Leg, bridge, firewall, interface, neighbor, routing, switch};
 use crate::inventory::Site;
-use crate::observation::{Class, Flow, Mac, Space, Traced, Tunnel};
+use crate::observation::{Class, Flow, Space, Traced, Tunnel};
 use crate::query::Action;
 use crate::round::Hop;
 use crate::{Cause, Place, Protocol, Step, StepKind};
@@ -52,7 +52,7 @@ fn blocked(leg: &Leg<'_>, vtep: IpAddr) -> Option<Step> {
 }
 
 /// Reports that the frames for an endpoint are sent to a host that it is not on.
-fn wrong_vtep(leg: &Leg<'_>, mac: Mac, remote: IpAddr) -> Option<Step> {
+fn wrong_vtep(leg: &Leg<'_>, mac: MacAddr, remote: IpAddr) -> Option<Step> {
     let case = leg.case;
     let device = leg.trail.iter().rfind(|hop| hop.at.link.vxlan.is_some())?.at;
     let endpoint = case

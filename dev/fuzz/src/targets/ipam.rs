@@ -117,7 +117,7 @@ fn call(choices: &mut Choices<'_>, space: &mut Space) -> Result<(), Error> {
         1 => space.add_pool(network, choices.spec())?,
         2 => space.remove_network(&network)?,
         3..=6 => {
-            let family = if choices.below(2) == 0 { Family::V4 } else { Family::V6 };
+            let family = if choices.below(2) == 0 { Family::Ipv4 } else { Family::Ipv6 };
             check_claim(space, network, |space| space.claim_dynamic(&network, family))?;
         }
         7 => {

@@ -86,7 +86,7 @@ fn check_allocation(resolved: &Resolved) {
     if let Err(error) = space.add_network("n", &specs) {
         return check_message(error);
     }
-    for family in [Family::V4, Family::V6] {
+    for family in [Family::Ipv4, Family::Ipv6] {
         match space.claim_dynamic(&"n", family) {
             Err(error) => check_message(error),
             Ok(claim) => {

@@ -35,7 +35,7 @@ fn replay(space: &mut AddressSpace<Name>, address: IpNet) {
 /// Allocates an IPv4 egress address, and an IPv6 one if `network` has IPv6.
 fn claim(space: &mut AddressSpace<Name>, network: &Network) -> Result<Vec<IpNet>, Error> {
     let owner = owner()?;
-    let v4 = space.claim_dynamic(&owner, Family::V4).map_err(Error::ipam(&owner))?;
+    let v4 = space.claim_dynamic(&owner, Family::Ipv4).map_err(Error::ipam(&owner))?;
     let mut addresses = vec![v4.cidr()];
 
     let subnets = space.subnets(&owner).map_err(Error::ipam(&owner))?;

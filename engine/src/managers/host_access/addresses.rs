@@ -98,7 +98,7 @@ fn next_free_address(
     preferred: &[IpAddr],
     forbidden: &[IpAddr],
 ) -> Result<IpAddr, Error> {
-    for &address in preferred.iter().filter(|address| address.is_ipv4() == (family == Family::V4)) {
+    for &address in preferred.iter().filter(|address| address.is_ipv4() == (family == Family::Ipv4)) {
         let is_reserved = network.subnets.iter().any(|subnet| subnet.aux.values().any(|aux| *aux == address));
         if (is_reserved || registry.addresses.allocator.is_allocatable(&network.name, address))
             && !forbidden.contains(&address)
@@ -110,7 +110,7 @@ fn next_free_address(
     }
 
     // A DHCP server's subnet has no addresses to give.
-    let is_pooled = family == Family::V6 || !network.settings.dhcp;
+    let is_pooled = family == Family::Ipv6 || !network.settings.dhcp;
     let ranges = if is_pooled { choice::family_ranges(registry, network, family) } else { Vec::new() };
     let address = choice::choose_except(registry, network, &ranges, forbidden, None, Reach::default())?;
     registry.update_ledger(Input::Demote(schema::claim_key(network, address), Keep::No));

@@ -43,7 +43,7 @@ impl Lan {
         let on_parent = addresses_of(cx, &parent)?;
 
         let mut lan = Self { own, has_carrier: parent.carrier, ..Self::default() };
-        for family in [Family::V4, Family::V6] {
+        for family in [Family::Ipv4, Family::Ipv6] {
             lan.add_configured_subnets(cx, network, family, &on_parent)?;
             if !on_parent.iter().any(|found| Family::of_net(&found.address) == family) {
                 lan.unconfigured.push(family);
@@ -90,7 +90,7 @@ impl Lan {
 
         let mut usable: Vec<IpAddr> =
             shared.iter().filter(|found| !found.tentative).map(|found| found.address.addr()).collect();
-        usable.extend(self.own.iter().filter(|own| own.is_ipv6() == (family == Family::V6)));
+        usable.extend(self.own.iter().filter(|own| own.is_ipv6() == (family == Family::Ipv6)));
         for subnet in subnets {
             // Containers in the network's other subnets reply through their gateway.
             let source = usable.iter().find(|address| subnet.prefix.contains(*address)).or(usable.first());
@@ -138,21 +138,21 @@ pub(super) fn follows_router(network: &Network) -> bool {
 
 /// Returns the families of `addresses`, with IPv4 first.
 pub(super) fn families(addresses: &[IpAddr]) -> Vec<Family> {
-    let is_present = |family: &Family| addresses.iter().any(|address| address.is_ipv6() == (*family == Family::V6));
-    [Family::V4, Family::V6].into_iter().filter(is_present).collect()
+    let is_present = |family: &Family| addresses.iter().any(|address| address.is_ipv6() == (*family == Family::Ipv6));
+    [Family::Ipv4, Family::Ipv6].into_iter().filter(is_present).collect()
 }
 
 /// Returns the subnets of one family in which the host can get an address of its own. A DHCP server's subnet is among
 /// them only if the user has named that address.
 pub(super) fn configured_subnets(network: &Network, family: Family) -> impl Iterator<Item = &Subnet> {
-    let of_family = network.subnets.iter().filter(move |subnet| subnet.is_ipv6() == (family == Family::V6));
+    let of_family = network.subnets.iter().filter(move |subnet| subnet.is_ipv6() == (family == Family::Ipv6));
     of_family.filter(|subnet| network.allocates_from(subnet) || own_address::is_named_in(subnet))
 }
 
 /// Returns whether the host must find the holder of a floating IP. Asking from the parent's address would make the
 /// holder's LAN send the host's traffic to the host-access interface.
 pub(super) fn has_floating_ips(network: &Network, family: Family) -> bool {
-    plan::floating::host_destinations(network).any(|address| address.is_ipv6() == (family == Family::V6))
+    plan::floating::host_destinations(network).any(|address| address.is_ipv6() == (family == Family::Ipv6))
 }
 
 /// Returns the prefix that is on the link of `address`.

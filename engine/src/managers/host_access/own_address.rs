@@ -58,7 +58,7 @@ pub(crate) fn needed_families(cx: &Context, network: &Network) -> Result<Vec<Fam
 
     // An overlay has no parent, and one that has yet to be created will have no address.
     let is_configured = |family: &Family| lan::configured_subnets(network, *family).next().is_some();
-    Ok([Family::V4, Family::V6].into_iter().filter(is_configured).collect())
+    Ok([Family::Ipv4, Family::Ipv6].into_iter().filter(is_configured).collect())
 }
 
 /// Returns the families in which the host needs an address of its own, and the user has named none.
@@ -73,7 +73,7 @@ pub(crate) fn pooled_families(cx: &Context, network: &Network) -> Result<Vec<Fam
 ///
 /// Docker's own IPAM driver counts upward, so the range that follows the subnet's last addresses is searched downward.
 fn lowest_free_addresses(registry: &Registry, network: &Network, family: Family) -> Vec<IpAddr> {
-    if family == Family::V4 && network.settings.dhcp {
+    if family == Family::Ipv4 && network.settings.dhcp {
         return Vec::new();
     }
 
@@ -142,7 +142,7 @@ impl HostAccessManager {
     /// Returns the address that the user has named, unless another host of the cluster has taken it. Fails if a device
     /// on the LAN uses it.
     fn unused_named_address(&self, cx: &Context, network: &Network, family: Family) -> Result<Option<IpAddr>, Error> {
-        for address in named(cx, network).into_iter().filter(|address| address.is_ipv4() == (family == Family::V4)) {
+        for address in named(cx, network).into_iter().filter(|address| address.is_ipv4() == (family == Family::Ipv4)) {
             if claims::refresh(cx, &schema::claim_key(network, address))?.is_none() {
                 self.probe.ensure_reserved_address_unused(cx, network, address)?;
                 return Ok(Some(address));
@@ -155,8 +155,8 @@ impl HostAccessManager {
     pub(super) fn wanted_families(&self, network: &Network, lan: &Lan) -> Vec<Family> {
         let mut shortages = self.shortages.lock();
         let mut wanted = Vec::new();
-        for family in [Family::V4, Family::V6] {
-            let key = (network.id.clone(), family == Family::V6);
+        for family in [Family::Ipv4, Family::Ipv6] {
+            let key = (network.id.clone(), family == Family::Ipv6);
             if !lan.needs.contains(&family) {
                 shortages.insert(key, None);
                 continue;
@@ -182,8 +182,8 @@ impl HostAccessManager {
     pub(crate) fn expect_usual_addresses(&self, cx: &Context) {
         for network in host_access::lan_networks(cx) {
             let own = lan::families(&self.addresses(&network));
-            for family in [Family::V4, Family::V6].into_iter().filter(|family| !own.contains(family)) {
-                self.shortages.lock().insert((network.id.clone(), family == Family::V6), None);
+            for family in [Family::Ipv4, Family::Ipv6].into_iter().filter(|family| !own.contains(family)) {
+                self.shortages.lock().insert((network.id.clone(), family == Family::Ipv6), None);
             }
         }
     }

@@ -27,6 +27,8 @@ pub(crate) struct ObservedAddress {
     pub(crate) temporary: bool,
     /// Whether it is an IPv6 address that has not passed duplicate address detection.
     pub(crate) tentative: bool,
+    /// Whether duplicate address detection has found another owner.
+    pub(crate) duplicate: bool,
 }
 
 /// Builds an RTM_GETADDR dump request for both families. A nonzero `index` selects one link, which requires
@@ -99,5 +101,6 @@ pub(crate) fn read(kind: u16, payload: &[u8]) -> Option<ObservedAddress> {
         // IFA_F_TEMPORARY has the value of IFA_F_SECONDARY (include/uapi/linux/if_addr.h).
         temporary: ip.is_ipv6() && message.header.flags.contains(AddressHeaderFlags::Secondary),
         tentative: message.header.flags.contains(AddressHeaderFlags::Tentative),
+        duplicate: message.header.flags.contains(AddressHeaderFlags::Dadfailed),
     })
 }

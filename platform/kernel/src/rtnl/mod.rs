@@ -20,6 +20,7 @@ mod exported;
 pub mod fuzzing;
 mod gate;
 mod host;
+pub mod inspect;
 mod kinds;
 mod lan_prober;
 mod lan_socket;

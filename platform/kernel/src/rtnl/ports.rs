@@ -29,8 +29,8 @@ const BR_STATE_FORWARDING: u8 = 3;
 const IF_RA_MANAGED: u32 = 0x40;
 
 // The layout of `struct ifinfomsg`.
-const IFINFOMSG_FLAGS_OFFSET: usize = 8;
-const IFINFOMSG_BYTES: usize = 16;
+pub(super) const IFINFOMSG_FLAGS_OFFSET: usize = 8;
+pub(super) const IFINFOMSG_BYTES: usize = 16;
 
 /// The sysctls to report, as (family, index in the family's IFLA_AF_SPEC array, name). The indexes are
 /// IPV4_DEVCONF_* minus 1 (linux/ip.h) and DEVCONF_* (linux/ipv6.h).

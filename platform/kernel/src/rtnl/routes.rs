@@ -50,7 +50,7 @@ pub(crate) struct RouteLookup {
     pub(crate) is_local: bool,
 }
 
-fn parse(kind: u16, payload: &[u8]) -> Option<RouteMessage> {
+pub(super) fn parse(kind: u16, payload: &[u8]) -> Option<RouteMessage> {
     if kind != RTM_NEWROUTE {
         return None;
     }
@@ -240,7 +240,7 @@ fn default_metric(family: IpAddr) -> u32 {
     if family.is_ipv6() { 1024 } else { 0 }
 }
 
-fn next_hop(attributes: &[RouteAttribute]) -> Option<(u32, Option<IpAddr>)> {
+pub(super) fn next_hop(attributes: &[RouteAttribute]) -> Option<(u32, Option<IpAddr>)> {
     let link = attributes.iter().find_map(|attribute| match attribute {
         RouteAttribute::Oif(index) => Some(*index),
         _ => None,

@@ -49,7 +49,8 @@ fn address_messages_round_trip() {
                 automatic: false,
                 leased: false,
                 temporary: false,
-                tentative: false
+                tentative: false,
+                duplicate: false,
             }
         );
     }
