@@ -94,7 +94,8 @@ impl Layer {
 }
 
 /// The external crates that core crates may use: data types, derives, codecs and cryptography.
-const CORE_EXTERNAL: [&str; 17] = [
+const CORE_EXTERNAL: [&str; 18] = [
+    "etherparse",
     "rmp",
     "strsim",
     "saphyr-parser",

@@ -2,11 +2,8 @@
 
 #![forbid(unsafe_code)]
 
-mod flow;
-
 use std::net::IpAddr;
 
-pub use flow::tcp_endpoints;
 use model::NetworkId;
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 
-use model::{MacAddr, HostId};
+use model::{HostId, MacAddr};
 
 use crate::inventory::{Inventory, Site};
 use crate::observation::{Entry, Flow, Route};

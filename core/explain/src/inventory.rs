@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use model::lookup::Lookup;
 use model::view::{EndpointView, NetworkView};
-use model::{MacAddr, DriverKind, HostId, NetworkId, PortMap, PortProtocol};
+use model::{DriverKind, HostId, MacAddr, NetworkId, PortMap, PortProtocol};
 
-use crate::observation::{Space};
+use crate::observation::Space;
 use crate::{Error, Family, Place, Protocol};
 
 /// The cluster's records.

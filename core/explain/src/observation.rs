@@ -1,11 +1,11 @@
 //! The state that a host observes in its network namespaces. Hosts of different versions exchange these types.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use model::{EndpointId, Lease, MacAddr, NetworkId};
+pub use packet::icmp::ErrorKind as IcmpError;
 use serde::{Deserialize, Serialize};
 
 use crate::remedy::Remedy;
@@ -170,36 +170,6 @@ pub enum Class {
     Advert(IpAddr),
     /// Any WireGuard packet.
     Encrypted,
-}
-
-/// The meaning of an ICMP or ICMPv6 error (RFC 792, RFC 4443).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum IcmpError {
-    /// A router has no route.
-    Network,
-    /// The last router cannot find the host.
-    Host,
-    /// Nothing listens on the port.
-    Port,
-    /// A filter rejects the packet.
-    Prohibited,
-    /// The packet exceeds a link's MTU.
-    TooBig,
-    /// The hop limit ran out.
-    TimeExceeded,
-}
-
-impl fmt::Display for IcmpError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Network => "network unreachable",
-            Self::Host => "host unreachable",
-            Self::Port => "port unreachable",
-            Self::Prohibited => "administratively prohibited",
-            Self::TooBig => "packet too big",
-            Self::TimeExceeded => "time exceeded",
-        })
-    }
 }
 
 /// The outer headers of a VXLAN packet.

@@ -54,13 +54,13 @@ mod vni;
 pub use bandwidth::{Bandwidth, Limit};
 pub use code::{ErrorCode, FindingCode, Severity, join_hint, split_hint};
 pub use container::Container;
-pub use family::Family;
 pub use driver::{Driver, DriverKind, DriverTraits, IpvlanFlag, IpvlanMode, MacPolicy, MacvlanMode, PeersMode};
 pub use endpoint::{
     Attachment, Endpoint, EndpointInterface, EndpointRoute, NamespaceRoute, RouteSettings, RouteTarget,
 };
 pub use endpoint_options::EndpointOptions;
 pub use error::Error;
+pub use family::Family;
 pub use handoff::{Handoff, HandoffInterface, Stage};
 pub use host::{Host, Shutdown};
 pub use id::{EndpointId, HostId, NetworkId, SandboxId};

@@ -2,59 +2,45 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use etherparse::icmpv6::NeighborAdvertisementHeader;
+use etherparse::{ArpEthIpv4Packet, ArpOperation, Icmpv6Type, PacketBuilder};
 use model::MacAddr;
 
-use crate::{checksum, ethertype};
+use crate::build::encode;
+use crate::{Envelope, multicast_mac};
 
 /// ff02::1, every node on the link (RFC 4291 section 2.7.1).
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-// The ICMPv6 types of NDP (RFC 4861 section 4).
-const NEIGHBOR_SOLICITATION: u8 = 135;
-const NEIGHBOR_ADVERTISEMENT: u8 = 136;
-
-const OVERRIDE_FLAG: u8 = 0x20;
+/// Receivers drop NDP messages with any other hop limit (RFC 4861 section 7.1).
+const NDP_HOP_LIMIT: u8 = 255;
 
 // The type and length of the link-layer address options (RFC 4861 section 4.6.1).
 const SOURCE_OPTION: [u8; 2] = [1, 1];
 const TARGET_OPTION: [u8; 2] = [2, 1];
 
-fn ethernet(destination: [u8; 6], source: MacAddr, ethertype: u16) -> Vec<u8> {
-    let mut frame = Vec::with_capacity(86);
-    frame.extend(destination);
-    frame.extend(source.0);
-    frame.extend(ethertype.to_be_bytes());
-    frame
+/// Builds a broadcast ARP request from `sender` for `target` (RFC 826).
+pub fn arp_request(mac: MacAddr, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
+    let request = ArpEthIpv4Packet {
+        operation: ArpOperation::REQUEST,
+        sender_mac: mac.0,
+        sender_ipv4: sender.octets(),
+        target_mac: [0; 6],
+        target_ipv4: target.octets(),
+    };
+    encode(|frame| PacketBuilder::ethernet2(mac.0, [0xff; 6]).arp(request.into()).write_to_vec(frame))
 }
 
-fn arp_request(mac: MacAddr, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
-    let mut frame = ethernet([0xff; 6], mac, ethertype::ARP);
-    // RFC 826: Ethernet, IPv4, address lengths 6 and 4, request.
-    frame.extend([0x00, 0x01, 0x08, 0x00, 6, 4, 0x00, 0x01]);
-    frame.extend(mac.0);
-    frame.extend(sender.octets());
-    frame.extend([0; 6]);
-    frame.extend(target.octets());
-    frame
-}
-
-/// Builds a frame to a multicast group from an NDP message whose checksum is still zero.
-fn ndp(mac: MacAddr, source: Ipv6Addr, group: Ipv6Addr, mut message: Vec<u8>) -> Vec<u8> {
-    let checksum = checksum::icmpv6_checksum(source, group, &message);
-    message[2..4].copy_from_slice(&checksum.to_be_bytes());
-
-    // The destination is 33:33 followed by the last four bytes of the group address (RFC 2464 section 7).
-    let [.., a, b, c, d] = group.octets();
-    let mut frame = ethernet([0x33, 0x33, a, b, c, d], mac, ethertype::IPV6);
-
-    frame.extend([0x60, 0, 0, 0]);
-    frame.extend((message.len() as u16).to_be_bytes());
-    // Receivers drop NDP messages unless the hop limit is 255.
-    frame.extend([58, 255]);
-    frame.extend(source.octets());
-    frame.extend(group.octets());
-    frame.extend(message);
-    frame
+/// Builds a frame with an NDP message to a multicast group.
+fn ndp(mac: MacAddr, source: Ipv6Addr, group: Ipv6Addr, kind: Icmpv6Type, body: &[u8]) -> Vec<u8> {
+    let envelope = Envelope {
+        source_mac: mac,
+        destination_mac: multicast_mac(group.into()),
+        source: source.into(),
+        destination: group.into(),
+        hop_limit: NDP_HOP_LIMIT,
+    };
+    encode(|frame| envelope.builder().icmpv6(kind).write_to_vec(frame, body))
 }
 
 /// Builds an ARP announcement (RFC 5227 section 2.3), which updates stale cache entries for `address` to `mac`.
@@ -66,11 +52,9 @@ pub fn gratuitous_arp(mac: MacAddr, address: Ipv4Addr) -> Vec<u8> {
 ///
 /// Only the Override flag is set, and `mac` is included as the target link-layer address.
 pub fn unsolicited_advertisement(mac: MacAddr, address: Ipv6Addr) -> Vec<u8> {
-    let mut message = vec![NEIGHBOR_ADVERTISEMENT, 0, 0, 0, OVERRIDE_FLAG, 0, 0, 0];
-    message.extend(address.octets());
-    message.extend(TARGET_OPTION);
-    message.extend(mac.0);
-    ndp(mac, address, ALL_NODES, message)
+    let flags = NeighborAdvertisementHeader { router: false, solicited: false, r#override: true };
+    let body = [&address.octets()[..], &TARGET_OPTION, &mac.0].concat();
+    ndp(mac, address, ALL_NODES, Icmpv6Type::NeighborAdvertisement(flags), &body)
 }
 
 /// Builds an ARP probe (RFC 5227 section 2.1.1). The sender address is 0.0.0.0 so that ARP caches are not updated.
@@ -90,13 +74,12 @@ pub fn neighbor_solicitation(mac: MacAddr, sender: Ipv6Addr, address: Ipv6Addr) 
     let [.., x, y, z] = address.octets();
     let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(x), u16::from_be_bytes([y, z]));
 
-    let mut message = vec![NEIGHBOR_SOLICITATION, 0, 0, 0, 0, 0, 0, 0];
-    message.extend(address.octets());
+    let mut body = address.octets().to_vec();
     if !sender.is_unspecified() {
-        message.extend(SOURCE_OPTION);
-        message.extend(mac.0);
+        body.extend(SOURCE_OPTION);
+        body.extend(mac.0);
     }
-    ndp(mac, sender, group, message)
+    ndp(mac, sender, group, Icmpv6Type::NeighborSolicitation, &body)
 }
 
 /// Builds an ARP or NDP probe that checks whether `address` is in use.

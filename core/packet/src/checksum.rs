@@ -2,42 +2,24 @@
 
 use std::net::Ipv6Addr;
 
-/// ICMPv6's protocol number, part of the pseudo-header.
-const ICMPV6: u8 = 58;
+use etherparse::checksum::Sum16BitWords;
 
-fn sum(bytes: &[u8]) -> u64 {
-    let pairs = bytes.chunks_exact(2);
-    let odd = pairs.remainder().first().map_or(0, |byte| u64::from(*byte) << 8);
-    pairs.fold(odd, |total, pair| total + u64::from(u16::from_be_bytes([pair[0], pair[1]])))
-}
-
-fn fold(mut total: u64) -> u16 {
-    while total > 0xffff {
-        total = (total & 0xffff) + (total >> 16);
-    }
-    !(total as u16)
-}
+use crate::protocol;
 
 /// Computes the Internet checksum (RFC 1071). Returns 0 if `bytes` already includes a valid checksum.
 pub fn internet_checksum(bytes: &[u8]) -> u16 {
-    fold(sum(bytes))
+    u16::from_be(Sum16BitWords::new().add_slice(bytes).ones_complement())
 }
 
 /// Computes an ICMPv6 checksum. Returns 0 if `message` already includes a valid checksum.
 pub fn icmpv6_checksum(source: Ipv6Addr, destination: Ipv6Addr, message: &[u8]) -> u16 {
-    ipv6_checksum(source, destination, ICMPV6, message)
+    ipv6_checksum(source, destination, protocol::ICMPV6, message)
 }
 
 /// Computes an upper-layer checksum that includes the IPv6 pseudo-header (RFC 8200 section 8.1).
 pub(crate) fn ipv6_checksum(source: Ipv6Addr, destination: Ipv6Addr, protocol: u8, message: &[u8]) -> u16 {
-    let length = message.len() as u64;
-    let total = sum(&source.octets())
-        + sum(&destination.octets())
-        + (length >> 16)
-        + (length & 0xffff)
-        + u64::from(protocol)
-        + sum(message);
-    fold(total)
+    let length = (message.len() as u32).to_be_bytes();
+    internet_checksum(&[&source.octets()[..], &destination.octets(), &length, &[0, protocol], message].concat())
 }
 
 #[cfg(test)]

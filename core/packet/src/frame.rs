@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
+use etherparse::{ArpEthIpv4Packet, ArpOperation, ArpPacketSlice, Ethernet2Header, SingleVlanHeader};
 use model::MacAddr;
 
-use crate::ip::Datagram;
-use crate::{bytes, ethertype};
+use crate::{Datagram, IpPacket, ethertype};
 
 /// A VLAN tag in a captured frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +42,74 @@ pub struct Arp {
     pub target: Ipv4Addr,
 }
 
+impl Arp {
+    /// Parses a request or a reply for IPv4 over Ethernet.
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        let arp = ArpEthIpv4Packet::try_from(ArpPacketSlice::from_slice(bytes).ok()?.to_packet()).ok()?;
+        if !matches!(arp.operation, ArpOperation::REQUEST | ArpOperation::REPLY) {
+            return None;
+        }
+
+        Some(Self {
+            request: arp.operation == ArpOperation::REQUEST,
+            sender_mac: MacAddr(arp.sender_mac),
+            sender: arp.sender_ipv4_addr(),
+            target_mac: MacAddr(arp.target_mac),
+            target: arp.target_ipv4_addr(),
+        })
+    }
+}
+
+/// The headers of an Ethernet frame, and its payload as bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ethernet<'a> {
+    /// Destination address.
+    pub destination: MacAddr,
+    /// Source address.
+    pub source: MacAddr,
+    /// VLAN tags, outermost first.
+    pub tags: Vec<FrameTag>,
+    /// The EtherType that follows the VLAN tags.
+    pub ethertype: u16,
+    /// The rest of the frame, including any padding.
+    pub payload: &'a [u8],
+}
+
+impl<'a> Ethernet<'a> {
+    /// Returns `None` if the header or a VLAN tag is truncated.
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let (header, mut payload) = Ethernet2Header::from_slice(bytes).ok()?;
+        let mut kind = header.ether_type.0;
+        let mut tags = Vec::new();
+        while matches!(kind, ethertype::VLAN | ethertype::SERVICE_VLAN | ethertype::OLD_SERVICE_VLAN) {
+            let (tag, rest) = SingleVlanHeader::from_slice(payload).ok()?;
+            tags.push(FrameTag {
+                protocol: kind,
+                id: tag.vlan_id.value(),
+                priority: tag.pcp.value(),
+                drop_eligible: tag.drop_eligible_indicator,
+            });
+            kind = tag.ether_type.0;
+            payload = rest;
+        }
+
+        let destination = MacAddr(header.destination);
+        Some(Self { destination, source: MacAddr(header.source), tags, ethertype: kind, payload })
+    }
+
+    /// Parses the payload, if it is an IP packet of the version that the EtherType names.
+    pub fn ip(&self) -> Option<IpPacket<'a>> {
+        let packet = IpPacket::parse(self.payload)?;
+        let expected = if packet.source.is_ipv4() { ethertype::IPV4 } else { ethertype::IPV6 };
+        (self.ethertype == expected).then_some(packet)
+    }
+
+    /// Like [`Self::ip`], but only for an untagged frame with a packet that is neither truncated nor a fragment.
+    pub(crate) fn whole_ip(&self) -> Option<IpPacket<'a>> {
+        self.ip().filter(|packet| packet.is_whole && self.tags.is_empty())
+    }
+}
+
 /// The payload of an Ethernet frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
@@ -73,34 +141,15 @@ pub struct Frame {
 impl Frame {
     /// Parses an Ethernet frame. Returns `None` if the header or a VLAN tag is truncated.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        let mut offset = 12;
-        let mut tags = Vec::new();
-        let ethertype = loop {
-            let kind = bytes::be16(bytes, offset)?;
-            offset += 2;
-            if !matches!(kind, ethertype::VLAN | ethertype::SERVICE_VLAN | ethertype::OLD_SERVICE_VLAN) {
-                break kind;
-            }
-            tags.push(FrameTag::new(kind, bytes::be16(bytes, offset)?));
-            offset += 2;
+        let ethernet = Ethernet::parse(bytes)?;
+        let payload = match ethernet.ethertype {
+            ethertype::ARP => Arp::parse(ethernet.payload).map(Payload::Arp),
+            _ => ethernet.ip().map(|packet| Payload::Ip(packet.summary())),
         };
 
-        let body = bytes.get(offset..).unwrap_or_default();
-        let payload = match ethertype {
-            ethertype::ARP => parse_arp(body).map(Payload::Arp),
-            ethertype::IPV4 => Datagram::parse_v4(body).map(Payload::Ip),
-            ethertype::IPV6 => Datagram::parse_v6(body).map(Payload::Ip),
-            _ => None,
-        };
-
-        Some(Self {
-            destination: MacAddr(bytes::array(bytes, 0)?),
-            source: MacAddr(bytes::array(bytes, 6)?),
-            tags,
-            ethertype,
-            payload: payload.unwrap_or(Payload::Other),
-            length: bytes.len(),
-        })
+        let Ethernet { destination, source, tags, ethertype, .. } = ethernet;
+        let payload = payload.unwrap_or(Payload::Other);
+        Some(Self { destination, source, tags, ethertype, payload, length: bytes.len() })
     }
 
     /// Prepends a VLAN tag.
@@ -115,23 +164,4 @@ impl Frame {
     pub fn vlans(&self) -> Vec<u16> {
         self.tags.iter().map(|tag| tag.id).collect()
     }
-}
-
-fn parse_arp(body: &[u8]) -> Option<Arp> {
-    let ethernet_ipv4 = bytes::be16(body, 0)? == 1
-        && bytes::be16(body, 2)? == ethertype::IPV4
-        && bytes::byte(body, 4)? == 6
-        && bytes::byte(body, 5)? == 4;
-    let operation = bytes::be16(body, 6)?;
-    if !ethernet_ipv4 || !matches!(operation, 1 | 2) {
-        return None;
-    }
-
-    Some(Arp {
-        request: operation == 1,
-        sender_mac: MacAddr(bytes::array(body, 8)?),
-        sender: bytes::array::<4>(body, 14)?.into(),
-        target_mac: MacAddr(bytes::array(body, 18)?),
-        target: bytes::array::<4>(body, 24)?.into(),
-    })
 }

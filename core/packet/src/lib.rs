@@ -1,26 +1,47 @@
-//! Builds and parses Ethernet frames without performing I/O.
+//! Parses and builds packets with etherparse, without performing I/O. No other crate knows the layout of a header.
 //!
-//! The parser accepts untrusted input and never panics. Unrecognized protocols are returned as `Other` variants.
+//! The parsers accept untrusted and truncated input, and never panic. [`Ethernet`] and [`IpPacket`] borrow the bytes
+//! and decode a layer on request. [`Frame`] is an owned summary of all layers.
 
 #![forbid(unsafe_code)]
 
 mod announce;
-mod bytes;
+mod build;
 mod checksum;
 mod display;
 mod frame;
+pub mod icmp;
 mod ip;
-mod layout;
 pub mod membership;
+mod transport;
 mod udp;
 
 pub use announce::{
-    announcement, arp_probe, gratuitous_arp, neighbor_probe, neighbor_solicitation, probe, unsolicited_advertisement,
+    announcement, arp_probe, arp_request, gratuitous_arp, neighbor_probe, neighbor_solicitation, probe,
+    unsolicited_advertisement,
 };
+pub use build::Envelope;
 pub use checksum::{icmpv6_checksum, internet_checksum};
-pub use frame::{Arp, Frame, FrameTag, Payload};
-pub use ip::{Datagram, Transport};
+pub use frame::{Arp, Ethernet, Frame, FrameTag, Payload};
+pub use ip::{Datagram, IpPacket, TcpSegment, tcp_endpoints};
+pub use transport::Transport;
 pub use udp::{UdpFrame, multicast_mac, udp_broadcast, udp_multicast, udp_payload};
+
+/// IP protocol numbers (IANA's registry).
+pub mod protocol {
+    use etherparse::IpNumber;
+
+    /// ICMP.
+    pub const ICMP: u8 = IpNumber::ICMP.0;
+    /// IGMP.
+    pub const IGMP: u8 = IpNumber::IGMP.0;
+    /// TCP.
+    pub const TCP: u8 = IpNumber::TCP.0;
+    /// UDP.
+    pub const UDP: u8 = IpNumber::UDP.0;
+    /// ICMPv6.
+    pub const ICMPV6: u8 = IpNumber::IPV6_ICMP.0;
+}
 
 /// EtherTypes (IEEE 802 numbers registry).
 pub mod ethertype {

@@ -3,39 +3,21 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
+use etherparse::igmp::{GroupAddress, MaxResponseCode, MembershipQueryWithSourcesHeader};
+use etherparse::{
+    Icmpv6Slice, Icmpv6Type, IgmpHeader, IgmpType, IpDscp, IpHeaders, IpNumber, Ipv4Header, Ipv6Extensions, Ipv6Header,
+    Ipv6RawExtHeader, PacketBuilder,
+};
 use model::MacAddr;
 
-use crate::layout::{self, ethernet, ipv4, ipv6};
-use crate::{bytes, ethertype, icmpv6_checksum, internet_checksum, ip};
+use crate::build::encode;
+use crate::{Ethernet, protocol};
 
-const HOP_BY_HOP: u8 = 0;
-const IGMP: u8 = 2;
-const ICMPV6: u8 = 58;
-
-// Message types.
-const IGMP_QUERY: u8 = 0x11;
-const IGMP_V1_REPORT: u8 = 0x12;
-const IGMP_V2_REPORT: u8 = 0x16;
-const IGMP_LEAVE: u8 = 0x17;
-const IGMP_V3_REPORT: u8 = 0x22;
+// etherparse has no types for MLD.
 const MLD_QUERY: u8 = 130;
 const MLD_V1_REPORT: u8 = 131;
 const MLD_DONE: u8 = 132;
 const MLD_V2_REPORT: u8 = 143;
-
-// The offsets of fields in a message.
-const TYPE: usize = 0;
-const CHECKSUM: usize = 2;
-const IGMP_GROUP: usize = 4;
-const MLD_GROUP: usize = 8;
-const RECORD_COUNT: usize = 6;
-const RECORDS: usize = 8;
-
-// The offsets of fields in a group record.
-const RECORD_TYPE: usize = 0;
-const RECORD_AUXILIARY_WORDS: usize = 1;
-const RECORD_SOURCE_COUNT: usize = 2;
-const RECORD_GROUP: usize = 4;
 
 // Record types (RFC 3376 section 4.2.12).
 const MODE_IS_INCLUDE: u8 = 1;
@@ -46,10 +28,10 @@ const ALLOW_NEW_SOURCES: u8 = 5;
 
 /// The IPv4 Router Alert option (RFC 2113).
 const ROUTER_ALERT_V4: [u8; 4] = [0x94, 4, 0, 0];
-/// A hop-by-hop options header with the Router Alert option for MLD (RFC 2711) and padding.
-const ROUTER_ALERT_V6: [u8; 8] = [ICMPV6, 0, 5, 2, 0, 0, 1, 0];
-/// The type of service of IGMP messages (RFC 3376 section 4).
-const INTERNETWORK_CONTROL: u8 = 0xc0;
+/// The hop-by-hop options of MLD: Router Alert (RFC 2711) and padding.
+const ROUTER_ALERT_V6: [u8; 6] = [5, 2, 0, 0, 1, 0];
+/// The DSCP of IGMP messages, "internetwork control" (RFC 3376 section 4).
+const INTERNETWORK_CONTROL: u8 = 48;
 const QUERY_HOP_LIMIT: u8 = 1;
 
 /// The number of times that a member repeats the report of a change, which a query sets (RFC 3376 section 8.1).
@@ -72,47 +54,47 @@ pub enum Message {
 impl Message {
     /// Parses an untagged Ethernet frame. Returns `None` if it is malformed or contains another kind of message.
     pub fn parse(frame: &[u8]) -> Option<Self> {
-        let destination = bytes::array(frame, ethernet::DESTINATION).map(MacAddr)?;
-        let station = bytes::array(frame, ethernet::SOURCE).map(MacAddr)?;
-        let datagram = frame.get(ethernet::HEADER_LEN..)?;
-
-        let message = match bytes::be16(frame, ethernet::ETHERTYPE)? {
-            ethertype::IPV4 => Self::parse_igmp(station, datagram)?,
-            ethertype::IPV6 => Self::parse_mld(station, datagram)?,
-            _ => return None,
+        let ethernet = Ethernet::parse(frame)?;
+        let packet = ethernet.whole_ip()?;
+        let message = if packet.source.is_ipv4() {
+            Self::parse_igmp(ethernet.source, packet.payload_of(protocol::IGMP)?)?
+        } else {
+            Self::parse_mld(ethernet.source, packet.payload_of(protocol::ICMPV6)?)?
         };
-        if message == Self::Query && !destination.is_multicast() {
+        if message == Self::Query && !ethernet.destination.is_multicast() {
             return None;
         }
         Some(message)
     }
 
-    fn parse_igmp(station: MacAddr, datagram: &[u8]) -> Option<Self> {
-        let body = ip::ipv4_payload(datagram, IGMP)?;
-        let kind = bytes::byte(body, TYPE)?;
-        match kind {
-            IGMP_QUERY => Some(Self::Query),
-            IGMP_V1_REPORT | IGMP_V2_REPORT | IGMP_LEAVE => {
-                let group = bytes::array::<4>(body, IGMP_GROUP)?;
-                Some(Self::report(station, vec![(group.into(), kind != IGMP_LEAVE)]))
-            }
-            IGMP_V3_REPORT => records::<4>(body).map(|groups| Self::report(station, groups)),
-            _ => None,
-        }
+    fn parse_igmp(station: MacAddr, bytes: &[u8]) -> Option<Self> {
+        let (header, body) = IgmpHeader::from_slice(bytes).ok()?;
+        let groups = match header.igmp_type {
+            IgmpType::MembershipQuery(_) | IgmpType::MembershipQueryWithSources(_) => return Some(Self::Query),
+            IgmpType::MembershipReportV1(report) => vec![(report.group_address.octets.into(), true)],
+            IgmpType::MembershipReportV2(report) => vec![(report.group_address.octets.into(), true)],
+            IgmpType::LeaveGroup(leave) => vec![(leave.group_address.octets.into(), false)],
+            IgmpType::MembershipReportV3(report) => records::<4>(report.num_of_records, body)?,
+            IgmpType::Unknown(_) => return None,
+        };
+        Some(Self::report(station, groups))
     }
 
-    fn parse_mld(station: MacAddr, datagram: &[u8]) -> Option<Self> {
-        let body = mld_body(datagram)?;
-        let kind = bytes::byte(body, TYPE)?;
-        match kind {
-            MLD_QUERY => Some(Self::Query),
-            MLD_V1_REPORT | MLD_DONE => {
-                let group = bytes::array::<16>(body, MLD_GROUP)?;
-                Some(Self::report(station, vec![(group.into(), kind != MLD_DONE)]))
+    fn parse_mld(station: MacAddr, bytes: &[u8]) -> Option<Self> {
+        let message = Icmpv6Slice::from_slice(bytes).ok()?;
+        let groups = match message.type_u8() {
+            MLD_QUERY => return Some(Self::Query),
+            kind @ (MLD_V1_REPORT | MLD_DONE) => {
+                let group = *message.payload().first_chunk::<16>()?;
+                vec![(group.into(), kind != MLD_DONE)]
             }
-            MLD_V2_REPORT => records::<16>(body).map(|groups| Self::report(station, groups)),
-            _ => None,
-        }
+            MLD_V2_REPORT => {
+                let [_, _, high, low] = message.bytes5to8();
+                records::<16>(u16::from_be_bytes([high, low]), message.payload())?
+            }
+            _ => return None,
+        };
+        Some(Self::report(station, groups))
     }
 
     /// Creates a report of those `groups` that are multicast addresses.
@@ -122,40 +104,23 @@ impl Message {
     }
 }
 
-/// Returns the ICMPv6 message that follows a hop-by-hop options header, which MLD requires.
-fn mld_body(datagram: &[u8]) -> Option<&[u8]> {
-    let payload = ip::ipv6_payload(datagram, HOP_BY_HOP)?;
-    let &[next_header, length_units] = payload.first_chunk::<2>()?;
-    if next_header != ICMPV6 {
-        return None;
-    }
-
-    let options_len = (usize::from(length_units) + 1) * 8;
-    payload.get(options_len..)
-}
-
 /// Reads the group records of an IGMPv3 or MLDv2 report. They differ only in the length `N` of an address.
-fn records<const N: usize>(body: &[u8]) -> Option<Vec<(IpAddr, bool)>>
+fn records<const N: usize>(count: u16, mut rest: &[u8]) -> Option<Vec<(IpAddr, bool)>>
 where
     IpAddr: From<[u8; N]>,
 {
-    let count = bytes::be16(body, RECORD_COUNT)?;
-    let mut rest = body.get(RECORDS..)?;
-
     let mut groups = Vec::new();
     for _ in 0..count {
-        let group = bytes::array::<N>(rest, RECORD_GROUP)?.into();
-        let sources = usize::from(bytes::be16(rest, RECORD_SOURCE_COUNT)?);
-        match bytes::byte(rest, RECORD_TYPE)? {
-            MODE_IS_INCLUDE | CHANGE_TO_INCLUDE_MODE => groups.push((group, sources > 0)),
-            MODE_IS_EXCLUDE | CHANGE_TO_EXCLUDE_MODE | ALLOW_NEW_SOURCES => groups.push((group, true)),
+        let (&[kind, auxiliary_words, high, low], record) = rest.split_first_chunk::<4>()?;
+        let (&group, record) = record.split_first_chunk::<N>()?;
+        let sources = usize::from(u16::from_be_bytes([high, low]));
+        match kind {
+            MODE_IS_INCLUDE | CHANGE_TO_INCLUDE_MODE => groups.push((group.into(), sources > 0)),
+            MODE_IS_EXCLUDE | CHANGE_TO_EXCLUDE_MODE | ALLOW_NEW_SOURCES => groups.push((group.into(), true)),
             // After BLOCK_OLD_SOURCES, the station may still want other sources.
             _ => {}
         }
-
-        let auxiliary_words = usize::from(bytes::byte(rest, RECORD_AUXILIARY_WORDS)?);
-        let record_length = RECORD_GROUP + N * (1 + sources) + 4 * auxiliary_words;
-        rest = rest.get(record_length..)?;
+        rest = record.get(N * sources + 4 * usize::from(auxiliary_words)..)?;
     }
     Some(groups)
 }
@@ -178,56 +143,43 @@ impl Query {
     /// Builds an IGMPv3 query from 0.0.0.0, which marks it as coming from a switch (RFC 4541 section 2.1.1).
     pub fn igmp(&self, destination: MacAddr) -> Vec<u8> {
         let tenths = (self.response_time.as_millis() / 100).min(127) as u8;
-        let mut message = vec![IGMP_QUERY, tenths];
-        message.extend([0; 2]); // Checksum
-        message.extend(Ipv4Addr::UNSPECIFIED.octets());
-        message.extend([ROBUSTNESS, self.interval_code()]);
-        message.extend([0; 2]); // Number of sources
-        let checksum = internet_checksum(&message);
-        layout::set_field(&mut message, CHECKSUM, &checksum.to_be_bytes());
+        let query = IgmpType::MembershipQueryWithSources(MembershipQueryWithSourcesHeader {
+            max_response_code: MaxResponseCode(tenths),
+            group_address: GroupAddress::new([0; 4]),
+            raw_byte_8: ROBUSTNESS,
+            qqic: self.interval_code(),
+            num_of_sources: 0,
+        });
+        let header = Ipv4Header {
+            dscp: IpDscp::try_new(INTERNETWORK_CONTROL).unwrap_or_default(),
+            time_to_live: QUERY_HOP_LIMIT,
+            destination: Ipv4Addr::new(224, 0, 0, 1).octets(),
+            options: ROUTER_ALERT_V4.into(),
+            ..Ipv4Header::default()
+        };
 
-        let header_len = ipv4::MIN_HEADER_LEN + ROUTER_ALERT_V4.len();
-        let total_len = (header_len + message.len()) as u16;
-        let mut header = vec![0; header_len];
-        header[ipv4::VERSION_AND_LENGTH] = ipv4::first_byte(header_len);
-        header[ipv4::TYPE_OF_SERVICE] = INTERNETWORK_CONTROL;
-        header[ipv4::TTL] = QUERY_HOP_LIMIT;
-        header[ipv4::PROTOCOL] = IGMP;
-        layout::set_field(&mut header, ipv4::TOTAL_LENGTH, &total_len.to_be_bytes());
-        layout::set_field(&mut header, ipv4::FRAGMENT, &ipv4::DONT_FRAGMENT.to_be_bytes());
-        layout::set_field(&mut header, ipv4::DESTINATION, &Ipv4Addr::new(224, 0, 0, 1).octets());
-        layout::set_field(&mut header, ipv4::MIN_HEADER_LEN, &ROUTER_ALERT_V4);
-        let checksum = internet_checksum(&header);
-        layout::set_field(&mut header, ipv4::CHECKSUM, &checksum.to_be_bytes());
-
-        [&destination.0[..], &self.source.0, &ethertype::IPV4.to_be_bytes(), &header, &message].concat()
+        let ip = IpHeaders::Ipv4(header, Default::default());
+        let builder = PacketBuilder::ethernet2(self.source.0, destination.0).ip(ip).igmp(query);
+        encode(|frame| builder.write_to_vec(frame, &[]))
     }
 
     /// Builds an MLDv2 query. Its source is fe80::, because receivers require a link-local address.
     pub fn mld(&self, destination: MacAddr) -> Vec<u8> {
-        let from = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0);
-        let to = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+        let [high, low] = (self.response_time.as_millis().min(0x7fff) as u16).to_be_bytes();
+        let query = Icmpv6Type::Unknown { type_u8: MLD_QUERY, code_u8: 0, bytes5to8: [high, low, 0, 0] };
+        let source_count = [0; 2];
+        let body = [&Ipv6Addr::UNSPECIFIED.octets()[..], &[ROBUSTNESS, self.interval_code()], &source_count].concat();
 
-        let response_ms = self.response_time.as_millis().min(0x7fff) as u16;
-        let mut message = vec![MLD_QUERY];
-        message.extend([0; 3]); // Code and checksum
-        message.extend(response_ms.to_be_bytes());
-        message.extend([0; 2]); // Reserved
-        message.extend(Ipv6Addr::UNSPECIFIED.octets());
-        message.extend([ROBUSTNESS, self.interval_code()]);
-        message.extend([0; 2]); // Number of sources
-        let checksum = icmpv6_checksum(from, to, &message);
-        layout::set_field(&mut message, CHECKSUM, &checksum.to_be_bytes());
-
-        let payload_len = (ROUTER_ALERT_V6.len() + message.len()) as u16;
-        let mut header = ipv6::FIRST_WORD.to_vec();
-        header.extend(payload_len.to_be_bytes());
-        header.extend([HOP_BY_HOP, QUERY_HOP_LIMIT]);
-        header.extend(from.octets());
-        header.extend(to.octets());
-        header.extend(ROUTER_ALERT_V6);
-
-        [&destination.0[..], &self.source.0, &ethertype::IPV6.to_be_bytes(), &header, &message].concat()
+        let header = Ipv6Header {
+            hop_limit: QUERY_HOP_LIMIT,
+            source: Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).octets(),
+            destination: Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1).octets(),
+            ..Ipv6Header::default()
+        };
+        let hop_by_hop_options = Ipv6RawExtHeader::new_raw(IpNumber::IPV6_ICMP, &ROUTER_ALERT_V6).ok();
+        let ip = IpHeaders::Ipv6(header, Ipv6Extensions { hop_by_hop_options, ..Ipv6Extensions::default() });
+        let builder = PacketBuilder::ethernet2(self.source.0, destination.0).ip(ip).icmpv6(query);
+        encode(|frame| builder.write_to_vec(frame, &body))
     }
 
     fn interval_code(&self) -> u8 {
@@ -255,6 +207,20 @@ mod tests {
     fn report(groups: &[(&str, bool)]) -> Option<Message> {
         let groups = groups.iter().map(|(group, is_member)| (group.parse().unwrap(), *is_member)).collect();
         Some(Message::Report { station: STATION, groups })
+    }
+
+    #[test]
+    fn queries_have_the_router_alert_option_and_valid_checksums() {
+        let igmp = QUERY.igmp(STATION);
+        assert_eq!(igmp[14..24], [0x46, 0xc0, 0, 36, 0, 0, 0x40, 0, 1, 2]);
+        assert_eq!(igmp[34..40], [0x94, 4, 0, 0, 0x11, 10]);
+        assert_eq!(igmp[42..], [0, 0, 0, 0, 2, 60, 0, 0]);
+        assert_eq!([&igmp[14..38], &igmp[38..]].map(crate::internet_checksum), [0, 0]);
+
+        let mld = QUERY.mld(STATION);
+        assert_eq!(mld[18..22], [0, 36, 0, 1]);
+        assert_eq!(mld[54..63], [58, 0, 5, 2, 0, 0, 1, 0, 130]);
+        assert_eq!(crate::icmpv6_checksum("fe80::".parse().unwrap(), "ff02::1".parse().unwrap(), &mld[62..]), 0);
     }
 
     #[test]

@@ -2,40 +2,16 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use etherparse::UdpSlice;
 use model::MacAddr;
 
-use crate::layout::{self, ethernet, ipv4, ipv6};
-use crate::{Frame, Payload, Transport, bytes, checksum, ethertype, internet_checksum, ip};
-
-const UDP: u8 = 17;
-
-// The layout of the UDP header.
-const DESTINATION_PORT: usize = 2;
-const LENGTH: usize = 4;
-const CHECKSUM: usize = 6;
-const HEADER_LEN: usize = 8;
+use crate::build::to_ipv6;
+use crate::{Envelope, Ethernet, protocol};
 
 const BROADCAST_MAC: [u8; 6] = [0xff; 6];
 const BROADCAST_TTL: u8 = 64;
 /// Keeps a packet on the LAN.
 const MULTICAST_HOP_LIMIT: u8 = 1;
-
-/// Builds a UDP datagram (RFC 768) with a zero checksum. Returns the datagram and its length in bytes.
-fn datagram(ports: [u16; 2], payload: &[u8]) -> (Vec<u8>, u16) {
-    let length = (HEADER_LEN + payload.len()) as u16;
-    let mut udp = Vec::with_capacity(HEADER_LEN + payload.len());
-    udp.extend(ports.iter().flat_map(|port| port.to_be_bytes()));
-    udp.extend(length.to_be_bytes());
-    udp.extend([0, 0]);
-    udp.extend(payload);
-    (udp, length)
-}
-
-/// Writes a datagram's checksum. Zero means "no checksum", so it is sent as 0xffff (RFC 768, RFC 8200 section 8.1).
-fn set_checksum(udp: &mut [u8], checksum: u16) {
-    let checksum = if checksum == 0 { 0xffff } else { checksum };
-    layout::set_field(udp, CHECKSUM, &checksum.to_be_bytes());
-}
 
 /// An untagged, unfragmented Ethernet frame with a UDP datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,59 +33,25 @@ pub struct UdpFrame<'a> {
 impl<'a> UdpFrame<'a> {
     /// Returns `None` for any other frame. Like [`udp_payload`], this does not verify checksums.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let frame = Frame::parse(bytes)?;
-        let Payload::Ip(ip) = frame.payload else { return None };
-        let Transport::Udp { source, destination } = ip.transport else { return None };
+        let ethernet = Ethernet::parse(bytes)?;
+        let packet = ethernet.whole_ip()?;
+        let datagram = UdpSlice::from_slice(packet.payload_of(protocol::UDP)?).ok()?;
         Some(Self {
-            source_mac: frame.source,
-            destination_mac: frame.destination,
-            source: SocketAddr::new(ip.source, source),
-            destination: SocketAddr::new(ip.destination, destination),
-            hop_limit: ip.hop_limit,
-            payload: udp_payload(bytes, destination)?,
+            source_mac: ethernet.source,
+            destination_mac: ethernet.destination,
+            source: SocketAddr::new(packet.source, datagram.source_port()),
+            destination: SocketAddr::new(packet.destination, datagram.destination_port()),
+            hop_limit: packet.hop_limit,
+            payload: datagram.payload(),
         })
     }
 
     /// Encodes the frame. If the addresses differ in family, the IPv4 one is mapped to IPv6.
     pub fn build(&self) -> Vec<u8> {
-        let (mut udp, length) = datagram([self.source.port(), self.destination.port()], self.payload);
-        let (ethertype, header) = match (self.source.ip(), self.destination.ip()) {
-            (IpAddr::V4(source), IpAddr::V4(destination)) => {
-                let pseudo = [&source.octets()[..], &destination.octets(), &[0, UDP], &length.to_be_bytes(), &udp];
-                let checksum = internet_checksum(&pseudo.concat());
-                set_checksum(&mut udp, checksum);
-                (ethertype::IPV4, self.ipv4_header(source, destination, length))
-            }
-            (source, destination) => {
-                let [source, destination] = [source, destination].map(to_ipv6);
-                let checksum = checksum::ipv6_checksum(source, destination, UDP, &udp);
-                set_checksum(&mut udp, checksum);
-                let fields = [&ipv6::FIRST_WORD[..], &length.to_be_bytes(), &[UDP, self.hop_limit]];
-                (ethertype::IPV6, [&fields.concat()[..], &source.octets(), &destination.octets()].concat())
-            }
-        };
-        [&self.destination_mac.0[..], &self.source_mac.0, &ethertype.to_be_bytes(), &header, &udp].concat()
-    }
-
-    fn ipv4_header(&self, source: Ipv4Addr, destination: Ipv4Addr, udp_length: u16) -> Vec<u8> {
-        let total_len = ipv4::MIN_HEADER_LEN as u16 + udp_length;
-        let mut header = [0; ipv4::MIN_HEADER_LEN];
-        header[ipv4::VERSION_AND_LENGTH] = ipv4::first_byte(ipv4::MIN_HEADER_LEN);
-        header[ipv4::TTL] = self.hop_limit;
-        header[ipv4::PROTOCOL] = UDP;
-        layout::set_field(&mut header, ipv4::TOTAL_LENGTH, &total_len.to_be_bytes());
-        layout::set_field(&mut header, ipv4::SOURCE, &source.octets());
-        layout::set_field(&mut header, ipv4::DESTINATION, &destination.octets());
-        let checksum = internet_checksum(&header);
-        layout::set_field(&mut header, ipv4::CHECKSUM, &checksum.to_be_bytes());
-        header.to_vec()
-    }
-}
-
-fn to_ipv6(address: IpAddr) -> Ipv6Addr {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped(),
-        IpAddr::V6(address) => address,
+        let Self { source_mac, destination_mac, source, destination, hop_limit, payload } = *self;
+        let envelope =
+            Envelope { source_mac, destination_mac, source: source.ip(), destination: destination.ip(), hop_limit };
+        envelope.udp([source.port(), destination.port()], payload)
     }
 }
 
@@ -149,27 +91,14 @@ pub fn udp_multicast(mac: MacAddr, source: Ipv6Addr, group: Ipv6Addr, ports: [u1
 ///
 /// Checksums are not verified because frames from local containers may not have one yet (`CHECKSUM_PARTIAL`).
 pub fn udp_payload(frame: &[u8], port: u16) -> Option<&[u8]> {
-    let packet = frame.get(ethernet::HEADER_LEN..)?;
-    let &first_byte = packet.first()?;
-    let version = layout::ip_version(first_byte);
-
-    let udp = match bytes::be16(frame, ethernet::ETHERTYPE)? {
-        ethertype::IPV4 if version == 4 => ip::ipv4_payload(packet, UDP)?,
-        ethertype::IPV6 if version == 6 => ip::ipv6_payload(packet, UDP)?,
-        _ => return None,
-    };
-
-    let destination_port = bytes::be16(udp, DESTINATION_PORT)?;
-    if destination_port != port {
-        return None;
-    }
-    let length = bytes::be16(udp, LENGTH)?;
-    udp.get(HEADER_LEN..usize::from(length))
+    let frame = UdpFrame::parse(frame)?;
+    (frame.destination.port() == port).then_some(frame.payload)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Frame, Payload, Transport, checksum, internet_checksum};
 
     #[test]
     fn ipv4_broadcast_round_trips() {
@@ -197,7 +126,7 @@ mod tests {
         assert_eq!(frame[..6], [0x33, 0x33, 0, 1, 0, 2]);
         let Payload::Ip(ip) = Frame::parse(&frame).unwrap().payload else { panic!("no IP") };
         assert_eq!(ip.transport, Transport::Udp { source: 546, destination: 547 });
-        assert_eq!(checksum::ipv6_checksum(own, group, UDP, &frame[54..]), 0);
+        assert_eq!(checksum::ipv6_checksum(own, group, protocol::UDP, &frame[54..]), 0);
         assert_eq!(udp_payload(&frame, 547), Some(&b"odd"[..]));
         for end in 0..frame.len() {
             assert_eq!(udp_payload(&frame[..end], 547), None, "{end}");

@@ -38,10 +38,10 @@ pub use namespace::Namespace;
 pub use netns::{Netns, SandboxPath};
 pub use ports::PortReservation;
 pub use release::too_old;
-pub use rtnl::{Rtnl, inspect};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use rtnl::fuzzing;
+pub use rtnl::{Rtnl, inspect};
 pub use stream::{CloseGuard, Events};
 pub use traits::{
     AddressOwner, Announcement, CountedLink, ExportedRoute, ForwardingStatus, HostAddress, HostRoute, HostSettings,

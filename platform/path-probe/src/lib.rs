@@ -17,7 +17,6 @@ mod solicit;
 mod tables;
 mod tap;
 mod watch;
-mod wire;
 
 use std::io;
 use std::net::IpAddr;
@@ -29,6 +28,7 @@ pub use watch::Watch;
 
 /// The longest time that an action waits for a response.
 pub const MAX_WAIT: Duration = Duration::from_secs(4);
+const DNS_PORT: u16 = plan::dns::PORT;
 /// The most packet sizes or target addresses in one action.
 const MAX_ITEMS: usize = 16;
 /// The most flows in one sample.

@@ -17,8 +17,7 @@ use rustix::event::PollFlags;
 use crate::decode::Decoder;
 use crate::filter::Select;
 use crate::tap::{self, Tap};
-use crate::wire::udp::DNS_PORT;
-use crate::{links, probe, procfs, solicit};
+use crate::{DNS_PORT, links, probe, procfs, solicit};
 
 /// The time between repetitions of a request.
 const REPEAT: Duration = Duration::from_millis(500);

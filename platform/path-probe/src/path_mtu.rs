@@ -3,15 +3,17 @@
 //! The kernel would cache the lower MTU for ten minutes, and TCP would announce smaller segments meanwhile. That hides
 //! the very fault that the probe looks for.
 
+use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use explain::observation::Flow;
+use packet::icmp::{self, ErrorMessage};
+use packet::{IpPacket, Transport};
 use rustix::io::Errno;
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto};
 
-use crate::wire::{self, icmp, ipv4};
-use crate::{simulate, tables};
+use crate::tables;
 
 /// The most ICMP messages to read at once, which ends the reading even under a flood.
 const MAX_MESSAGES: usize = 256;
@@ -46,15 +48,11 @@ impl<'a> Discovery<'a> {
     }
 
     pub(crate) fn send(&self, message: &[u8]) -> Result<usize, Errno> {
-        if self.flow.destination.is_ipv6() {
+        let IpAddr::V4(destination) = self.flow.destination.ip() else {
             return net::send(self.socket, message, SendFlags::empty());
-        }
+        };
 
-        // The kernel fills in the source address and the checksum (raw(7)).
-        let addresses = [vec![0; 4], wire::octets(self.flow.destination.ip())].concat();
-        let mut packet = simulate::ipv4_header(&addresses, libc::IPPROTO_ICMP as u8, message.len() as u16);
-        packet[ipv4::TTL] = sockopt::ip_ttl(self.socket)? as u8;
-        packet.extend_from_slice(message);
+        let packet = icmp::unfragmentable(destination, sockopt::ip_ttl(self.socket)? as u8, message);
         net::send(self.socket, &packet, SendFlags::empty())
     }
 
@@ -101,11 +99,8 @@ fn include_header(socket: &OwnedFd) -> Result<(), Errno> {
 }
 
 /// Returns the MTU in a "fragmentation needed" error about an echo request with the identifier `mark` (RFC 1191).
-fn reported_mtu(packet: &[u8], mark: u16) -> Option<u32> {
-    let error = ipv4::payload(packet)?;
-    let quoted = ipv4::payload(error.get(icmp::HEADER_BYTES..)?)?;
-    let is_too_big = error.starts_with(&[icmp::UNREACHABLE, icmp::FRAGMENTATION_NEEDED]);
-    let is_probe = quoted.starts_with(&[icmp::ECHO_REQUEST, 0]) && wire::half(quoted, icmp::IDENTIFIER) == Some(mark);
-    let mtu = u32::from(wire::half(error, icmp::NEXT_HOP_MTU)?);
-    (is_too_big && is_probe && mtu >= MIN_MTU).then_some(mtu)
+fn reported_mtu(bytes: &[u8], mark: u16) -> Option<u32> {
+    let error = ErrorMessage::parse(&IpPacket::parse(bytes)?)?;
+    let is_probe = matches!(error.quoted.transport(), Transport::Echo { reply: false, id, .. } if id == mark);
+    error.mtu.filter(|mtu| is_probe && *mtu >= MIN_MTU)
 }

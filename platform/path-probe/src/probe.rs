@@ -10,13 +10,13 @@ use std::{io, thread};
 use explain::Protocol;
 use explain::observation::Flow;
 use explain::query::Outcome;
+use packet::icmp::Echo;
 use rustix::event::PollFlags;
 use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType, ipproto, sockopt};
 
 use crate::path_mtu::{self, Discovery};
-use crate::tap;
-use crate::wire::{self, icmp, icmpv6, ipv4, ipv6, udp};
+use crate::{DNS_PORT, tap};
 
 /// The time between repetitions of a datagram.
 const REPEAT: Duration = Duration::from_millis(300);
@@ -100,7 +100,7 @@ fn exchange(socket: &OwnedFd, flow: &Flow, limit: Duration, mode: Mode) -> Resul
             Ok(Outcome::Completed)
         }
         Protocol::Tcp => handshake(socket, deadline),
-        Protocol::Udp if flow.destination.port() == udp::DNS_PORT => datagram(socket, &DNS_QUERY, deadline),
+        Protocol::Udp if flow.destination.port() == DNS_PORT => datagram(socket, &DNS_QUERY, deadline),
         Protocol::Udp => datagram(socket, &[], deadline),
         Protocol::Icmp => {
             let repeat = if mode == Mode::SinglePacket { limit } else { REPEAT };
@@ -270,32 +270,13 @@ fn tolerate(errno: Errno) -> Result<(), Errno> {
     if matches!(errno, Errno::MSGSIZE | Errno::AGAIN | Errno::NOBUFS) { Ok(()) } else { Err(errno) }
 }
 
-/// Builds an echo request for an IP packet of `size` bytes. The kernel adds the checksum of ICMPv6.
+/// Builds an echo request for an IP packet of `size` bytes.
 fn echo_request(flow: &Flow, size: u32) -> Vec<u8> {
-    let (kind, ip_header_bytes) = if flow.destination.is_ipv6() {
-        (icmpv6::ECHO_REQUEST, ipv6::HEADER_BYTES)
-    } else {
-        (icmp::ECHO_REQUEST, ipv4::HEADER_BYTES)
-    };
-    let length = (size as usize).saturating_sub(ip_header_bytes).max(icmp::HEADER_BYTES);
-    let mut message = icmp::echo_header(kind, flow.mark, size as u16);
-    message.resize(length, 0);
-
-    let checksum = packet::internet_checksum(&message);
-    wire::put_half(&mut message, icmp::CHECKSUM, checksum);
-    message
+    Echo { id: flow.mark, sequence: size as u16, data: &[] }.request(flow.destination.ip(), size)
 }
 
-/// Returns the sequence number of an echo reply. Only IPv4 raw sockets receive the IP header.
+/// Returns the sequence number of a reply to the probe.
 fn echo_reply(flow: &Flow, bytes: &[u8]) -> Option<u32> {
-    let is_ipv6 = flow.destination.is_ipv6();
-    let reply_kind = if is_ipv6 { icmpv6::ECHO_REPLY } else { icmp::ECHO_REPLY };
-    let message = if is_ipv6 { bytes } else { ipv4::payload(bytes)? };
-
-    let identifier = wire::half(message, icmp::IDENTIFIER)?;
-    let sequence = wire::half(message, icmp::SEQUENCE)?;
-    if message[icmp::TYPE] != reply_kind || identifier != flow.mark {
-        return None;
-    }
-    Some(sequence.into())
+    let reply = Echo::parse_reply(flow.destination.ip(), bytes)?;
+    (reply.id == flow.mark).then_some(reply.sequence.into())
 }

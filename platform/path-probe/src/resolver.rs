@@ -15,8 +15,7 @@ use kernel::Namespace;
 use model::ResolvConf;
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags};
 
-use crate::procfs;
-use crate::wire::udp::DNS_PORT;
+use crate::{DNS_PORT, procfs};
 
 /// The time to wait for each of two attempts.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);

@@ -4,9 +4,9 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use model::MacAddr;
 use explain::Protocol;
 use explain::observation::{Class, Link};
+use model::MacAddr;
 
 use crate::decode::Decoder;
 use crate::filter::Select;
@@ -17,8 +17,6 @@ use crate::tap::Tap;
 const INTERVAL: Duration = Duration::from_millis(200);
 const ATTEMPTS: usize = 3;
 const MAX_OWNERS_PER_TARGET: usize = 4;
-/// The offset of the sender's IPv4 address in an ARP frame.
-const ARP_SENDER: usize = 28;
 /// The first byte of a locally administered unicast MAC address.
 const LOCAL_UNICAST: u8 = 0x06;
 
@@ -107,10 +105,10 @@ fn has_address(link: &Link, address: IpAddr) -> bool {
 pub(crate) fn requests(link: &Link, mac: MacAddr, target: IpAddr) -> Vec<Vec<u8>> {
     let mut frames = vec![packet::probe(mac, target)];
     let sender = link.addresses.iter().find(|own| own.contains(&target) && own.addr() != target);
-    if let Some(IpAddr::V4(sender)) = sender.map(|own| own.addr()) {
-        let mut request = frames[0].clone();
-        request[ARP_SENDER..ARP_SENDER + 4].copy_from_slice(&sender.octets());
-        frames.push(request);
+    if let IpAddr::V4(target) = target
+        && let Some(IpAddr::V4(sender)) = sender.map(|own| own.addr())
+    {
+        frames.push(packet::arp_request(mac, sender, target));
     }
 
     // A guard drops a probe for a foreign IPv6 address. Any address of the link can ask for a link-local one.

@@ -1,7 +1,7 @@
 //! Linux bridges: those of overlays, the egress bridge and Docker's.
 
-use plan::overlay::VXLAN;
 use model::MacAddr;
+use plan::overlay::VXLAN;
 
 use super::{Leg, interface};
 use crate::observation::{Route, Space};

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use model::view::EndpointView;
 use model::MacAddr;
+use model::view::EndpointView;
 
 use super::Leg;
 use crate::observation::{Flow, Route, Space};

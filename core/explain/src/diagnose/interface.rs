@@ -2,11 +2,10 @@
 
 use model::view::EndpointView;
 use plan::overlay::{BRIDGE, GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
-use model::MacAddr;
 
 use super::Leg;
 use crate::inventory::{Side, Site};
-use crate::observation::{Space};
+use crate::observation::Space;
 use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Family, Step, StepKind, address};

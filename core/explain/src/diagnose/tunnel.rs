@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use model::{MacAddr, HostId};
+use model::{HostId, MacAddr};
 
 use super::{Leg, bridge, firewall, interface, neighbor, routing, switch};
 use crate::inventory::Site;

@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ::packet::icmp::ErrorMessage;
 use ::packet::membership::Message;
-use ::packet::{Frame, FrameTag, Payload, Transport, ethertype, icmpv6_checksum, internet_checksum};
+use ::packet::{Frame, FrameTag, IpPacket, Payload, Transport, ethertype, icmpv6_checksum, internet_checksum};
 use model::MacAddr;
 
 pub(super) fn frame(input: &[u8]) {
@@ -26,6 +27,7 @@ pub(super) fn frame(input: &[u8]) {
     }
     assert_eq!(input[at..at + 2], frame.ethertype.to_be_bytes());
     payload(&frame, &input[at + 2..]);
+    inner_layers(&input[at + 2..]);
     let tags = frame.tags.len();
     let more = frame.with_outer_tag(FrameTag::new(ethertype::VLAN, 0xffff));
     assert_eq!((more.tags.len(), more.vlans()[0]), (tags + 1, 4095));
@@ -43,6 +45,18 @@ fn payload(frame: &Frame, body: &[u8]) {
             assert_eq!(datagram.source.is_ipv4(), frame.ethertype == ethertype::IPV4);
             assert!(body.len() >= if datagram.source.is_ipv4() { 20 } else { 40 });
         }
+    }
+}
+
+/// Runs the parsers with which `explain` follows a probe into a tunnel or an ICMP error.
+fn inner_layers(body: &[u8]) {
+    let Some(packet) = IpPacket::parse(body) else { return };
+    assert!(packet.tcp().is_none() || packet.ports().is_some());
+    if let Some((vni, inner)) = packet.vxlan() {
+        assert!(vni < 1 << 24 && inner.len() < body.len());
+    }
+    if let Some(error) = ErrorMessage::parse(&packet) {
+        assert!(error.quoted.payload.len() < packet.payload.len());
     }
 }
 

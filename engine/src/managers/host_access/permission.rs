@@ -53,7 +53,8 @@ pub(crate) fn check_subnets(cx: &Context, network: &Network) -> Result<(), Error
     };
     allowed.extend(&cx.config.host_access);
 
-    let configured = lan::configured_subnets(network, Family::Ipv4).chain(lan::configured_subnets(network, Family::Ipv6));
+    let configured =
+        lan::configured_subnets(network, Family::Ipv4).chain(lan::configured_subnets(network, Family::Ipv6));
     let mut subnets = configured.map(|subnet| subnet.prefix);
     let Some(subnet) = subnets.find(|subnet| !allowed.iter().any(|prefix| prefix.contains(subnet))) else {
         return Ok(());

@@ -228,7 +228,7 @@ impl<'a> Taps<'a> {
 
     /// Returns whether `packet` belongs to a connection that may carry this capture between hosts.
     fn is_capture_traffic(&self, packet: &CapturedPacket) -> bool {
-        let Some(ends) = capture::tcp_endpoints(&packet.data) else { return false };
+        let Some(ends) = packet::tcp_endpoints(&packet.data) else { return false };
         ends.iter().any(|end| end.port() == CLUSTER_PORT && self.query.senders.contains(&end.ip()))
     }
 

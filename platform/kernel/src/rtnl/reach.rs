@@ -1,10 +1,10 @@
 //! Route lookups and ICMP echo probes from the host.
 
 use std::net::{IpAddr, SocketAddr};
-use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
+use packet::icmp::Echo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{
@@ -18,20 +18,6 @@ use crate::{Error, RouteTo};
 
 /// The number of echo requests sent within a probe's timeout.
 const ATTEMPTS: u32 = 3;
-
-const IPV4_HEADER_BYTES: u32 = 20;
-const IPV6_HEADER_BYTES: u32 = 40;
-
-const ICMP_ECHO_REQUEST: u8 = 8;
-const ICMP_ECHO_REPLY: u8 = 0;
-const ICMPV6_ECHO_REQUEST: u8 = 128;
-const ICMPV6_ECHO_REPLY: u8 = 129;
-
-// The fields of an echo message, after its type and code.
-const CHECKSUM: Range<usize> = 2..4;
-const IDENTIFIER: Range<usize> = 4..6;
-const SEQUENCE: Range<usize> = 6..8;
-const PAYLOAD: Range<usize> = 8..20;
 
 pub(super) fn route_to(socket: &mut Socket, address: IpAddr) -> Result<Option<RouteTo>, Error> {
     let op = || format!("route get {address}");
@@ -114,30 +100,12 @@ fn echo_payload() -> [u8; 12] {
 }
 
 /// Returns the identifier of requests of `size` bytes. A raw socket also receives the replies to concurrent probes.
-fn identifier(size: u32) -> [u8; 2] {
-    (size as u16).to_be_bytes()
+fn identifier(size: u32) -> u16 {
+    size as u16
 }
 
 fn echo(address: IpAddr, number: u16, size: u32) -> Vec<u8> {
-    let (kind, header_bytes) = if address.is_ipv4() {
-        (ICMP_ECHO_REQUEST, IPV4_HEADER_BYTES)
-    } else {
-        (ICMPV6_ECHO_REQUEST, IPV6_HEADER_BYTES)
-    };
-    let padded_length = size.min(u16::MAX.into()).saturating_sub(header_bytes) as usize;
-
-    let mut message = vec![0; padded_length.max(PAYLOAD.end)];
-    message[0] = kind;
-    message[IDENTIFIER].copy_from_slice(&identifier(size));
-    message[SEQUENCE].copy_from_slice(&number.to_be_bytes());
-    message[PAYLOAD].copy_from_slice(&echo_payload());
-
-    // The kernel writes the checksum of ICMPv6 itself.
-    if address.is_ipv4() {
-        let checksum = packet::internet_checksum(&message);
-        message[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
-    }
-    message
+    Echo { id: identifier(size), sequence: number, data: &echo_payload() }.request(address, size)
 }
 
 /// Waits for an echo reply. Returns `false` if none arrives by `until`.
@@ -166,17 +134,8 @@ fn await_reply(socket: &OwnedFd, address: IpAddr, size: u32, until: Instant) -> 
 
 /// Returns whether `packet` is the reply to this process's request of `size`. IPv4 packets include the IP header.
 pub(super) fn is_reply(address: IpAddr, size: u32, packet: &[u8]) -> bool {
-    let (message, kind) = match address {
-        IpAddr::V4(_) => {
-            // The low four bits of the first byte are the header's length in 32-bit words.
-            let header_bytes = packet.first().map_or(0, |first| usize::from(first & 0x0f) * 4);
-            (packet.get(header_bytes..).unwrap_or_default(), ICMP_ECHO_REPLY)
-        }
-        IpAddr::V6(_) => (packet, ICMPV6_ECHO_REPLY),
-    };
-    message.first() == Some(&kind)
-        && message.get(IDENTIFIER) == Some(&identifier(size))
-        && message.get(PAYLOAD) == Some(&echo_payload())
+    Echo::parse_reply(address, packet)
+        .is_some_and(|reply| reply.id == identifier(size) && reply.data.starts_with(&echo_payload()))
 }
 
 #[cfg(test)]
@@ -187,8 +146,10 @@ mod tests {
     fn is_reply_accepts_only_replies_to_this_process() {
         for (address, reply) in [("192.0.2.1", 0), ("2001:db8::1", 129)] {
             let address: IpAddr = address.parse().unwrap();
-            let header = if address.is_ipv4() { vec![0x45; 20] } else { Vec::new() };
-            let request = [header, echo(address, 1, 0)].concat();
+            let request = match address {
+                IpAddr::V4(to) => packet::icmp::unfragmentable(to, 64, &echo(address, 1, 0)),
+                IpAddr::V6(_) => echo(address, 1, 0),
+            };
             assert!(!is_reply(address, 0, &request));
             let at = request.len() - 20;
             let mut response = request.clone();
