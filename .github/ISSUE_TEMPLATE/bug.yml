@@ -6,7 +6,7 @@ body:
     id: problem
     attributes:
       label: What happened, and what did you expect?
-      description: If one container cannot reach another, include the output of `trunkline explain SOURCE DESTINATION`.
+      description: If one container cannot reach another, include the output of `trunkline explain -v SOURCE DESTINATION`.
     validations:
       required: true
   - type: textarea

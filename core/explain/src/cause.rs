@@ -37,6 +37,10 @@ pub enum Cause {
     WrongNeighbor,
     /// The host of the source or of the destination is down, or cut off from the network.
     HostFailed,
+    /// The container is not running: it was stopped, has exited, keeps restarting or failed to start.
+    ContainerStopped,
+    /// The container is running, but is not connected to any network.
+    ContainerDisconnected,
     /// An interface is administratively down.
     InterfaceDown,
     /// An interface has no carrier.
@@ -78,6 +82,8 @@ pub enum Cause {
     WrongListenAddress,
     /// The service listens, but does not accept its connections.
     ListenQueueFull,
+    /// The service answers other clients, but not the source.
+    ClientIgnored,
     /// The source has no free ephemeral port for a new connection.
     SourcePortsExhausted,
     /// The destination is configured to ignore ICMP echo requests.
@@ -90,8 +96,8 @@ pub enum Cause {
     PacketLost,
     /// Warning: the name resolves only with a search domain, or matches a wildcard record in one.
     DnsSearchDomain,
-    /// Warning: the name has several addresses, and only one was tested.
-    DnsSeveralAddresses,
+    /// Warning: the destination's health check fails.
+    ContainerUnhealthy,
     /// Warning: the source or the destination is paused, so only its kernel responds.
     ContainerPaused,
     /// Warning: the source's environment sends HTTP requests for the destination to a proxy.
@@ -100,7 +106,7 @@ pub enum Cause {
     AsymmetricRoute,
     /// Inconclusive: nothing rejected the UDP datagram, but nothing replied.
     NoReply,
-    /// Inconclusive: small packets pass, but the destination ignores the pings that test the path MTU.
+    /// Inconclusive: small pings pass, but the destination ignores the large ones that test the path MTU.
     MtuUnverified,
     /// Inconclusive: a host or a device on the path could not be inspected.
     NotInspected,

@@ -12,7 +12,7 @@ use model::dns::{LAN_IPV4, LAN_IPV6};
 use crate::case::Case;
 use crate::inventory::{Side, Site};
 use crate::query::{Action, Answer, DnsResponse, ResolverConfig};
-use crate::{Cause, Family, Step, StepKind};
+use crate::{Cause, Family, Step, StepKind, step};
 
 /// The address of Docker's embedded resolver in each container.
 const DOCKER_RESOLVER: IpAddr = model::dns::DOCKER_RESOLVER.ip();
@@ -24,7 +24,8 @@ const MAX_SEARCH_DOMAINS: usize = 6;
 const OUR_THIRD_OCTETS: Range<u8> = 53..118;
 
 pub(crate) enum Resolution {
-    Found(IpAddr, Step),
+    /// The name has these addresses, of which there is at least one.
+    Found(Vec<IpAddr>, Step),
     Failed(Step),
     /// A server did not respond, so the path to it must be tested.
     Silent(IpAddr, Step),
@@ -90,6 +91,11 @@ pub(crate) fn resolve_container(
     }
 }
 
+/// Returns whether `server` is in the resolv.conf of `host`.
+pub(crate) fn host_uses(case: &Case<'_>, host: &HostId, server: IpAddr) -> bool {
+    config(case, &Site::host(host), "").is_some_and(|config| config.servers.contains(&server))
+}
+
 fn config(case: &Case<'_>, site: &Site, name: &str) -> Option<ResolverConfig> {
     let Answer::Resolver(config) = case.act(site, Action::Resolver(name.into()))? else { return None };
     Some(config)
@@ -103,11 +109,17 @@ impl<'a> Lookup<'a> {
     }
 
     fn in_hosts_file(&self, families: &[Family]) -> Option<Resolution> {
-        let &address = families
-            .iter()
-            .find_map(|family| self.config.hosts.iter().find(|address| Family::of(**address) == *family))?;
-        let summary = format!("{} is {address} according to /etc/hosts", self.name);
-        Some(Resolution::Found(address, Step::ok(StepKind::Dns, self.case.place(self.site), summary)))
+        let mut addresses = Vec::new();
+        for &family in families {
+            addresses.extend(self.config.hosts.iter().copied().filter(|address| Family::of(*address) == family));
+        }
+        addresses.dedup();
+        if addresses.is_empty() {
+            return None;
+        }
+
+        let summary = format!("{} is {} according to /etc/hosts", self.name, step::list(&addresses));
+        Some(Resolution::Found(addresses, Step::ok(StepKind::Dns, self.case.place(self.site), summary)))
     }
 
     fn fail(&self, cause: Cause, summary: String) -> Step {
@@ -144,8 +156,7 @@ impl<'a> Lookup<'a> {
             for family in families {
                 match self.query(self.site, server, &name, *family)? {
                     DnsResponse::Addresses(found) if !found.is_empty() => {
-                        let step = self.describe_answer(server, &name, found[0], &found);
-                        return Some(Ok(Resolution::Found(found[0], step)));
+                        return Some(Ok(self.complete_answer(server, &name, found, families)));
                     }
                     response @ DnsResponse::Silent(_) => return Some(Err(response)),
                     response @ DnsResponse::Rejected(_) => rejected = Some(response),
@@ -159,39 +170,41 @@ impl<'a> Lookup<'a> {
 
         tried.dedup();
         let step = self.fail(Cause::DnsNameNotFound, format!("DNS server {server} has no address for {}", self.name));
-        Some(Ok(Resolution::Failed(step.notes(tried).with_fix(self.not_found_fix(server)))))
+        Some(Ok(Resolution::Failed(self.advise(server, step.notes(tried)))))
     }
 
-    fn not_found_fix(&self, server: IpAddr) -> String {
+    /// Adds the fix for a name that `server` does not know.
+    fn advise(&self, server: IpAddr, step: Step) -> Step {
         let label = self.name.split('.').next().unwrap_or_default();
         let inventory = self.case.inventory;
         let named = inventory
             .endpoints()
             .filter(|endpoint| endpoint.name == label || endpoint.aliases.iter().any(|alias| alias == label));
         let Some(endpoint) = named.max_by_key(|endpoint| self.source.is_on(&endpoint.network_id)) else {
-            return "Check the spelling of the name. `trunkline endpoint ls` lists the containers".into();
+            return step.with_fix("Check the spelling of the name. `trunkline endpoint ls` lists the containers");
         };
 
         let network = &endpoint.network;
         let source = &self.source.name;
         if !self.source.is_on(&endpoint.network_id) {
-            return format!("Connect {source} to network {network}, which {label} is on");
+            return step.with_fix(format!("Connect {source} to network {network}, which {label} is on"));
         }
         let Some(ours) = endpoint.name_servers.first() else {
-            return format!("Enable DNS, and then restart {source}. {}", self.case.set_option(network, "dns", "true"));
+            let enable = self.case.set_option(network, "dns", "true");
+            return step.with_fix(format!("Enable DNS, and then restart {source}. {enable}"));
         };
 
         if server == DOCKER_RESOLVER && self.name == label && endpoint.container.namespace.is_none() {
-            format!(
-                "Run `trunkline check` on {}, which reports why its lookups do not reach Trunkline's DNS server",
-                self.case.name(&Site::host(&self.site.host))
-            )
+            let host = self.case.name(&Site::host(&self.site.host));
+            step.defer_to_check(format!(
+                "Run `trunkline check` on {host}, which reports why its lookups do not reach Trunkline's DNS server"
+            ))
         } else if server != DOCKER_RESOLVER && !self.is_ours(server) {
-            format!("Make {source} use Trunkline's DNS server, {ours}")
+            step.with_fix(format!("Make {source} use Trunkline's DNS server, {ours}"))
         } else if let Some(namespace) = &endpoint.container.namespace {
-            format!("Use the name {label}.{namespace}.{network}.internal, with its namespace")
+            step.with_fix(format!("Use the name {label}.{namespace}.{network}.internal, with its namespace"))
         } else {
-            format!("Use the name {label} or {label}.{network}")
+            step.with_fix(format!("Use the name {label} or {label}.{network}"))
         }
     }
 
@@ -199,10 +212,10 @@ impl<'a> Lookup<'a> {
         let notes =
             failures.iter().map(|(server, response)| format!("DNS server {server} was tried first: {response}"));
         match resolution {
-            Resolution::Found(address, step) if !failures.is_empty() => {
+            Resolution::Found(addresses, step) if !failures.is_empty() => {
                 let step = step.warn(Cause::DnsServerFailed);
                 Resolution::Found(
-                    address,
+                    addresses,
                     step.notes(notes).with_fix("Repair or remove that server, which delays every lookup"),
                 )
             }

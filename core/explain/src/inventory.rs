@@ -7,6 +7,7 @@ use model::lookup::Lookup;
 use model::view::{EndpointView, NetworkView};
 use model::{DriverKind, HostId, MacAddr, NetworkId, PortMap, PortProtocol};
 
+use crate::containers::Found;
 use crate::observation::Space;
 use crate::{Error, Family, Place, Protocol};
 
@@ -50,6 +51,10 @@ pub(crate) struct Side<'a> {
     pub(crate) endpoints: Vec<&'a EndpointView>,
     /// Whether the request selected that endpoint.
     pub(crate) pinned: bool,
+    /// What the runtime knows, if the container was found through it.
+    pub(crate) runtime: Option<Found>,
+    /// Whether this is a DNS server that only the source uses. Its host must not query it on a container's word.
+    pub(crate) is_private_server: bool,
 }
 
 impl<'a> Side<'a> {
@@ -63,7 +68,17 @@ impl<'a> Side<'a> {
 
     /// Returns whether this is one of the containers that have `name`.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        !Lookup::new(name, None).all(self.endpoints.iter().copied()).is_empty()
+        self.runtime.as_ref().is_some_and(|found| found.container.has_name(name))
+            || !Lookup::new(name, None).all(self.endpoints.iter().copied()).is_empty()
+    }
+
+    pub(crate) fn is_container(&self) -> bool {
+        self.site.as_ref().is_some_and(|site| site.space.is_container())
+    }
+
+    /// Returns whether this is a container that is only on networks without IPv4.
+    pub(crate) fn lacks_ipv4(&self) -> bool {
+        !self.endpoints.is_empty() && self.endpoints.iter().flat_map(|endpoint| endpoint.ips()).all(|own| own.is_ipv6())
     }
 
     pub(crate) fn is_on(&self, network: &NetworkId) -> bool {
@@ -85,19 +100,11 @@ fn forwarded_to(endpoint: &EndpointView, protocol: PortProtocol, at: SocketAddr)
     Some(SocketAddr::new(address, ports.endpoint.saturating_add(at.port() - ports.host)))
 }
 
-fn port_protocol(protocol: Protocol) -> Option<PortProtocol> {
-    match protocol {
-        Protocol::Tcp => Some(PortProtocol::Tcp),
-        Protocol::Udp => Some(PortProtocol::Udp),
-        Protocol::Icmp => None,
-    }
-}
-
 impl Inventory {
     /// Returns the socket that a request for `at` reaches in `side`, which may publish ports on its own addresses.
     pub(crate) fn socket_behind(&self, side: &Side<'_>, protocol: Protocol, at: SocketAddr) -> SocketAddr {
         let owner = side.endpoints.iter().find(|endpoint| endpoint.ips().any(|own| own == at.ip()));
-        match (owner, port_protocol(protocol)) {
+        match (owner, protocol.with_ports()) {
             (Some(endpoint), Some(protocol)) if !self.is_overlay(&endpoint.network_id) => {
                 SocketAddr::new(at.ip(), PortMap::new(&endpoint.published).target(protocol, at.port()))
             }
@@ -162,7 +169,7 @@ impl Inventory {
         let endpoints: Vec<_> = [endpoint].into_iter().chain(others).collect();
         let id = endpoints.iter().map(|endpoint| &endpoint.id).min().unwrap_or(&endpoint.id);
         let site = Site { host: endpoint.host.clone(), space: Space::Container(id.clone()) };
-        Side { name: endpoint.name.clone(), site: Some(site), endpoints, pinned }
+        Side { name: endpoint.name.clone(), site: Some(site), endpoints, pinned, ..Side::default() }
     }
 
     /// Returns the container of `endpoint`, for a path that must use that endpoint.
@@ -176,29 +183,52 @@ impl Inventory {
         self.container(endpoint, pinned)
     }
 
-    /// Finds a host by name, or else a container. Containers that share a network with `peer` take precedence.
-    pub(crate) fn named(&self, name: &str, peer: &Side<'_>) -> Result<Option<Side<'_>>, Error> {
+    fn host_named(&self, name: &str) -> Result<Option<Side<'_>>, Error> {
         let host = match self.hosts.iter().find(|(_, host_name, _)| host_name == name) {
-            Some((id, ..)) => Some(id),
-            None if name == "host" => Some(&self.this),
-            None => None,
+            Some((id, ..)) => id,
+            None if name == "host" => &self.this,
+            None => return Ok(None),
         };
-        if let Some(host) = host {
-            if self.endpoints().any(|endpoint| endpoint.name == name) {
-                let hint = "use NAME.NETWORK for the container, or the host's IP address";
-                return Err(Error::Invalid(format!("{name} is both a container and a host; hint: {hint}")));
-            }
-            return Ok(Some(self.host(host)));
+        if self.endpoints().any(|endpoint| endpoint.name == name) {
+            let hint = "use NAME.NETWORK for the container, or the host's IP address";
+            return Err(Error::Invalid(format!("{name} is both a container and a host; hint: {hint}")));
+        }
+        Ok(Some(self.host(host)))
+    }
+
+    /// Finds a host by name, or else a single container.
+    pub(crate) fn named(&self, name: &str) -> Result<Option<Side<'_>>, Error> {
+        if let Some(host) = self.host_named(name)? {
+            return Ok(Some(host));
         }
 
-        let lookup = Lookup::new(name, Some(&self.this));
-        let near = self.endpoints().filter(|endpoint| peer.is_on(&endpoint.network_id));
-        let found = match lookup.one(near) {
-            Ok(None) => lookup.one(self.endpoints()),
-            found => found,
-        };
+        let found = Lookup::new(name, Some(&self.this)).one(self.endpoints());
         let found = found.map_err(|error| Error::Invalid(error.to_string()))?;
         Ok(found.map(|found| self.container(found.first, found.selects_network)))
+    }
+
+    /// Finds a host by name, or else every container with that name. Those on the networks of `peer` take precedence,
+    /// and count on all hosts, as in DNS.
+    pub(crate) fn all_named(&self, name: &str, peer: &Side<'_>) -> Result<Vec<Side<'_>>, Error> {
+        if let Some(host) = self.host_named(name)? {
+            return Ok(vec![host]);
+        }
+
+        let lookup = Lookup::new(name, None);
+        let mut matches = lookup.all(self.endpoints().filter(|endpoint| peer.is_on(&endpoint.network_id)));
+        if matches.is_empty() {
+            matches = Lookup::new(name, Some(&self.this)).all(self.endpoints());
+        }
+
+        let mut sides: Vec<Side<'_>> = Vec::new();
+        for endpoint in matches {
+            let Ok(Some(found)) = lookup.one([endpoint]) else { continue };
+            let side = self.container(endpoint, found.selects_network);
+            if sides.iter().all(|known| known.site != side.site) {
+                sides.push(side);
+            }
+        }
+        Ok(sides)
     }
 
     /// Finds the container or host that has `address`. If networks overlap, those of `peer` take precedence.
@@ -237,7 +267,7 @@ impl Inventory {
         protocol: Protocol,
         at: SocketAddr,
     ) -> Option<(&EndpointView, SocketAddr)> {
-        let protocol = port_protocol(protocol)?;
+        let protocol = protocol.with_ports()?;
         for endpoint in self.endpoints() {
             if endpoint.host == *host
                 && let Some(to) = forwarded_to(endpoint, protocol, at)
@@ -296,6 +326,7 @@ impl Inventory {
                 place.network = self.network(id).map(|network| network.name.clone());
                 place.network_id = Some(id.clone());
             }
+            Space::Unmanaged(_, name) => place.container = Some(name.clone()),
             Space::Host | Space::Transit => {}
         }
         place
@@ -307,7 +338,7 @@ impl Inventory {
         let host = self.host_name(&site.host);
         match site.space {
             Space::Host => host,
-            Space::Container(_) => place.container.unwrap_or(host),
+            Space::Container(_) | Space::Unmanaged(..) => place.container.unwrap_or(host),
             Space::Guard(_) => format!("the guard of {}", place.container.unwrap_or(host)),
             Space::Overlay(_) => format!("overlay {} on {host}", place.network.unwrap_or_default()),
             Space::Transit => format!("the WireGuard namespace on {host}"),

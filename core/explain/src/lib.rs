@@ -9,6 +9,7 @@
 //! 4. `diagnose` examines the place where the trail ends. If it finds no cause, it reports that place.
 //!
 //! `path` combines them for one flow. `dns`, `address`, `loss`, `mtu` and `processes` add what one packet cannot show.
+//! `destination` finds the addresses of a name, `several` combines their results, and `containers` asks the runtimes.
 //! `multicast` handles broadcast and multicast destinations, without a probe. See design/explain.md.
 
 #![forbid(unsafe_code)]
@@ -17,6 +18,8 @@ mod address;
 mod any_mac;
 mod case;
 mod cause;
+mod containers;
+mod destination;
 mod diagnose;
 mod dns;
 mod floating;
@@ -35,8 +38,12 @@ pub mod remedy;
 mod report;
 mod request;
 mod round;
+mod rule;
+pub mod runtime;
+mod several;
 mod step;
 mod trail;
+mod verdict;
 
 pub use cause::Cause;
 pub use inventory::Inventory;
@@ -44,5 +51,5 @@ pub use investigate::explain;
 pub use model::Family;
 pub use network_policy::allows_ping;
 pub use query::Observer;
-pub use report::{Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
+pub use report::{AddressResult, Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
 pub use request::{Error, Protocol, Request, Target};

@@ -64,19 +64,19 @@ pub(crate) fn test(leg: &Leg<'_>) -> Option<Step> {
         return Some(passes(place, round, mtu));
     }
     if passed.is_empty() {
-        return Some(untested(place));
+        return Some(untested(place, round));
     }
 
     if let Some(step) = test.size_filter(&watched) {
         // A rule against large pings does not affect other protocols.
-        let is_for_icmp = step.evidence.iter().any(|rule| rule.contains("icmp"));
+        let is_for_icmp = step.is_icmp_rule;
         let step = step.note(format!("Small packets pass, but those of {mtu} bytes do not"));
-        return Some(if is_for_icmp && round.flow.protocol != Protocol::Icmp { untested(place) } else { step });
+        return Some(if is_for_icmp && round.flow.protocol != Protocol::Icmp { untested(place, round) } else { step });
     }
 
     let largest = test.search(mtu);
     if largest < MIN_PLAUSIBLE && destination.is_none() {
-        return Some(untested(place));
+        return Some(untested(place, round));
     }
     let step = too_large(case, trail, mtu, largest).notes(last_seen(case, &watched, first.at.site, mtu));
     Some(allow_for_segment_size(step, round, largest))
@@ -103,12 +103,18 @@ fn tcp_packet_size(round: &Round) -> Option<u32> {
     Some(u32::from(request_mss.min(reply_mss)) + headers)
 }
 
-fn untested(place: Place) -> Step {
+fn untested(place: Place, round: &Round) -> Step {
+    if round.flow.protocol != Protocol::Icmp {
+        // Many servers ignore pings. The step has no cause, so that it does not put a working service in doubt.
+        let summary = "The path MTU is not tested, because the destination or a firewall ignores full-size pings";
+        return Step::ok(StepKind::Mtu, place, summary).with_status(Status::Unknown);
+    }
+
     let summary = "Small packets pass, but the path MTU cannot be verified";
     Step::failed(StepKind::Mtu, Cause::MtuUnverified, place, summary)
         .with_status(Status::Unknown)
         .note("The test needs full-size pings, which the destination or a firewall ignores")
-        .with_fix("Test a large transfer with the service's own client, or allow ICMP echo requests")
+        .with_fix("Test a port of the service instead, or allow large ICMP echo requests")
 }
 
 /// Reduces `step` to a warning if the TCP segments of `round` fit in packets of `largest` bytes.

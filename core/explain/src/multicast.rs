@@ -280,7 +280,9 @@ impl Delivery<'_> {
         } else if endpoint.host != self.overlay.host && lacks_copy {
             let sender = case.inventory.host_name(&self.overlay.host);
             fail(StepKind::Fdb, Cause::FdbMissing, format!("{sender} sends no copy to {host}, where {name} runs"))
-                .with_fix(format!("Check that {name} may send IGMP and MLD, and run `trunkline check` on {sender}"))
+                .defer_to_check(format!(
+                    "Check that {name} may send IGMP and MLD, and run `trunkline check` on {sender}"
+                ))
         } else if let Some(step) = policy.clone().filter(|step| step.status == Status::Failed) {
             step
         } else if port != 0 && !sockets.iter().any(|socket| receives(socket, group)) {

@@ -91,7 +91,7 @@ pub(crate) fn passed(leg: &Leg<'_>, direction: Direction) -> Option<Step> {
 
     let summary = format!("The policies of {} do not allow {}, but it passes", decision.side.name, decision.packet);
     let fix = "Run `trunkline check` on its host to find unprotected interfaces and rules that are not in force";
-    Some(Step { summary, status: Status::Warning, cause: None, ..step }.with_fix(fix))
+    Some(Step { summary, status: Status::Warning, cause: None, ..step }.defer_to_check(fix))
 }
 
 /// Returns the first end at which a policy drops pings between the two sides, if any.
@@ -289,7 +289,7 @@ impl Decision<'_> {
         Some(match self.subject.container {
             Some(_) if !isolating.iter().any(|policy| policy.selects(&self.subject)) => step
                 .note(format!("The labels of {name} are unknown or come from its image, so no rule applies to it"))
-                .with_fix("Run `trunkline check` on its host, and follow the hint"),
+                .defer_to_check("Run `trunkline check` on its host, and follow the hint"),
             Some(_) => step.with_fix(format!("Add an {direction} rule for it, and apply the policy again")),
             None => step
                 .note(format!("The name and labels of {name} are not known yet, so it is treated as selected"))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use model::{EndpointId, Lease, MacAddr, NetworkId};
+use model::{EndpointId, Lease, MacAddr, NetworkId, Runtime};
 pub use packet::icmp::ErrorKind as IcmpError;
 use serde::{Deserialize, Serialize};
 
@@ -18,12 +18,20 @@ pub enum Space {
     Host,
     /// The namespace that contains this endpoint's interface.
     Container(EndpointId),
+    /// The namespace of the container with this name, which has no endpoint.
+    Unmanaged(Runtime, String),
     /// The namespace with this overlay's bridge and VXLAN device.
     Overlay(NetworkId),
     /// The namespace that keeps this endpoint's macvlan interface outside its container.
     Guard(EndpointId),
     /// The namespace with the WireGuard interface.
     Transit,
+}
+
+impl Space {
+    pub(crate) fn is_container(&self) -> bool {
+        matches!(self, Self::Container(_) | Self::Unmanaged(..))
+    }
 }
 
 /// The state of a namespace after a probe, and what happened in it during the probe.

@@ -11,10 +11,12 @@ use crate::diagnose::{self, Leg, Loss, asymmetry, firewall_block};
 use crate::inventory::Side;
 use crate::loss::{self, Sample};
 use crate::observation::{Class, Route, Space};
-use crate::query::{Answer, Outcome, Query};
+use crate::query::Outcome;
 use crate::round::{Hop, Round};
 use crate::trail::{self, Handoff};
-use crate::{Cause, Direction, Place, Protocol, Status, Step, StepKind, address, mtu, narrate, network_policy};
+use crate::{
+    Cause, Direction, Place, Protocol, Status, Step, StepKind, address, containers, mtu, narrate, network_policy,
+};
 
 #[derive(Clone)]
 pub(crate) struct Path<'a> {
@@ -263,14 +265,8 @@ impl<'a> Path<'a> {
 
         let source = case.inventory.host(&arrival.at.site.host);
         // A network policy can drop the request before its trail shows where it leads.
-        let owner = match case.ask(&arrival.at.site.host, &Query::Locate(to.ip())) {
-            Some(Answer::Owner(Some(Space::Container(id)))) => {
-                case.inventory.endpoints().find(|endpoint| endpoint.id == id)
-            }
-            _ => None,
-        };
-        let destination =
-            owner.map_or_else(|| Side::outside(to.ip()), |owner| case.inventory.unpinned_container(owner));
+        let owner = containers::locate(case, &arrival.at.site.host, to.ip());
+        let destination = owner.unwrap_or_else(|| Side::outside(to.ip()));
 
         let onward = Path { source, destination, protocol: self.protocol, from: None, to }.test(case);
         tested.steps.extend(onward.steps);

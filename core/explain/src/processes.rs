@@ -6,7 +6,8 @@ use crate::case::Case;
 use crate::inventory::Side;
 use crate::path::Path;
 use crate::query::{Action, Answer};
-use crate::{Cause, Protocol, Step, StepKind, step};
+use crate::runtime::Health;
+use crate::{Cause, Protocol, Step, StepKind, containers, step};
 
 /// Returns the warnings for both ends of `path`. `name` is the destination as the application knows it.
 pub(crate) fn warnings(case: &Case<'_>, path: &Path<'_>, name: &str) -> Vec<Step> {
@@ -17,20 +18,31 @@ pub(crate) fn warnings(case: &Case<'_>, path: &Path<'_>, name: &str) -> Vec<Step
     if path.source.site != path.destination.site {
         steps.extend(paused(case, &path.source));
     }
-    steps.extend(paused(case, &path.destination));
+    steps.extend(paused(case, &path.destination).or_else(|| unhealthy(case, &path.destination)));
     steps
 }
 
+fn unhealthy(case: &Case<'_>, side: &Side<'_>) -> Option<Step> {
+    let found = containers::details(case, side)?;
+    if found.container.health != Some(Health::Unhealthy) {
+        return None;
+    }
+
+    let step = Step::ok(StepKind::Process, found.place(case), format!("The health check of {} fails", side.name));
+    Some(step.warn(Cause::ContainerUnhealthy).with_fix(found.read_logs(case)))
+}
+
 fn paused(case: &Case<'_>, side: &Side<'_>) -> Option<Step> {
-    let endpoint = side.endpoint()?;
-    let site = side.site.as_ref()?;
+    let site = side.site.as_ref().filter(|site| site.space.is_container())?;
     if case.act(site, Action::IsPaused)? != Answer::Paused(true) {
         return None;
     }
 
     let name = &side.name;
-    let fix = match endpoint.owner.as_ref().map(|owner| owner.runtime) {
-        Some(runtime @ (Runtime::Docker | Runtime::Podman)) if !endpoint.container.rootless => {
+    let rootful = side.endpoint().filter(|endpoint| !endpoint.container.rootless);
+    let owner = rootful.and_then(|endpoint| endpoint.owner.as_ref()).map(|owner| owner.runtime);
+    let fix = match owner.or(side.runtime.as_ref().map(|found| found.container.runtime)) {
+        Some(runtime @ (Runtime::Docker | Runtime::Podman)) => {
             case.run_in(site, "", &format!("{runtime} unpause {name}"))
         }
         _ => format!("Resume the processes of {name}"),
@@ -40,8 +52,7 @@ fn paused(case: &Case<'_>, side: &Side<'_>) -> Option<Step> {
 }
 
 fn proxy(case: &Case<'_>, source: &Side<'_>, name: &str) -> Option<Step> {
-    source.endpoint()?;
-    let site = source.site.as_ref()?;
+    let site = source.site.as_ref().filter(|site| site.space.is_container())?;
     let Answer::Variables(variables) = case.act(site, Action::Proxies(name.into()))? else { return None };
     if variables.is_empty() {
         return None;

@@ -7,6 +7,7 @@ use model::{HostId, MacAddr, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::observation::{Entry, Flow, Route, Space, State, Traced};
+use crate::runtime::{Container, Selector};
 use crate::{Family, Protocol};
 
 /// Access to the cluster's hosts, the clock and randomness.
@@ -52,6 +53,8 @@ pub enum Query {
     Collect(u64),
     /// Finds the container that has this address on any of its interfaces. Answer: `Owner`.
     Locate(IpAddr),
+    /// Asks Docker and Podman for containers. Answer: `Containers`.
+    Containers(Selector),
     /// Does something in one namespace.
     In(Space, Action),
 }
@@ -151,6 +154,8 @@ pub enum Answer {
     States(Vec<(Space, State)>),
     /// The namespace that has the address.
     Owner(Option<Space>),
+    /// The matching containers.
+    Containers(Vec<Container>),
     /// What became of a probe.
     Outcome(Outcome),
     /// What became of the packet on each flow.

@@ -31,8 +31,30 @@ pub struct Report {
     pub protocol: Protocol,
     /// The destination port. Null for ICMP.
     pub port: Option<u16>,
+    /// The result for each address, if the destination has several. The other fields then describe the address with
+    /// the worst result, except that the verdict is `unreliable` if only some of them fail.
+    #[serde(default)]
+    pub addresses: Vec<AddressResult>,
     /// The path in the order of travel: the request, then the reply. At most one step has the status `failed`.
     pub steps: Vec<Step>,
+}
+
+/// The result for one of the destination's addresses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AddressResult {
+    /// The IP address.
+    pub address: IpAddr,
+    /// The name of the container or host that has the address, or else the name in the request.
+    pub name: String,
+    /// The name of its host. Null outside the cluster.
+    pub host: Option<String>,
+    /// The result. Null if applications skip the address, because the source has no route in its family.
+    pub verdict: Option<Verdict>,
+    /// Why probes fail, or why the result is inconclusive.
+    pub cause: Option<Cause>,
+    /// The result in one sentence.
+    pub summary: String,
 }
 
 /// The overall result.
@@ -42,7 +64,7 @@ pub struct Report {
 pub enum Verdict {
     /// Probes on different flows reached the intended destination, and all of their replies came back.
     Reachable,
-    /// Some probes got a reply, and others did not.
+    /// Some probes got a reply, and others did not, or only some of the destination's addresses work.
     Unreliable,
     /// The path does not work.
     Unreachable,
@@ -101,6 +123,12 @@ pub struct Step {
     pub cause: Option<Cause>,
     /// What to do about the problem.
     pub fix: Option<String>,
+    /// Whether the fix sends the user to `trunkline check`, which cannot use it as a hint of its own.
+    #[serde(skip)]
+    pub defers_to_check: bool,
+    /// Whether the firewall rule that stops the packet at this step applies only to ICMP.
+    #[serde(skip)]
+    pub is_icmp_rule: bool,
     /// Where the step happens. All fields are null between hosts and outside the cluster.
     #[serde(flatten)]
     pub place: Place,

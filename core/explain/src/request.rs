@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use model::Family;
+use model::{Family, PortProtocol};
 use serde::{Deserialize, Serialize};
 
 /// A request to test the path from a source to a destination.
@@ -18,7 +18,7 @@ pub struct Request {
     /// with a port needs brackets. Without a port, the test uses ICMP echo. For a broadcast or multicast address, the
     /// port is a UDP port, and the path is inspected without a probe.
     pub destination: String,
-    /// The address family to use if the destination has both. Defaults to IPv4.
+    /// The only address family to test. By default, all addresses of the destination are tested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub family: Option<Family>,
     /// Whether to resolve the destination as the source would, even if it is the name of a container or host.
@@ -37,6 +37,17 @@ pub enum Protocol {
     Udp,
     /// An ICMP or ICMPv6 echo request.
     Icmp,
+}
+
+impl Protocol {
+    /// Returns the protocol as that of a port, or `None` for ICMP.
+    pub(crate) fn with_ports(self) -> Option<PortProtocol> {
+        match self {
+            Self::Tcp => Some(PortProtocol::Tcp),
+            Self::Udp => Some(PortProtocol::Udp),
+            Self::Icmp => None,
+        }
+    }
 }
 
 impl fmt::Display for Protocol {

@@ -12,6 +12,8 @@ impl Step {
             evidence: Vec::new(),
             cause: None,
             fix: None,
+            defers_to_check: false,
+            is_icmp_rule: false,
             place,
         }
     }
@@ -43,7 +45,12 @@ impl Step {
     }
 
     pub(crate) fn with_fix(self, fix: impl Into<String>) -> Self {
-        Self { fix: Some(fix.into()), ..self }
+        Self { fix: Some(fix.into()), defers_to_check: false, ..self }
+    }
+
+    /// Sets a fix that relies on `trunkline check` for the diagnosis.
+    pub(crate) fn defer_to_check(self, fix: impl Into<String>) -> Self {
+        Self { defers_to_check: true, ..self.with_fix(fix) }
     }
 }
 

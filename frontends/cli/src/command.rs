@@ -153,8 +153,10 @@ enum Command {
     Check(check::Args),
     /// Explain why a connection works or fails
     ///
-    /// This command sends a probe from the source, follows it through every interface on both hosts, and shows the path
-    /// step by step. If the probe fails, it marks the failing step, and shows the evidence and a fix.
+    /// This command sends a probe from the source to each address of the destination, and follows it through every
+    /// interface on both hosts. It prints the verdict, the failing step and a fix. Add `-v` to see the whole path.
+    ///
+    /// It accepts any container of Docker or Podman, including those that are stopped or on no Trunkline network.
     ///
     /// The probe is a TCP connection without data, an empty UDP datagram or a ping. Nothing is changed.
     ///

@@ -80,7 +80,7 @@ fn main() -> ExitCode {
     // If the shell is requesting completions, this prints them and exits.
     clap_complete::CompleteEnv::with_factory(command::Cli::command).complete();
 
-    let cli = command::Cli::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit());
+    let cli = command::Cli::from_arg_matches(&help::parse()).unwrap_or_else(|error| error.exit());
     let exit_code = cli.exit_code_mapper();
     match command::dispatch(cli) {
         Ok(code) => ExitCode::from(code),

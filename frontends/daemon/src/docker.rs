@@ -2,6 +2,7 @@
 
 mod client;
 mod configuration;
+pub(crate) mod describe;
 mod directory;
 mod lost;
 pub(crate) mod names;

@@ -18,7 +18,18 @@ export interface Report {
   destination: Party;
   protocol: "tcp" | "udp" | "icmp";
   port: number | null;
+  addresses: AddressResult[];
   steps: Step[];
+}
+
+/** One of several addresses of the destination. The verdict is null if applications skip it. */
+export interface AddressResult {
+  address: string;
+  name: string;
+  host: string | null;
+  verdict: Report["verdict"] | null;
+  cause: string | null;
+  summary: string;
 }
 
 /** A position in the cluster. All fields are null between hosts and outside the cluster. */

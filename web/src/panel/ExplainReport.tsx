@@ -1,7 +1,7 @@
 /** The result of `explain`: the verdict with its evidence and fix, and then every step. */
 
 import { Wrench } from "lucide-react";
-import type { Report, Step } from "../api/explain";
+import type { AddressResult, Report, Step } from "../api/explain";
 import { decidingStep } from "../map/trace";
 import { stepTitle } from "../model/format";
 import { useExplain } from "../state/explain";
@@ -83,6 +83,29 @@ function StepRow({ step, isDeciding }: { step: Step; isDeciding: boolean }) {
   );
 }
 
+const ADDRESS_STATUSES = {
+  reachable: "ok",
+  unreliable: "failed",
+  unreachable: "failed",
+  inconclusive: "unknown",
+} as const;
+
+function AddressRow({ result: { address, name, host, verdict, summary } }: { result: AddressResult }) {
+  const status = verdict ? ADDRESS_STATUSES[verdict] : "not_reached";
+  return (
+    <li className={`step step-${status}`}>
+      <div className="step-heading">
+        <StepIcon status={status} />
+        <span className="step-kind">{address}</span>
+        <span className="step-place">{host ? `${name} on ${host}` : ""}</span>
+        <span className="step-summary">
+          <Message text={verdict === "reachable" ? "Reachable" : summary} />
+        </span>
+      </div>
+    </li>
+  );
+}
+
 /** Groups consecutive steps by direction. A path through a proxy has more than one request. */
 function legsOf({ steps }: Report) {
   const legs: { direction: Step["direction"]; steps: Step[] }[] = [];
@@ -115,6 +138,15 @@ export function ExplainReport({ report }: { report: Report }) {
         <Evidence lines={deciding?.evidence ?? []} />
         {report.fix && <Fix text={report.fix} />}
       </div>
+      {report.addresses.length > 0 && (
+        <Section title="Addresses">
+          <ul className="steps">
+            {report.addresses.map((result) => (
+              <AddressRow key={result.address} result={result} />
+            ))}
+          </ul>
+        </Section>
+      )}
       {legsOf(report).map(({ direction, steps }, leg) => (
         <Section key={leg} title={direction === "request" ? "Request" : "Reply"}>
           <ol className="steps">

@@ -166,5 +166,5 @@ export function generateReport(topology: Topology, from: string, to: string): Re
   ];
   const fix = "delete the rule: `iptables -D INPUT -p udp --dport 4789 -j DROP`";
   const result = { verdict: "unreachable", cause: "firewall_drop", protocol: "tcp", port: 80, partial: false } as const;
-  return { ...result, summary, fix, uninspected: [], source, destination, steps };
+  return { ...result, summary, fix, uninspected: [], source, destination, addresses: [], steps };
 }

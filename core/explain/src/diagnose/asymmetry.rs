@@ -1,7 +1,7 @@
 //! Replies that leave a container through another interface than the one on which the request arrived.
 
 use super::{Leg, routing};
-use crate::observation::{Class, Space};
+use crate::observation::Class;
 use crate::round::Interface;
 use crate::trail::Handoff;
 use crate::{Cause, Direction, Status, Step, StepKind, narrate};
@@ -10,7 +10,7 @@ use crate::{Cause, Direction, Status, Step, StepKind, narrate};
 pub(crate) fn warning(leg: &Leg<'_>) -> Option<Step> {
     let case = leg.case;
     let site = leg.origin?;
-    if leg.direction != Direction::Reply || !matches!(site.space, Space::Container(_)) {
+    if leg.direction != Direction::Reply || !site.space.is_container() {
         return None;
     }
 

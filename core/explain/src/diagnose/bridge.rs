@@ -35,7 +35,7 @@ pub(super) fn forward_to(leg: &Leg<'_>, hop: Hop<'_>, mac: MacAddr) -> Option<St
         }
         let summary = format!("{} has no {VXLAN}", case.name(site));
         let step = Step::failed(StepKind::Tunnel, Cause::InterfaceMissing, case.place(site), summary);
-        return Some(step.with_fix("Run `trunkline check` on that host"));
+        return Some(step.defer_to_check("Run `trunkline check` on that host"));
     };
     if let Some(step) = interface::chain(leg, port).or_else(|| wrong_port(leg, port, mac)) {
         return Some(step);

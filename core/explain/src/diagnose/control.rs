@@ -1,13 +1,13 @@
-//! Narrows down a loss outside the cluster by comparing a container's path with its host's.
+//! Narrows down a loss that leaves no trace, by repeating the probe from another namespace.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::{Leg, neighbor};
 use crate::inventory::Site;
 use crate::observation::Space;
 use crate::query::Outcome;
 use crate::trail::Handoff;
-use crate::{Direction, Protocol, Step};
+use crate::{Cause, Direction, Place, Protocol, Step, StepKind};
 
 /// How long a control probe waits for a response, in milliseconds.
 const CONTROL_WAIT_MS: u32 = 1200;
@@ -70,10 +70,48 @@ fn ping(leg: &Leg<'_>, from: &Site, to: IpAddr) -> Option<Outcome> {
 /// Repeats a container's request to the outside from its host.
 pub(super) fn probe_from_host(leg: &Leg<'_>) -> Option<Outcome> {
     let origin = leg.origin?;
-    if origin.space == Space::Host || leg.to.site.is_some() || leg.direction != Direction::Request {
+    let is_outside = leg.to.site.is_none() && !leg.to.is_private_server;
+    if origin.space == Space::Host || !is_outside || leg.direction != Direction::Request {
         return None;
     }
 
     let flow = leg.case.flow(leg.flow.protocol, None, leg.flow.destination);
     leg.case.probe(&Site::host(&origin.host), flow, CONTROL_WAIT_MS)
+}
+
+/// Reports a UDP service at `socket` in `site` that received the request of `client`, but answers only its own.
+pub(super) fn serves_only_itself(leg: &Leg<'_>, site: &Site, socket: SocketAddr, client: IpAddr) -> Option<Step> {
+    let case = leg.case;
+    if leg.origin == Some(site) {
+        return None;
+    }
+    let outcome = case.probe(site, case.flow(Protocol::Udp, None, socket), CONTROL_WAIT_MS)?;
+    if outcome != Outcome::Completed {
+        return None;
+    }
+
+    let name = case.name(site);
+    let summary = format!("The service on UDP port {} of {name} ignores {}", socket.port(), leg.from.name);
+    let step = Step::failed(StepKind::Socket, Cause::ClientIgnored, case.place(site), summary)
+        .note(format!("It receives the request from {client}, but answers only the same request from {name} itself"));
+    Some(step.with_fix(allow_client(client, "the service's configuration")))
+}
+
+/// Reports a UDP service outside the cluster that answers the host, but not its container.
+pub(super) fn serves_only_host(leg: &Leg<'_>) -> Option<Step> {
+    let client = leg.trail.last()?.seen.source.ip();
+    if probe_from_host(leg)? != Outcome::Completed {
+        return None;
+    }
+
+    let host = leg.case.inventory.host_name(&leg.origin?.host);
+    let port = leg.flow.destination.port();
+    let summary = format!("UDP port {port} of {} answers {host}, but not {}", leg.to.name, leg.from.name);
+    let step = Step::failed(StepKind::Socket, Cause::ClientIgnored, Place::default(), summary)
+        .note(format!("The request leaves {host} from {client}"));
+    Some(step.with_fix(allow_client(client, "the server's configuration and firewall, and check its route back")))
+}
+
+fn allow_client(client: IpAddr, place: &str) -> String {
+    format!("Allow {client} in {place}. Many DNS servers answer only their own subnets by default")
 }

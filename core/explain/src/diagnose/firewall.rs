@@ -8,7 +8,7 @@ use crate::inventory::Site;
 use crate::observation::{Block, State, Traced};
 use crate::remedy::Remedy;
 use crate::round::Round;
-use crate::{Cause, Direction, Step, StepKind, network_policy, step};
+use crate::{Cause, Direction, Step, StepKind, network_policy, rule, step};
 
 /// Reports a rule that was seen to stop a packet that `select` accepts, preferably where the trail ends.
 pub(super) fn traced(leg: &Leg<'_>, select: impl Fn(Traced, Direction) -> bool) -> Option<Step> {
@@ -93,7 +93,7 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
         let summary = format!("{subject} is dropped in {name} by network policy enforcement");
         return Step::failed(StepKind::Firewall, Cause::PolicyDrop, case.place(site), summary)
             .note(format!("{}: {}", block.location, block.rule))
-            .with_fix(format!(
+            .defer_to_check(format!(
                 "Run `trunkline policy ls` to find the policies that isolate either side. If they allow the traffic, \
                  run `trunkline check` on {host}"
             ));
@@ -103,7 +103,8 @@ fn step(case: &Case<'_>, site: &Site, state: &State, block: &Block, packet: &str
     let summary = format!("{subject} is {action} in {} by {}", case.name(site), block.location);
     let cause = if block.traffic_control { Cause::TrafficControlDrop } else { Cause::FirewallDrop };
     let fix = fix_for(case, site, state, block);
-    Step::failed(StepKind::Firewall, cause, case.place(site), summary).note(block.rule.clone()).with_fix(fix)
+    let step = Step::failed(StepKind::Firewall, cause, case.place(site), summary).note(block.rule.clone());
+    Step { is_icmp_rule: rule::selects_icmp(&block.rule), ..step }.with_fix(fix)
 }
 
 fn fix_for(case: &Case<'_>, site: &Site, state: &State, block: &Block) -> String {

@@ -96,7 +96,7 @@ fn of_endpoint(leg: &Leg<'_>, side: &Side<'_>, endpoint: &EndpointView) -> Optio
         let summary = format!("{name} has no interface on network {network}");
         return Some(
             Step::failed(StepKind::Interface, Cause::InterfaceMissing, case.place(site), summary)
-                .with_fix(format!("Restart {name}, or run `trunkline check` on its host")),
+                .defer_to_check(format!("Restart {name}, or run `trunkline check` on its host")),
         );
     };
     if let Some(step) = chain(leg, at) {

@@ -25,7 +25,7 @@ use crate::case::Case;
 use crate::inventory::{Side, Site};
 use crate::observation::{Flow, Traced};
 use crate::round::{Hop, Round};
-use crate::{Cause, Direction, Step, StepKind, address, narrate, network_policy};
+use crate::{Cause, Direction, Step, StepKind, address, containers, narrate, network_policy};
 
 /// One direction of a flow, in which the packet was lost.
 #[derive(Clone, Copy)]
@@ -77,6 +77,7 @@ impl Leg<'_> {
         let step = found.or_else(|| self.indirect_evidence()).unwrap_or_else(|| self.last_seen());
         let step = asymmetry::instead_of(self, step);
         let step = forwarding::mention_interception(self, step);
+        let step = containers::instead_of(self, step);
         let step = host::instead_of(self, step).notes(forwarding::context(self));
         // Examining the destination can show that it is the reply that fails.
         Loss::AfterTrail(if self.direction == Direction::Reply { step.with_direction(self.direction) } else { step })

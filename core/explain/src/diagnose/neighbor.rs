@@ -78,7 +78,7 @@ fn check_mac(leg: &Leg<'_>, index: usize, handoff: Handoff<'_>) -> Option<Step> 
     let step = fail(Cause::WrongNeighbor, summary);
     if answers.contains(&used) {
         let fix = "Run `trunkline check` on that host";
-        return Some(step.note("The wrong address comes from ARP replies").with_fix(fix));
+        return Some(step.note("The wrong address comes from ARP replies").defer_to_check(fix));
     }
 
     let note = if is_permanent { "The neighbor entry is permanent" } else { "The neighbor entry is out of date" };
@@ -212,12 +212,14 @@ fn follow(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
         return Some(step);
     }
 
-    let fix = match leg.to.endpoint() {
-        Some(_) => "Run `trunkline check` on that host, which may not have learned of the container",
-        None => "No container has this address. List the addresses in use with `trunkline endpoint ls`",
-    };
     let summary = format!("{} has no neighbor entry for {next_hop}", case.name_of(last.at));
-    Some(Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, case.place_of(last.at), summary).with_fix(fix))
+    let step = Step::failed(StepKind::Neighbor, Cause::NeighborUnreachable, case.place_of(last.at), summary);
+    Some(match leg.to.endpoint() {
+        Some(_) => {
+            step.defer_to_check("Run `trunkline check` on that host, which may not have learned of the container")
+        }
+        None => step.with_fix("No container has this address. List the addresses in use with `trunkline endpoint ls`"),
+    })
 }
 
 /// Reports a destination in an overlay's subnet that no container has, but that the host reaches through a router.

@@ -100,15 +100,17 @@ pub(super) fn separate_networks(leg: &Leg<'_>) -> Option<Step> {
     }
 
     let summary = format!("{from} is not connected to overlay {network}, which {to} is on");
+    let step = Step::failed(StepKind::Route, Cause::Isolated, leg.case.place(site), summary);
     let publish = format!("publish the port of {to} and use its host's address");
     let fix = if site.space != Space::Host {
         format!("Connect both to one network, or {publish}")
     } else if inventory.network(id).is_some_and(|view| view.settings.host_access) {
-        format!("Run `trunkline check` on {from}, and see its auto_host_access setting")
+        let fix = format!("Run `trunkline check` on {from}, and see its auto_host_access setting");
+        return Some(step.defer_to_check(fix));
     } else {
         format!("Either {publish}, or enable host access. {}", leg.case.set_option(network, "host_access", "true"))
     };
-    Some(Step::failed(StepKind::Route, Cause::Isolated, leg.case.place(site), summary).with_fix(fix))
+    Some(step.with_fix(fix))
 }
 
 fn is_assigned(endpoint: &EndpointView, address: IpAddr) -> bool {
@@ -265,7 +267,8 @@ pub(super) fn receive(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         let summary =
             format!("{} does not forward port {} to {destination}", case.name(at.site), hop.seen.destination.port());
         let step = Step::failed(StepKind::Nat, Cause::NatMissing, case.place(at.site), summary);
-        return super::firewall::counted(leg, at.site).or(Some(step.with_fix("Run `trunkline check` on that host")));
+        return super::firewall::counted(leg, at.site)
+            .or(Some(step.defer_to_check("Run `trunkline check` on that host")));
     }
 
     if !at.link.forwarding[usize::from(destination.is_ipv6())] {
@@ -316,6 +319,11 @@ fn expected_translation(leg: &Leg<'_>, hop: Hop<'_>) -> Option<SocketAddr> {
         Direction::Request => {
             if let Some((_, to)) = leg.case.inventory.published(&site.host, leg.flow.protocol, destination) {
                 return Some(to);
+            }
+            // A port can be published on one address only, such as 127.0.0.1.
+            let is_bound = |own: &SocketAddr| own.ip().is_unspecified() || own.ip() == destination.ip();
+            if !hop.at.state.listeners.iter().any(|own| own.port() == destination.port() && is_bound(own)) {
+                return None;
             }
             let proxies = &hop.at.state.proxies;
             let (_, to) = proxies

@@ -2,8 +2,11 @@
 
 use std::net::SocketAddr;
 
-use super::{Leg, Loss, firewall};
-use crate::inventory::Site;
+use model::PortProtocol;
+
+use super::{Leg, Loss, control, firewall};
+use crate::containers::ports::{self, Closed};
+use crate::inventory::{Side, Site};
 use crate::observation::{Class, Flow, IcmpError, Space};
 use crate::round::Hop;
 use crate::{Cause, Direction, Protocol, Status, Step, StepKind, step};
@@ -38,6 +41,10 @@ pub(super) fn deliver(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     if site.space != Space::Host
         && let Some(step) = firewall::counted(leg, site)
     {
+        return Some(step);
+    }
+
+    if let Some(step) = control::serves_only_itself(leg, site, wanted(leg, hop), hop.seen.source.ip()) {
         return Some(step);
     }
 
@@ -113,6 +120,7 @@ fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let name = case.name(site);
     let port = wanted.port();
     let protocol = leg.flow.protocol;
+    let transport = protocol.with_ports()?;
     let fail = |cause, summary: String| Step::failed(StepKind::Socket, cause, case.place(site), summary);
 
     let on_port: Vec<SocketAddr> = state.listeners.iter().copied().filter(|own| own.port() == port).collect();
@@ -135,17 +143,44 @@ fn listener(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         let summary = format!("The service in {name} listens only on {}, not on {}", step::list(&on_port), wanted.ip());
         let any = if wanted.is_ipv4() { "0.0.0.0" } else { "[::]" };
         let step = fail(Cause::WrongListenAddress, summary).notes(forwarded);
-        return Some(step.with_fix(format!("Configure the service to listen on {any}:{port}")));
+        let publish =
+            if site.space == Space::Host { ports::publish_everywhere(case, &site.host, transport, port) } else { None };
+        return Some(step.with_fix(publish.unwrap_or(format!("Configure the service to listen on {any}:{port}"))));
     }
 
-    let others = step::list(state.listeners.iter().filter(|own| !own.ip().is_loopback()).take(MAX_LISTED));
-    let publish = if site.space == Space::Host { container_advice(leg, site) } else { "" };
-    let mut step =
-        fail(Cause::NotListening, format!("Nothing listens on {protocol} port {port} in {name}")).notes(forwarded);
+    let step = fail(Cause::NotListening, format!("Nothing listens on {protocol} port {port} in {name}"));
+    Some(closed_port(leg, hop, transport, step.notes(forwarded)))
+}
+
+/// Adds the evidence and the fix for a port without a socket to `step`.
+fn closed_port(leg: &Leg<'_>, hop: Hop<'_>, protocol: PortProtocol, mut step: Step) -> Step {
+    let case = leg.case;
+    let site = hop.at.site;
+    let sockets = hop.at.state.listeners.iter().filter(|own| !own.ip().is_loopback());
+    let others: Vec<&SocketAddr> = sockets.take(MAX_LISTED).collect();
     if !others.is_empty() {
-        step = step.note(format!("{name} listens on {others}"));
+        step = step.note(format!("{} listens on {}", case.name(site), step::list(&others)));
     }
-    Some(step.with_fix(format!("Start the service and check its port number{publish}")))
+
+    let mut open: Vec<u16> = others.iter().map(|own| own.port()).collect();
+    open.sort_unstable();
+    open.dedup();
+    let port = wanted(leg, hop).port();
+    let closed = Closed { protocol, port, is_forwarded: leg.flow.destination.port() != port, open };
+    if site.space == Space::Host {
+        let start = format!("Start the service and check its port number{}", container_advice(leg, site));
+        return closed.on_host(case, &site.host, &step).unwrap_or(step.with_fix(start));
+    }
+
+    if hop.seen.destination.ip().is_loopback() {
+        let name = case.name(site);
+        return step
+            .with_fix(format!("In {name}, localhost is the container itself. To reach another one, use its name"));
+    }
+
+    // A NAT rule can lead to another container than the destination.
+    let other = Side::outside(case.name(site));
+    closed.in_container(case, if leg.to.site.as_ref() == Some(site) { leg.to } else { &other }, step)
 }
 
 /// Continues the fix for a host's port, in case it was meant to lead to a container.

@@ -191,19 +191,18 @@ pub(super) fn own_host(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Option<Step> {
     let name = leg.case.name(child.site);
     let parent_name = leg.case.name_of(parent);
     let summary = format!("The {} driver isolates {name} from its own host", child.link.kind);
+    let step = Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
+        .note(format!("The kernel passes no frames between {parent_name} and the interfaces on top of it"));
+
     let fix = match leg.case.inventory.networks.iter().find(|view| view.name == network) {
         Some(view) if view.settings.host_access && plan::is_link_local(&next_hop.into()) => {
             "Use an address that is not link-local".into()
         }
-        Some(view) if view.settings.host_access => "Run `trunkline check`".into(),
+        Some(view) if view.settings.host_access => return Some(step.defer_to_check("Run `trunkline check`")),
         Some(view) if view.driver == DriverKind::Ipvlan => "Use a macvlan network with host_access=true".into(),
         _ => leg.case.set_option(&network, "host_access", "true"),
     };
-
-    let step = Step::failed(StepKind::Interface, Cause::Isolated, place, summary)
-        .note(format!("The kernel passes no frames between {parent_name} and the interfaces on top of it"))
-        .with_fix(fix);
-    Some(step)
+    Some(step.with_fix(fix))
 }
 
 /// Reports two containers on one parent whose mode keeps them apart.
@@ -250,12 +249,13 @@ fn untranslated(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
         }
     }
 
-    let fix = if bridge.at.link.name == DOCKER_BRIDGE {
-        "Restart Docker on that host, because it does not restore its NAT rules after a firewall reload"
+    let step = step.note(format!("No masquerade rule applied to it after {}", bridge.at.link.name));
+    let is_dockers = leg.from.runtime.as_ref().is_some_and(|found| found.container.runtime == model::Runtime::Docker);
+    Some(if is_dockers || bridge.at.link.name == DOCKER_BRIDGE {
+        step.with_fix("Restart Docker on that host, because it does not restore its NAT rules after a firewall reload")
     } else {
-        "Look for NAT rules that take precedence, and run `trunkline check` on that host"
-    };
-    Some(step.note(format!("No masquerade rule applied to it after {}", bridge.at.link.name)).with_fix(fix))
+        step.defer_to_check("Look for NAT rules that take precedence, and run `trunkline check` on that host")
+    })
 }
 
 /// Reports a reset or an ICMP error that came back instead of a reply.
@@ -315,6 +315,9 @@ pub(super) fn beyond(leg: &Leg<'_>, summary: String) -> Step {
     }
 
     if leg.direction == Direction::Request && leg.flow.protocol == Protocol::Udp {
+        if let Some(step) = control::serves_only_host(leg) {
+            return step;
+        }
         return Step { cause: Some(Cause::NoReply), status: Status::Unknown, ..step }
             .note("Nothing rejected it, but most UDP services ignore an empty datagram")
             .with_fix("Test with the service's own client");

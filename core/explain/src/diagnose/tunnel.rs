@@ -33,7 +33,7 @@ pub(super) fn encapsulate(leg: &Leg<'_>, hop: Hop<'_>) -> Option<Step> {
     let own = own.filter(|entry| entry.mac == Some(mac) || !has_multicast);
     let Some(remote) = own.max_by_key(|entry| entry.mac == Some(mac)).and_then(|entry| entry.address) else {
         let summary = format!("{} has no forwarding entry for {mac}", case.name_of(at));
-        return Some(Step::failed(StepKind::Fdb, Cause::FdbMissing, case.place_of(at), summary).with_fix(REPAIR));
+        return Some(Step::failed(StepKind::Fdb, Cause::FdbMissing, case.place_of(at), summary).defer_to_check(REPAIR));
     };
 
     let (space, _) = at.link.lower.clone()?;
@@ -68,7 +68,7 @@ fn wrong_vtep(leg: &Leg<'_>, mac: MacAddr, remote: IpAddr) -> Option<Step> {
 
     let summary =
         format!("{} sends {mac} to {remote}, but {} is behind {expected}", case.name_of(device), endpoint.name);
-    Some(Step::failed(StepKind::Fdb, Cause::FdbWrong, case.place_of(device), summary).with_fix(REPAIR))
+    Some(Step::failed(StepKind::Fdb, Cause::FdbWrong, case.place_of(device), summary).defer_to_check(REPAIR))
 }
 
 /// Examines why a VXLAN packet that left one host did not reach the other.
@@ -126,7 +126,7 @@ fn wireguard(leg: &Leg<'_>, host: &HostId, peer: &HostId) -> Option<Step> {
     let to = case.inventory.host_name(peer);
     let summary = format!("The {} enters WireGuard on {from}, but {to} does not decrypt it", leg.packet());
     let step = Step::failed(StepKind::Tunnel, Cause::TunnelBlocked, case.place(&transit), summary);
-    Some(step.with_fix("Run `trunkline check` on both hosts to compare their keys and peers"))
+    Some(step.defer_to_check("Run `trunkline check` on both hosts to compare their keys and peers"))
 }
 
 /// Reports two hosts behind different NATs, unless either sends to the other's public address, as to a forwarded port.
@@ -189,7 +189,7 @@ pub(super) fn decapsulate(leg: &Leg<'_>, hop: Hop<'_>, outer: Tunnel) -> Option<
         let summary =
             format!("{host} has no VXLAN device for VNI {} on UDP port {}", outer.vni, outer.destination.port());
         return Some(
-            Step::failed(StepKind::Tunnel, Cause::InterfaceMissing, case.place(site), summary).with_fix(REPAIR),
+            Step::failed(StepKind::Tunnel, Cause::InterfaceMissing, case.place(site), summary).defer_to_check(REPAIR),
         );
     };
     interface::chain(leg, device)

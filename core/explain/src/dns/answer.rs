@@ -2,30 +2,37 @@
 
 use std::net::IpAddr;
 
-use super::Lookup;
+use super::{Lookup, Resolution};
 use crate::query::DnsResponse;
 use crate::{Cause, Family, Step, StepKind, step};
 
 impl Lookup<'_> {
-    /// Returns the step for the addresses that `server` has for the fully qualified `name`.
-    pub(super) fn describe_answer(&self, server: IpAddr, name: &str, first: IpAddr, all: &[IpAddr]) -> Step {
-        let summary = format!("{name} is {first} according to {server}");
-        let step = Step::ok(StepKind::Dns, self.case.place(self.site), summary);
-        self.search_domain(server, name, first, &step)
-            .or_else(|| self.other_family(server, name, first, &step))
-            .or_else(|| self.several(all, &step))
-            .unwrap_or(step)
-    }
+    /// Adds the other family to the `addresses` that `server` has for the fully qualified `name`, if it is among
+    /// `families`. getaddrinfo(3) sends both queries in any case, and waits for both.
+    pub(super) fn complete_answer(
+        &self,
+        server: IpAddr,
+        name: &str,
+        mut addresses: Vec<IpAddr>,
+        families: &[Family],
+    ) -> Resolution {
+        let first = addresses[0];
+        let other = if first.is_ipv4() { Family::Ipv6 } else { Family::Ipv4 };
+        let response = self.query(self.site, server, name, other);
+        if let Some(DnsResponse::Addresses(more)) = &response
+            && families.contains(&other)
+        {
+            addresses.extend(more);
+        }
 
-    /// Warns if the query for the other address family gets no response. getaddrinfo(3) sends both, and waits for both.
-    fn other_family(&self, server: IpAddr, name: &str, address: IpAddr, step: &Step) -> Option<Step> {
-        let other = if address.is_ipv4() { Family::Ipv6 } else { Family::Ipv4 };
-        let DnsResponse::Silent(_) = self.query(self.site, server, name, other)? else { return None };
-
-        let record = if address.is_ipv4() { "AAAA" } else { "A" };
-        let summary = format!("The {record} query for {name} gets no response, so most lookups stall or fail");
-        let warning = Step { summary, ..step.clone() }.warn(Cause::DnsServerFailed).note(&step.summary);
-        Some(warning.with_fix(format!("Find the DNS server or firewall that drops {record} queries")))
+        let summary = format!("{name} is {} according to {server}", step::list(&addresses));
+        let mut step = Step::ok(StepKind::Dns, self.case.place(self.site), summary);
+        if let Some(warning) = self.search_domain(server, name, first, &step) {
+            step = warning;
+        } else if let Some(DnsResponse::Silent(_)) = response {
+            step = unanswered(name, other, &step);
+        }
+        Resolution::Found(addresses, step)
     }
 
     /// Warns about a search domain that was added to a dotted name, or that answers for every name.
@@ -55,23 +62,12 @@ impl Lookup<'_> {
         }
         Some(warning.with_fix("If that is not intended, end the name with a dot, or remove the search domain"))
     }
+}
 
-    /// Warns about several addresses, unless one container has them all.
-    fn several(&self, addresses: &[IpAddr], step: &Step) -> Option<Step> {
-        let owners: Vec<_> = addresses.iter().map(|address| self.case.inventory.owner(*address, self.source)).collect();
-        let is_one_owner = owners.windows(2).all(|pair| matches!(pair, [Some(a), Some(b)] if a.site == b.site));
-        if is_one_owner {
-            return None;
-        }
-
-        let listed = addresses.iter().zip(&owners).map(|(address, owner)| match owner {
-            Some(owner) => format!("{address} ({})", owner.name),
-            None => address.to_string(),
-        });
-        let summary = format!("{} has {} addresses, and only one is tested", self.name, addresses.len());
-        let warning = Step { summary, ..step.clone() }
-            .warn(Cause::DnsSeveralAddresses)
-            .note(format!("An application may use any of {}", step::list(listed)));
-        Some(warning.with_fix("Check that all of them belong to this service, and test each by its address"))
-    }
+/// Warns that the query for `family` gets no response.
+fn unanswered(name: &str, family: Family, step: &Step) -> Step {
+    let record = if family == Family::Ipv6 { "AAAA" } else { "A" };
+    let summary = format!("The {record} query for {name} gets no response, so most lookups stall or fail");
+    let warning = Step { summary, ..step.clone() }.warn(Cause::DnsServerFailed).note(&step.summary);
+    warning.with_fix(format!("Find the DNS server or firewall that drops {record} queries"))
 }

@@ -48,8 +48,27 @@ impl Lookup<'_> {
             .with_fix(format!("Check the DNS server at {server}, or configure another one"));
         match response {
             DnsResponse::Silent(_) => Resolution::Silent(server, step),
+            DnsResponse::Rejected(_) if self.answers_others(server) => {
+                let client = &self.source.name;
+                let summary = format!("DNS server {server} answers other clients, but not {client}: {response}");
+                let step = self.fail(Cause::ClientIgnored, summary);
+                Resolution::Failed(step.with_fix(format!("Allow the address of {client} in that server's access list")))
+            }
             _ => Resolution::Failed(step),
         }
+    }
+
+    /// Repeats the query from the server's own namespace, or else from a host that uses the same server. A container
+    /// writes its own resolv.conf, so it must not choose where else a host sends names.
+    fn answers_others(&self, server: IpAddr) -> bool {
+        let host = Site::host(&self.site.host);
+        let sender = match self.case.inventory.owner(server, self.source).and_then(|owner| owner.site) {
+            Some(site) => site,
+            None if super::host_uses(self.case, &host.host, server) => host,
+            None => return false,
+        };
+        let is_answer = |response| matches!(response, DnsResponse::Addresses(_) | DnsResponse::NoSuchName);
+        sender != *self.site && self.query(&sender, server, self.name, Family::Ipv4).is_some_and(is_answer)
     }
 
     /// Repeats the queries of Trunkline's forwarder, and then those of Docker's, which takes over if that is down.

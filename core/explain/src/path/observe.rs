@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use super::Path;
 use crate::case::Case;
 use crate::inventory::{Side, Site};
-use crate::observation::{Class, Flow, Route, Space, Traced};
-use crate::query::{Action, Answer, Outcome, Query};
+use crate::observation::{Class, Flow, Route, Traced};
+use crate::query::{Action, Answer, Outcome};
 use crate::round::{Hop, Round};
-use crate::trail;
+use crate::{containers, trail};
 
 /// How long the first probe waits, in milliseconds. It allows for one retransmitted SYN.
 const FIRST_WAIT_MS: u32 = 1300;
@@ -110,11 +110,8 @@ impl<'a> Path<'a> {
             && last.at.link.kind == "veth"
             && last.at.link.port.is_some()
             && round.is_uplink(last.at);
-        if is_local
-            && let Some(Answer::Owner(Some(Space::Container(id)))) = case.ask(host, &Query::Locate(destination.ip()))
-        {
-            let endpoint = inventory.endpoints().find(|endpoint| endpoint.id == id)?;
-            self.destination = inventory.unpinned_container(endpoint);
+        if is_local && let Some(container) = containers::locate(case, host, destination.ip()) {
+            self.destination = container;
             return Some(self.destination.clone());
         }
 
@@ -153,7 +150,7 @@ pub(crate) fn to_trace(case: &Case<'_>, round: &Round) -> Vec<Traced> {
     }
 
     // A request that the sender's own firewall drops is never seen, so trace each container's next hop in any case.
-    for site in round.states.keys().filter(|site| matches!(site.space, Space::Container(_))) {
+    for site in round.states.keys().filter(|site| site.space.is_container()) {
         if let Some(Route::Via { gateway, .. }) = case.route_to(site, destination.ip()) {
             all.push(Traced::Neighbor(gateway.unwrap_or(destination.ip())));
         }

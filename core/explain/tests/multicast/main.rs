@@ -74,6 +74,7 @@ impl Observer for Script {
                 Answer::Route(self.route.map_or(Route::Missing, via))
             }
             Query::Locate(_) => Answer::Owner(None),
+            Query::Containers(_) => Answer::Containers(Vec::new()),
             Query::In(..) => unreachable!("a probe was sent: {query:?}"),
         })
     }

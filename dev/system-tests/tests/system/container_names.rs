@@ -23,8 +23,7 @@ fn commands_accept_the_same_names_and_prefer_the_local_container() {
 
     for name in ["shop-db-1", "db", "db.net", "10.9.0.20", &id[..12]] {
         for (command, expected) in [
-            ("explain NAME 10.9.0.10", "shop-db-1 on h0"),
-            ("explain c0 NAME", "shop-db-1 on h0"),
+            ("explain -v NAME 10.9.0.10", "shop-db-1 on h0"),
             ("capture --duration 1s -w /dev/null NAME", "Capturing on shop-db-1 "),
             ("stats --no-stream NAME", "shop-db-1"),
             ("exec NAME ip address", "10.9.0.20/24"),
@@ -41,12 +40,20 @@ fn commands_accept_the_same_names_and_prefer_the_local_container() {
             assert!(!text.contains("shop-db-2"), "{output}");
         }
     }
+    for name in ["shop-db-1", "10.9.0.20", &id[..12]] {
+        let text = cluster.ok(0, &format!("explain -v c0 {name}"));
+        assert!(text.contains("shop-db-1 on h0") && !text.contains("shop-db-2"), "{text}");
+    }
+    // As a destination, a shared name stands for all of its containers, as it does in DNS.
+    for name in ["db", "db.net"] {
+        let text = cluster.ok(0, &format!("explain c0 {name}"));
+        assert!(text.contains("shop-db-1 on h0: reachable") && text.contains("shop-db-2 on h1: reachable"), "{text}");
+    }
     cluster.assert_fails(0, "exec c1 true", &["c1 is on host h1"]);
 
     start(&cluster, 0, "shop-db-3", "db", "10.9.0.22");
     for command in [
         "explain db c0",
-        "explain c0 db",
         "capture db",
         "exec db true",
         "logs db",

@@ -52,7 +52,11 @@ pub(super) fn recover(args: &RecoverArgs, session: &Session) -> Result<(), Error
     output::line("Recovered the store.")?;
     for host in view.hosts.iter().filter(|host| !host.this && host.status != Some(HostState::Alive)) {
         let name = output::one_line(&host.name);
-        output::line(&format!("If {name} is permanently gone, run `trunkline cluster remove --force {name}`."))?;
+        // A replacement often gets the name of the machine that it replaces.
+        let is_shared = view.hosts.iter().any(|other| other.name == host.name && other.id != host.id);
+        let subject = if is_shared { format!("the earlier host named {name}") } else { name.clone() };
+        let argument = if is_shared { host.id.short() } else { name.as_str() };
+        output::line(&format!("If {subject} is permanently gone, run `trunkline cluster remove --force {argument}`."))?;
     }
     status::print_summary(&view)
 }

@@ -55,6 +55,13 @@ fn print_cluster(view: &ClusterView) -> Result<(), Error> {
         if let Some(note) = &host.note {
             output::line(&format!("{} is only a client: {}", host.name, output::one_line(note)))?;
         }
+        if !host.this && view.hosts.iter().any(|other| other.this && other.name == host.name) {
+            let id = host.id.short();
+            output::line(&format!(
+                "Another host, {id}, has this host's name. If this one replaces it, run `trunkline cluster remove \
+                 --force {id}`."
+            ))?;
+        }
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `trunkline explain`: tests whether a source can reach a destination, and shows the path.
+//! `trunkline explain`: tests whether a source can reach a destination, and says why not.
 
 mod text;
 
@@ -23,15 +23,18 @@ pub(crate) struct Args {
     /// The same, or a DNS name. Add :PORT for TCP or :PORT/udp for UDP. Without a port, the test uses ping
     #[arg(value_name = "DESTINATION[:PORT]")]
     destination: String,
-    /// Use IPv4
+    /// Test only IPv4 addresses
     #[arg(short = '4', long, conflicts_with = "ipv6")]
     ipv4: bool,
-    /// Use IPv6
+    /// Test only IPv6 addresses
     #[arg(short = '6', long)]
     ipv6: bool,
     /// Resolve the destination as the source would, even if it is the name of a container or host
     #[arg(long)]
     dns: bool,
+    /// Show every step of the path
+    #[arg(short, long)]
+    verbose: bool,
     /// Output format
     #[arg(long, default_value = "text")]
     format: TextOrJson,
@@ -62,7 +65,14 @@ pub(crate) fn run(args: &Args, session: &Session) -> Result<u8, Error> {
     let terminal = Terminal::stdout();
     let printed = match args.format {
         TextOrJson::Json => output::json(&report),
-        TextOrJson::Text => terminal.print(&text::render(&report, terminal.width.unwrap_or(DEFAULT_WIDTH))),
+        TextOrJson::Text => {
+            let width = terminal.width.unwrap_or(DEFAULT_WIDTH);
+            let mut lines = text::summary(&report, width);
+            if args.verbose {
+                lines.extend(text::path(&report, width));
+            }
+            terminal.print(&lines)
+        }
     };
     // A closed pipe must not turn the verdict into a success.
     if let Err(error) = printed

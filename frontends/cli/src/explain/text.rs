@@ -1,4 +1,4 @@
-//! Lays out a report: the steps grouped by where they happen, and then the verdict.
+//! Lays out a report: the verdict with its cause and fix, and the steps grouped by where they happen.
 
 use explain::{Direction, Party, Place, Report, Status, Step, StepKind, Verdict};
 
@@ -7,14 +7,100 @@ use crate::style::{Line, Tone};
 
 /// The width of the columns before a step's summary.
 const INDENT: usize = 16;
+/// The width of a label such as `Step: `.
+const LABEL_WIDTH: usize = 6;
 /// The least width of wrapped text.
 const MIN_WIDTH: usize = 24;
 
-pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
+/// Formats the verdict, the result for each address, and the steps that need attention with their fixes.
+pub(super) fn summary(report: &Report, width: usize) -> Vec<Line> {
+    let mut lines = verdict(report, width);
     let service = report.port.map_or_else(|| "ping".to_owned(), |port| format!("{} port {port}", report.protocol));
     let title = format!("{} → {}, {service}", party(&report.source), party(&report.destination));
-    let mut lines = paragraph(Line::default(), Tone::Strong, &title, width);
+    lines.extend(labeled("Path: ", &title, width));
+    lines.extend(address_lines(report, width));
 
+    if let Some(step) = deciding_step(report) {
+        lines.extend(step_details(step, width));
+    }
+    if let Some(fix) = &report.fix {
+        lines.extend(fix_lines(fix, width));
+    }
+
+    for step in &report.steps {
+        if step.status == Status::Warning && report.verdict == Verdict::Reachable {
+            // The verdict has already stated the warning.
+            lines.extend(step_details(step, width));
+            lines.extend(step.fix.iter().flat_map(|fix| fix_lines(fix, width)));
+        } else if step.status == Status::Warning && step.kind != StepKind::Loss {
+            lines.extend(labeled("Warning: ", &format!("{}.", step.summary), width));
+        } else if step.status == Status::Unknown && step.cause.is_none() && is_noteworthy(report, step) {
+            lines.extend(labeled("Note: ", &format!("{}.", step.summary), width));
+        }
+    }
+    for host in &report.uninspected {
+        let label = Line::new(Tone::Warning, "Partial: ");
+        lines.extend(paragraph(label, Tone::Plain, &format!("Could not inspect {host}."), width));
+    }
+    lines
+}
+
+/// Returns whether the verdict leaves out an unverified step. A success mentions all but that of the MTU.
+fn is_noteworthy(report: &Report, step: &Step) -> bool {
+    report.verdict != Verdict::Reachable || step.kind == StepKind::Mtu
+}
+
+fn deciding_step(report: &Report) -> Option<&Step> {
+    let cause = report.cause?;
+    let failed = report.steps.iter().find(|step| step.status == Status::Failed);
+    failed.or(report.steps.iter().rfind(|step| step.status == Status::Unknown && step.cause == Some(cause)))
+}
+
+/// Formats where a step happens, and its evidence.
+fn step_details(step: &Step, width: usize) -> Vec<Line> {
+    let packet = if step.direction == Direction::Reply { " (reply)" } else { "" };
+    let mut lines = labeled("Step: ", &format!("{}, {}{packet}", code(&step.kind), location(&step.place)), width);
+    for evidence in &step.evidence {
+        lines.extend(bullet(evidence, LABEL_WIDTH, width));
+    }
+    lines
+}
+
+fn address_lines(report: &Report, width: usize) -> Vec<Line> {
+    let results = &report.addresses;
+    let column = results.iter().map(|result| result.address.to_string().len()).max().unwrap_or(0);
+    let mut lines = Vec::new();
+    for result in results {
+        let (mark, tone, outcome) = match result.verdict {
+            Some(Verdict::Reachable) => ("✓", Tone::Good, "reachable".to_owned()),
+            // The verdict describes this address.
+            Some(verdict @ (Verdict::Unreachable | Verdict::Unreliable))
+                if report.summary.ends_with(&result.summary) =>
+            {
+                ("✗", Tone::Bad, code(&verdict))
+            }
+            Some(Verdict::Unreachable | Verdict::Unreliable) => ("✗", Tone::Bad, result.summary.clone()),
+            Some(Verdict::Inconclusive) => ("?", Tone::Warning, result.summary.clone()),
+            None => ("-", Tone::Dim, format!("skipped, because {}", result.summary)),
+        };
+        let text = match &result.host {
+            Some(host) => format!("{} on {host}: {outcome}", result.name),
+            None => outcome,
+        };
+        let address = format!("{:<column$}  ", result.address.to_string());
+        let prefix = Line::new(tone, format!("    {mark} ")).add(Tone::Plain, address);
+        lines.extend(paragraph(prefix, Tone::Plain, &text, width));
+    }
+    lines
+}
+
+fn labeled(label: &str, text: &str, width: usize) -> Vec<Line> {
+    paragraph(Line::new(Tone::Strong, label), Tone::Plain, text, width)
+}
+
+/// Formats every step of the path.
+pub(super) fn path(report: &Report, width: usize) -> Vec<Line> {
+    let mut lines = Vec::new();
     let mut section = None;
     let mut place = None;
     for step in &report.steps {
@@ -37,9 +123,6 @@ pub(super) fn render(report: &Report, width: usize) -> Vec<Line> {
         place = Some(location);
         lines.extend(step_lines(step, step.cause != report.cause, width));
     }
-
-    lines.push(Line::default());
-    lines.extend(verdict(report, width));
     lines
 }
 
@@ -83,17 +166,17 @@ fn step_lines(step: &Step, show_fix: bool, width: usize) -> Vec<Line> {
     let mut lines = paragraph(prefix, tone, &step.summary, width);
 
     for evidence in &step.evidence {
-        lines.extend(bullet(evidence, width));
+        lines.extend(bullet(evidence, INDENT, width));
     }
     if show_fix && let Some(fix) = &step.fix {
-        lines.extend(bullet(&format!("Fix: {fix}"), width));
+        lines.extend(bullet(&format!("Fix: {fix}"), INDENT, width));
     }
     lines
 }
 
 /// Formats a detail below a step.
-fn bullet(text: &str, width: usize) -> Vec<Line> {
-    paragraph(Line::default().pad(INDENT).add(Tone::Dim, "· "), Tone::Plain, text, width)
+fn bullet(text: &str, indent: usize, width: usize) -> Vec<Line> {
+    paragraph(Line::default().pad(indent).add(Tone::Dim, "· "), Tone::Plain, text, width)
 }
 
 fn verdict(report: &Report, width: usize) -> Vec<Line> {
@@ -108,19 +191,7 @@ fn verdict(report: &Report, width: usize) -> Vec<Line> {
     let cause = report.cause.map(|cause| format!(" [{}]", code(&cause))).unwrap_or_default();
     let summary = format!("{}.{cause}", report.summary);
 
-    let mut lines = paragraph(Line::new(tone, label), Tone::Plain, &summary, width);
-    if let Some(fix) = &report.fix {
-        lines.extend(fix_lines(fix, width));
-    }
-    for host in &report.uninspected {
-        lines.extend(paragraph(
-            Line::new(Tone::Warning, "Partial: "),
-            Tone::Plain,
-            &format!("Could not inspect {host}."),
-            width,
-        ));
-    }
-    lines
+    paragraph(Line::new(tone, label), Tone::Plain, &summary, width)
 }
 
 /// Formats a fix. A command at its end gets a line of its own and is not wrapped, so that it can be copied.
@@ -149,7 +220,7 @@ mod tests {
     use crate::style::Terminal;
 
     #[test]
-    fn failure_is_marked_and_its_command_stays_on_one_line() {
+    fn verdict_comes_first_and_its_command_stays_on_one_line() {
         let fix = "On h1, run `nsenter --net=/run/netns/web ip link set eth0 up`";
         let step = |kind, status, summary| {
             json!({"kind": kind, "direction": "request", "status": status, "summary": summary, "evidence": [],
@@ -161,19 +232,21 @@ mod tests {
             "source": {"name": "web"}, "destination": {"name": "db", "address": "10.0.0.3"},
             "steps": [step("route", "ok", "10.0.0.3 dev eth0"), step("interface", "failed", "eth0 of web is down")],
         });
-        let lines = render(&serde_json::from_value(report).unwrap(), 50);
+        let report = serde_json::from_value(report).unwrap();
+        let mut lines = summary(&report, 50);
+        lines.extend(path(&report, 50));
         let expected = [
-            "web → db (10.0.0.3), TCP port 80",
+            "Unreachable: eth0 of web is down. [interface_down]",
+            "Path: web → db (10.0.0.3), TCP port 80",
+            "Step: interface, web on h1",
+            "Fix: On h1, run:",
+            "       nsenter --net=/run/netns/web ip link set eth0 up",
+            "Partial: Could not inspect h2: timed out.",
             "",
             "Request",
             "  web on h1",
             "    ✓ route     10.0.0.3 dev eth0",
             "    ✗ interface eth0 of web is down",
-            "",
-            "Unreachable: eth0 of web is down. [interface_down]",
-            "Fix: On h1, run:",
-            "       nsenter --net=/run/netns/web ip link set eth0 up",
-            "Partial: Could not inspect h2: timed out.",
         ];
         assert_eq!(Terminal { color: false, width: None }.render(&lines).lines().collect::<Vec<_>>(), expected);
     }

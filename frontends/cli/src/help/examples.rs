@@ -399,7 +399,7 @@ trunkline explain web db:5432
 trunkline explain web example.com:443
 
 # Test a published port from another host
-trunkline explain host2 host1:8080
+trunkline explain -v host2 host1:8080
 
 # Test a UDP service, for a script
 trunkline explain --format json web 192.168.1.1:53/udp",

@@ -11,20 +11,23 @@ mod tests;
 pub(crate) mod topics;
 
 use clap::builder::Styles;
-use clap::{Arg, Command, CommandFactory};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Arg, ArgMatches, Command, CommandFactory};
 
 use crate::command::Cli;
 
-/// The headings of `trunkline --help` with their commands, everyday ones first.
+/// The commands that `trunkline --help` describes, under their headings. A new user needs only the first group.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Everyday commands", &["setup", "status", "check", "explain", "network", "policy", "stats", "web"]),
-    ("Cluster commands", &["cluster", "host"]),
-    ("Inspection commands", &["endpoint", "address", "parent", "peers", "capture", "events"]),
-    ("Containers without a runtime", &["run", "ps", "exec", "logs", "stop", "rm"]),
-    (
-        "Services and maintenance",
-        &["install", "daemon", "dns", "docker-relay", "store", "gc", "completions", "version", "bug-report"],
-    ),
+    ("Getting started", &["setup", "status", "check", "explain"]),
+    ("Everyday commands", &["network", "endpoint", "policy", "stats", "web", "cluster"]),
+];
+
+/// The commands that it only names.
+const OTHER_GROUPS: &[(&str, &[&str])] = &[
+    ("Inspection", &["host", "address", "parent", "peers", "capture", "events"]),
+    ("Maintenance", &["install", "store", "gc", "completions", "version", "bug-report"]),
+    ("Services", &["daemon", "dns", "docker-relay"]),
+    ("No runtime", &["run", "ps", "exec", "logs", "stop", "rm"]),
 ];
 
 /// Clap cannot put subcommands under headings, so the root command passes its own list as `before-help`.
@@ -149,7 +152,9 @@ pub(crate) fn all_commands() -> Vec<(String, Command)> {
 /// Builds the command-line parser, with topics and examples appended to each command's `--help`.
 pub(crate) fn command() -> Command {
     let root = with_sections(Cli::command().max_term_width(120), "trunkline");
-    let groups: Vec<_> = GROUPS.iter().map(|(title, names)| command_group(&root, title, names)).collect();
+    let mut groups: Vec<_> = GROUPS.iter().map(|(title, names)| command_group(&root, title, names)).collect();
+    let others = OTHER_GROUPS.iter().map(|(title, names)| Entry::new(format!("{title}:"), names.join(", "))).collect();
+    groups.push(Section { title: "More commands (see `trunkline help COMMAND`)", blocks: vec![Block::List(others)] });
     let list = render(&groups);
 
     // The short `--help` of `network create` has only the common options. `--help-all` is its long help.
@@ -163,6 +168,20 @@ pub(crate) fn command() -> Command {
     root.help_template(ROOT_TEMPLATE.replace("{options}", &format!("{header}Options:{header:#}\n{{options}}")))
         .before_help(list)
         .mut_subcommand("network", |network| network.mut_subcommand("create", |create| create.after_help(common)))
+}
+
+/// Parses the command line, or exits with a usage error.
+pub(crate) fn parse() -> ArgMatches {
+    command().try_get_matches().unwrap_or_else(|mut error| {
+        // The most similar name would be `cluster`.
+        if error.kind() == ErrorKind::InvalidSubcommand
+            && std::env::args_os().nth(1).is_some_and(|name| name == "ls" || name == "list")
+        {
+            let listings = vec!["network ls".to_owned(), "endpoint ls".to_owned()];
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(listings));
+        }
+        error.exit()
+    })
 }
 
 /// Lists the subcommands `names` under a heading.

@@ -39,13 +39,15 @@ fn help(line: &str) -> String {
 fn root_help_lists_each_command_in_one_group() {
     let root = Cli::command();
     let mut defined: Vec<_> = root.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name).collect();
-    let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+    let mut grouped: Vec<_> = GROUPS.iter().chain(OTHER_GROUPS).flat_map(|(_, names)| *names).copied().collect();
     defined.sort_unstable();
     grouped.sort_unstable();
     assert_eq!(grouped, defined);
     for help in ["trunkline", "trunkline -h", "trunkline --help", "trunkline help"].map(help) {
-        assert!(defined.iter().all(|name| help.contains(&format!("\n  {name} "))), "{help}");
-        assert!(help.contains("Everyday commands:\n  setup "), "{help}");
+        let mut described = GROUPS.iter().flat_map(|(_, names)| *names);
+        assert!(described.all(|name| help.contains(&format!("\n  {name} "))), "{help}");
+        assert!(OTHER_GROUPS.iter().all(|(_, names)| help.contains(&names.join(", "))), "{help}");
+        assert!(help.contains("Getting started:\n  setup "), "{help}");
         assert!(!help.contains("\n  man "), "{help}");
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn for_command(name: &str) -> Vec<Section> {
             container_names(),
             exit_status(&[
                 ("0", "The destination is reachable"),
-                ("1", "The destination is unreachable, or only some probes get a reply"),
+                ("1", "The destination is unreachable, or only some of its addresses or probes get a reply"),
                 ("2", "Invalid arguments, or the source is unknown or ambiguous"),
                 ("3", "Inconclusive: no fault was found, but the path could not be verified"),
                 ("4", "The test failed to run"),

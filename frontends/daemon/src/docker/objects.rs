@@ -24,6 +24,16 @@ pub(super) struct ContainerSummary {
     pub(super) labels: BTreeMap<String, String>,
     #[serde(deserialize_with = "or_empty")]
     pub(super) network_settings: NetworkSettings,
+    /// The exposed and published ports, while the container is running.
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) ports: Vec<ListedPort>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ListedPort {
+    pub(super) private_port: u16,
+    pub(super) public_port: u16,
 }
 
 impl ContainerSummary {
@@ -47,7 +57,8 @@ pub(super) struct ContainerDetails {
     #[serde(deserialize_with = "or_empty")]
     pub(super) host_config: HostConfig,
     #[serde(deserialize_with = "or_empty")]
-    state: ContainerState,
+    pub(super) state: ContainerState,
+    pub(super) restart_count: u32,
     #[serde(deserialize_with = "or_empty")]
     pub(super) network_settings: NetworkSettings,
 }
@@ -112,25 +123,30 @@ pub(super) fn is_stopped(state: &str) -> bool {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct ContainerState {
-    status: String,
+pub(super) struct ContainerState {
+    pub(super) status: String,
+    pub(super) pid: u32,
+    pub(super) exit_code: i32,
+    #[serde(rename = "OOMKilled")]
+    pub(super) oom_killed: bool,
     started_at: String,
     /// Why the last start failed. Docker clears it when the container starts.
-    error: String,
+    pub(super) error: String,
     #[serde(deserialize_with = "or_empty")]
-    health: Health,
+    pub(super) health: Health,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Health {
-    status: String,
+pub(super) struct Health {
+    pub(super) status: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct HostConfig {
     pub(super) auto_remove: bool,
+    pub(super) network_mode: String,
     #[serde(deserialize_with = "or_empty")]
     pub(super) dns: Vec<String>,
     #[serde(deserialize_with = "or_empty")]
@@ -177,6 +193,9 @@ struct RestartPolicy {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ContainerConfig {
     pub(super) hostname: String,
+    /// Keyed by the port, such as `80/tcp`.
+    #[serde(deserialize_with = "or_empty")]
+    pub(super) exposed_ports: BTreeMap<String, serde::de::IgnoredAny>,
     #[serde(deserialize_with = "or_empty")]
     pub(super) labels: BTreeMap<String, String>,
 }
@@ -214,6 +233,8 @@ pub(super) struct EndpointSettings {
     pub(super) ipv4: String,
     #[serde(rename = "GlobalIPv6Address", deserialize_with = "or_empty")]
     pub(super) ipv6: String,
+    #[serde(rename = "IPAMConfig", deserialize_with = "or_empty")]
+    pub(super) configured: ConfiguredAddresses,
     #[serde(rename = "NetworkID")]
     pub(super) network: String,
     #[serde(rename = "DriverOpts", deserialize_with = "or_empty")]
@@ -221,6 +242,16 @@ pub(super) struct EndpointSettings {
     /// The MAC address that the user configured. Only the file on disk has it.
     #[serde(rename = "DesiredMacAddress", deserialize_with = "or_empty")]
     pub(super) desired_mac: String,
+}
+
+/// The static addresses that the user asked for.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ConfiguredAddresses {
+    #[serde(rename = "IPv4Address", deserialize_with = "or_empty")]
+    pub(super) ipv4: String,
+    #[serde(rename = "IPv6Address", deserialize_with = "or_empty")]
+    pub(super) ipv6: String,
 }
 
 #[derive(Debug, Deserialize)]

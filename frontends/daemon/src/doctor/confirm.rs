@@ -168,20 +168,11 @@ impl Container<'_> {
             // The diagnosis suggests an exception for pings, which would only hide the fault from the next check.
             finding.hint = Some("change that firewall so that it allows the network's traffic".into());
         } else if let Some(fix) = &step.fix
-            && !self.refers_to_check(step)
+            && !step.defers_to_check
         {
             finding.hint = Some(clause(fix));
         }
         fault
-    }
-
-    /// Returns whether the diagnosis blames Trunkline's own state, for which it only sends the user to `check`.
-    fn refers_to_check(&self, step: &Step) -> bool {
-        match step.cause {
-            Some(Cause::Isolated) => self.network.settings.host_access,
-            Some(Cause::NatMissing) => true,
-            _ => false,
-        }
     }
 }
 

@@ -12,6 +12,7 @@ use path_probe::Watch;
 use tokio::sync::Semaphore;
 
 use super::namespaces::Namespaces;
+use super::runtimes;
 use crate::app::App;
 use crate::remote;
 use crate::response::ApiError;
@@ -57,7 +58,7 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             let known = namespaces(spaces);
             let mut opened = Vec::new();
             for space in spaces {
-                if let Ok(namespace) = known.open(space) {
+                if let Ok(namespace) = open(app, &known, space) {
                     opened.push((space.clone(), namespace));
                 }
             }
@@ -87,14 +88,22 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             }
             Ok(Answer::Owner(None))
         }
+        Query::Containers(selector) => Ok(Answer::Containers(runtimes::containers(app, selector))),
         Query::In(space, action) => {
-            let namespace = namespaces(std::slice::from_ref(space)).open(space)?;
+            let namespace = open(app, &namespaces(std::slice::from_ref(space)), space)?;
             let mut answer = path_probe::act(&namespace, action)?;
             if let Answer::Resolver(config) = &mut answer {
                 add_own_forwarders(app, &namespace, config);
             }
             Ok(answer)
         }
+    }
+}
+
+fn open(app: &App, known: &Namespaces, space: &Space) -> io::Result<Namespace> {
+    match space {
+        Space::Unmanaged(runtime, name) => runtimes::open(app, *runtime, name),
+        _ => known.open(space),
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod host;
 mod namespaces;
+mod runtimes;
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -26,6 +27,8 @@ static REQUESTS: Semaphore = Semaphore::const_new(8);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
 /// The extra time for tracing a firewall, which runs several programs in each namespace.
 const TRACE_TIME: Duration = Duration::from_secs(14);
+/// The extra time for runtimes that respond slowly or not at all.
+const RUNTIME_TIME: Duration = Duration::from_secs(4);
 /// The time after which a request sends no more queries.
 const TIME_LIMIT: Duration = Duration::from_secs(45);
 
@@ -99,6 +102,7 @@ impl Observer for Cluster<'_> {
                 | Action::Echo { .. }
                 | Action::Dns { .. },
             ) => path_probe::MAX_WAIT,
+            Query::Containers(_) => RUNTIME_TIME,
             Query::Watch { traced, .. } if !traced.is_empty() => TRACE_TIME,
             Query::Collect(_) => TRACE_TIME,
             _ => Duration::ZERO,

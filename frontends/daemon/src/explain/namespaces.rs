@@ -1,4 +1,4 @@
-//! Maps the namespaces in queries to their files. Only those of Trunkline's endpoints and overlays can be named.
+//! Maps the namespaces of Trunkline's endpoints and overlays to their files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -63,7 +63,9 @@ impl Namespaces {
         let latest = LATEST.lock().clone();
         if let Some((listed, known)) = latest
             && listed.elapsed() < MAX_AGE
-            && wanted.iter().all(|space| *space == Space::Host || known.0.contains_key(space))
+            && wanted
+                .iter()
+                .all(|space| matches!(space, Space::Host | Space::Unmanaged(..)) || known.0.contains_key(space))
         {
             return known;
         }
@@ -90,6 +92,11 @@ impl Namespaces {
 
     pub(super) fn containers(&self) -> impl Iterator<Item = Space> {
         self.0.keys().filter(|space| matches!(space, Space::Container(_))).cloned()
+    }
+
+    /// Returns the container whose namespace has this inode.
+    pub(super) fn container_with(&self, inode: u64) -> Option<Space> {
+        self.0.iter().find(|(_, file)| file.inode == Some(inode)).map(|(space, _)| space.clone())
     }
 
     /// Returns the leases of all endpoints in a container.

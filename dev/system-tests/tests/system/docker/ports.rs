@@ -148,7 +148,7 @@ fn policy_names_the_port_of_the_container_with_and_without_a_guard() {
         assert_eq!(tcp(&laptop, at(WEB, 81), &web, 22), None, "guard={guard}");
 
         node.docker("exec web httpd -p 8096");
-        let explain = |port| node.daemon.cli(["explain", "host", port]).unwrap();
+        let explain = |port| node.daemon.cli(["explain", "-v", "host", port]).unwrap();
         let allowed = explain("web:80");
         assert!(allowed.success(), "{allowed}");
         assert!(allowed.stdout.contains("Port 80 is forwarded to port 8096"), "{allowed}");

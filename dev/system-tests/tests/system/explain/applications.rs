@@ -46,7 +46,7 @@ fn success_is_qualified_by_what_the_probe_cannot_show() {
 
     expect(&node, "web www.example.org", "dns_search_domain");
     expect(&node, "web mistyped", "dns_search_domain");
-    expect(&node, "--dns db sql.", "dns_several_addresses");
+    assert_eq!(explain(&node, "--dns db sql.")["addresses"].as_array().unwrap().len(), 2);
     expect(&node, "web db.:80", "proxy_configured");
 
     node.docker("pause db");

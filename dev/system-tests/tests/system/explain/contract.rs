@@ -33,9 +33,18 @@ fn verdict_claims_only_what_was_verified() {
         let _silent = lab.enter("ov2", || UdpSocket::bind("0.0.0.0:9").unwrap());
         assert_eq!(outcome("ov1 ov2:9/udp"), json!(["inconclusive", "no_reply"]));
         assert_eq!(outcome("ov1 missing.example.com:80"), json!(["unreachable", "dns_name_not_found"]));
-        // Without pings, a path that loses large packets would look the same.
+        // Many servers ignore pings, which only leaves the path MTU untested.
         lab.sh("internet", "drop inet input icmp type echo-request");
-        assert_eq!(outcome("ov1 203.0.113.10:80"), json!(["inconclusive", "mtu_unverified"]));
+        let output = lab.explain_output("h1", "ov1 203.0.113.10:80");
+        assert!(output.success() && output.stdout.contains("Note: The path MTU is not tested"), "{output}");
+        assert!(!output.stdout.contains("Fix:"), "{output}");
+
+        // An application may use either family.
+        lab.sh("ov2", "drop ip6 input tcp dport 80");
+        let output = lab.daemon("h1").cli(["explain", "ov1", "ov2:80"]).unwrap();
+        assert!(output.stdout.starts_with("Unreliable: 1 of the 2 addresses of ov2 fails"), "{output}");
+        assert!(output.stdout.contains("✓ 10.9.0.") && output.stdout.contains("✗ fd00:9::"), "{output}");
+        lab.sh("ov2", "undrop ip6");
 
         // Pings all take one flow, which this fault either hits or spares.
         let verdicts = [0, 1].map(|parity| {

@@ -205,8 +205,11 @@ impl Lab<'_> {
         report
     }
 
+    /// Most faults break one address family, so this tests only IPv4 unless `arguments` ask for IPv6.
     pub(super) fn explain_output(&self, host: &str, arguments: &str) -> Output {
-        self.daemon(host).cli(["explain"].into_iter().chain(arguments.split_whitespace())).unwrap()
+        let is_ipv6 = arguments.contains("::") || arguments.split_whitespace().any(|word| word == "-6");
+        let flags = ["explain", "-v", if is_ipv6 { "" } else { "-4" }].into_iter().filter(|flag| !flag.is_empty());
+        self.daemon(host).cli(flags.chain(arguments.split_whitespace())).unwrap()
     }
 }
 

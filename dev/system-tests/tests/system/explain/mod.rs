@@ -5,6 +5,7 @@
 
 mod applications;
 mod check;
+mod containers;
 mod contract;
 mod faults;
 mod lab;

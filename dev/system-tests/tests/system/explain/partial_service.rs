@@ -50,6 +50,14 @@ fn lost_aaaa_queries_are_named() {
 }
 
 #[test]
+fn server_that_ignores_one_client_is_named() {
+    Lab::run(Runtime::Run, &["lan1"], |lab| {
+        lab.sh("router", "drop inet input ip saddr $lan1 udp dport 53");
+        await_output(lab, "explain lan1 192.168.1.1:53/udp", &["answers h1, but not lan1. [client_ignored]"]);
+    });
+}
+
+#[test]
 fn host_that_answers_for_another_machine_is_no_plain_success() {
     Lab::run(Runtime::Run, &["ov1", "reached1"], |lab| {
         lab.sh("h1", "sysctl -e net.bridge.bridge-nf-call-iptables=0");

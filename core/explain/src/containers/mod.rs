@@ -1,0 +1,258 @@
+//! Finds containers through their runtimes, and explains why one cannot send or receive at all.
+
+pub(crate) mod ports;
+
+use std::net::IpAddr;
+
+use model::{HostId, Runtime};
+
+use crate::case::Case;
+use crate::diagnose::Leg;
+use crate::inventory::{Side, Site};
+use crate::observation::Space;
+use crate::query::{Answer, Query};
+use crate::runtime::{Container, NetworkMode, RunState, Selector};
+use crate::{Cause, Direction, Place, Step, StepKind};
+
+/// The most other hosts to ask for a name that no record has.
+const MAX_SEARCHED_HOSTS: usize = 16;
+/// The most published ports to check for a collision.
+const MAX_COMPARED_PORTS: usize = 4;
+/// The exit codes after `docker stop`: success, SIGKILL and SIGTERM.
+const STOP_CODES: [i32; 3] = [0, 137, 143];
+
+/// A container and its host.
+#[derive(Debug, Clone)]
+pub(crate) struct Found {
+    pub(crate) host: HostId,
+    pub(crate) container: Container,
+}
+
+/// Asks the runtimes of `host`. Running containers come first.
+pub(crate) fn on_host(case: &Case<'_>, host: &HostId, selector: Selector) -> Vec<Found> {
+    parse(host, case.ask(host, &Query::Containers(selector)))
+}
+
+fn parse(host: &HostId, answer: Option<Answer>) -> Vec<Found> {
+    let Some(Answer::Containers(mut containers)) = answer else { return Vec::new() };
+    containers.retain(Container::has_plain_names);
+    containers.sort_by_key(|container| container.state != RunState::Running);
+    containers.into_iter().map(|container| Found { host: host.clone(), container }).collect()
+}
+
+/// Returns the containers with `name` on the first host that has any, starting with `first`.
+pub(crate) fn search(case: &Case<'_>, first: &HostId, name: &str) -> Vec<Found> {
+    let selector = Selector::Name(name.to_owned());
+    let found = on_host(case, first, selector.clone());
+    // A name with dots is far more likely to be a domain, for which asking every host would only add a delay.
+    if !found.is_empty() || name.contains('.') {
+        return found;
+    }
+
+    let inventory = case.inventory;
+    let query = Query::Containers(selector);
+    let hosts = inventory.hosts.iter().map(|(id, ..)| id);
+    let others = hosts.filter(|id| *id != first && !inventory.failed_hosts.contains(id) && case.is_inspected(id));
+    for host in others.take(MAX_SEARCHED_HOSTS) {
+        // This host is not on the path, so its silence does not make the report partial.
+        let found = parse(host, case.observer.ask(host, &query).ok());
+        if !found.is_empty() {
+            return found;
+        }
+    }
+    Vec::new()
+}
+
+/// Returns the running container on `host` that has `address` on any of its interfaces.
+pub(crate) fn locate<'a>(case: &Case<'a>, host: &HostId, address: IpAddr) -> Option<Side<'a>> {
+    if let Answer::Owner(Some(Space::Container(id))) = case.ask(host, &Query::Locate(address))? {
+        let endpoint = case.inventory.endpoints().find(|endpoint| endpoint.id == id)?;
+        return Some(case.inventory.unpinned_container(endpoint));
+    }
+
+    let found = on_host(case, host, Selector::Address(address));
+    found.iter().find(|found| found.container.addresses.contains(&address)).map(|found| found.side(case))
+}
+
+/// Returns what the runtime now knows about `side`, if that is a container of Docker or Podman.
+pub(crate) fn details(case: &Case<'_>, side: &Side<'_>) -> Option<Found> {
+    if let Some(Found { host, container }) = &side.runtime {
+        return on_host(case, host, Selector::Id(container.runtime, container.name.clone())).pop();
+    }
+
+    let endpoint = side.endpoint()?;
+    let runtime = endpoint.owner.as_ref()?.runtime;
+    let id = endpoint.container.id.as_ref()?;
+    if runtime == Runtime::Cni || endpoint.container.rootless {
+        return None;
+    }
+    on_host(case, &endpoint.host, Selector::Id(runtime, id.to_string())).pop()
+}
+
+/// Reports that `side` has stopped or restarted since it was found, as a container in a crash loop does.
+pub(crate) fn gone(case: &Case<'_>, side: &Side<'_>, symptom: &Step) -> Option<Step> {
+    let found = details(case, side)?;
+    if let Some(step) = found.stopped(case) {
+        return Some(step);
+    }
+
+    let restarts = found.container.restarts;
+    if restarts == 0 || symptom.cause != Some(Cause::InterfaceMissing) || found.side(case).site == side.site {
+        return None;
+    }
+    let summary = format!("{} restarted during the test, and its restart count is {restarts}", side.name);
+    let step = Step::failed(StepKind::Process, Cause::ContainerStopped, found.place(case), summary);
+    Some(step.with_fix(found.read_logs(case)))
+}
+
+/// Replaces `symptom` if it says that nothing has the destination address, which belongs to a stopped container.
+pub(crate) fn instead_of(leg: &Leg<'_>, symptom: Step) -> Step {
+    let is_vacant = symptom.cause == Some(Cause::NeighborUnreachable) && leg.to.site.is_none();
+    let Some(origin) = leg.origin else { return symptom };
+    if !is_vacant || leg.direction != Direction::Request {
+        return symptom;
+    }
+
+    let found = on_host(leg.case, &origin.host, Selector::Address(leg.flow.destination.ip()));
+    match found.first().and_then(|found| found.stopped(leg.case)) {
+        Some(step) => step.note(symptom.summary),
+        None => symptom,
+    }
+}
+
+impl Found {
+    pub(crate) fn is_running(&self) -> bool {
+        self.container.state == RunState::Running
+    }
+
+    /// Returns the container as one end of a path. It may share its namespace with the host or with an endpoint.
+    pub(crate) fn side<'a>(&self, case: &Case<'a>) -> Side<'a> {
+        let inventory = case.inventory;
+        let space = self.container.space.clone();
+        let endpoint = inventory
+            .endpoints()
+            .find(|endpoint| endpoint.host == self.host && space == Some(Space::Container(endpoint.id.clone())));
+        let side = match endpoint {
+            Some(endpoint) => inventory.unpinned_container(endpoint),
+            None => Side { site: space.map(|space| Site { host: self.host.clone(), space }), ..Side::default() },
+        };
+        Side { name: self.container.name.clone(), runtime: Some(self.clone()), ..side }
+    }
+
+    pub(crate) fn place(&self, case: &Case<'_>) -> Place {
+        Place { container: Some(self.container.name.clone()), ..case.place(&Site::host(&self.host)) }
+    }
+
+    /// Returns the instruction to run a command of the runtime, such as `start`, for this container.
+    pub(crate) fn run(&self, case: &Case<'_>, command: &str) -> String {
+        let Container { runtime, name, .. } = &self.container;
+        case.run_in(&Site::host(&self.host), "", &format!("{runtime} {command} {name}"))
+    }
+
+    pub(crate) fn read_logs(&self, case: &Case<'_>) -> String {
+        format!("Find out why in its log. {}", self.run(case, "logs --tail 20"))
+    }
+
+    /// Reports a container that is not running or has no network.
+    pub(crate) fn obstacle(&self, case: &Case<'_>) -> Option<Step> {
+        self.stopped(case).or_else(|| self.disconnected(case))
+    }
+
+    pub(crate) fn stopped(&self, case: &Case<'_>) -> Option<Step> {
+        let name = &self.container.name;
+        let fail = |state: &str| {
+            Step::failed(StepKind::Process, Cause::ContainerStopped, self.place(case), format!("{name} {state}"))
+        };
+
+        let start = self.run(case, "start");
+        Some(match &self.container.state {
+            RunState::Running => return None,
+            RunState::Created => fail("was created, but never started").with_fix(start),
+            RunState::Exited(code) if STOP_CODES.contains(code) => {
+                fail(&format!("is stopped (exit code {code})")).with_fix(start)
+            }
+            RunState::Exited(code) => fail(&format!("has exited with code {code}")).with_fix(self.read_logs(case)),
+            RunState::Restarting(code) => {
+                fail(&format!("keeps restarting, and last exited with code {code}")).with_fix(self.read_logs(case))
+            }
+            RunState::OutOfMemory => {
+                fail("was killed because it ran out of memory").with_fix("Raise its memory limit, and start it again")
+            }
+            RunState::FailedToStart(error) => match self.port_collision(case) {
+                Some((port, other)) => fail(&format!("failed to start, and {other} publishes its port {port}"))
+                    .note(error)
+                    .with_fix(format!("Recreate {name} with another port of the host, or stop {other}")),
+                None => fail("failed to start").note(error).with_fix("Correct that error, and start it again"),
+            },
+        })
+    }
+
+    /// Returns a port of the host that this container needs, and the running container that has it.
+    fn port_collision(&self, case: &Case<'_>) -> Option<(u16, String)> {
+        for ports in self.container.published.iter().take(MAX_COMPARED_PORTS) {
+            for other in on_host(case, &self.host, Selector::Port(ports.protocol, ports.host)) {
+                if other.is_running() && other.container.target_of(ports.protocol, ports.host).is_some() {
+                    return Some((ports.host, other.container.name));
+                }
+            }
+        }
+        None
+    }
+
+    fn disconnected(&self, case: &Case<'_>) -> Option<Step> {
+        let Container { name, space, addresses, networks, mode, .. } = &self.container;
+        let is_connected = networks.iter().any(|network| network != "none");
+        if !matches!(space, Some(Space::Unmanaged(..))) || !addresses.is_empty() || is_connected {
+            return None;
+        }
+
+        let summary = format!("{name} is running, but is not connected to any network");
+        let step = Step::failed(StepKind::Interface, Cause::ContainerDisconnected, self.place(case), summary);
+        Some(match mode {
+            NetworkMode::Network(network) => step
+                .note(format!("It was created on network {network}"))
+                .with_fix(self.run(case, &format!("network connect {network}"))),
+            NetworkMode::Shared => step
+                .note("It shares the network of another container, which has stopped or restarted since")
+                .with_fix(format!("Make sure that the other container is running. {}", self.run(case, "restart"))),
+            NetworkMode::Host | NetworkMode::None => step.with_fix(format!("Recreate {name} with a network")),
+        })
+    }
+
+    /// Reports that `source` cannot resolve `name`, which this container has, because they share no network.
+    pub(crate) fn out_of_reach(&self, case: &Case<'_>, source: &Side<'_>, name: &str) -> Option<Step> {
+        let container = &self.container;
+        let own = details(case, source);
+        let neighbor = own.filter(|own| own.host == self.host && own.container.runtime == container.runtime);
+        if let Some(neighbor) = &neighbor
+            && container.networks_with_names().any(|network| neighbor.container.networks.contains(network))
+        {
+            return None;
+        }
+
+        let host = case.inventory.host_name(&self.host);
+        let (note, fix) = match (&neighbor, container.networks_with_names().next()) {
+            _ if container.mode == NetworkMode::Host => {
+                (format!("uses the network of {host}"), format!("Connect to the address of {host} instead"))
+            }
+            _ if container.mode == NetworkMode::Shared => {
+                ("shares the network of another container".into(), "Use the name of that container instead".into())
+            }
+            (Some(neighbor), Some(network)) => {
+                (format!("is on network {network}"), neighbor.run(case, &format!("network connect {network}")))
+            }
+            (Some(_), None) => (
+                "is only on the default bridge, which has no names".into(),
+                "Create a network, and connect both containers to it".into(),
+            ),
+            (None, _) => (
+                format!("runs on {host}, and is on no Trunkline network"),
+                "Connect both to one Trunkline network, or publish the port and use the host's address".into(),
+            ),
+        };
+
+        let summary = format!("{} cannot resolve {name}, because they share no network with DNS", source.name);
+        let step = Step::failed(StepKind::Dns, Cause::Isolated, case.place(source.site.as_ref()?), summary);
+        Some(step.note(format!("{} {note}", container.name)).with_fix(fix))
+    }
+}

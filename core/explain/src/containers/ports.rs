@@ -1,0 +1,112 @@
+//! Explains a closed port with what the runtime knows. "Start the service" is the advice only if it knows nothing.
+
+use model::{HostId, PortProtocol};
+
+use super::{Found, details, on_host};
+use crate::case::Case;
+use crate::inventory::Side;
+use crate::runtime::{Health, RunState, Selector};
+use crate::{Cause, Step, step};
+
+/// A port on which nothing listens.
+pub(crate) struct Closed {
+    pub(crate) protocol: PortProtocol,
+    pub(crate) port: u16,
+    /// Whether the request was for a published port that leads here.
+    pub(crate) is_forwarded: bool,
+    /// The ports on which something listens, other than on a loopback address.
+    pub(crate) open: Vec<u16>,
+}
+
+impl Closed {
+    /// Adds the evidence and the fix for a port of a container to `step`.
+    pub(crate) fn in_container(&self, case: &Case<'_>, side: &Side<'_>, step: Step) -> Step {
+        let Self { protocol, port, .. } = *self;
+        let name = &side.name;
+        let verb = if self.is_forwarded { "Publish" } else { "Connect to" };
+        let other_port = |ports: &[u16], reason: &str| {
+            format!("{verb} port {} instead, {reason}, or make the service listen on port {port}", either(ports))
+        };
+        let listening = format!("on which {name} listens");
+
+        let Some(found) = details(case, side) else {
+            if self.open.is_empty() {
+                return step.with_fix("Start the service and check its port number");
+            }
+            return step.with_fix(other_port(&self.open, &listening));
+        };
+
+        let container = &found.container;
+        let exposed: Vec<u16> =
+            container.exposed.iter().filter(|(own, _)| *own == protocol).map(|(_, port)| *port).collect();
+        let target = container.target_of(protocol, port).filter(|target| *target != port && !self.is_forwarded);
+        if let Some(target) = target {
+            step.with_fix(format!("Connect to port {target} instead. Port {port} is published only on the host"))
+        } else if container.health == Some(Health::Starting) {
+            step.note(format!("The health check of {name} has not passed yet")).with_fix("Wait until it has started")
+        } else if !self.open.is_empty() && !exposed.contains(&port) {
+            step.with_fix(other_port(&self.open, &listening))
+        } else if !exposed.is_empty() && !exposed.contains(&port) {
+            step.with_fix(other_port(&exposed, &format!("which {name} exposes")))
+        } else if !self.open.is_empty() && container.health != Some(Health::Unhealthy) {
+            step.with_fix(other_port(&self.open, &listening))
+        } else {
+            let state = match container.restarts {
+                0 => format!("{name} is running, but has not opened the port"),
+                restarts => format!("{name} is running, but its restart count is {restarts}"),
+            };
+            step.note(state).with_fix(found.read_logs(case))
+        }
+    }
+
+    /// Completes `step` for a port of a host, if a container explains why it is closed.
+    pub(crate) fn on_host(&self, case: &Case<'_>, host: &HostId, step: &Step) -> Option<Step> {
+        let Self { protocol, port, .. } = *self;
+        let all = on_host(case, host, Selector::Port(protocol, port));
+        if let Some(found) = all.iter().find(|found| found.container.target_of(protocol, port).is_some()) {
+            let name = &found.container.name;
+            return Some(found.obstacle(case)?.note(format!("{name} publishes port {port}, on which nothing listens")));
+        }
+
+        let found = all.iter().find(|found| found.is_running() && publishes_on_host(case, found))?;
+        let name = &found.container.name;
+        let fix = match found.container.published_as(protocol, port) {
+            Some(published) => {
+                format!("Connect to port {published} instead, as which {name} publishes its port {port}")
+            }
+            None => format!("{name} exposes port {port}, but does not publish it. Recreate it with -p {port}:{port}"),
+        };
+        Some(step.clone().with_fix(fix))
+    }
+}
+
+/// Returns the fix for a port of a host that a container publishes on other addresses only.
+pub(crate) fn publish_everywhere(case: &Case<'_>, host: &HostId, protocol: PortProtocol, port: u16) -> Option<String> {
+    let all = on_host(case, host, Selector::Port(protocol, port));
+    let found = all.iter().find(|found| found.is_running() && found.container.target_of(protocol, port).is_some())?;
+    Some(format!("Recreate {}, and publish port {port} on this address too", found.container.name))
+}
+
+/// Warns if a port of a host works, but a container that should have it failed to start.
+pub(crate) fn displaced(case: &Case<'_>, host: &HostId, protocol: PortProtocol, port: u16) -> Option<Step> {
+    let all = on_host(case, host, Selector::Port(protocol, port));
+    let found = all.iter().find(|found| {
+        matches!(found.container.state, RunState::FailedToStart(_))
+            && found.container.target_of(protocol, port).is_some()
+    })?;
+    let summary = format!("{} failed to start, so something else answers on port {port}", found.container.name);
+    Some(Step { summary, ..found.stopped(case)? }.warn(Cause::ContainerStopped))
+}
+
+/// A macvlan or ipvlan container publishes its ports on its own address instead.
+fn publishes_on_host(case: &Case<'_>, found: &Found) -> bool {
+    found.side(case).endpoints.iter().all(|endpoint| case.inventory.is_overlay(&endpoint.network_id))
+}
+
+/// Formats ports as `80, 443 or 8080`.
+fn either(ports: &[u16]) -> String {
+    match ports {
+        [first @ .., last] if !first.is_empty() => format!("{} or {last}", step::list(first)),
+        _ => step::list(ports),
+    }
+}

@@ -1,0 +1,144 @@
+//! Tests every address of a name, and combines the results. An application may use any of them.
+
+use std::net::IpAddr;
+
+use crate::case::Case;
+use crate::destination::Candidate;
+use crate::observation::Route;
+use crate::path::Path;
+use crate::query::{Action, Answer, Outcome};
+use crate::{AddressResult, Cause, Error, Family, Protocol, Report, Status, Verdict};
+
+/// The most addresses whose path is followed step by step, which takes seconds if it fails. Others are only probed.
+const MAX_FOLLOWED: usize = 4;
+/// How often an address that is not followed is probed before it counts as silent.
+const SAMPLES: usize = 2;
+
+/// Returns the report of the address with the worst result, extended with the results of all `candidates`.
+pub(crate) fn test<'a>(
+    case: &Case<'_>,
+    path: &Path<'_>,
+    candidates: Vec<Candidate<'a>>,
+    follow: impl Fn(Candidate<'a>) -> Result<Report, Error>,
+) -> Result<Report, Error> {
+    let is_single = candidates.len() == 1;
+    let (mut usable, mut unused): (Vec<_>, Vec<_>) =
+        candidates.into_iter().partition(|candidate| is_single || can_use(case, path, candidate.address));
+    if usable.is_empty() && !unused.is_empty() {
+        usable.push(unused.remove(0));
+    }
+
+    let answered = if usable.len() > MAX_FOLLOWED { sample(case, path, &usable) } else { None };
+    if let Some(answered) = &answered {
+        usable.sort_by_key(|candidate| candidate.is_intended() && answered.contains(&candidate.address));
+    }
+
+    let mut reports = Vec::new();
+    let mut results = Vec::new();
+    for candidate in usable {
+        let result = untested(case, &candidate, "No probe could be sent");
+        if reports.len() >= MAX_FOLLOWED {
+            results.push(sampled(result, path.protocol, answered.as_deref()));
+            continue;
+        }
+        let report = follow(candidate)?;
+        let Report { verdict, cause, .. } = report;
+        results.push(AddressResult { verdict: Some(verdict), cause, summary: report.summary.clone(), ..result });
+        reports.push(report);
+    }
+    for candidate in &unused {
+        let reason = format!("{} has no {} route to it", path.source.name, Family::of(candidate.address));
+        results.push(untested(case, candidate, &reason));
+    }
+
+    let worst = reports.into_iter().min_by_key(rank);
+    let report = worst.ok_or_else(|| Error::Invalid(format!("{} has no address", path.destination.name)))?;
+    Ok(if is_single { report } else { combine(case, &path.destination.name, report, results) })
+}
+
+/// Returns false if applications skip `address` at once, because the source does not use its family to get there.
+fn can_use(case: &Case<'_>, path: &Path<'_>, address: IpAddr) -> bool {
+    let source = &path.source;
+    let Some(site) = &source.site else { return true };
+    let is_on_link = source.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).any(|own| own.contains(&address));
+    // In these cases, a missing route is a fault.
+    if is_on_link || (address.is_ipv4() && !source.lacks_ipv4()) {
+        return true;
+    }
+
+    match case.route_to(site, address) {
+        Some(Route::Missing | Route::Rejected(_)) => false,
+        Some(Route::Via { source: Some(IpAddr::V6(own)), .. }) => !own.is_unicast_link_local(),
+        _ => true,
+    }
+}
+
+/// Probes all addresses at once, and returns those that reply. Returns `None` if the source cannot send.
+fn sample(case: &Case<'_>, path: &Path<'_>, candidates: &[Candidate<'_>]) -> Option<Vec<IpAddr>> {
+    let site = path.source.site.as_ref()?;
+    let mut answered = Vec::new();
+    let mut pending: Vec<IpAddr> = candidates.iter().map(|candidate| candidate.address).collect();
+    for _ in 0..SAMPLES {
+        let flows = pending.iter().map(|to| case.flow(path.protocol, path.from, (*to, path.to.port()).into()));
+        let Answer::Outcomes(outcomes) = case.act(site, Action::Sample(flows.collect()))? else { return None };
+        for (address, outcome) in pending.iter().zip(outcomes) {
+            if outcome == Outcome::Completed {
+                answered.push(*address);
+            }
+        }
+        pending.retain(|address| !answered.contains(address));
+    }
+    Some(answered)
+}
+
+fn untested(case: &Case<'_>, candidate: &Candidate<'_>, summary: &str) -> AddressResult {
+    AddressResult {
+        address: candidate.address,
+        name: candidate.side.name.clone(),
+        host: candidate.side.site.as_ref().map(|site| case.inventory.host_name(&site.host)),
+        verdict: None,
+        cause: None,
+        summary: summary.to_owned(),
+    }
+}
+
+/// Completes the result for an address that was not followed.
+fn sampled(result: AddressResult, protocol: Protocol, answered: Option<&[IpAddr]>) -> AddressResult {
+    let (verdict, cause, summary) = match answered {
+        None => (Verdict::Inconclusive, Some(Cause::NotInspected), "No probe could be sent"),
+        Some(answered) if answered.contains(&result.address) => (Verdict::Reachable, None, "A probe gets a reply"),
+        Some(_) if protocol == Protocol::Udp => (Verdict::Inconclusive, Some(Cause::NoReply), "Nothing replies"),
+        Some(_) => (Verdict::Unreachable, Some(Cause::PacketLost), "The probes fail. To see why, test this address"),
+    };
+    AddressResult { verdict: Some(verdict), cause, summary: summary.to_owned(), ..result }
+}
+
+/// Orders reports by how much attention they need, most first.
+fn rank(report: &Report) -> u8 {
+    match report.verdict {
+        Verdict::Unreachable | Verdict::Unreliable => 0,
+        Verdict::Inconclusive => 1,
+        Verdict::Reachable if report.steps.iter().any(|step| step.status == Status::Warning) => 2,
+        Verdict::Reachable => 3,
+    }
+}
+
+fn combine(case: &Case<'_>, name: &str, mut report: Report, mut results: Vec<AddressResult>) -> Report {
+    let count = |verdict| results.iter().filter(|result| result.verdict == Some(verdict)).count();
+    let tested = results.iter().filter(|result| result.verdict.is_some()).count();
+    let failed = count(Verdict::Unreachable) + count(Verdict::Unreliable);
+    if failed > 0 && tested > 1 && count(Verdict::Unreachable) < tested {
+        let verb = if failed == 1 { "fails" } else { "fail" };
+        report.verdict = Verdict::Unreliable;
+        report.cause = report.cause.or(Some(Cause::PacketLost));
+        report.summary = format!("{failed} of the {tested} addresses of {name} {verb}. {}", report.summary);
+    } else if report.verdict == Verdict::Reachable && count(Verdict::Inconclusive) > 0 {
+        report.verdict = Verdict::Inconclusive;
+        report.cause = Some(Cause::NotInspected);
+        report.summary = format!("Not all addresses of {name} could be verified");
+    }
+
+    results.sort_by_key(|result| result.address);
+    let uninspected = case.uninspected();
+    Report { addresses: results, partial: !uninspected.is_empty(), uninspected, ..report }
+}
