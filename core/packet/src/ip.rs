@@ -4,10 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use etherparse::{Ipv6ExtensionSlice, Ipv6Header, LaxIpSlice, LaxIpv6Slice, TcpOptionElement, TcpSlice, UdpSlice};
 
-use crate::{Ethernet, Transport, protocol};
-
-/// The first word of a VXLAN header, in which only the flag for a valid VNI is set (RFC 7348 section 5).
-const VXLAN_FLAGS: [u8; 4] = [8, 0, 0, 0];
+use crate::{Ethernet, Transport, protocol, vxlan};
 
 /// The summary of an IP packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,8 +118,7 @@ impl<'a> IpPacket<'a> {
     /// Returns the VNI and the inner frame of a VXLAN packet. Its flags identify it, because the port is configurable.
     pub fn vxlan(&self) -> Option<(u32, &'a [u8])> {
         let datagram = UdpSlice::from_slice_lax(self.payload_of(protocol::UDP)?).ok()?;
-        let (&[high, middle, low, _], frame) = datagram.payload().strip_prefix(&VXLAN_FLAGS)?.split_first_chunk()?;
-        Some((u32::from_be_bytes([0, high, middle, low]), frame))
+        vxlan::parse(datagram.payload())
     }
 }
 

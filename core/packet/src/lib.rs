@@ -15,6 +15,7 @@ mod ip;
 pub mod membership;
 mod transport;
 mod udp;
+pub mod vxlan;
 
 pub use announce::{
     announcement, arp_probe, arp_request, gratuitous_arp, neighbor_probe, neighbor_solicitation, probe,
@@ -25,7 +26,7 @@ pub use checksum::{icmpv6_checksum, internet_checksum};
 pub use frame::{Arp, Ethernet, Frame, FrameTag, Payload};
 pub use ip::{Datagram, IpPacket, TcpSegment, tcp_endpoints};
 pub use transport::Transport;
-pub use udp::{UdpFrame, multicast_mac, udp_broadcast, udp_multicast, udp_payload};
+pub use udp::{RawUdp, UdpFrame, multicast_mac, udp_broadcast, udp_multicast, udp_payload};
 
 /// IP protocol numbers (IANA's registry).
 pub mod protocol {

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use etherparse::UdpSlice;
+use etherparse::{Ipv4HeaderSlice, Ipv6Header, UdpSlice};
 use model::MacAddr;
 
 use crate::build::to_ipv6;
@@ -52,6 +52,31 @@ impl<'a> UdpFrame<'a> {
         let envelope =
             Envelope { source_mac, destination_mac, source: source.ip(), destination: destination.ip(), hop_limit };
         envelope.udp([source.port(), destination.port()], payload)
+    }
+}
+
+/// A UDP datagram as a raw socket receives it (raw(7)).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RawUdp<'a> {
+    /// The size of the IP packet in bytes.
+    pub size: usize,
+    /// Destination port.
+    pub port: u16,
+    /// The UDP payload.
+    pub payload: &'a [u8],
+}
+
+impl<'a> RawUdp<'a> {
+    /// Parses what a socket of either family has received. Only IPv4 sockets include the IP header.
+    pub fn parse(bytes: &'a [u8], is_ipv4: bool) -> Option<Self> {
+        let (size, udp) = if is_ipv4 {
+            let header = Ipv4HeaderSlice::from_slice(bytes).ok()?;
+            (bytes.len(), bytes.get(header.slice().len()..)?)
+        } else {
+            (Ipv6Header::LEN + bytes.len(), bytes)
+        };
+        let datagram = UdpSlice::from_slice_lax(udp).ok()?;
+        Some(Self { size, port: datagram.destination_port(), payload: datagram.payload() })
     }
 }
 

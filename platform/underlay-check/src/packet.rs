@@ -2,29 +2,30 @@
 
 use std::net::IpAddr;
 
+use ::packet::{RawUdp, vxlan};
+use model::MacAddr;
 use socket2::SockFilter;
 
 use crate::protocol::Nonce;
 
-/// The VXLAN header's I flag, which marks the VNI as valid.
-const VNI_FLAG: u8 = 0x08;
-
 /// Probes use the highest VNI, because networks are allocated VNIs in ascending order.
-const VNI: [u8; 3] = [0xff; 3];
+const VNI: u32 = 0xff_ffff;
 
 /// Local Experimental EtherType 1 (IEEE Std 802).
-const ETHERTYPE: [u8; 2] = [0x88, 0xb5];
+const ETHERTYPE: u16 = 0x88b5;
+
+/// Locally administered addresses for the inner frame.
+const SOURCE: MacAddr = MacAddr([2, 0, 0, 0, 0, 2]);
+const DESTINATION: MacAddr = MacAddr([2, 0, 0, 0, 0, 1]);
 
 const MAGIC: &[u8; 8] = b"trunkchk";
-const VXLAN_HEADER: usize = 8;
-const ETHERNET: usize = 14;
 const UDP: usize = 8;
 
 /// Size of the TCP transfer in bytes, and the most that a responder echoes.
 pub(crate) const TRANSFER_BYTES: usize = 256 * 1024;
 
 /// Minimum UDP payload of a probe in bytes: the headers, magic value and nonce.
-const MIN_PAYLOAD_BYTES: usize = VXLAN_HEADER + ETHERNET + MAGIC.len() + size_of::<Nonce>();
+const MIN_PAYLOAD_BYTES: usize = vxlan::HEADERS_LEN + MAGIC.len() + size_of::<Nonce>();
 
 /// Returns the size in bytes of an IP header without options.
 fn ip_header(family: IpAddr) -> usize {
@@ -34,14 +35,7 @@ fn ip_header(family: IpAddr) -> usize {
 /// Builds the UDP payload of a probe whose IP packet is `size` bytes long, or the minimum probe size if larger.
 pub(crate) fn payload(nonce: Nonce, to: IpAddr, size: u16) -> Vec<u8> {
     let length = usize::from(size).saturating_sub(ip_header(to) + UDP).max(MIN_PAYLOAD_BYTES);
-    let mut payload = vec![VNI_FLAG, 0, 0, 0];
-    payload.extend(VNI);
-    payload.push(0);
-
-    // Locally administered destination and source MAC addresses.
-    payload.extend([2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2]);
-    payload.extend(ETHERTYPE);
-
+    let mut payload = vxlan::headers(VNI, SOURCE, DESTINATION, ETHERTYPE);
     payload.extend(MAGIC);
     payload.extend(nonce.to_be_bytes());
     payload.resize(length, 0xa5);
@@ -51,21 +45,12 @@ pub(crate) fn payload(nonce: Nonce, to: IpAddr, size: u16) -> Vec<u8> {
 /// Returns the IP packet size of a probe received on a raw socket, or `None` if the packet does not match `port` and
 /// `nonce`. Raw sockets include the IP header for IPv4 but not for IPv6.
 pub(crate) fn read(bytes: &[u8], ipv4: bool, port: u16, nonce: Nonce) -> Option<u16> {
-    let (header, udp) = if ipv4 {
-        let length = usize::from(bytes.first()? & 0x0f) * 4;
-        (length, bytes.get(length..)?)
-    } else {
-        (ip_header(IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED)), bytes)
-    };
-
-    let to = u16::from_be_bytes(udp.get(2..4)?.try_into().ok()?);
-    let payload = udp.get(UDP..)?;
-    let marker = payload.get(VXLAN_HEADER + ETHERNET..MIN_PAYLOAD_BYTES)?;
-    let is_probe = to == port && marker[..MAGIC.len()] == *MAGIC && marker[MAGIC.len()..] == nonce.to_be_bytes();
-    if !is_probe {
+    let datagram = RawUdp::parse(bytes, ipv4)?;
+    let marker = datagram.payload.get(vxlan::HEADERS_LEN..MIN_PAYLOAD_BYTES)?;
+    if datagram.port != port || marker.strip_prefix(MAGIC)? != nonce.to_be_bytes() {
         return None;
     }
-    u16::try_from(header + udp.len()).ok()
+    u16::try_from(datagram.size).ok()
 }
 
 /// Builds a classic BPF program for a raw socket that accepts only packets with the low half of `nonce` in its place.
