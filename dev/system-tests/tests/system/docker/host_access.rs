@@ -45,7 +45,7 @@ fn addresses_from_the_router_are_reachable_and_followed() {
     }
     assert_eq!(own_addresses(&host), "");
     let report = node.ok("check");
-    assert!(report.contains("host access (6)"), "{report}");
+    assert!(report.contains("host access (1)"), "{report}");
     sh(&router, &format!("ping -c1 -W5 {HOST6}"));
 
     // A fault in one family is a problem.
