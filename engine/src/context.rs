@@ -17,6 +17,7 @@ use crate::messages::gossip::GossipSlot;
 use crate::messages::queries::QuerySlot;
 use crate::messages::repairs::RepairLog;
 use crate::nftables::Nftables;
+use crate::port_filter::PortFilters;
 use crate::records::Records;
 use crate::records::intent::Intents;
 use crate::registry::Registry;
@@ -28,6 +29,7 @@ pub(crate) struct Context {
     pub(crate) config: Arc<EngineConfig>,
     pub(crate) kernel: Arc<dyn Kernel>,
     pub(crate) nftables: Nftables,
+    pub(crate) filters: PortFilters,
     /// The store of networks, endpoints and claims. On a single host, this is the same store as `local`.
     pub(crate) store: Arc<dyn Store>,
     /// The embedded store, for records that only this host reads.

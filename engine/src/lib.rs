@@ -18,6 +18,7 @@ mod managers;
 mod messages;
 mod nftables;
 mod ops;
+mod port_filter;
 mod records;
 mod registry;
 mod request;

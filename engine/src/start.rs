@@ -23,6 +23,7 @@ use crate::ops::cluster::{liveness, lookups, maintenance, registration, sync};
 use crate::ops::integrity::{guard, scan};
 use crate::ops::reconcile::{recover, repair, watch};
 use crate::ops::{load, restored};
+use crate::port_filter::PortFilters;
 use crate::records::Records;
 use crate::records::cluster::epoch::EpochState;
 use crate::records::cluster::reachability::Reachability;
@@ -137,6 +138,7 @@ pub(crate) fn wire(
     let cx = Context {
         config: settings,
         nftables: Nftables::new(Arc::clone(&kernel), Arc::clone(&repairs), config.store_firewall.as_deref()),
+        filters: PortFilters::new(Arc::clone(&kernel)),
         repairs,
         postponed_repairs: Mutex::default(),
         kernel,

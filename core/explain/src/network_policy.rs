@@ -218,9 +218,7 @@ fn arrival(leg: &Leg<'_>) -> Option<(IpAddr, SocketAddr)> {
         destination = to;
     }
 
-    // A host masquerades a request from its own egress bridge only after filtering it.
-    let entered = leg.trail.iter().find(|hop| hop.at.site.host == *host && hop.seen.tunnel.is_none()).unwrap_or(last);
-    Some((entered.seen.source.ip(), destination))
+    Some((last.seen.source.ip(), destination))
 }
 
 /// Returns the source address of a request from the destination's own host, whose rules drop it before it is seen.

@@ -1,31 +1,27 @@
 //! Link plans for a guard: a namespace of the daemon that keeps a macvlan interface out of its container's reach.
 //!
 //! ```text
-//! container: eth0 ── guard: port ─ br0 ─ uplink ── host: parent
+//! container: eth0 ── guard: port, uplink ── host: parent
 //! ```
 //!
-//! `eth0` and `uplink` have the same MAC address. The bridge family of nftables filters the frames between them, and,
-//! unlike the netdev family, can track connections for network policies.
+//! `eth0` and `uplink` have the same MAC address. Only the [port filter](crate::port_filter) passes frames between
+//! `port` and `uplink`, so a frame that skips it goes nowhere.
 
 use std::net::IpAddr;
 
-use model::{Driver, Endpoint, EndpointId, MacAddr, Network};
+use model::{Driver, Endpoint, EndpointId, Network, Settings};
 
-use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Port, VethPeer};
+use crate::object::{Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, VethPeer};
 use crate::overlay;
-use crate::overlay::{BRIDGE, NetnsRef};
+use crate::overlay::NetnsRef;
 
 /// The name of the macvlan interface in a guard.
-pub const UPLINK: &str = "uplink";
+const UPLINK: &str = "uplink";
 /// The name of the veth peer. It is exact, so that a guard cannot get a second one.
 const PORT: &str = "port";
 
-// Endpoint tags are odd, so these cannot be the port's.
-const BRIDGE_TAG: LinkTag = LinkTag(2);
+// Endpoint tags are odd, so this cannot be the port's.
 const UPLINK_TAG: LinkTag = LinkTag(4);
-
-/// The bridge's own address, which never leaves the guard. By default, it would take the endpoint's from the uplink.
-const BRIDGE_MAC: MacAddr = MacAddr([0x02, 0x54, 0, 0, 0, 0]);
 
 /// Returns the file name of a guard's namespace in the run directory.
 pub fn namespace_name(endpoint: &EndpointId) -> String {
@@ -41,16 +37,13 @@ pub fn endpoint(network: &Network, endpoint: &Endpoint, guard: NetnsRef, parent_
     plan
 }
 
-/// Plans a guard's bridge, uplink and port, in the order in which they must be configured: attaching the uplink takes
-/// the endpoint's MAC address from the port (`br_fdb_add_local` in net/bridge/br_fdb.c).
-pub fn links(network: &Network, endpoint: &Endpoint, parent_mtu: Option<u32>) -> Option<[LinkPlan; 3]> {
+/// Plans a guard's uplink and port.
+pub fn links(network: &Network, endpoint: &Endpoint, parent_mtu: Option<u32>) -> Option<[LinkPlan; 2]> {
     let Driver::Macvlan { mode } = network.settings.driver else { return None };
     let own = crate::endpoint(network, endpoint).link;
     let mtu = own.mtu.or(parent_mtu);
     let alias = |name: &str| format!("trunkline {name} {} network {}", endpoint.id.short(), network.name);
 
-    let bridge =
-        Link { mac: Some(BRIDGE_MAC), ..Link::new(exact_name(BRIDGE)?, LinkKind::Bridge, BRIDGE_TAG, alias(BRIDGE)) };
     let uplink = Link {
         lower: network.parent.clone(),
         mac: own.mac,
@@ -59,23 +52,36 @@ pub fn links(network: &Network, endpoint: &Endpoint, parent_mtu: Option<u32>) ->
         ..Link::new(exact_name(UPLINK)?, LinkKind::Macvlan(mode), UPLINK_TAG, alias(UPLINK))
     };
 
-    // Both ports get all multicast, whatever the LAN's querier does.
-    let open = Port { learning: false, multicast_router: true, ..Port::open(BRIDGE.parse().ok()?) };
-    let port = overlay::port_plan(own.tag, Port { station: own.mac, ..open.clone() }, mtu, alias(PORT));
-    let uplink_port = Port { uplink: true, ..open };
-    Some([plan_without_ipv6(bridge, None), plan_without_ipv6(uplink, Some(uplink_port)), port])
+    let port = Link { mtu, ..Link::new(exact_name(PORT)?, LinkKind::Veth(None), own.tag, alias(PORT)) };
+
+    let plan = |link| LinkPlan { sysctls: crate::endpoint::ipv6_sysctls(false, false), ..LinkPlan::new(link) };
+    Some([plan(uplink), plan(port)])
+}
+
+/// Returns the floating IPs that a guarded endpoint may claim.
+pub(crate) fn floating_ips<'a>(settings: &'a Settings, endpoint: &Endpoint) -> &'a [IpAddr] {
+    if endpoint.container.rootless { &[] } else { &settings.floating_ips }
+}
+
+/// Returns the addresses from which a guarded endpoint may send, apart from those that derive from its MAC address.
+/// `leased` is the address from its DHCPv6 lease.
+pub fn sources(settings: &Settings, endpoint: &Endpoint, leased: Option<IpAddr>) -> Vec<Neighbor> {
+    let assigned = endpoint.ep_iface.addresses().map(|address| address.addr());
+    pairs(endpoint, assigned.chain(leased).chain(floating_ips(settings, endpoint).iter().copied()))
+}
+
+/// Pairs `addresses` with the endpoint's MAC address.
+pub fn pairs(endpoint: &Endpoint, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<Neighbor> {
+    let Some(mac) = endpoint.ep_iface.mac else { return Vec::new() };
+    addresses.into_iter().map(|address| Neighbor { address, mac }).collect()
 }
 
 fn exact_name(name: &str) -> Option<LinkNameSpec> {
     name.parse().ok().map(LinkNameSpec::Exact)
 }
 
-fn plan_without_ipv6(link: Link, master: Option<Port>) -> LinkPlan {
-    LinkPlan { master, sysctls: crate::endpoint::ipv6_sysctls(false, false), ..LinkPlan::new(link) }
-}
-
 /// Returns the last 64 bits of the IPv6 addresses that the endpoint's kernel derives from its MAC address.
-pub(crate) fn interface_id(endpoint: &Endpoint) -> Option<u64> {
+fn interface_id(endpoint: &Endpoint) -> Option<u64> {
     endpoint.ep_iface.mac.map(overlay::link_local).and_then(low_bits)
 }
 

@@ -272,23 +272,12 @@ pub struct Port {
     /// the `multicast` option, because the device would copy every flooded frame to all hosts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub multicast_router: bool,
-    /// Whether the port leads to a LAN, and therefore gets unknown unicast even if it is a `multicast_router`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub uplink: bool,
 }
 
 impl Port {
     /// Creates a port with the kernel's defaults: learning enabled and no restrictions.
     pub fn open(bridge: LinkName) -> Self {
-        Self {
-            bridge,
-            isolated: false,
-            station: None,
-            addresses: Vec::new(),
-            learning: true,
-            multicast_router: false,
-            uplink: false,
-        }
+        Self { bridge, isolated: false, station: None, addresses: Vec::new(), learning: true, multicast_router: false }
     }
 
     /// Returns the permanent neighbor entries that the bridge needs for this port.
@@ -298,7 +287,7 @@ impl Port {
 
     /// Returns whether unknown unicast frames should be flooded to the port.
     pub fn floods(&self) -> bool {
-        self.uplink || (self.station.is_none() && !self.multicast_router)
+        self.station.is_none() && !self.multicast_router
     }
 
     /// Returns whether MAC learning should be enabled on the port.

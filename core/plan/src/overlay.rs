@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use ipnet::{IpNet, Ipv6Net};
-use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution};
+use model::{Driver, Endpoint, LinkName, MacAddr, NamespaceId, Network, PeersMode, Resolution, Settings};
 
 use crate::object::{
     Concealment, Link, LinkKind, LinkNameSpec, LinkPlan, LinkTag, Neighbor, Port, Route, Sysctl, VethPeer, Vxlan,
@@ -193,6 +193,11 @@ pub fn neighbors(endpoint: &Endpoint) -> impl Iterator<Item = Neighbor> {
     neighbors.into_iter()
 }
 
+/// Returns whether the endpoint that has `address` may send from any other.
+pub fn is_router(settings: &Settings, address: IpAddr) -> bool {
+    settings.routers.iter().any(|range| range.contains(&address))
+}
+
 /// Returns the EUI-64 link-local address of an interface.
 pub fn link_local(MacAddr([a, b, c, d, e, f]): MacAddr) -> IpAddr {
     IpAddr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
@@ -210,6 +215,9 @@ pub(crate) fn port_plan(tag: LinkTag, port: Port, mtu: Option<u32>, alias: Strin
 
 /// The name of the egress bridge, the equivalent of `docker_gwbridge`.
 pub const GATEWAY_BRIDGE: &str = "trunkline-gw";
+
+/// The bridge through which Docker gives egress to containers whose networks have no gateway.
+pub const DOCKER_BRIDGE: &str = "docker_gwbridge";
 
 /// The prefix of the names of the egress bridge's ports.
 pub const GATEWAY_PORT_PREFIX: &str = "tl-gw";

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use model::{Endpoint, EndpointId, Limit, Network};
 
 use crate::LinkInfo;
-use crate::port_filter::Tag;
+use crate::port_filter::Attachment;
 
 /// The link kind of the devices that hold the queues.
 pub const DEVICE_KIND: &str = "ifb";
@@ -125,6 +125,8 @@ pub struct Shaper {
     pub links: Vec<u32>,
     /// Whether other endpoints may limit the same links, so that their root qdiscs cannot be used.
     pub has_other_owners: bool,
+    /// Whether the links receive what the container sends, as its bridge ports do.
+    pub is_port: bool,
     /// The indexes of other links that may still redirect to the endpoint's devices.
     pub released: Vec<u32>,
     /// The limit on received packets.
@@ -151,12 +153,19 @@ pub struct Queues {
     pub drops: u32,
     /// The redirecting filters with a priority of at least [`MIN_PRIORITY`].
     pub redirects: Vec<Redirect>,
-    /// The version of the [port filter](crate::port_filter), if the link has it.
-    pub port_filter: Option<Tag>,
+    /// The [port filter](crate::port_filter) on each hook, in the order of [`Hook::BOTH`].
+    pub port_filters: [Option<Attachment>; 2],
     /// The number of filters that are not in `redirects`.
     pub other_filters: usize,
     /// Whether the link's own checksum offload is off.
     pub completes_checksums: bool,
+}
+
+impl Queues {
+    /// Returns the port filter on `hook`.
+    pub fn port_filter(&self, hook: Hook) -> Option<Attachment> {
+        self.port_filters[hook as usize]
+    }
 }
 
 /// A filter that redirects all packets to a device.
@@ -215,9 +224,18 @@ pub enum Change {
     /// Deletes a link's filter.
     DeleteRedirect(u32, Redirect),
     /// Adds the [port filter](crate::port_filter) to a link, or replaces it without missing a frame.
-    PutPortFilter(u32),
-    /// Removes the port filter from a link.
-    DeletePortFilter(u32),
+    PutPortFilter {
+        /// The link.
+        link: u32,
+        /// The frames to filter.
+        hook: Hook,
+        /// The program, and the link's number in its maps.
+        filter: Attachment,
+    },
+    /// Removes the port filter from a link's hook.
+    DeletePortFilter(u32, Hook),
+    /// Makes a link receive all multicast groups (`IFF_ALLMULTI`).
+    ReceiveAllMulticast(u32),
     /// Deletes a link's `clsact` qdisc.
     DeleteHooks(u32),
     /// Turns off a link's checksum offload, and thus its segmentation offload.
@@ -242,10 +260,18 @@ impl Shaper {
         Self {
             owner: owner(&endpoint.id).to_owned(),
             links: port.map(|port| vec![port.index]).unwrap_or_default(),
+            is_port: true,
             receive: limits.egress.map(|limit| TokenBucket::new(limit, mtu)),
             transmit: limits.ingress.map(|limit| TokenBucket::new(limit, mtu)),
             ..Self::default()
         }
+    }
+
+    /// Plans the limits in an endpoint's guard. Each of its two links limits what it transmits, because the port filter
+    /// forwards a frame before any other filter could queue it.
+    pub fn for_guard(network: &Network, endpoint: &Endpoint, links: [Option<&LinkInfo>; 2]) -> [Self; 2] {
+        let [uplink, port] = links.map(|link| Self::for_port(network, endpoint, link));
+        [Self { is_port: false, transmit: uplink.receive, receive: None, ..uplink }, Self { receive: None, ..port }]
     }
 
     /// Returns the name of the device for `hook`.

@@ -1,4 +1,4 @@
-//! Turns overlapping rules into blocks that do not overlap, as nftables requires for the elements of an interval set.
+//! Turns overlapping rules into blocks that do not overlap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

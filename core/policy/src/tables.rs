@@ -29,7 +29,7 @@ pub struct Grant {
     pub services: Services,
 }
 
-/// A change to the tables. Apply each list of updates in order, and in one transaction.
+/// A change to the tables. Apply each list of updates in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Update<K> {
     /// Creates a profile without grants.

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use kernel::{Netns, SandboxPath};
 use model::{Endpoint, EndpointId, Network};
 use plan::LinkPlan;
-use plan::nft::guard::{NAME, elements};
+use plan::guard::pairs;
 
 use crate::Error;
 use crate::context::Context;
-use crate::nftables::Owner;
+use crate::port_filter::Segment;
 
 /// Returns the mount path of an endpoint's guard, whether or not it has one.
 pub(crate) fn guard_path(cx: &Context, endpoint: &EndpointId) -> PathBuf {
@@ -30,8 +30,8 @@ pub(crate) fn guarded_plan(cx: &Context, network: &Network, endpoint: &Endpoint)
     plan::guard::endpoint(network, endpoint, (path, id), parent_mtu(cx, network))
 }
 
-/// Returns the desired state of a guard's bridge, uplink and port, or `None` if the endpoint has no guard.
-pub(crate) fn guard_links(cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<[LinkPlan; 3]> {
+/// Returns the desired state of a guard's uplink and port, or `None` if the endpoint has no guard.
+pub(crate) fn guard_links(cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<[LinkPlan; 2]> {
     if !network.settings.guards(&endpoint.container) {
         return None;
     }
@@ -51,7 +51,7 @@ pub(crate) fn follow_leased_address(
     old: Option<IpAddr>,
     new: Option<IpAddr>,
 ) -> Result<(), Error> {
-    let owner = Owner::Endpoint(endpoint.id.clone());
-    let Some(updated) = cx.nftables.update(&owner, NAME, elements(old), elements(new)) else { return Ok(()) };
-    updated.map_err(Error::kernel("update the guard of container", endpoint.display_name()))
+    cx.filters
+        .update_sources(&Segment::Guard(endpoint.id.clone()), pairs(endpoint, old), pairs(endpoint, new))
+        .map_err(Error::kernel("update the guard of container", endpoint.display_name()))
 }

@@ -1,22 +1,22 @@
-//! Gives the containers' bridge ports the [port filter](plan::port_filter), so that nftables judges the frames that are
-//! delivered.
+//! Gives the containers' ports the [port filter](crate::port_filter), or the little that can be done without it.
 
 use kernel::{Error, Netns};
-use model::{Endpoint, FindingCode, Problem};
-use plan::port_filter::{delta, fallback, release, scope};
-use plan::shaping::{Change, Observed};
+use model::{Endpoint, FindingCode, Network, Problem};
+use plan::port_filter::{Role, fallback, release, scope};
+use plan::shaping::{Change, Hook};
 use plan::{LinkPlan, LinkTag};
 
 use crate::context::Context;
 use crate::host::netns;
 use crate::messages::findings::AUTO_REPAIR_HINT;
+use crate::port_filter::{Interface, PortId, Segment};
 
-/// The veth pair between a container and a bridge.
+/// The veth pair between a container and a bridge or a guard.
 #[derive(Clone)]
 pub(crate) struct FilteredPort {
-    /// The namespace and the index of the bridge's end.
-    pub(crate) netns: Netns,
-    pub(crate) index: u32,
+    pub(crate) id: PortId,
+    /// The end outside the container.
+    pub(crate) interface: Interface,
     /// The namespace of the container's end.
     pub(crate) peer_netns: Netns,
     pub(crate) peer: Peer,
@@ -29,30 +29,95 @@ pub(crate) enum Peer {
     Index(u32),
 }
 
-impl FilteredPort {
-    /// Describes the port with `index` in `netns`, whose two ends have the tag of `plan`.
-    pub(crate) fn of(endpoint: &Endpoint, netns: &Netns, plan: &LinkPlan, index: u32) -> Self {
-        let peer_netns = netns::netns_of(&endpoint.attachment);
-        Self { netns: netns.clone(), index, peer_netns, peer: Peer::Tagged(plan.link.tag) }
+/// One of an endpoint's ports, which may not exist.
+pub(crate) struct PortPlan {
+    id: PortId,
+    pub(crate) netns: Netns,
+    pub(crate) link: LinkPlan,
+    segment: Segment,
+    role: Role,
+}
+
+impl PortPlan {
+    pub(crate) fn on_overlay(
+        cx: &Context,
+        netns: &Netns,
+        network: &Network,
+        endpoint: &Endpoint,
+        link: LinkPlan,
+    ) -> Self {
+        // The caller's copy may predate an update.
+        let role = Role::overlay(&cx.registry.lock().networks.get(&network.id).unwrap_or(network).settings, endpoint);
+        let segment = Segment::Overlay(network.id.clone());
+        Self { id: PortId::Endpoint(endpoint.id.clone()), netns: netns.clone(), link, segment, role }
+    }
+
+    pub(crate) fn in_guard(netns: &Netns, network: &Network, endpoint: &Endpoint, link: LinkPlan) -> Self {
+        let role = Role::guard(&network.settings, endpoint);
+        let segment = Segment::Guard(endpoint.id.clone());
+        Self { id: PortId::Endpoint(endpoint.id.clone()), netns: netns.clone(), link, segment, role }
+    }
+
+    pub(crate) fn on_egress_bridge(endpoint: &Endpoint, link: LinkPlan) -> Self {
+        let role = Role::on_host(link.master.as_ref().and_then(|port| port.station));
+        Self { id: PortId::Egress(endpoint.id.clone()), netns: Netns::Host, link, segment: Segment::EgressBridge, role }
+    }
+
+    /// Describes the port once it has `index`. Both ends of its veth pair have the same tag.
+    pub(crate) fn at(self, endpoint: &Endpoint, index: u32) -> FilteredPort {
+        let mut interface = Interface::new(self.netns, index, self.segment, self.role);
+        if matches!(self.id, PortId::Egress(_)) {
+            let overlay = plan::overlay::gateway_routes(endpoint).map(|route| route.destination);
+            interface.routed = overlay.chain(endpoint.egress.iter().copied()).map(|prefix| prefix.addr()).collect();
+        }
+
+        FilteredPort {
+            id: self.id,
+            interface,
+            peer_netns: netns::netns_of(&endpoint.attachment),
+            peer: Peer::Tagged(self.link.link.tag),
+        }
     }
 }
 
-/// Creates or repairs the filter of an endpoint's port on an overlay, the egress bridge or a guard, if it exists.
+/// Creates or repairs the filter of an endpoint's port, if that exists.
 ///
 /// This must precede the port's own configuration, which lets the container send.
-pub(crate) fn protect_port(cx: &Context, netns: &Netns, endpoint: &Endpoint, plan: &LinkPlan) -> Result<(), Error> {
-    let Some(port) = cx.kernel.observe_port(netns, plan)? else { return Ok(()) };
-    protect(cx, &FilteredPort::of(endpoint, netns, plan, port.info.index))
+pub(crate) fn protect_port(cx: &Context, endpoint: &Endpoint, plan: PortPlan) -> Result<(), Error> {
+    let Some(port) = cx.kernel.observe_port(&plan.netns, &plan.link)? else { return Ok(()) };
+    protect(cx, &plan.at(endpoint, port.info.index))
 }
 
-/// Gives `port` the current filter. If the kernel does not run it, turns off the offloads of its peer instead.
+/// Works like [`protect_port`] for the port that `link` plans in the namespace of an overlay.
+pub(crate) fn protect_overlay_port(
+    cx: &Context,
+    netns: &Netns,
+    network: &Network,
+    endpoint: &Endpoint,
+    link: &LinkPlan,
+) -> Result<(), Error> {
+    protect_port(cx, endpoint, PortPlan::on_overlay(cx, netns, network, endpoint, link.clone()))
+}
+
+/// Gives `port` the filter. If the kernel does not run it, turns off the offloads of its peer instead.
 pub(crate) fn protect(cx: &Context, port: &FilteredPort) -> Result<(), Error> {
-    let observed = observe(cx, port)?;
-    match cx.kernel.port_filter() {
-        Ok(tag) => apply(cx, &port.netns, &delta(tag, &observed)),
-        // An earlier process may have loaded one.
-        Err(_) if has_filter(&observed) => Ok(()),
-        Err(_) => apply(cx, &port.peer_netns, &fallback_delta(cx, port)?),
+    match cx.filters.attach(&port.id, port.interface.clone()) {
+        Err(Error::NoPortFilter { .. }) => {}
+        result => return result,
+    }
+
+    // An earlier process may have loaded one.
+    if has_filter(cx, &port.id, &port.interface.netns, port.interface.index)? {
+        return Ok(());
+    }
+    apply(cx, &port.peer_netns, &fallback_delta(cx, port)?)
+}
+
+/// Gives an interface the filter if the kernel runs it. The interface must not lead to a container.
+pub(crate) fn attach_if_possible(cx: &Context, id: &PortId, interface: Interface) -> Result<(), Error> {
+    match cx.filters.attach(id, interface) {
+        Err(Error::NoPortFilter { .. }) => Ok(()),
+        result => result,
     }
 }
 
@@ -63,32 +128,31 @@ pub(crate) fn check(cx: &Context, ports: &[FilteredPort], code: FindingCode) -> 
         return None;
     }
 
-    let problem = match cx.kernel.port_filter() {
-        Ok(_) => "a container cannot send, because its bridge port has lost its BPF filter",
+    let problem = match cx.filters.load() {
+        Ok(()) => "a container's port has lost its BPF filter",
         Err(_) => "a container with NET_RAW can forge packets, because it has checksum offload but no BPF filter",
     };
     Some(Problem::new(code, format!("{problem}; hint: {AUTO_REPAIR_HINT}")))
 }
 
 fn is_protected(cx: &Context, port: &FilteredPort) -> Result<bool, Error> {
-    if has_filter(&observe(cx, port)?) {
+    if has_filter(cx, &port.id, &port.interface.netns, port.interface.index)? {
         return Ok(true);
     }
-    Ok(cx.kernel.port_filter().is_err() && fallback_delta(cx, port)?.is_empty())
+    Ok(cx.filters.load().is_err() && fallback_delta(cx, port)?.is_empty())
 }
 
-/// Removes the filters of `ports` on the host.
-pub(crate) fn release_ports(cx: &Context, ports: Vec<u32>) -> Result<(), Error> {
-    let observed = cx.kernel.observe_shaper(&Netns::Host, &scope(ports))?;
-    apply(cx, &Netns::Host, &release(&observed))
+/// Returns whether the interface with `index` has a filter on each hook that the port `id` needs.
+pub(crate) fn has_filter(cx: &Context, id: &PortId, netns: &Netns, index: u32) -> Result<bool, Error> {
+    let observed = cx.kernel.observe_shaper(netns, &scope(vec![index]))?;
+    let hooks = cx.filters.hooks(id).unwrap_or(&[Hook::Receive]);
+    Ok(observed.links.values().any(|queues| hooks.iter().all(|hook| queues.port_filter(*hook).is_some())))
 }
 
-fn observe(cx: &Context, port: &FilteredPort) -> Result<Observed, Error> {
-    cx.kernel.observe_shaper(&port.netns, &scope(vec![port.index]))
-}
-
-fn has_filter(observed: &Observed) -> bool {
-    observed.links.values().any(|queues| queues.port_filter.is_some())
+/// Removes the filters of the interfaces with these indexes, including those of an earlier process.
+pub(crate) fn release_ports(cx: &Context, netns: &Netns, ports: Vec<u32>) -> Result<(), Error> {
+    let observed = cx.kernel.observe_shaper(netns, &scope(ports))?;
+    apply(cx, netns, &release(&observed))
 }
 
 fn fallback_delta(cx: &Context, port: &FilteredPort) -> Result<Vec<Change>, Error> {

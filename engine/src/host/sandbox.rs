@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use kernel::{Netns, SandboxPath};
 use model::{Endpoint, EndpointId, Handoff, NamespaceId};
-use plan::nft::policy::elements::DOCKER_BRIDGE;
+use plan::overlay::DOCKER_BRIDGE;
 use plan::{LinkInfo, LinkTag, ObservedKind, ObservedLink};
 use serde::{Deserialize, Serialize};
 

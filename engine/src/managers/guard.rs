@@ -1,6 +1,6 @@
 //! Maintains the [guards](plan::guard) of rootless containers on macvlan, and of networks with the `guard` option.
 //!
-//! A guard has its rules before it has any interface. It is removed with the endpoint's other links.
+//! A guard passes nothing until its interfaces have the port filter. It is removed with the endpoint's other links.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +8,18 @@ use std::time::Duration;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network};
 use plan::LinkPlan;
+use plan::port_filter::Role;
 
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::ADDRESS_IN_USE;
+use crate::host::port_filter::PortPlan;
 use crate::host::{guard, links, port_filter};
 use crate::managers::Manager;
 use crate::managers::dns::Leases;
 use crate::messages::findings;
 use crate::messages::findings::AUTO_REPAIR_HINT;
-use crate::nftables::Owner;
+use crate::port_filter::{Interface, PortId, Segment};
 
 /// How often to try while the endpoint's MAC address is in use, as it is by the DHCP client's departing interface.
 const UPLINK_ATTEMPTS: u32 = 100;
@@ -39,22 +41,27 @@ impl GuardManager {
     }
 
     fn try_converge(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), kernel::Error> {
-        let Some([bridge, uplink, port]) = guard::guard_links(cx, network, endpoint) else { return Ok(()) };
+        let Some([uplink, port]) = guard::guard_links(cx, network, endpoint) else { return Ok(()) };
         let netns = guard::guard_netns(cx, &endpoint.id)?;
 
         let leased = self.leases.address6_of(&endpoint.id).map(Into::into);
         // The caller's copy may predate a change of the leased address.
         let current = cx.registry.lock().endpoints.get(&endpoint.id).unwrap_or(endpoint).clone();
-        let table = plan::nft::guard::table(&network.settings, &current, leased);
-        cx.nftables.set(&Owner::Endpoint(endpoint.id.clone()), &netns, table)?;
+        let segment = Segment::Guard(endpoint.id.clone());
+        let sources = plan::guard::sources(&network.settings, &current, leased);
+        cx.filters.set_sources(&segment, || sources.into_iter().collect())?;
 
-        links::converge_link(cx, &netns, &bridge)?;
         links::converge_link(cx, &netns, &uplink)?;
+        if let Some(link) = cx.kernel.observe_port(&netns, &uplink)? {
+            let role = Role::uplink(&current);
+            let interface = Interface::new(netns.clone(), link.info.index, segment, role);
+            cx.filters.attach(&PortId::Uplink(endpoint.id.clone()), interface)?;
+        }
         if cx.kernel.observe_port(&netns, &port)?.is_none() {
             return Ok(());
         }
 
-        port_filter::protect_port(cx, &netns, endpoint, &port)?;
+        port_filter::protect_port(cx, endpoint, PortPlan::in_guard(&netns, network, &current, port.clone()))?;
         links::converge_port(cx, &netns, &port)
     }
 }
@@ -96,7 +103,7 @@ impl Manager for GuardManager {
 
     fn teardown(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         if network.settings.guards(&endpoint.container) {
-            cx.nftables.forget(&Owner::Endpoint(endpoint.id.clone()));
+            cx.filters.forget_segment(&Segment::Guard(endpoint.id.clone()));
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ pub(crate) mod multicast;
 pub(crate) mod overlay;
 pub(crate) mod overlay_access;
 pub(crate) mod policy;
-mod port_filter;
+pub(crate) mod port_filter;
 pub(crate) mod ports;
 pub(crate) mod probe;
 pub(crate) mod route_export;

@@ -1,22 +1,22 @@
-//! Reports the ports that lack their [filter](crate::host::port_filter), and rejects the containers that cannot do
-//! without it.
+//! Loads the [port filter](crate::port_filter) in advance, reports the ports that lack it, and rejects the containers
+//! that cannot do without it.
 //!
 //! The code that creates or repairs a port installs its filter.
 
 use std::sync::Arc;
 
-use kernel::Netns;
 use model::view::Finding;
 use model::{Endpoint, FindingCode, Network, Subject};
-use plan::LinkPlan;
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::port_filter::FilteredPort;
+use crate::host::port_filter::PortPlan;
 use crate::host::{guard, port_filter};
 use crate::managers::Manager;
 use crate::managers::overlay::OverlayManager;
 use crate::messages::findings;
+use crate::port_filter::{PortId, Segment};
+use crate::registry::Registry;
 
 pub(crate) struct PortFilterManager {
     overlay: Arc<OverlayManager>,
@@ -27,23 +27,23 @@ impl PortFilterManager {
         Self { overlay }
     }
 
-    /// Returns the plans of an endpoint's bridge ports, with their namespaces.
-    fn port_plans(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Vec<(Netns, LinkPlan)> {
+    /// Returns the plans of an endpoint's ports.
+    fn port_plans(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Vec<PortPlan> {
         let mut plans = Vec::new();
         if let Some([.., port]) = guard::guard_links(cx, network, endpoint)
             && let Ok(netns) = guard::guard_netns(cx, &endpoint.id)
         {
-            plans.push((netns, port));
+            plans.push(PortPlan::in_guard(&netns, network, endpoint, port));
         }
 
         let Some(segment) = self.overlay.segment_of(network) else { return plans };
         if let Some(port) = plan::overlay::port(network, endpoint, segment.mtu) {
-            plans.push((segment.netns(), port));
+            plans.push(PortPlan::on_overlay(cx, &segment.netns(), network, endpoint, port));
         }
         if !endpoint.egress.is_empty()
             && let Some(port) = plan::overlay::egress_port(endpoint)
         {
-            plans.push((Netns::Host, port));
+            plans.push(PortPlan::on_egress_bridge(endpoint, port));
         }
         plans
     }
@@ -53,14 +53,83 @@ impl PortFilterManager {
 fn require_filter(cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), kernel::Error> {
     let settings = &network.settings;
     if settings.guards(&endpoint.container) || (settings.driver.is_overlay() && endpoint.has_user_namespace()) {
-        cx.kernel.port_filter()?;
+        cx.filters.load()?;
     }
     Ok(())
+}
+
+/// Says what is unfiltered on a host that has overlays, but cannot load the program.
+pub(crate) fn warning(cx: &Context) -> Option<Finding> {
+    let has_overlay = cx.registry.lock().networks.values().any(|network| network.settings.driver.is_overlay());
+    if !has_overlay {
+        return None;
+    }
+    let Err(kernel::Error::NoPortFilter { reason }) = cx.filters.load() else { return None };
+
+    let problem = format!(
+        "containers on overlays can use each other's IP addresses, and policies and guards are unavailable, because \
+         BPF cannot be loaded: {reason}; hint: run only containers that you trust on this host"
+    );
+    Some(Finding::new(FindingCode::PortFilterUnavailable, Subject::Host, &cx.this_host.name, problem))
+}
+
+/// Returns whether the record that a port belongs to still exists. Others release the ports that have none.
+fn is_used(registry: &Registry, port: &PortId) -> bool {
+    match port {
+        PortId::Endpoint(id) | PortId::Egress(id) | PortId::Uplink(id) => {
+            registry.endpoints.contains_key(id) || registry.orphans.links().iter().any(|link| link.stand_in() == *id)
+        }
+        PortId::Docker(_) | PortId::Tunnel(_) | PortId::HostAccess(_) | PortId::EgressBridge => true,
+    }
+}
+
+fn is_segment_used(registry: &Registry, segment: &Segment) -> bool {
+    match segment {
+        Segment::Guard(id) => registry.endpoints.contains_key(id),
+        Segment::Overlay(id) => registry.networks.contains_key(id),
+        Segment::EgressBridge | Segment::DockerBridge => true,
+    }
+}
+
+/// Returns whether every container on `network` gets the filter.
+fn always_filters(network: &Network) -> bool {
+    network.settings.driver.is_overlay() || network.settings.guard
 }
 
 impl Manager for PortFilterManager {
     fn setup(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         require_filter(cx, network, endpoint).map_err(Error::kernel("attach to network", &network.name))
+    }
+
+    fn teardown(&self, cx: &Context, _network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
+        cx.filters.forget(&PortId::Endpoint(endpoint.id.clone()));
+        cx.filters.forget(&PortId::Egress(endpoint.id.clone()));
+        Ok(())
+    }
+
+    fn update_network(&self, cx: &Context, _previous: &Network, network: &Network) -> Result<(), Error> {
+        let endpoints = cx.registry.lock().ready_endpoints(&network.id);
+        for endpoint in &endpoints {
+            for plan in self.port_plans(cx, network, endpoint) {
+                let failed = Error::kernel("update the filter of container", endpoint.display_name());
+                port_filter::protect_port(cx, endpoint, plan).map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn reconcile(&self, cx: &Context) {
+        // A host that has only ordinary LAN networks saves the time and the memory. The kernel crate logs a failure.
+        if cx.registry.lock().networks.values().any(always_filters) {
+            let _ = cx.filters.load();
+        }
+        cx.filters
+            .retain(|port| is_used(&cx.registry.lock(), port), |segment| is_segment_used(&cx.registry.lock(), segment));
+    }
+
+    fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
+        let Err(error) = cx.filters.flush() else { return Ok(Vec::new()) };
+        Ok(vec![Finding::new(FindingCode::PolicyNotEnforced, Subject::Host, &cx.this_host.name, error)])
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {
@@ -73,12 +142,12 @@ impl Manager for PortFilterManager {
             if let Err(error) = require_filter(cx, network, endpoint) {
                 found.push(findings::endpoint_finding(code, endpoint, error.to_string()));
             }
-            for (netns, plan) in self.port_plans(cx, network, endpoint) {
+            for plan in self.port_plans(cx, network, endpoint) {
                 // Other checks report a port that is missing, down or has another MTU.
-                if let Ok(Some(port)) = cx.kernel.observe_port(&netns, &plan)
-                    && plan::delta(&plan, Some(&port)).is_empty()
+                if let Ok(Some(port)) = cx.kernel.observe_port(&plan.netns, &plan.link)
+                    && plan::delta(&plan.link, Some(&port)).is_empty()
                 {
-                    ports.push(FilteredPort::of(endpoint, &netns, &plan, port.info.index));
+                    ports.push(plan.at(endpoint, port.info.index));
                 }
             }
         }
@@ -96,10 +165,10 @@ impl Manager for PortFilterManager {
 mod tests {
     use std::path::Path;
 
-    use kernel::Kernel;
+    use kernel::{Kernel, Netns};
     use model::ErrorCode;
     use model::request::{ConnectRequest, Target};
-    use plan::shaping::Change;
+    use plan::shaping::{Change, Hook};
 
     use super::*;
     use crate::host::netns;
@@ -121,9 +190,9 @@ mod tests {
         let manager = PortFilterManager::new(Arc::clone(&host.engine.managers.overlay));
         let ports = manager.port_plans(&host.engine.cx, &network, &endpoint);
         assert_eq!(ports.len(), 2);
-        for (netns, plan) in ports {
-            let port = host.kernel.observe_port(&netns, &plan).unwrap().unwrap();
-            host.kernel.shape(&netns, &[Change::DeletePortFilter(port.info.index)]).unwrap();
+        for plan in ports {
+            let port = host.kernel.observe_port(&plan.netns, &plan.link).unwrap().unwrap();
+            host.kernel.shape(&plan.netns, &[Change::DeletePortFilter(port.info.index, Hook::Receive)]).unwrap();
             assert_eq!(findings(&host), [FindingCode::OverlayFilterMissing]);
             reconcile_all(&host.engine.cx, &host.engine.managers);
             assert_eq!(findings(&host), []);
@@ -154,7 +223,22 @@ mod tests {
             let endpoint = host.attach(&host.network("overlay", "n", &[]), "a");
             assert_eq!(offloads(&host, &netns::netns_of(&endpoint.attachment)), [has_bpf; 2]);
             assert_eq!(findings(&host), []);
+            let warned = warning(&host.engine.cx).map(|finding| finding.code);
+            assert_eq!(warned, (!has_bpf).then_some(FindingCode::PortFilterUnavailable));
         }
+    }
+
+    #[test]
+    fn detached_container_leaves_no_entries() {
+        let host = TestHost::new();
+        let network = host.network("overlay", "n", &[]);
+        host.attach(&network, "a");
+        let before = host.kernel.port_filter_entries();
+
+        let endpoint = host.attach(&network, "b");
+        assert_ne!(host.kernel.port_filter_entries(), before);
+        host.detach(&endpoint);
+        assert_eq!(host.kernel.port_filter_entries(), before);
     }
 
     #[test]

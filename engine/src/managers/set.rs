@@ -67,7 +67,7 @@ impl Managers {
         let egress = Arc::new(EgressManager::default());
         let wireguard = Arc::new(WireguardManager::default());
         let overlay = Arc::new(OverlayManager::new(Box::new(WireguardUnderlay), Arc::clone(&egress)));
-        let policy = Arc::new(PolicyManager::new(Arc::clone(&overlay), Arc::clone(&dns)));
+        let policy = Arc::new(PolicyManager::new(Arc::clone(&dns)));
         let multicast = Arc::new(MulticastManager::new(Arc::clone(&overlay)));
         overlay.observe_peers(Arc::<MulticastManager>::downgrade(&multicast));
         let overlay_access = Arc::new(OverlayAccessManager::new(&host_access, &egress, &wireguard, &overlay));

@@ -2,7 +2,7 @@
 
 use model::view::Finding;
 use model::{Endpoint, FindingCode, LinkName, Network, Problem, Subject};
-use plan::nft::policy::elements::DOCKER_BRIDGE;
+use plan::overlay::DOCKER_BRIDGE;
 
 /// Advice for problems that the periodic audit repairs.
 pub(crate) const AUTO_REPAIR_HINT: &str = "the daemon should repair this within a minute; if not, check its log";

@@ -1,4 +1,4 @@
-//! Keeps one table, its gate, and its accept rules in the host's other firewalls in line with its declaration.
+//! Keeps one table and its accept rules in the host's other firewalls in line with its declaration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,8 +33,6 @@ pub(super) struct Declared {
     restore_attempts: u32,
     /// The foreign rules that block forwarding and have been logged.
     blocked: Vec<String>,
-    /// Whether the gate's bridge existed when the gate was last installed, or the reason why that failed.
-    gated: Result<bool, Error>,
 }
 
 impl Declared {
@@ -48,7 +46,6 @@ impl Declared {
             allowed: BTreeMap::new(),
             restore_attempts: 0,
             blocked: Vec::new(),
-            gated: Ok(false),
         }
     }
 
@@ -68,8 +65,7 @@ impl Declared {
 
     /// Works like [`Self::install`] with another version of the table, but trusts the kernel to have the current one.
     pub(super) fn replace(&mut self, kernel: &dyn Kernel, table: Table) -> Result<bool, Error> {
-        let is_same = table.rules == self.table.rules && table.is_gate_needed == self.table.is_gate_needed;
-        if table.is_needed && self.table.is_needed && is_same {
+        if table.is_needed && self.table.is_needed && table.rules == self.table.rules {
             let remove = self.table.elements.difference(&table.elements).cloned().collect();
             let add = table.elements.difference(&self.table.elements).cloned().collect();
             self.update(kernel, remove, add)?;
@@ -95,22 +91,7 @@ impl Declared {
                 return self.sync(kernel);
             }
         }
-
-        // The bridge can be newer than the table, and a new element can stand for a new port.
-        let lacked_bridge = self.gated == Ok(false);
-        let may_have_new_port = !changes.is_empty() && self.table.gate.is_some_and(|gate| gate.has_open_ports);
-        if self.table.is_gate_needed && (lacked_bridge || may_have_new_port) {
-            self.install_gate(kernel);
-        }
         Ok(())
-    }
-
-    /// Installs or removes the gate. The table works without it, so only `check` reports a failure.
-    fn install_gate(&mut self, kernel: &dyn Kernel) {
-        self.gated = match self.table.gate {
-            Some(gate) => kernel.set_gate(gate, self.table.is_gate_needed),
-            None => Ok(true),
-        };
     }
 
     /// Restores the table, and returns whether another program had changed it.
@@ -146,7 +127,7 @@ impl Declared {
         }
     }
 
-    /// Compares the table, the accept rules and the gate with the kernel's.
+    /// Compares the table and the accept rules with the kernel's.
     fn inspect(&self, kernel: &dyn Kernel) -> Result<Vec<Problem>, Error> {
         let Table { name, code, .. } = &self.table;
         let repairable = |problem: String| Problem::new(*code, format!("{problem}; hint: {AUTO_REPAIR_HINT}"));
@@ -161,15 +142,6 @@ impl Declared {
         let ForwardingStatus { missing, blocked } = self.inspect_accept_rules(kernel)?;
         problems.extend(missing.iter().map(|rule| repairable(format!("missing {rule}"))));
         problems.extend(blocked.iter().map(|reason| Problem::new(FindingCode::EgressBlocked, reason)));
-
-        let Some(gate) = self.table.gate else { return Ok(problems) };
-        if self.table.is_gate_needed && kernel.lacks_gate(gate)? {
-            let risk = format!("`nft flush ruleset` would open {}, because its tc filters are missing", gate.bridge);
-            problems.push(match &self.gated {
-                Err(error) => Problem::new(*code, format!("{risk}: {error}")),
-                Ok(_) => repairable(risk),
-            });
-        }
         Ok(problems)
     }
 
@@ -186,10 +158,6 @@ impl Declared {
     fn converge(&mut self, kernel: &dyn Kernel) -> Result<(), Error> {
         let mut observed = kernel.read_table(&self.netns, &self.table)?;
         if !self.table.is_needed {
-            if let Some(gate) = self.table.gate {
-                let is_needed = false;
-                kernel.set_gate(gate, is_needed)?;
-            }
             self.revoke_accept_rules(kernel, observed.as_ref())?;
             if observed.is_some() {
                 kernel.delete_table(&self.netns, &self.table)?;
@@ -213,7 +181,6 @@ impl Declared {
             }
         }
 
-        self.install_gate(kernel);
         for (link, subnets) in &self.table.forwarded {
             if self.allowed.get(link) != Some(subnets) {
                 kernel.allow_forwarding(link, subnets)?;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use model::{AddressRange, Bandwidth, EndpointId, FindingCode, Network, Timestamp};
+use plan::port_filter::Reason;
 
 use crate::context::Context;
 use crate::machine::system;
@@ -44,6 +45,8 @@ pub struct Gauges {
     pub ingress_drops: u64,
     /// Number of packets that egress rules have dropped since the daemon started.
     pub egress_drops: u64,
+    /// Number of frames that the port filter has dropped for each other reason since the daemon started.
+    pub filter_drops: Vec<(&'static str, u64)>,
     /// The address pools of the networks that this host uses, oldest network first.
     pub pools: Vec<PoolUsage>,
     /// The floating IPs of those networks, oldest network first.
@@ -80,10 +83,19 @@ pub struct LeaseCounts {
     pub next_expiry: Option<Timestamp>,
 }
 
+/// The reasons for drops that do not depend on policies, with their labels.
+const FILTER_REASONS: [(&str, Reason); 4] = [
+    ("malformed", Reason::Malformed),
+    ("offload", Reason::Offload),
+    ("forged", Reason::Forged),
+    ("unchecked", Reason::Unchecked),
+];
+
 pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
     let findings = Diagnosis::new(cx, managers).problems().iter().map(|finding| finding.code).collect();
     let is_standalone = cx.records.watched_revision().is_none();
-    let drops = managers.policy.drops(cx);
+    let [ingress_drops, egress_drops] = [Reason::Ingress, Reason::Egress].map(|reason| cx.filters.drops(reason));
+    let filter_drops = FILTER_REASONS.map(|(name, reason)| (name, cx.filters.drops(reason))).into();
     let peers = managers.overlay.peer_counts();
     let floating_ips = managers.floating.refresh(cx);
 
@@ -103,8 +115,9 @@ pub(crate) fn gauges(cx: &Context, managers: &Managers) -> Gauges {
         overlays: peers.len(),
         host_access_overlays: used.iter().filter(|network| !registry.host_addresses(&network.id).is_empty()).count(),
         peers: peers.iter().sum(),
-        ingress_drops: drops.ingress,
-        egress_drops: drops.egress,
+        ingress_drops,
+        egress_drops,
+        filter_drops,
         multicast: managers.multicast.stats(),
         held: registry.obsolete.len(),
         pools: used.iter().flat_map(|network| pool_usage(&registry, network)).collect(),

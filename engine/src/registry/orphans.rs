@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use kernel::SandboxPath;
-use model::Vni;
 use model::dns::DnsListener;
+use model::{EndpointId, Vni};
 use plan::egress::Publication;
 use plan::{LinkTag, Neighbor, Route};
 
@@ -29,6 +29,13 @@ impl OrphanedLink {
     /// Returns the neighbor entries by which the interface is reached.
     pub(crate) fn neighbors(&self) -> impl Iterator<Item = Neighbor> {
         self.addresses.iter().filter_map(|address| Some(Neighbor { address: address.addr(), mac: self.mac? }))
+    }
+
+    /// Returns an ID that stands in for that of the interface's endpoint.
+    pub(crate) fn stand_in(&self) -> EndpointId {
+        let mut id = [0; 32];
+        id[..4].copy_from_slice(&self.tag.0.to_be_bytes());
+        EndpointId::from_entropy(id)
     }
 
     /// Returns the network name from the interface alias.

@@ -115,7 +115,7 @@ fn egress_exists_only_while_non_internal_overlay_has_endpoints() {
     until("the bridge port is reattached", || a.findings().is_empty());
     a.kernel.change_host_link("trunkline-gw", |link| link.up = false);
     until("the bridge is up again", || a.findings().is_empty());
-    assert!(rules.contains("dport { 4789,"), "{rules}");
+    assert!(rules.contains("dport { 4789"), "{rules}");
     let bridge = a.kernel.host_link(&"trunkline-gw".parse().unwrap()).unwrap().unwrap();
     let store_ip: std::net::IpAddr = [172, 31, 5, 5].into();
     let addresses = a.kernel.host_addresses(Some(bridge.index)).unwrap();

@@ -278,7 +278,7 @@ fn forged_records_cannot_block_well_known_ports() {
     write(&cluster, &forged);
     let rules = || a.kernel.host_rules("trunkline-egress").unwrap();
     until("the egress rules are updated", || rules().contains("5000"));
-    assert!(rules().contains("dport { 4789, 5000, 7946 } reject"), "{}", rules());
+    assert!(rules().contains("dport { 4789, 5000 } reject"), "{}", rules());
 }
 
 /// Root authorizes host access either by creating the network on that host or by giving the host an address in the

@@ -147,6 +147,8 @@ impl Metrics {
         let drops = [("ingress", gauges.ingress_drops), ("egress", gauges.egress_drops)];
         let drops = drops.map(|(direction, packets)| (scrape::labels([("direction", direction)]), packets));
         scrape.counters("trunkline_policy_dropped_packets_total", "Packets that network policies dropped.", drops);
+        let drops = gauges.filter_drops.iter().map(|(reason, frames)| (scrape::labels([("reason", *reason)]), *frames));
+        scrape.counters("trunkline_filter_dropped_packets_total", "Invalid or forged packets of containers.", drops);
 
         let counters = engine.counters();
         let changes = "Overlay peer entries added to or deleted from the kernel.";

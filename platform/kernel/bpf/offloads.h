@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
-// Checks that a frame's offloads cannot change its headers after the filters. See design/offloads.md.
+// Checks that a frame's offloads cannot change its headers after the filters. See design/port-filter.md.
 #pragma once
 
 #include "metadata.h"
@@ -73,7 +73,7 @@ INLINE bool offloads_are_safe(struct __sk_buff *skb, const struct packet *packet
     struct headers headers = {};
     READ(checksum, skb, sk_buff, csum_start);
     READ(headers, skb, sk_buff, inner_transport_header);
-    if (headers.protocol != skb->protocol) {
+    if (headers.protocol != skb->protocol || packet->fragment != WHOLE) {
         return false;
     }
 

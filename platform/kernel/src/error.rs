@@ -41,8 +41,8 @@ pub enum Error {
     },
     /// The kernel does not run the port filter.
     #[error(
-        "failed to load the BPF filter that guards and rootless containers need: {reason}; hint: run Trunkline on a \
-         physical or virtual machine whose kernel allows BPF, and restart it after any change"
+        "failed to load the BPF filter that policies, guards and rootless containers need: {reason}; hint: run \
+         Trunkline on a physical or virtual machine whose kernel allows BPF"
     )]
     NoPortFilter {
         /// The cause.

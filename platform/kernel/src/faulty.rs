@@ -230,8 +230,8 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.can_rewrite_packets()
     }
 
-    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error> {
-        self.inner.port_filter()
+    fn load_port_filter(&self) -> Result<Box<dyn crate::PortFilter>, Error> {
+        self.inner.load_port_filter()
     }
 
     fn has_wireguard_go(&self) -> bool {
@@ -421,16 +421,6 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
         self.inner.read_table(netns, table)
     }
 
-    fn set_gate(&self, gate: plan::nft::Gate, is_needed: bool) -> Result<bool, Error> {
-        self.alive()?;
-        self.inner.set_gate(gate, is_needed)
-    }
-
-    fn lacks_gate(&self, gate: plan::nft::Gate) -> Result<bool, Error> {
-        self.alive()?;
-        self.inner.lacks_gate(gate)
-    }
-
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
         self.alive()?;
         self.inner.load_table(netns, table)
@@ -444,11 +434,6 @@ impl<K: Kernel> Kernel for FaultyKernel<K> {
     fn update_sets(&self, netns: &Netns, table: &Table, changes: &[SetChange]) -> Result<(), Error> {
         self.alive()?;
         self.inner.update_sets(netns, table, changes)
-    }
-
-    fn table_counters(&self, netns: &Netns, name: &str) -> Result<BTreeMap<String, u64>, Error> {
-        self.alive()?;
-        self.inner.table_counters(netns, name)
     }
 
     fn delete_flows(&self, netns: &Netns, is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error> {

@@ -18,6 +18,7 @@ mod limits;
 mod multicast;
 mod namespace;
 mod netns;
+mod port_filter;
 mod ports;
 mod program;
 mod release;
@@ -36,6 +37,7 @@ pub use limits::explain_limit;
 pub use multicast::{Multicast, Snooped};
 pub use namespace::Namespace;
 pub use netns::{Netns, SandboxPath};
+pub use port_filter::PortFilter;
 pub use ports::PortReservation;
 pub use release::too_old;
 #[cfg(feature = "fuzzing")]
@@ -50,6 +52,7 @@ pub use traits::{
 
 /// Low-level rtnetlink access, for test networks.
 pub mod raw {
+    pub use crate::rtnl::port_filter::Program as PortFilterProgram;
     pub use crate::rtnl::socket::{NetlinkError, Socket};
 
     /// Builders for link, address and route requests.

@@ -16,7 +16,7 @@ use plan::{
 };
 
 use crate::flows::Flow;
-use crate::{Error, Events, Multicast, Netns, PortReservation, SandboxPath};
+use crate::{Error, Events, Multicast, Netns, PortFilter, PortReservation, SandboxPath};
 
 /// A host route, used to find a parent's gateway and the prefixes in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -265,10 +265,10 @@ pub trait Kernel: Send + Sync {
     /// Returns whether nftables rules may change packet headers, which recent kernels forbid in a user namespace.
     fn can_rewrite_packets(&self) -> bool;
 
-    /// Returns the version of the [port filter](plan::port_filter) that [`Kernel::shape`] attaches.
+    /// Loads a new instance of the [port filter](plan::port_filter), and tests it with honest and forged frames.
     ///
-    /// The first call loads the program, and tests it with honest and forged frames. Later calls repeat its result.
-    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error>;
+    /// After a failure, calls repeat the error for a minute before they try again.
+    fn load_port_filter(&self) -> Result<Box<dyn PortFilter>, Error>;
 
     /// Returns whether wireguard-go is installed.
     fn has_wireguard_go(&self) -> bool;
@@ -364,20 +364,11 @@ pub trait Kernel: Send + Sync {
     /// that nft cannot read are left out.
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error>;
 
-    /// Adds or removes the filters of `gate`, and returns whether its bridge exists. Idempotent.
-    fn set_gate(&self, gate: plan::nft::Gate, is_needed: bool) -> Result<bool, Error>;
-
-    /// Returns whether the bridge of `gate` exists, and a filter is missing.
-    fn lacks_gate(&self, gate: plan::nft::Gate) -> Result<bool, Error>;
-
     /// Deletes `table`. Idempotent.
     fn delete_table(&self, netns: &Netns, table: &Table) -> Result<(), Error>;
 
     /// Applies `changes` to the sets of `table` in one transaction.
     fn update_sets(&self, netns: &Netns, table: &Table, changes: &[SetChange]) -> Result<(), Error>;
-
-    /// Returns the number of packets that each chain of a table has counted since it was loaded.
-    fn table_counters(&self, netns: &Netns, name: &str) -> Result<BTreeMap<String, u64>, Error>;
 
     /// Deletes the connection tracking entries for which `is_stale` returns `true`. Reads the whole table.
     fn delete_flows(&self, netns: &Netns, is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error>;

@@ -8,6 +8,7 @@ use super::suite::SYSTEM_TESTS;
 pub(super) const DEFAULT_SYSTEM_TESTS: &[&str] = &[
     // The kernel and store crates.
     "fake::",
+    "port_filter::",
     "rtnl::",
     "consul::",
     "etcd::",

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use model::DriverKind;
-use plan::nft::policy::elements::DOCKER_BRIDGE;
+use plan::overlay::DOCKER_BRIDGE;
 
 use super::{Leg, control, neighbor};
 use crate::inventory::{Side, Site};

@@ -196,8 +196,12 @@ finding_codes! {
         OverlayFilterMissing = "overlay_filter_missing",
             "The packet filters that protect an overlay from spoofing or interception are missing or were modified.",
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.";
+        PortFilterUnavailable = "port_filter_unavailable",
+            "The daemon cannot load BPF, so containers on overlays can use each other's IP addresses.",
+            "Run only containers that you trust on this host, or move them to a physical or virtual machine.",
+            severity: Warning;
         PolicyNotEnforced = "policy_not_enforced",
-            "The nftables rules that enforce network policies are missing, were modified or could not be installed.",
+            "The filters that enforce network policies are missing, were modified or could not be installed.",
             "Wait a minute for the daemon to repair them. If the problem persists, check the daemon log.",
             caused_by: [&[Self::InterfaceMissing]];
         PolicyIdentityUnknown = "policy_identity_unknown",

@@ -1,4 +1,4 @@
-//! The table that keeps the endpoints of an overlay from using each other's addresses.
+//! The table of an overlay's bridge. The [port filter](crate::port_filter) checks the addresses of local endpoints.
 
 use std::net::IpAddr;
 
@@ -14,8 +14,6 @@ use crate::floating::TUNNELED_ARP;
 /// The table's name.
 pub const NAME: &str = "trunkline";
 
-/// The type and length of NDP's target link-layer address option (RFC 4861 section 4.6.1).
-const TARGET_OPTION: [u8; 2] = [2, 1];
 /// The source that other hosts' solicitations for a floating IP get. It does not derive from any MAC address.
 const ANONYMOUS: &str = "fe80::88b5";
 
@@ -41,8 +39,7 @@ pub fn table(
         .with("floating", has_proxy.then(|| Text::new(include_str!("floating.nft"))))
         .when("if_rewriting", abilities.can_rewrite)
         .when("if_filtered", abilities.has_port_filter)
-        .with("checked", crate::port_filter::MARK)
-        .with("drop_other_senders", drop_other_senders())
+        .with("checked", crate::port_filter::CHECKED)
         .with("vxlan", crate::overlay::VXLAN)
         .with("bridge", Raw(bridge.0.to_vec()))
         .with("host_port", crate::overlay_access::PORT)
@@ -72,44 +69,12 @@ fn internal(settings: &Settings, subnets: &[IpNet]) -> Text {
         .when("if_routed", is_routed)
 }
 
-/// Builds the rules that drop a neighbor solicitation if its option differs from the frame's source MAC address.
-fn drop_other_senders() -> Text {
-    let template = Text::new(
-        "@ll,${source},8 & ${mask} == 0 @th,${option},8 & ${mask} != 0 drop
-         @ll,${source},8 & ${mask} != 0 @th,${option},8 & ${mask} == 0 drop",
-    );
-
-    let mut rules = Vec::new();
-    for byte in 0..6_u32 {
-        let for_byte = template.clone().with("source", 48 + 8 * byte).with("option", 208 + 8 * byte);
-        for bit in 0..8 {
-            rules.push(for_byte.clone().with("mask", 1_u32 << bit));
-        }
-    }
-    Text::from_iter(rules)
-}
-
 fn raw(addresses: &[IpAddr]) -> Vec<Raw> {
     addresses.iter().map(|address| Raw(element::octets(*address))).collect()
 }
 
-/// Returns the element that allows neighbor advertisements for an IPv6 address at a MAC address.
-pub(super) fn advertisement(Neighbor { address, mac }: Neighbor) -> Element {
-    let message = [&element::octets(address)[..], &TARGET_OPTION, &mac.0].concat();
-    Element::new("advertisements", [Field::Raw(message)])
-}
-
-/// Returns the elements that allow the address pairs `neighbors`, and any address for those that are `-o routers`.
+/// Returns the elements for those of the address pairs `neighbors` that are `-o routers`.
 pub fn elements(settings: &Settings, neighbors: impl Iterator<Item = Neighbor>) -> Vec<Element> {
-    let mut elements = Vec::new();
-    for pair @ Neighbor { address, mac } in neighbors {
-        elements.push(Element::pair(pair));
-        if address.is_ipv6() {
-            elements.push(advertisement(pair));
-        }
-        if settings.routers.iter().any(|range| range.contains(&address)) {
-            elements.push(Element::new("routers", [Field::Mac(mac)]));
-        }
-    }
-    elements
+    let routers = neighbors.filter(|pair| crate::overlay::is_router(settings, pair.address));
+    routers.map(|pair| Element::new("routers", [Field::Mac(pair.mac)])).collect()
 }

@@ -1,4 +1,4 @@
-//! The table for the egress bridge: source checks, filtering, masquerading and published ports.
+//! The table for the egress bridge: filtering, masquerading and published ports.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use model::{FindingCode, MacAddr, PortProtocol};
 
 use super::element::Field;
-use super::{Element, Gate, Table, Text, element, text};
+use super::{Element, Table, Text, element, text};
 use crate::egress::{EgressRules, HostForwarding, Publication};
 use crate::overlay::{GATEWAY_BRIDGE, GATEWAY_PORT_PREFIX};
 use crate::{Neighbor, SysctlFamily};
@@ -23,8 +23,8 @@ const UNPRIVILEGED: RangeInclusive<u16> = 1024..=u16::MAX;
 /// The number of source ports below which masquerading also considers the ports that services usually listen on.
 const MIN_SOURCE_PORTS: usize = 1024;
 
-/// Builds the table. If the bridge's ports have the [port filter](crate::port_filter), it requires that filter's mark.
-pub fn table(egress: &EgressRules, host: &HostForwarding, has_port_filter: bool) -> Table {
+/// Builds the table.
+pub fn table(egress: &EgressRules, host: &HostForwarding) -> Table {
     let (subnets4, subnets6) = text::by_family(egress.prefixes.iter().copied());
     let (servers4, servers6): (Vec<SocketAddr>, Vec<_>) = egress.closed_servers.iter().partition(|at| at.is_ipv4());
     let is_guarded = |family| egress.families().contains(&family) && !host.enabled_by_others.contains(&family);
@@ -33,9 +33,6 @@ pub fn table(egress: &EgressRules, host: &HostForwarding, has_port_filter: bool)
         .with("bridge", GATEWAY_BRIDGE)
         .with("port_prefix", GATEWAY_PORT_PREFIX)
         .with("clamp", super::mss_clamp::CLAMP)
-        .with("unverified", Gate::STAMP ^ 1)
-        .with("checked", crate::port_filter::MARK)
-        .when("if_filtered", has_port_filter)
         .with("subnets4", subnets4)
         .with("subnets6", subnets6)
         .with("closed_ports", Vec::from_iter(egress.closed_ports.iter().copied()))

@@ -5,16 +5,16 @@
 
 pub mod anti_spoofing;
 pub mod docker_dns;
+pub mod docker_ports;
 pub mod egress;
 mod element;
-pub mod guard;
 pub mod host_access;
 pub mod lan_access;
 pub mod mss_clamp;
 pub mod multicast;
-pub mod policy;
 pub mod ports;
 pub mod replies;
+pub mod sandbox;
 pub mod store;
 mod text;
 pub mod vxlan;
@@ -42,37 +42,12 @@ pub struct Table {
     pub rules: Text,
     /// The rules for a kernel that rejects `rules`. They have the same sets.
     pub fallback: Option<Text>,
-    /// Whether `fallback` works only if br_netfilter passes bridged packets to the inet family.
-    pub uses_br_netfilter: bool,
-    /// The sets and maps in `rules`, by name.
+    /// The sets in `rules`, by name.
     pub sets: BTreeMap<String, Set>,
     /// The contents of the sets.
     pub elements: BTreeSet<Element>,
     /// The interfaces whose forwarded traffic the host's other firewalls must accept, with their subnets.
     pub forwarded: BTreeMap<LinkName, Vec<IpNet>>,
-    /// The bridge whose traffic must stop if another program deletes the table.
-    pub gate: Option<Gate>,
-    /// Whether `gate` should exist while the table does.
-    pub is_gate_needed: bool,
-}
-
-/// Traffic control filters that drop a host bridge's frames, except for ARP and those that a table has stamped.
-///
-/// `nft flush ruleset` deletes the stamping rules but not the filters, so it closes the bridge instead of opening it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gate {
-    /// The bridge's name.
-    pub bridge: &'static str,
-    /// Whether the ports get filters too, because they can reach each other.
-    pub has_open_ports: bool,
-    /// Whether any mark stamps a frame for the host, because the table may not change MAC addresses.
-    pub accepts_any_mark: bool,
-}
-
-impl Gate {
-    /// The mark of a frame that goes to a container, in which the lowest bit is ignored. A frame for the host instead
-    /// has it at the start of its destination MAC address, because a mark would affect routing.
-    pub const STAMP: u32 = u32::from_be_bytes(*b"trnk");
 }
 
 /// The kernel features that an unprivileged LXC container can lack, and to which the rules adapt.
@@ -80,7 +55,7 @@ impl Gate {
 pub struct Abilities {
     /// Whether rules may change packet headers.
     pub can_rewrite: bool,
-    /// Whether the containers' ports have the [port filter](crate::port_filter), so that rules can require its mark.
+    /// Whether the ports have the [port filter](crate::port_filter), so that rules can require its priority.
     pub has_port_filter: bool,
 }
 
@@ -114,12 +89,9 @@ impl Table {
             is_needed: true,
             rules,
             fallback: None,
-            uses_br_netfilter: false,
             sets,
             elements: BTreeSet::new(),
             forwarded: BTreeMap::new(),
-            gate: None,
-            is_gate_needed: true,
         }
     }
 
@@ -151,10 +123,10 @@ impl Table {
     pub fn delta(&self, observed: &Observed) -> Vec<SetChange> {
         let mut changes = Vec::new();
         for (name, current) in &observed.sets {
-            let desired: BTreeSet<Entry> = self.elements_of(name).flat_map(Element::entries).collect();
+            let desired: BTreeSet<Entry> = self.elements_of(name).map(Element::entry).collect();
             let stale = current.difference(&desired).cloned().collect();
             let missing = desired.difference(current).cloned().collect();
-            changes.extend(self.changes(name, stale, missing));
+            changes.extend(set_changes(name, stale, missing));
         }
         changes
     }
@@ -181,20 +153,7 @@ impl Table {
         }
 
         let sets: BTreeSet<&str> = removed.iter().chain(&added).map(|element| element.set).collect();
-        sets.into_iter().flat_map(|set| self.changes(set, entries_in(set, &removed), entries_in(set, &added))).collect()
-    }
-
-    fn changes(&self, set: &str, stale: Vec<Entry>, missing: Vec<Entry>) -> Vec<SetChange> {
-        if stale.is_empty() && missing.is_empty() {
-            return Vec::new();
-        }
-
-        if self.sets.get(set).is_some_and(|set| set.has_ranges) {
-            // The start and the end of a range are separate entries, which the kernel accepts only in order.
-            let all = self.elements_of(set).flat_map(Element::entries).collect();
-            return vec![SetChange::Flush(set.into()), SetChange::Add(set.into(), all)];
-        }
-        vec![SetChange::Delete(set.into(), stale), SetChange::Add(set.into(), missing)]
+        sets.into_iter().flat_map(|set| set_changes(set, entries_in(set, &removed), entries_in(set, &added))).collect()
     }
 
     fn elements_of(&self, set: &str) -> impl Iterator<Item = &Element> {
@@ -202,9 +161,16 @@ impl Table {
     }
 }
 
+fn set_changes(set: &str, stale: Vec<Entry>, missing: Vec<Entry>) -> Vec<SetChange> {
+    if stale.is_empty() && missing.is_empty() {
+        return Vec::new();
+    }
+    vec![SetChange::Delete(set.into(), stale), SetChange::Add(set.into(), missing)]
+}
+
 /// Encodes those of `elements` that belong to `set`.
 fn entries_in(set: &str, elements: &[Element]) -> Vec<Entry> {
-    elements.iter().filter(|element| element.set == set).flat_map(Element::entries).collect()
+    elements.iter().filter(|element| element.set == set).map(Element::entry).collect()
 }
 
 impl Observed {

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use model::FindingCode;
 
-use super::policy::elements::DOCKER_BRIDGE;
 use super::{Element, Table, Text};
+use crate::overlay::DOCKER_BRIDGE;
 
 /// The name of the table for Docker's bridge. The egress table covers all other runtimes.
 pub const NAME: &str = "trunkline-mss";

@@ -32,8 +32,6 @@ pub struct Set {
     pub family: Family,
     /// Whether the kernel adds or expires elements, in which case there is no desired state.
     pub is_dynamic: bool,
-    /// Whether the keys are ranges.
-    pub has_ranges: bool,
 }
 
 /// An interface name that is safe between quotes. nft has no way to escape the other names.
@@ -121,7 +119,7 @@ impl Text {
                     // nft before 1.1.2 crashes on a set that a later version declared with `type`.
                     debug_assert!(line.contains("{ typeof "), "declare {name} with `typeof`");
                     let is_dynamic = line.contains("flags dynamic") || line.contains("flags timeout");
-                    sets.insert(name.into(), Set { family, is_dynamic, has_ranges: line.contains("flags interval") });
+                    sets.insert(name.into(), Set { family, is_dynamic });
                 }
                 _ => {}
             }

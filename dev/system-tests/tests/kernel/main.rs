@@ -7,5 +7,6 @@ mod firewall_trace;
 mod fixture;
 mod nat;
 mod overlay;
+mod port_filter;
 mod rtnl;
 mod vm;

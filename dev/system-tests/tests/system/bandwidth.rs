@@ -33,8 +33,8 @@ fn iperf(client: &Host, server: &Host, address: &str) -> Iperf {
 /// Lists the qdiscs and interfaces that enforce limits in a namespace.
 fn leftovers(host: &Host) -> Vec<String> {
     let listing = host.run("tc", ["qdisc", "show"]).unwrap().stdout + &ip(host, "-oneline link");
-    // Egress ports always have a clsact qdisc, for the port filter.
-    let listing = listing.replace("clsact ffff: dev tl-gw", "");
+    // The egress bridge and its ports always have a clsact qdisc, for the port filter.
+    let listing = listing.replace("clsact ffff: dev tl-gw", "").replace("clsact ffff: dev trunkline-gw", "");
     let is_ours = |line: &&str| ["tbf", "clsact", "tlrx-", "tltx-"].iter().any(|word| line.contains(word));
     listing.lines().filter(is_ours).map(str::to_owned).collect()
 }

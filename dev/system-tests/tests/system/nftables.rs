@@ -5,7 +5,7 @@ use testkit::{Host, until};
 use crate::enforcement::lab::Lab;
 
 /// The sets whose elements depend on traffic, time or the kernel's encoding of the rules.
-const VOLATILE_SETS: [&str; 3] = ["set bypass", "set adopting", "set fingerprint"];
+const VOLATILE_SETS: [&str; 2] = ["set bypass", "set fingerprint"];
 
 /// Runs `nft` with some arguments in one namespace, and returns its output.
 type Nft<'a> = &'a dyn Fn(&str) -> String;
@@ -22,11 +22,7 @@ const DAMAGES: [(&str, Damage); 7] = [
         let (chain, handle) = base_rule(listing);
         format!("replace rule {table} {chain} handle {handle} counter")
     }),
-    ("change a policy", |table, listing| {
-        // A netdev chain can only be changed together with its device.
-        let verb = if table.starts_with("netdev") { "flush" } else { "add" };
-        format!("{verb} chain {table} {} {}", base_rule(listing).0, if verb == "add" { "{ policy drop; }" } else { "" })
-    }),
+    ("change a policy", |table, listing| format!("add chain {table} {} {{ policy drop; }}", base_rule(listing).0)),
     ("empty the sets", |table, listing| {
         let filled = stable_blocks(listing).filter(|block| block.contains("elements = "));
         let words = filled.map(|block| Vec::from_iter(block.split_whitespace().take(2)));
@@ -99,7 +95,7 @@ fn every_damage_to_every_table_is_reported_and_repaired() {
         let places: [Nft<'_>; 3] = [&|it| nft_in(host, it), &|it| nft_in_overlay(lab, it), &|it| nft_in(sandbox, it)];
         let all = places.into_iter().flat_map(|nft| tables(nft).into_iter().map(move |table| (nft, table)));
         let all = Vec::from_iter(all.map(|(nft, table)| (nft, contents(nft, &table), table)));
-        assert_eq!(all.len(), 11, "{:?}", places.map(tables));
+        assert_eq!(all.len(), 6, "{:?}", places.map(tables));
         for (title, damage) in DAMAGES {
             for (nft, intact, table) in &all {
                 let commands = damage(table, &nft(&format!("-a list table {table}")));

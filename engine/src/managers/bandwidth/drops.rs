@@ -31,13 +31,12 @@ impl BandwidthManager {
             let observed = cx.kernel.observe_shaper(&netns, &shaper).ok()?;
             let received = u64::from(shaper.drops(Hook::Receive, &observed));
             let sent = u64::from(shaper.drops(Hook::Transmit, &observed));
-            if netns == links.netns {
-                drops.ingress += received;
-                drops.egress += sent;
-            } else {
-                // A bridge port receives what the container sends.
+            if shaper.is_port {
                 drops.ingress += sent;
                 drops.egress += received;
+            } else {
+                drops.ingress += received;
+                drops.egress += sent;
             }
         }
         Some(drops)

@@ -25,10 +25,12 @@ impl BandwidthManager {
         links: &SandboxLinks,
     ) -> Result<Vec<(Netns, Shaper)>, kernel::Error> {
         let outside = |port: Option<LinkInfo>| Shaper::for_port(network, endpoint, port.as_ref());
-        if let Some([.., port_plan]) = guard::guard_links(cx, network, endpoint) {
+        if let Some([uplink, port]) = guard::guard_links(cx, network, endpoint) {
             let guard = guard::guard_netns(cx, &endpoint.id)?;
-            let port = find_port(cx, &guard, Some(port_plan))?;
-            return Ok(vec![(guard, outside(port))]);
+            let uplink = find_port(cx, &guard, Some(uplink))?;
+            let port = find_port(cx, &guard, Some(port))?;
+            let shapers = Shaper::for_guard(network, endpoint, [uplink.as_ref(), port.as_ref()]);
+            return Ok(shapers.map(|shaper| (guard.clone(), shaper)).into());
         }
 
         let mut shapers = vec![(links.netns.clone(), sandbox_shaper(network, endpoint, links))];

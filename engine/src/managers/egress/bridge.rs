@@ -13,6 +13,7 @@ use crate::concurrency::locks::{Lock, LockGuard};
 use crate::context::Context;
 use crate::managers::egress::{EgressManager, published_ports, update};
 use crate::nftables::Owner;
+use crate::port_filter::Segment;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 
@@ -90,11 +91,11 @@ impl EgressManager {
 
         let failed = Error::kernel("remove", "the egress bridge");
         cx.kernel.apply(&Netns::Host, plan::overlay::GATEWAY_TAG, &[plan::Op::DelLink]).map_err(&failed)?;
+        cx.filters.forget_segment(&Segment::EgressBridge);
 
         // Disable forwarding before removing the rules that restrict it.
         cx.kernel.set_forwarding(&[]).map_err(&failed)?;
-        let has_port_filter = false;
-        let table = plan::nft::egress::table(&EgressRules::default(), &HostForwarding::default(), has_port_filter);
+        let table = plan::nft::egress::table(&EgressRules::default(), &HostForwarding::default());
         cx.nftables.set(&Owner::Host, &Netns::Host, table.unneeded()).map_err(&failed)?;
 
         if existed {

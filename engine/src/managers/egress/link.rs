@@ -3,12 +3,15 @@
 use kernel::{LinkRef, Netns};
 use model::{Endpoint, Network};
 use plan::Op;
+use plan::port_filter::Role;
 
 use crate::Error;
 use crate::context::Context;
 use crate::host::links::EXISTS;
+use crate::host::port_filter::PortPlan;
 use crate::host::{addresses, netns, port_filter};
 use crate::managers::egress::{EgressManager, bridge};
+use crate::port_filter::{Interface, PortId, Segment};
 
 /// Minimum MTU for IPv6, in bytes (RFC 8200 section 5).
 const MIN_MTU: u32 = 1280;
@@ -49,7 +52,8 @@ impl EgressManager {
             self.links.lock().insert(endpoint.id.clone(), link);
         }
 
-        port_filter::protect_port(cx, &Netns::Host, endpoint, &port).map_err(&failed)?;
+        protect_bridge(cx).map_err(&failed)?;
+        port_filter::protect_port(cx, endpoint, PortPlan::on_egress_bridge(endpoint, port.clone())).map_err(&failed)?;
         // If the veth pair was just created, its bridge port has no configuration to read.
         let observed_port =
             if observed.is_some() { cx.kernel.observe_port(&Netns::Host, &port).map_err(&failed)? } else { None };
@@ -76,4 +80,12 @@ impl EgressManager {
         added.map_err(Error::kernel("set up egress for container", endpoint.display_name()))?;
         Ok(())
     }
+}
+
+/// Makes the bridge drop the frames that have skipped the filter of their port.
+fn protect_bridge(cx: &Context) -> Result<(), kernel::Error> {
+    let Ok(name) = plan::overlay::GATEWAY_BRIDGE.parse() else { return Ok(()) };
+    let Some(bridge) = cx.kernel.host_link(&name)? else { return Ok(()) };
+    let interface = Interface::new(Netns::Host, bridge.index, Segment::EgressBridge, Role::EGRESS_BRIDGE);
+    port_filter::attach_if_possible(cx, &PortId::EgressBridge, interface)
 }

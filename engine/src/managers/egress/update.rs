@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::managers::egress::state::{FirewallState, User};
 use crate::managers::egress::{published_ports, rules};
 use crate::nftables::Owner;
+use crate::port_filter::Segment;
 use crate::registry::Registry;
 use crate::registry::index::Key;
 use crate::registry::mirror::{Difference, EndpointMirror};
@@ -129,6 +130,7 @@ fn update_sources(
     rules.sources.extend(&after);
 
     remove_entries(cx, changes)?;
+    let filtered = cx.filters.update_sources(&Segment::EgressBridge, before.iter().copied(), after.iter().copied());
     let remove = egress::elements(&before, &former_clients);
     let add = egress::elements(&after, &clients);
     let updated =
@@ -141,7 +143,7 @@ fn update_sources(
         delete_stale_flows(cx, rules, &firewall.active);
     }
     firewall.active.extend(addresses_of(changes.added.values()));
-    Ok(updated == Some(Ok(())))
+    Ok(filtered.is_ok() && updated == Some(Ok(())))
 }
 
 /// Installs `rules`, enables forwarding and updates `host`. Returns whether the rules had been missing.
@@ -154,7 +156,7 @@ pub(super) fn install(cx: &Context, rules: &EgressRules, host: &mut HostForwardi
     let already_enabled: Vec<_> =
         families.iter().copied().filter(|family| !current.disabled.contains(family)).collect();
     cx.kernel.set_forwarding(&already_enabled).map_err(&failed)?;
-    let table = egress::table(rules, &current, cx.kernel.port_filter().is_ok());
+    let table = egress::table(rules, &current);
     let was_missing = cx.nftables.set(&Owner::Host, &Netns::Host, table).map_err(&failed)?;
     *host = current;
 
@@ -179,6 +181,9 @@ fn replace_rules(
         repair_bridge(&firewall.users)?;
     }
 
+    cx.filters
+        .set_sources(&Segment::EgressBridge, || rules.sources.clone())
+        .map_err(Error::kernel("update the filter of", "the egress bridge"))?;
     let was_missing = install(cx, &rules, &mut firewall.host)?;
     if installed.is_none_or(|installed| installed.published != rules.published) {
         published_ports::save_published_ports(cx, &rules.published);

@@ -9,7 +9,7 @@ use model::{Endpoint, FindingCode, Network, Subject};
 use crate::Error;
 use crate::context::Context;
 use crate::host::namespaces;
-use crate::managers::overlay::{OverlayManager, limits};
+use crate::managers::overlay::{OverlayManager, filters, limits};
 use crate::managers::{Manager, Repair};
 use crate::messages::findings;
 use crate::registry::change::Change;
@@ -113,6 +113,9 @@ impl Manager for OverlayManager {
     fn reconcile_network(&self, cx: &Context, network: &Network, parent_ready: bool) -> Result<(), Error> {
         if parent_ready {
             self.reconcile_segment(cx, network)?;
+        }
+        if let Some(overlay) = self.segment_of(network) {
+            filters::protect_orphans(cx, network, &overlay).map_err(Error::kernel("protect network", &network.name))?;
         }
         Ok(())
     }

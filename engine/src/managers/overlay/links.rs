@@ -105,7 +105,7 @@ impl OverlayManager {
 
         claimed()?;
         if let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu) {
-            port_filter::protect_port(cx, &overlay_ns.netns(), endpoint, &port).map_err(&failed)?;
+            port_filter::protect_overlay_port(cx, &overlay_ns.netns(), network, endpoint, &port).map_err(&failed)?;
             let ops = plan::delta(&port, None);
             cx.kernel.apply(&overlay_ns.netns(), port.link.tag, &ops).map_err(&failed)?;
         }
@@ -122,7 +122,7 @@ impl OverlayManager {
 
         let failed = Error::kernel("repair the bridge port of container", endpoint.display_name());
         let netns = overlay_ns.netns();
-        port_filter::protect_port(cx, &netns, endpoint, &port).map_err(&failed)?;
+        port_filter::protect_overlay_port(cx, &netns, network, endpoint, &port).map_err(&failed)?;
 
         let Some(observed) = cx.kernel.observe_port(&netns, &port).map_err(&failed)? else { return Ok(()) };
         let ops = plan::delta(&port, Some(&observed));

@@ -8,8 +8,7 @@ use crate::Error;
 use crate::concurrency::locks::Lock;
 use crate::context::Context;
 use crate::host::{links, namespaces};
-use crate::managers::overlay::{OverlayManager, OverlayNamespace, conflicts};
-use crate::nftables::Owner;
+use crate::managers::overlay::{OverlayManager, OverlayNamespace, conflicts, filters};
 
 impl OverlayManager {
     /// Returns the overlay's configured MTU, or else the largest MTU that fits the underlay.
@@ -66,7 +65,7 @@ impl OverlayManager {
             self.require_usable_mtu(cx, network)?;
         }
         if !is_found {
-            cx.nftables.forget(&Owner::Overlay(network.id.clone()));
+            filters::forget(cx, network);
         }
         let forwards = true;
         let id = cx.kernel.create_namespace(&path, forwards).map_err(creation_failed(network))?;
@@ -79,7 +78,7 @@ impl OverlayManager {
                 return Err(error);
             }
             // The new namespace has no endpoints, so remove it and let the next attach start over.
-            cx.nftables.forget(&Owner::Overlay(network.id.clone()));
+            filters::forget(cx, network);
             if let Err(undo) = cx.kernel.remove_namespace(&overlay_ns.namespace.path) {
                 tracing::error!(
                     network = %network.name, error = %undo,
@@ -122,7 +121,8 @@ impl OverlayManager {
             }
         }
 
-        self.filter_sources(cx, network, overlay_ns)
+        self.filter_sources(cx, network, overlay_ns)?;
+        filters::protect_tunnel(cx, network, overlay_ns).map_err(Error::kernel("protect network", &network.name))
     }
 
     /// Unregisters a namespace that was deleted externally, so that the next attach recreates it.
@@ -181,7 +181,7 @@ impl OverlayManager {
 
         self.tables.lock().lazy.remove_network(&network.id);
         self.notify_observers(cx, &network.id);
-        cx.nftables.forget(&Owner::Overlay(network.id.clone()));
+        filters::forget(cx, network);
 
         let failed = Error::kernel("remove the namespace of overlay", &network.name);
         cx.kernel.remove_namespace(&namespaces::namespace_path(cx, network)).map_err(failed)?;

@@ -6,14 +6,17 @@ use ipnet::IpNet;
 use kernel::Netns;
 use model::{Network, NetworkId};
 use plan::overlay_access::is_enabled;
+use plan::port_filter::Role;
 use plan::{ObservedLink, Op, Route};
 
 use crate::Error;
 use crate::context::Context;
 use crate::host::drift::Drift;
+use crate::host::port_filter;
 use crate::managers::host_access::{addresses, link, own_address};
 use crate::managers::overlay::OverlayNamespace;
 use crate::managers::overlay_access::{OverlayAccessManager, participation};
+use crate::port_filter::{Interface, PortId, Segment};
 use crate::registry::request;
 
 impl OverlayAccessManager {
@@ -121,6 +124,7 @@ impl OverlayAccessManager {
             let failed = Error::kernel("set up host access to network", &network.name);
             cx.kernel.apply(&netns, plan.link.tag, &ops).map_err(failed)?;
         }
+        protect_port(cx, network, &overlay).map_err(Error::kernel("set up host access to network", &network.name))?;
         drop(guard);
 
         if !joined.contains(&network.id) {
@@ -138,6 +142,7 @@ impl OverlayAccessManager {
         if link.is_some_and(|link| link.has_tag(plan::host_access_tag(&network.id))) {
             link::remove_link(cx, network)?;
         }
+        cx.filters.forget(&PortId::HostAccess(network.id.clone()));
 
         self.update_rules(cx, Some(network))?;
         self.overlay.drop_idle_namespace(cx, network)?;
@@ -152,6 +157,20 @@ impl OverlayAccessManager {
         joined.remove(&network.id);
         Ok(())
     }
+}
+
+/// Gives the host's port the filter, without which the bridge drops its frames.
+fn protect_port(cx: &Context, network: &Network, overlay: &OverlayNamespace) -> Result<(), kernel::Error> {
+    let addresses = cx.registry.lock().host_addresses(&network.id).to_vec();
+    let netns = (overlay.namespace.path.clone(), overlay.namespace.id.clone());
+    let Some([link, port]) = plan::overlay_access::links(network, &addresses, netns, overlay.mtu) else {
+        return Ok(());
+    };
+    let Some(port) = cx.kernel.observe_port(&overlay.netns(), &port)? else { return Ok(()) };
+
+    let role = Role::host_access(link.link.mac);
+    let interface = Interface::new(overlay.netns(), port.info.index, Segment::Overlay(network.id.clone()), role);
+    port_filter::attach_if_possible(cx, &PortId::HostAccess(network.id.clone()), interface)
 }
 
 /// Returns the repairs that the host's interface and its bridge port need, in order.

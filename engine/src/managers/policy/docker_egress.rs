@@ -1,4 +1,4 @@
-//! The firewalls for the interfaces on `docker_gwbridge`, which Docker gives to overlay containers for egress.
+//! The filters for the interfaces on `docker_gwbridge`, which Docker gives to overlay containers for egress.
 //!
 //! All overlays share that bridge, so each of their containers' ports is guarded, with or without a policy.
 //!
@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use kernel::{KernelEvent, Netns};
 use model::{EndpointId, FindingCode, MacAddr, Network, Problem, Stage};
-use plan::ObservedKind;
 use plan::nft::Element;
-use plan::nft::policy::Site;
-use plan::nft::policy::elements::{Subject, guarded_port, hold, isolated_port, known_port};
+use plan::nft::docker_ports::{self, guarded_port, hold, known_port};
+use plan::port_filter::Role;
+use plan::{Neighbor, ObservedKind};
 use policy::{Compiled, Identity};
 
 use crate::Error;
@@ -24,11 +24,13 @@ use crate::context::Context;
 use crate::host::port_filter::{FilteredPort, Peer};
 use crate::host::{persist, port_filter, sandbox};
 use crate::managers::policy::identity;
-use crate::managers::policy::ruleset::{Firewall, Ruleset};
+use crate::managers::policy::ruleset::Ruleset;
+use crate::nftables::Owner;
+use crate::port_filter::{Interface, PortId, Segment};
 
 /// The overlay endpoints of Docker's containers, and the rules for their egress.
 pub(super) struct DockerFirewalls {
-    pub(super) ruleset: Ruleset,
+    ruleset: Ruleset,
     containers: BTreeMap<EndpointId, Container>,
     /// The containers' ports, by index.
     guarded: BTreeMap<u32, Port>,
@@ -36,8 +38,8 @@ pub(super) struct DockerFirewalls {
     ports: BTreeSet<Element>,
     /// Whether the containers or the ports may have changed since then.
     is_stale: bool,
-    /// Whether a port that is no longer guarded may still have its filter.
-    may_have_strays: bool,
+    /// The indexes of the ports that are no longer guarded, and may still have their filter.
+    strays: BTreeSet<u32>,
 }
 
 struct Container {
@@ -62,27 +64,19 @@ struct Port {
 impl Default for DockerFirewalls {
     fn default() -> Self {
         Self {
-            ruleset: Ruleset::new(Firewall::on_host(Site::DockerEgress), Arc::default()),
+            ruleset: Ruleset::new(Arc::default()),
             containers: BTreeMap::new(),
             guarded: BTreeMap::new(),
             ports: BTreeSet::new(),
             is_stale: false,
-            may_have_strays: false,
+            strays: BTreeSet::new(),
         }
     }
 }
 
 impl DockerFirewalls {
-    pub(super) fn is_needed(&self) -> bool {
+    fn is_needed(&self) -> bool {
         !self.containers.is_empty()
-    }
-
-    fn has_isolated(&self) -> bool {
-        self.containers.values().any(|container| container.is_isolated)
-    }
-
-    fn ports_firewall(&self) -> Firewall {
-        Firewall::on_host(Site::DockerPorts { has_isolated: self.has_isolated() })
     }
 
     /// Returns whether Docker has finished setting up the port with this index.
@@ -90,16 +84,13 @@ impl DockerFirewalls {
         port.and_then(|index| self.guarded.get(&index)).is_some_and(|port| !port.addresses.is_empty())
     }
 
-    /// Returns the firewalls that must not exist, although an earlier process may have installed them.
-    pub(super) fn unneeded(&self) -> Vec<Firewall> {
-        let mut unneeded = Vec::new();
-        if !self.has_isolated() {
-            unneeded.push(self.ruleset.firewall().clone());
+    /// Removes what an earlier process has installed, unless a container needs it.
+    pub(super) fn remove_if_unneeded(&self, cx: &Context) -> Result<(), Error> {
+        if self.is_needed() {
+            return Ok(());
         }
-        if !self.is_needed() {
-            unneeded.push(self.ports_firewall());
-        }
-        unneeded
+        install_table(cx, BTreeSet::new())?;
+        self.release_unguarded_ports(cx).map_err(Error::kernel("release", "Docker's egress interfaces"))
     }
 
     /// Computes the rules from the beginning.
@@ -162,38 +153,32 @@ impl DockerFirewalls {
 
         let before: Vec<u32> = self.guarded.keys().copied().collect();
         let moved = self.find_ports(cx).map_err(Error::kernel("find", "Docker's egress interfaces"))?;
-        self.may_have_strays |= before.iter().any(|index| !self.guarded.contains_key(index));
-        let isolated = self.assign_policies();
+        self.strays.extend(before);
+        self.strays.retain(|index| !self.guarded.contains_key(index));
+        let isolated = self.assign_policies(cx);
         let enforced = self.ruleset.commit(cx);
+        let mut filtered = self.protect_ports(cx);
 
-        let mut filtered = Ok(());
+        // A port that lacks its filter or its policies is cut off like an unknown one.
+        let mut known = moved;
+        let mut must_hold = self.containers.values().any(|it| it.is_isolated || !self.is_complete(it.port));
         let mut ports = BTreeSet::new();
-        for (index, port) in &mut self.guarded {
-            if !port.has_filter {
-                let result = port_filter::protect(cx, &port.pair);
-                port.has_filter = result.is_ok();
-                filtered = filtered.and(result);
-            }
-
-            let is_isolated = isolated.contains(index);
-            let is_safe = port.has_filter && (enforced.is_ok() || !is_isolated);
-            // A guarded port without addresses is cut off.
-            ports.extend(guarded_port(&port.name, port.mac, if is_safe { &port.addresses } else { &[] }));
-            if is_isolated {
-                ports.insert(isolated_port(&port.name));
+        for (index, port) in &self.guarded {
+            ports.insert(guarded_port(&port.name));
+            if !port.has_filter || (enforced.is_err() && isolated.contains(index)) {
+                known.remove(index);
+                must_hold = true;
             }
         }
-        if self.containers.values().any(|container| container.is_isolated || !self.is_complete(container.port)) {
-            ports.extend(moved.values().map(|name| known_port(name)).chain([hold()]));
+        if must_hold {
+            ports.extend(known.values().map(|name| known_port(name)).chain([hold()]));
         }
-
-        self.ports_firewall().install(cx, ports.clone())?;
+        install_table(cx, ports.clone())?;
         self.ports = ports;
-        // The table no longer requires their mark.
-        if self.may_have_strays {
-            let released = self.release_unguarded_ports(cx);
-            self.may_have_strays = released.is_err();
-            filtered = filtered.and(released);
+
+        // The table no longer requires their filter.
+        if !self.strays.is_empty() {
+            filtered = filtered.and(self.release_strays(cx));
         }
 
         self.is_stale = enforced.is_err() || filtered.is_err();
@@ -204,19 +189,44 @@ impl DockerFirewalls {
         enforced
     }
 
-    /// Makes the addresses of the isolated containers' ports subjects of the policies, and returns those ports.
-    fn assign_policies(&mut self) -> BTreeSet<u32> {
+    /// Limits each guarded port to its own addresses. Continues after a failure, and returns the first error.
+    fn protect_ports(&mut self, cx: &Context) -> Result<(), kernel::Error> {
+        let mut sources = BTreeSet::new();
+        for port in self.guarded.values() {
+            if let Some(mac) = port.mac {
+                sources.extend(port.addresses.iter().map(|&address| Neighbor { address, mac }));
+            }
+        }
+
+        let mut result = cx.filters.set_sources(&Segment::DockerBridge, || sources);
+        for port in self.guarded.values_mut().filter(|port| !port.has_filter) {
+            let protected = port_filter::protect(cx, &port.pair);
+            port.has_filter = protected.is_ok();
+            result = result.and(protected);
+        }
+        result
+    }
+
+    fn release_strays(&mut self, cx: &Context) -> Result<(), kernel::Error> {
+        self.release_unguarded_ports(cx)?;
+        for index in std::mem::take(&mut self.strays) {
+            cx.filters.forget(&PortId::Docker(index));
+        }
+        Ok(())
+    }
+
+    /// Makes the isolated containers' ports subjects of the policies, and returns those ports.
+    fn assign_policies(&mut self, cx: &Context) -> BTreeSet<u32> {
         let mut isolated = BTreeSet::new();
         for (id, container) in &self.containers {
-            // An address has one profile, so a shared port follows the policies of one of its endpoints.
+            // A port has one profile, so a shared port follows the policies of one of its endpoints.
             if container.is_isolated
                 && let Some(index) = container.port
                 && !isolated.contains(&index)
-                && let Some(port) = self.guarded.get(&index)
+                && self.guarded.contains_key(&index)
             {
                 isolated.insert(index);
-                let subjects = port.addresses.iter().copied().map(Subject::Address).collect();
-                self.ruleset.set_subject(id, &container.identity, subjects);
+                self.ruleset.set_subject(cx, id, &container.identity, PortId::Docker(index));
             } else {
                 self.ruleset.remove(id);
             }
@@ -225,11 +235,11 @@ impl DockerFirewalls {
     }
 
     /// Removes the filters of the ports that are no longer guarded, including those of an earlier process.
-    pub(super) fn release_unguarded_ports(&self, cx: &Context) -> Result<(), kernel::Error> {
+    fn release_unguarded_ports(&self, cx: &Context) -> Result<(), kernel::Error> {
         let Some(bridge) = sandbox::docker_bridge(cx)? else { return Ok(()) };
         let mut ports = cx.kernel.host_links()?;
         ports.retain(|port| port.master == Some(bridge) && !self.guarded.contains_key(&port.index));
-        port_filter::release_ports(cx, ports.iter().map(|port| port.index).collect())
+        port_filter::release_ports(cx, &Netns::Host, ports.iter().map(|port| port.index).collect())
     }
 
     /// Reports guarded ports that lack their filter.
@@ -276,6 +286,16 @@ impl DockerFirewalls {
     }
 }
 
+/// Makes `elements` the only contents of the table for the ports, or removes it if there are none.
+fn install_table(cx: &Context, elements: BTreeSet<Element>) -> Result<(), Error> {
+    // A host that needs no port filter does not load it.
+    let has_port_filter = !elements.is_empty() && cx.filters.load().is_ok();
+    cx.nftables
+        .set(&Owner::Host, &Netns::Host, docker_ports::table(elements, has_port_filter))
+        .map_err(Error::kernel("protect", "Docker's egress interfaces"))?;
+    Ok(())
+}
+
 /// Returns whether Docker connects the containers of `network` to its bridge, unless they have another gateway.
 pub(super) fn may_have_port(network: &Network) -> bool {
     network.settings.driver.is_overlay() && !network.settings.internal
@@ -305,14 +325,16 @@ fn read_port(cx: &Context, id: &EndpointId) -> Result<Option<(u32, Port)>, kerne
             } else {
                 Vec::new()
             };
+            let role = Role::on_host(egress.inner.mac);
+            let index = egress.port.index;
             let pair = FilteredPort {
-                netns: Netns::Host,
-                index: egress.port.index,
+                id: PortId::Docker(index),
+                interface: Interface::new(Netns::Host, index, Segment::DockerBridge, role),
                 peer_netns: Netns::Sandbox(sandbox),
                 peer: Peer::Index(egress.inner.index),
             };
             let port = Port { name: egress.port.name, addresses, mac: egress.inner.mac, pair, has_filter: false };
-            return Ok(Some((egress.port.index, port)));
+            return Ok(Some((index, port)));
         }
     }
     Ok(None)

@@ -1,4 +1,4 @@
-//! Decides when the firewalls of overlays are updated and removed.
+//! Decides when the rulesets are updated and removed.
 //!
 //! Every entry point first reads the registry's feed of changes itself. Managers receive local changes late, and a
 //! removed endpoint must lose its access before another one gets its address.
@@ -13,7 +13,6 @@ use parking_lot::MutexGuard;
 use crate::Error;
 use crate::context::Context;
 use crate::managers::policy::firewalls::Firewalls;
-use crate::managers::policy::ruleset::Firewall;
 use crate::managers::policy::{PolicyManager, firewalls, identity};
 use crate::registry::change::Change;
 
@@ -78,22 +77,13 @@ impl PolicyManager {
 
         // The caller's copy may predate the endpoint's identification.
         let current = identity::identity(network, cx.registry.lock().endpoints.get(&endpoint.id).unwrap_or(endpoint));
-        let needs_rules = if identity::is_isolated(&compiled, &current) {
-            let segment = self.overlay.ensure_segment(cx, network)?;
-            segment.is_some()
-        } else {
-            false
-        };
-
         let mut state = self.advance(cx);
         let firewalls = &mut state.firewalls;
-        firewalls.follow_namespace(cx, network);
-        if needs_rules {
-            if let Some(overlay) = firewalls.overlays.get_mut(&network.id) {
-                overlay.commit(cx)?;
-            } else if firewalls.egress.compiled().covers(network.name.as_str()) {
-                return Err(Error::Internal(format!("the namespace of overlay {} has disappeared", network.name)));
-            }
+        firewalls.load(cx, network);
+        if identity::is_isolated(&compiled, &current)
+            && let Some(overlay) = firewalls.overlays.get_mut(&network.id)
+        {
+            overlay.ruleset.commit(cx)?;
             if !endpoint.egress.is_empty() {
                 firewalls.egress.commit(cx)?;
             }
@@ -103,19 +93,21 @@ impl PolicyManager {
         Ok(())
     }
 
-    /// Removes a detached endpoint's rules and connections, and the state of an overlay whose namespace is gone.
+    /// Removes a detached endpoint's rules and connections, and the ruleset of an overlay that it used last.
     pub(super) fn release_endpoint(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         let mut state = self.advance(cx);
         state.firewalls.docker.remove(&endpoint.id);
-        if state.firewalls.overlays.contains_key(&network.id) && firewalls::overlay_firewall(cx, network).is_none() {
-            state.firewalls.forget(cx, &network.id);
+        if !firewalls::is_used(cx, network) {
+            state.firewalls.unload(&network.id);
         }
         log_failure(state.firewalls.commit(cx));
     }
 
     /// Drops the state of a removed network.
     pub(super) fn release_network(&self, cx: &Context, network: &Network) {
-        self.enforcement.lock().firewalls.forget(cx, &network.id);
+        let firewalls = &mut self.enforcement.lock().firewalls;
+        firewalls.unload(&network.id);
+        log_failure(firewalls.commit(cx));
     }
 
     /// Reads all endpoints again, after a change that the feed does not report, such as a network's new name.
@@ -147,10 +139,10 @@ impl PolicyManager {
         }
     }
 
-    /// Installs the firewall of an overlay whose namespace may be new.
+    /// Puts the rules of an overlay in force.
     pub(super) fn enforce_overlay(&self, cx: &Context, network: &Network) -> Result<(), Error> {
         let firewalls = &mut self.advance(cx).firewalls;
-        firewalls.follow_namespace(cx, network);
+        firewalls.load(cx, network);
         let enforced = match firewalls.overlays.get_mut(&network.id) {
             Some(overlay) => overlay.ruleset.commit(cx),
             None => Ok(()),
@@ -167,34 +159,13 @@ fn changed_endpoint(change: Change) -> Option<EndpointId> {
     }
 }
 
-/// Removes the firewalls whose policies or containers were removed while no daemon was running.
+/// Removes the filters whose policies or containers were removed while no daemon was running. The other ports get
+/// their new filter in any case.
 fn sweep(firewalls: &Firewalls, cx: &Context, had_policies: bool) -> Result<(), Error> {
-    let networks: Vec<Network> = cx
-        .registry
-        .lock()
-        .networks
-        .values()
-        .filter(|network| firewalls.overlays.get(&network.id).is_none_or(|known| !known.ruleset.is_needed()))
-        .cloned()
-        .collect();
-
-    let mut unneeded: Vec<Firewall> =
-        networks.iter().filter_map(|network| firewalls::overlay_firewall(cx, network)).collect();
-    if !firewalls.egress.is_needed() {
-        unneeded.push(firewalls.egress.firewall().clone());
-    }
     if had_policies {
-        unneeded.extend(firewalls.sandboxes.unneeded(cx));
+        firewalls.sandboxes.open_others(cx)?;
     }
-    unneeded.extend(firewalls.docker.unneeded());
-
-    for firewall in &unneeded {
-        firewall.install(cx, BTreeSet::new())?;
-    }
-    if !firewalls.docker.is_needed() {
-        firewalls.docker.release_unguarded_ports(cx).map_err(Error::kernel("release", "Docker's egress interfaces"))?;
-    }
-    Ok(())
+    firewalls.docker.remove_if_unneeded(cx)
 }
 
 pub(super) fn log_failure(result: Result<(), Error>) {

@@ -43,6 +43,10 @@ impl<'a> Policies<'a> {
         let parsed = policy::parse(&request.source);
         let policies = parsed.map_err(|error| Error::Invalid(ErrorCode::InvalidPolicy, error.to_string()))?;
         reject_network_ids(self.cx, &policies, &request.source)?;
+        // In a cluster, the policies may be meant for other hosts.
+        if self.cx.records.is_standalone() {
+            self.cx.filters.load().map_err(Error::kernel("apply", "the network policies"))?;
+        }
 
         let edits = policies.into_iter().map(|policy| (policy.name.clone(), Some(policy))).collect();
         self.manager.edit(self.cx, &edits, request.dry_run)

@@ -34,7 +34,7 @@ impl Manager for PolicyManager {
     }
 
     fn activate(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        // A policy that arrived after `setup` found no namespace if this is the overlay's first endpoint.
+        // A policy may have arrived since `setup`.
         self.enforce_endpoint(cx, network, endpoint)
     }
 
@@ -56,7 +56,7 @@ impl Manager for PolicyManager {
         endpoint: &Endpoint,
         links: &SandboxLinks,
     ) -> Result<(), Error> {
-        self.enforce_sandbox(cx, network, endpoint, !links.link.up)?;
+        self.enforce_sandbox(cx, network, endpoint)?;
         if self.need(cx, network, endpoint) != SandboxNeed::None {
             self.record_unprotected(cx, endpoint, links);
         }
@@ -119,7 +119,7 @@ impl Manager for PolicyManager {
 
     fn check(&self, cx: &Context) -> Result<Vec<Finding>, Error> {
         let Some(problem) = self.enforcement.lock().firewalls.docker.check(cx) else { return Ok(Vec::new()) };
-        Ok(vec![problem.into_finding(Subject::Link, plan::nft::policy::elements::DOCKER_BRIDGE)])
+        Ok(vec![problem.into_finding(Subject::Link, plan::overlay::DOCKER_BRIDGE)])
     }
 
     fn check_network(&self, cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Result<Vec<Finding>, Error> {

@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 
 use model::{Endpoint, EndpointId, Network, NetworkId};
-use plan::LinkTag;
-use plan::nft::policy::elements::Subject;
 use policy::Identity;
 
 use crate::managers::policy::identity;
+use crate::port_filter::PortId;
 use crate::registry::Registry;
 use crate::registry::orphans::OrphanedLink;
 
@@ -18,10 +17,10 @@ pub(super) struct Member {
     pub(super) identity: Identity,
     /// The addresses from which the endpoint sends on the overlay, including its link-local address.
     pub(super) addresses: Vec<IpAddr>,
-    /// The endpoint's port on the overlay's bridge. Empty unless the endpoint is local.
-    pub(super) port: Vec<Subject>,
-    /// The addresses that the host routes to the endpoint's egress interface. Empty if this host has no such interface.
-    pub(super) egress: Vec<Subject>,
+    /// The endpoint's port on the overlay's bridge, if it is local.
+    pub(super) port: Option<PortId>,
+    /// Its port on this host's egress bridge, if it has one.
+    pub(super) egress: Option<PortId>,
 }
 
 impl Member {
@@ -38,18 +37,12 @@ impl Member {
         let orphans = registry.orphans.links().iter().filter(|link| link.network() == Some(network.name.as_str()));
         let remote = registry.remote.on(&network.id).into_iter().map(|endpoint| Self::new(network, endpoint, false));
         let local = registry.endpoints.on(&network.id).into_iter().map(|endpoint| Self::new(network, endpoint, true));
-        orphans.map(|link| Self::orphan(registry, network, link)).chain(remote).chain(local).collect()
+        orphans.map(|link| Self::orphan(network, link)).chain(remote).chain(local).collect()
     }
 
     fn new(network: &Network, endpoint: &Endpoint, is_local: bool) -> Self {
-        let port = if is_local { vec![Subject::Link(LinkTag::of(endpoint.id.as_str()))] } else { Vec::new() };
-        let egress = if is_local && !endpoint.egress.is_empty() {
-            let routed = endpoint.egress.iter().copied().chain(endpoint.ep_iface.addresses());
-            routed.map(|address| Subject::Address(address.addr())).collect()
-        } else {
-            Vec::new()
-        };
-
+        let port = is_local.then(|| PortId::Endpoint(endpoint.id.clone()));
+        let egress = (is_local && !endpoint.egress.is_empty()).then(|| PortId::Egress(endpoint.id.clone()));
         Self {
             id: endpoint.id.clone(),
             network: network.id.clone(),
@@ -61,22 +54,12 @@ impl Member {
     }
 
     /// Describes an interface whose record is lost or invalid. Its container keeps running, with an unknown identity.
-    fn orphan(registry: &Registry, network: &Network, link: &OrphanedLink) -> Self {
-        let mut id = [0; 32];
-        id[..4].copy_from_slice(&link.tag.0.to_be_bytes());
-
-        let mut port = Vec::new();
-        let mut egress = Vec::new();
-        if link.egress.is_empty() {
-            port.push(Subject::Link(link.tag));
-        } else {
-            for sibling in registry.orphans.links().iter().filter(|other| other.endpoint == link.endpoint) {
-                egress.extend(sibling.addresses.iter().map(|address| Subject::Address(address.addr())));
-            }
-        }
-
+    fn orphan(network: &Network, link: &OrphanedLink) -> Self {
+        let is_egress = !link.egress.is_empty();
+        let port = (!is_egress).then(|| PortId::Endpoint(link.stand_in()));
+        let egress = is_egress.then(|| PortId::Egress(link.stand_in()));
         Self {
-            id: EndpointId::from_entropy(id),
+            id: link.stand_in(),
             network: network.id.clone(),
             identity: Identity { network: network.name.to_string(), container: None },
             addresses: Vec::new(),

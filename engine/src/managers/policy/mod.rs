@@ -5,7 +5,6 @@
 mod docker_egress;
 mod docker_names;
 mod edit;
-mod elements;
 mod enforce;
 mod firewalls;
 pub(crate) mod handle;
@@ -30,15 +29,11 @@ use model::view::EndpointPolicy;
 use parking_lot::Mutex;
 use source::PolicySource;
 
-use crate::context::Context;
 use crate::managers::dns::DnsManager;
-use crate::managers::overlay::OverlayManager;
-use crate::managers::policy::ruleset::Drops;
 
-/// Follows the stored policies, and owns the firewalls that enforce them.
+/// Follows the stored policies, and owns the rules that enforce them.
 pub(crate) struct PolicyManager {
     source: PolicySource,
-    overlay: Arc<OverlayManager>,
     dns: Arc<DnsManager>,
     /// Held during kernel calls. Taken after object locks and change delivery, and before the registry lock.
     enforcement: Mutex<Enforcement>,
@@ -49,19 +44,13 @@ pub(crate) struct PolicyManager {
 }
 
 impl PolicyManager {
-    pub(crate) fn new(overlay: Arc<OverlayManager>, dns: Arc<DnsManager>) -> Self {
+    pub(crate) fn new(dns: Arc<DnsManager>) -> Self {
         Self {
             source: PolicySource::default(),
-            overlay,
             dns,
             enforcement: Mutex::default(),
             views: Mutex::default(),
             unprotected: Mutex::default(),
         }
-    }
-
-    /// Returns the numbers of packets that were dropped since the daemon started.
-    pub(crate) fn drops(&self, cx: &Context) -> Drops {
-        self.enforcement.lock().firewalls.drops(cx)
     }
 }

@@ -1,105 +1,47 @@
-//! Keeps one firewall in line with the policies and with the endpoints that it filters.
+//! Keeps the port filter's rules for one group of ports in line with the policies and the endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::ops::AddAssign;
 use std::sync::Arc;
 
-use kernel::Netns;
 use model::EndpointId;
-use plan::nft::policy::elements::{self as element, Subject, UNRESTRICTED};
-use plan::nft::policy::{self as rules, Site};
-use plan::nft::{Abilities, Element, SetChange};
+use plan::LinkTag;
+use plan::port_filter::maps::{Changes, Key};
+use plan::port_filter::{Isolation, Rules};
 use policy::{Compiled, Direction, Identity, Tables};
 
 use crate::Error;
 use crate::context::Context;
-use crate::managers::policy::elements::Elements;
-use crate::nftables::Owner;
+use crate::port_filter::PortId;
 
-/// The place where policies are enforced on one path.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Firewall {
-    pub(super) owner: Owner,
-    pub(super) netns: Netns,
-    pub(super) site: Site,
-}
-
-impl Firewall {
-    pub(super) const fn on_host(site: Site) -> Self {
-        Self { owner: Owner::Host, netns: Netns::Host, site }
-    }
-
-    /// Makes `elements` the firewall's only contents, or removes it if there are none.
-    pub(super) fn install(&self, cx: &Context, elements: BTreeSet<Element>) -> Result<(), Error> {
-        // A host that needs no port filter does not load it.
-        let has_port_filter = self.site.checks_mark() && !elements.is_empty() && cx.kernel.port_filter().is_ok();
-        let abilities = Abilities { can_rewrite: cx.kernel.can_rewrite_packets(), has_port_filter };
-        cx.nftables
-            .set(&self.owner, &self.netns, rules::table(&self.site, elements, abilities))
-            .map_err(Error::kernel("enforce", "the network policies"))?;
-        Ok(())
-    }
-}
-
-/// The numbers of packets that firewalls have dropped.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Drops {
-    /// Packets that no ingress rule allowed.
-    pub(crate) ingress: u64,
-    /// Packets that no egress rule allowed.
-    pub(crate) egress: u64,
-}
-
-impl AddAssign for Drops {
-    fn add_assign(&mut self, other: Self) {
-        self.ingress += other.ingress;
-        self.egress += other.egress;
-    }
-}
-
-/// The desired and the installed state of a firewall, which exists only while one of its subjects is isolated.
+/// The rules for ports that have the same peers. The kernel changes only in [`Self::commit`].
 pub(super) struct Ruleset {
-    firewall: Firewall,
     tables: Tables<EndpointId>,
-    elements: Elements,
-    /// The keys of each isolated endpoint.
-    subjects: BTreeMap<EndpointId, Vec<Subject>>,
-    /// The endpoint that claimed each key last, and its elements.
-    owners: BTreeMap<Subject, (EndpointId, [Element; 3])>,
-    resolvers: Vec<IpAddr>,
-    installed: Installed,
-    /// The kernel's counters when they were last read, and the drops since [`Self::take_drops`].
-    counters: Drops,
-    new_drops: Drops,
-}
-
-/// The kernel's state after the last commit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Installed {
-    Nothing,
-    Elements,
-    Unknown,
+    /// `None` until the first change.
+    rules: Option<Rules>,
+    /// The port of each isolated endpoint, and the reverse.
+    ports: BTreeMap<EndpointId, PortId>,
+    owners: BTreeMap<PortId, EndpointId>,
+    /// The addresses of each peer.
+    addresses: BTreeMap<EndpointId, Vec<IpAddr>>,
+    /// The ports whose policies may have changed since the last successful commit.
+    stale: BTreeSet<PortId>,
+    /// The entries of earlier policies, to which the ports refer until the next commit.
+    replaced: Vec<Key>,
 }
 
 impl Ruleset {
-    /// Creates a ruleset without endpoints. Only [`Self::install`] removes a firewall of an earlier process.
-    pub(super) fn new(firewall: Firewall, compiled: Arc<Compiled>) -> Self {
+    /// Creates a ruleset without endpoints.
+    pub(super) fn new(compiled: Arc<Compiled>) -> Self {
         Self {
-            firewall,
             tables: Tables::new(compiled),
-            elements: Elements::new(),
-            subjects: BTreeMap::new(),
+            rules: None,
+            ports: BTreeMap::new(),
             owners: BTreeMap::new(),
-            resolvers: Vec::new(),
-            installed: Installed::Nothing,
-            counters: Drops::default(),
-            new_drops: Drops::default(),
+            addresses: BTreeMap::new(),
+            stale: BTreeSet::new(),
+            replaced: Vec::new(),
         }
-    }
-
-    pub(super) fn firewall(&self) -> &Firewall {
-        &self.firewall
     }
 
     pub(super) fn compiled(&self) -> &Arc<Compiled> {
@@ -111,161 +53,101 @@ impl Ruleset {
         self.tables.has_subjects()
     }
 
-    /// Returns whether the last commit left no firewall.
-    pub(super) fn is_removed(&self) -> bool {
-        self.installed == Installed::Nothing
-    }
-
-    /// Switches to other policies, and removes all endpoints and resolvers. The kernel changes at the next commit.
+    /// Switches to other policies, and removes all endpoints and DNS servers.
     pub(super) fn recompile(&mut self, compiled: Arc<Compiled>) {
-        let installed = if self.installed == Installed::Nothing { Installed::Nothing } else { Installed::Unknown };
-        let counters = self.counters;
-        let new_drops = self.new_drops;
-        *self = Self { installed, counters, new_drops, ..Self::new(self.firewall.clone(), compiled) };
+        let old = std::mem::replace(self, Self::new(compiled));
+        self.stale = old.stale;
+        self.stale.extend(old.owners.into_keys());
+        self.replaced = old.replaced;
+        self.replaced.extend(old.rules.into_iter().flat_map(Rules::into_keys));
     }
 
-    /// Adds or changes an endpoint whose packets the firewall filters, and recognizes by `keys`.
-    pub(super) fn set_subject(&mut self, id: &EndpointId, identity: &Identity, keys: Vec<Subject>) {
-        self.release_keys(id);
-        self.elements.apply(self.tables.set_subject(id.clone(), identity));
-        let ingress = self.tables.profile_of(id, Direction::Ingress);
-        let egress = self.tables.profile_of(id, Direction::Egress);
+    /// Opens all ports, and deletes the rules.
+    pub(super) fn clear(&mut self, cx: &Context) -> Result<(), Error> {
+        self.recompile(Arc::clone(self.compiled()));
+        self.commit(cx)
+    }
 
-        // An address can be reused before its previous endpoint is removed.
-        for key in &keys {
-            self.release_key(*key);
-        }
-        if ingress.is_none() && egress.is_none() {
+    fn rules(&mut self, cx: &Context) -> &mut Rules {
+        self.rules.get_or_insert_with(|| cx.filters.new_rules())
+    }
+
+    /// Adds or changes an endpoint whose packets pass `port`.
+    pub(super) fn set_subject(&mut self, cx: &Context, id: &EndpointId, identity: &Identity, port: PortId) {
+        let updates = self.tables.set_subject(id.clone(), identity);
+        if updates.is_empty() && self.ports.get(id) == Some(&port) && self.owners.get(&port) == Some(id) {
             return;
         }
+        self.rules(cx).apply(updates);
 
-        let ingress = ingress.map_or(UNRESTRICTED, |profile| self.elements.id(profile.0));
-        let egress = egress.map_or(UNRESTRICTED, |profile| self.elements.id(profile.0));
-        for &subject in &keys {
-            let elements = element::guarded(subject, ingress, egress);
-            for element in &elements {
-                self.elements.insert(element.clone());
-            }
-            self.owners.insert(subject, (id.clone(), elements));
+        self.release_port(id);
+        if Direction::BOTH.into_iter().any(|direction| self.tables.profile_of(id, direction).is_some()) {
+            self.ports.insert(id.clone(), port.clone());
+            self.owners.insert(port.clone(), id.clone());
+            self.stale.insert(port);
         }
-        self.subjects.insert(id.clone(), keys);
     }
 
     /// Adds or changes an endpoint that selectors can match.
-    pub(super) fn set_peer(&mut self, id: &EndpointId, identity: &Identity, addresses: &[IpAddr]) {
-        self.elements.apply(self.tables.set_peer(id.clone(), identity, addresses));
+    pub(super) fn set_peer(&mut self, cx: &Context, id: &EndpointId, identity: &Identity, addresses: &[IpAddr]) {
+        let updates = self.tables.set_peer(id.clone(), identity, addresses);
+        let previous = self.addresses.insert(id.clone(), addresses.to_vec()).unwrap_or_default();
+
+        let rules = self.rules(cx);
+        rules.apply(updates);
+        for address in previous {
+            rules.unassign(address, LinkTag::of(id.as_str()));
+        }
+        for address in addresses {
+            rules.assign(*address, LinkTag::of(id.as_str()));
+        }
     }
 
-    /// Removes an endpoint, both as a subject and as a peer.
+    /// Removes an endpoint, both as a subject and as a peer. The next holder of its addresses inherits no flows.
     pub(super) fn remove(&mut self, id: &EndpointId) {
-        self.release_keys(id);
-        self.elements.apply(self.tables.remove_subject(id));
-        self.elements.apply(self.tables.remove_peer(id));
+        self.release_port(id);
+        let Some(rules) = &mut self.rules else { return };
+        rules.apply(self.tables.remove_subject(id));
+        rules.apply(self.tables.remove_peer(id));
+        for address in self.addresses.remove(id).unwrap_or_default() {
+            rules.unassign(address, LinkTag::of(id.as_str()));
+        }
     }
 
-    /// Sets the addresses to which every subject may send DNS queries.
-    pub(super) fn set_resolvers(&mut self, addresses: Vec<IpAddr>) {
-        for address in &self.resolvers {
-            self.elements.remove(&element::resolver(*address));
+    /// Lets every subject send DNS queries to `addresses`.
+    pub(super) fn add_dns_servers(&mut self, cx: &Context, addresses: Vec<IpAddr>) {
+        for address in addresses {
+            self.rules(cx).add_dns_server(address);
         }
-        for address in &addresses {
-            self.elements.insert(element::resolver(*address));
-        }
-        self.resolvers = addresses;
     }
 
-    /// Sends the changes since the last commit to the kernel, in one transaction.
+    /// Sends the changes since the last commit to the kernel. Each port switches to new policies at once.
     pub(super) fn commit(&mut self, cx: &Context) -> Result<(), Error> {
-        let (removed, added) = self.elements.take_changes();
-        if self.is_removed() && !self.is_needed() {
+        let changes = self.rules.as_mut().map(Rules::take_changes).unwrap_or_default();
+        if changes == Changes::default() && self.stale.is_empty() && self.replaced.is_empty() {
             return Ok(());
         }
 
-        if self.installed == Installed::Elements && self.is_needed() {
-            let Firewall { owner, site, .. } = &self.firewall;
-            if let Some(result) = cx.nftables.update(owner, rules::name(site).as_str(), removed, added) {
-                return result.map_err(Error::kernel("enforce", "the network policies"));
-            }
-        }
-        self.install(cx)
-    }
-
-    /// Works like [`Self::commit`], but makes no assumptions about earlier commits.
-    pub(super) fn install(&mut self, cx: &Context) -> Result<(), Error> {
-        self.elements.take_changes();
-        self.count_drops(cx);
-        let precedes_traffic = self.is_removed() && self.firewall.site == Site::Overlay && !self.has_ports(cx);
-
-        self.installed = Installed::Unknown;
-        if !self.is_needed() {
-            self.firewall.install(cx, BTreeSet::new())?;
-            self.installed = Installed::Nothing;
-            self.counters = Drops::default();
-            return Ok(());
-        }
-
-        self.firewall.install(cx, self.elements.all().clone())?;
-        self.installed = Installed::Elements;
-        if precedes_traffic {
-            // No guarded connection is older than the rules, so there is no need to guess any direction.
-            let flushes = rules::ADOPTING.map(|set| SetChange::Flush(set.into()));
-            let table = rules::table(&Site::Overlay, BTreeSet::new(), Abilities::default());
-            let flushed = cx.kernel.update_sets(&self.firewall.netns, &table, &flushes);
-            flushed.map_err(Error::kernel("enforce", "the network policies"))?;
-        }
+        let ports = self.stale.iter().map(|port| (port.clone(), self.isolation(port))).collect();
+        let replaced = std::mem::take(&mut self.replaced);
+        cx.filters.enforce(changes, ports, replaced).map_err(Error::kernel("enforce", "the network policies"))?;
+        self.stale.clear();
         Ok(())
     }
 
-    /// Returns whether a guarded port of an overlay may exist.
-    fn has_ports(&self, cx: &Context) -> bool {
-        let mut tags = Vec::new();
-        for subject in self.owners.keys() {
-            if let Subject::Link(tag) = subject {
-                tags.push(*tag);
-            }
-        }
-
-        match cx.kernel.observe(&self.firewall.netns, Some(&tags)) {
-            Ok(ports) => !ports.is_empty(),
-            Err(_) => true,
-        }
+    fn isolation(&self, port: &PortId) -> Option<Isolation> {
+        let id = self.owners.get(port)?;
+        let profile = |direction| self.tables.profile_of(id, direction).map_or(0, |profile| profile.0);
+        let ruleset = self.rules.as_ref()?.id();
+        Some(Isolation { ruleset, ingress: profile(Direction::Ingress), egress: profile(Direction::Egress) })
     }
 
-    /// Returns the numbers of packets that were dropped since the last call.
-    pub(super) fn take_drops(&mut self, cx: &Context) -> Drops {
-        self.count_drops(cx);
-        std::mem::take(&mut self.new_drops)
-    }
-
-    fn count_drops(&mut self, cx: &Context) {
-        if self.installed == Installed::Nothing {
-            return;
-        }
-
-        let name = rules::name(&self.firewall.site);
-        let Ok(counters) = cx.kernel.table_counters(&self.firewall.netns, name.as_str()) else { return };
-        let [ingress, egress] = rules::DROP_CHAINS.map(|chain| counters.get(chain).copied().unwrap_or_default());
-        let now = Drops { ingress, egress };
-
-        // The counters restart when the rules are restored.
-        let increase = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
-        self.new_drops.ingress += increase(now.ingress, self.counters.ingress);
-        self.new_drops.egress += increase(now.egress, self.counters.egress);
-        self.counters = now;
-    }
-
-    fn release_keys(&mut self, id: &EndpointId) {
-        for key in self.subjects.remove(id).unwrap_or_default() {
-            if self.owners.get(&key).is_some_and(|(owner, _)| owner == id) {
-                self.release_key(key);
-            }
-        }
-    }
-
-    fn release_key(&mut self, key: Subject) {
-        let Some((_, elements)) = self.owners.remove(&key) else { return };
-        for element in &elements {
-            self.elements.remove(element);
+    fn release_port(&mut self, id: &EndpointId) {
+        let Some(port) = self.ports.remove(id) else { return };
+        // The overlays of a Docker container share a port, which another one may have taken over.
+        if self.owners.get(&port) == Some(id) {
+            self.owners.remove(&port);
+            self.stale.insert(port);
         }
     }
 }

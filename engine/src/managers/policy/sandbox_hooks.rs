@@ -1,6 +1,5 @@
 //! Enforces policies at the moments when a runtime changes a sandbox, and reports the interfaces that they miss.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kernel::KernelEvent;
@@ -10,12 +9,14 @@ use plan::{LinkInfo, LinkTag};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::sandbox;
 use crate::host::sandbox::SandboxLinks;
+use crate::host::{netns, port_filter, sandbox};
 use crate::managers::policy::{PolicyManager, enforce, identity, sandboxes};
 use crate::managers::{Manager, SandboxNeed};
 use crate::messages::findings;
+use crate::messages::findings::AUTO_REPAIR_HINT;
 use crate::nftables::Owner;
+use crate::port_filter::PortId;
 use crate::registry::runtime_networks;
 use crate::registry::runtime_networks::DOCKER_NAME_LABEL;
 
@@ -55,14 +56,11 @@ impl PolicyManager {
     pub(super) fn admit(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         if network.settings.guards(&endpoint.container) && self.need(cx, network, endpoint) != SandboxNeed::None {
             // A rootless container's user can bring the interface up as soon as it exists.
-            return self.update_sandbox(cx, network, endpoint);
+            return self.enforce_sandbox(cx, network, endpoint);
         }
 
-        if let Err(error) = sandboxes::check_driver(network)
-            && endpoint.is_identified()
-            && self.need(cx, network, endpoint) != SandboxNeed::None
-        {
-            return Err(error);
+        if endpoint.is_identified() && self.need(cx, network, endpoint) != SandboxNeed::None {
+            sandboxes::check_support(cx, network)?;
         }
         Ok(())
     }
@@ -79,31 +77,18 @@ impl PolicyManager {
             return Ok(());
         }
 
-        sandboxes::check_driver(network)?;
-        self.update_sandbox(cx, network, endpoint)
+        sandboxes::check_support(cx, network)?;
+        self.enforce_sandbox(cx, network, endpoint)
     }
 
-    /// Puts an endpoint's rules in force without first removing those that it has.
-    fn update_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
-        let is_new = false;
-        self.enforce_sandbox(cx, network, endpoint, is_new)
-    }
-
-    pub(super) fn enforce_sandbox(
-        &self,
-        cx: &Context,
-        network: &Network,
-        endpoint: &Endpoint,
-        is_new: bool,
-    ) -> Result<(), Error> {
+    /// Puts an endpoint's rules in force on the interfaces that depend on its sandbox.
+    pub(super) fn enforce_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint) -> Result<(), Error> {
         let mut state = self.advance(cx);
         let is_started = state.is_started;
         let firewalls = &mut state.firewalls;
         let compiled = Arc::clone(firewalls.compiled());
         if !network.settings.driver.is_overlay() {
-            // A guard's rules do not depend on the container's interface, and must stay in force.
-            let is_new = is_new && !network.settings.guards(&endpoint.container);
-            return firewalls.sandboxes.enforce(cx, &compiled, &endpoint.id, is_new);
+            return firewalls.sandboxes.load(cx, &compiled, &endpoint.id);
         }
 
         // The rules of the previous process also cover the containers that this one has not read yet.
@@ -118,9 +103,9 @@ impl PolicyManager {
     /// Covers an endpoint whose first policy arrived during its attach, before it had an interface to protect.
     pub(super) fn protect_if_unguarded(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         if self.need(cx, network, endpoint) == SandboxNeed::Hold {
-            let is_guarded = self.enforcement.lock().firewalls.sandboxes.get(&endpoint.id).is_some();
-            if !is_guarded {
-                enforce::log_failure(self.update_sandbox(cx, network, endpoint));
+            let has_filter = cx.filters.hooks(&PortId::Endpoint(endpoint.id.clone())).is_some();
+            if !has_filter {
+                enforce::log_failure(self.enforce_sandbox(cx, network, endpoint));
             }
         }
     }
@@ -128,10 +113,8 @@ impl PolicyManager {
     /// Forgets a detached endpoint, and removes its rules even if an earlier process installed them.
     pub(super) fn release_sandbox(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         self.unprotected.lock().remove(&endpoint.id);
-        if self.need(cx, network, endpoint) == SandboxNeed::Hold
-            && let Some(firewall) = sandboxes::unsealed_firewall(endpoint)
-        {
-            let removed = firewall.install(cx, BTreeSet::new());
+        if self.need(cx, network, endpoint) == SandboxNeed::Hold {
+            let removed = sandboxes::remove_table(cx, &endpoint.id, &netns::netns_of(&endpoint.attachment));
             if let Err(error) = removed {
                 tracing::warn!(
                     endpoint = %endpoint.display_name(), %error,
@@ -162,8 +145,12 @@ impl PolicyManager {
             // Other checks report an interface that is missing or cannot be read.
             let Ok(Some(links)) = sandbox::observe_sandbox(cx, endpoint) else { continue };
 
-            if let Err(error) = sandboxes::check_driver(network) {
+            if let Err(error) = sandboxes::check_support(cx, network) {
                 findings.push(findings::endpoint_finding(FindingCode::PolicyNotEnforced, endpoint, error.to_string()));
+            } else if self.need(cx, network, endpoint) == SandboxNeed::Hold && lacks_filter(cx, endpoint, &links) {
+                let message =
+                    format!("its interface has lost the BPF filter with its policies; hint: {AUTO_REPAIR_HINT}");
+                findings.push(findings::endpoint_finding(FindingCode::PolicyNotEnforced, endpoint, message));
             }
             for name in self.record_unprotected(cx, endpoint, &links) {
                 let message = format!(
@@ -224,6 +211,10 @@ impl PolicyManager {
         self.unprotected.lock().insert(endpoint.id.clone(), names.clone());
         names
     }
+}
+
+fn lacks_filter(cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> bool {
+    port_filter::has_filter(cx, &PortId::Endpoint(endpoint.id.clone()), &links.netns, links.link.index) == Ok(false)
 }
 
 /// Returns whether the peer of a sandbox's interface is a port of Docker's bridge.

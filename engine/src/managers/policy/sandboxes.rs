@@ -1,24 +1,23 @@
-//! The firewalls of macvlan and ipvlan endpoints, each of which is in its own sandbox or guard.
+//! The rulesets of macvlan and ipvlan endpoints, which apply on the endpoint's own interface or in its guard.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use kernel::Netns;
 use model::{Driver, Endpoint, EndpointId, ErrorCode, IpvlanMode, MacvlanMode, Network, NetworkId, PortMap, Stage};
 use plan::LinkTag;
-use plan::nft::InterfaceName;
-use plan::nft::policy::elements::Subject;
-use plan::nft::policy::{Seal, Site};
+use plan::nft::Table;
+use plan::port_filter::Role;
 use policy::{Compiled, Direction, Identity};
 
 use crate::Error;
 use crate::context::Context;
-use crate::host::{guard, links, netns, persist, sandbox};
+use crate::host::{persist, port_filter, sandbox};
 use crate::managers::policy::identity;
-use crate::managers::policy::ruleset::{Drops, Firewall, Ruleset};
+use crate::managers::policy::ruleset::Ruleset;
 use crate::nftables::Owner;
+use crate::port_filter::{Interface, PortId};
 use crate::registry::Registry;
 
 /// One ruleset for each isolated endpoint.
@@ -29,10 +28,6 @@ pub(super) struct SandboxFirewalls {
     ports: BTreeMap<EndpointId, PortMap>,
     /// The endpoints whose identity, policies or sandbox may have changed since the last commit.
     stale: BTreeSet<EndpointId>,
-    /// The random key from which the secrets of the seals are derived.
-    secrets: RandomState,
-    /// The drops of rulesets that no longer exist.
-    drops: Drops,
 }
 
 /// An endpoint that selectors can match: its identity and its addresses.
@@ -54,26 +49,10 @@ fn lan_peer(registry: &Registry, endpoint: &Endpoint) -> Option<(NetworkId, Peer
     Some((endpoint.network.clone(), peer(lan, endpoint)))
 }
 
-/// Returns the firewall of an endpoint's sandbox, as far as that is needed to remove it.
-pub(super) fn unsealed_firewall(endpoint: &Endpoint) -> Option<Firewall> {
-    let netns = netns::netns_of(&endpoint.attachment);
-    (netns != Netns::Host).then(|| firewall(endpoint, netns, None))
-}
-
-/// Returns the firewall in an endpoint's guard, if that exists. Its port is filtered like that of an overlay.
-fn guard_firewall(cx: &Context, id: &EndpointId) -> Option<Firewall> {
-    let netns = guard::guard_netns(cx, id).ok()?;
-    Some(Firewall { owner: Owner::Endpoint(id.clone()), netns, site: Site::Overlay })
-}
-
-fn firewall(endpoint: &Endpoint, netns: Netns, seal: Option<Seal>) -> Firewall {
-    let site = Site::Sandbox { tag: LinkTag::of(endpoint.id.as_str()), seal };
-    Firewall { owner: Owner::Endpoint(endpoint.id.clone()), netns, site }
-}
-
-/// Fails if the kernel does not pass the network's incoming packets to a firewall in the sandbox. In L3S mode, they
-/// pass the host's hooks instead (drivers/net/ipvlan/ipvlan_l3s.c).
-pub(super) fn check_driver(network: &Network) -> Result<(), Error> {
+/// Fails if the kernel does not run the port filter, or does not pass it the network's incoming packets. In L3S mode,
+/// they pass the host's hooks instead (drivers/net/ipvlan/ipvlan_l3s.c).
+pub(super) fn check_support(cx: &Context, network: &Network) -> Result<(), Error> {
+    cx.filters.load().map_err(Error::kernel("enforce network policy on network", &network.name))?;
     if !matches!(network.settings.driver, Driver::Ipvlan { mode: IpvlanMode::L3s, .. }) {
         return Ok(());
     }
@@ -87,10 +66,6 @@ pub(super) fn check_driver(network: &Network) -> Result<(), Error> {
 }
 
 impl SandboxFirewalls {
-    pub(super) fn get(&self, id: &EndpointId) -> Option<&Ruleset> {
-        self.guarded.get(id).map(|(_, ruleset)| ruleset)
-    }
-
     /// Makes the next commit compute all rulesets from the beginning.
     pub(super) fn rebuild(&mut self, cx: &Context, compiled: &Arc<Compiled>) {
         for (_, ruleset) in self.guarded.values_mut() {
@@ -121,31 +96,12 @@ impl SandboxFirewalls {
             // A ruleset that is not needed is being rebuilt or removed.
             for (network, ruleset) in self.guarded.values_mut().filter(|(_, ruleset)| ruleset.is_needed()) {
                 match &found {
-                    Some((on, (identity, addresses))) if on == network => ruleset.set_peer(id, identity, addresses),
+                    Some((on, (identity, addresses))) if on == network => ruleset.set_peer(cx, id, identity, addresses),
                     Some(_) => {}
                     None => ruleset.remove(id),
                 }
             }
         }
-    }
-
-    /// Puts an endpoint's rules in force. `is_new` is set if its interface is down, because the netdev chain of an
-    /// earlier interface with the same name may no longer have a hook.
-    pub(super) fn enforce(
-        &mut self,
-        cx: &Context,
-        compiled: &Arc<Compiled>,
-        id: &EndpointId,
-        is_new: bool,
-    ) -> Result<(), Error> {
-        if is_new {
-            self.remove(cx, id)?;
-        }
-        self.load(cx, compiled, id)?;
-        if let Some((_, ruleset)) = self.guarded.get_mut(id) {
-            ruleset.commit(cx)?;
-        }
-        Ok(())
     }
 
     /// Commits every ruleset, even after a failure, and returns the first error.
@@ -158,142 +114,144 @@ impl SandboxFirewalls {
         // A ruleset that could not be loaded is incomplete, so the kernel keeps its previous rules.
         for (id, (_, ruleset)) in &mut self.guarded {
             if !self.stale.contains(id) {
-                results.push(commit_unless_gone(cx, ruleset));
+                results.push(ruleset.commit(cx));
             }
         }
         results.into_iter().collect()
     }
 
-    /// Returns the numbers of packets that were dropped since the last call.
-    pub(super) fn take_drops(&mut self, cx: &Context) -> Drops {
-        for (_, ruleset) in self.guarded.values_mut() {
-            self.drops += ruleset.take_drops(cx);
-        }
-        std::mem::take(&mut self.drops)
-    }
-
-    /// Returns the firewalls that must not exist, although an earlier process may have installed them.
-    pub(super) fn unneeded(&self, cx: &Context) -> Vec<Firewall> {
+    /// Removes what an earlier process has left in the sandboxes of the endpoints that are no longer isolated.
+    pub(super) fn open_others(&self, cx: &Context) -> Result<(), Error> {
         let registry = cx.registry.lock();
         let open: Vec<Endpoint> = registry
             .endpoints
             .values()
             .filter(|endpoint| !self.guarded.contains_key(&endpoint.id) && !self.stale.contains(&endpoint.id))
-            .filter(|endpoint| lan_of(&registry, endpoint).is_some())
+            .filter(|endpoint| lan_of(&registry, endpoint).is_some_and(|lan| !lan.settings.guards(&endpoint.container)))
             .cloned()
             .collect();
         drop(registry);
 
-        open.iter()
-            .filter_map(|endpoint| guard_firewall(cx, &endpoint.id).or_else(|| unsealed_firewall(endpoint)))
-            .collect()
+        for endpoint in &open {
+            open_sandbox(cx, endpoint)?;
+        }
+        Ok(())
     }
 
-    /// Computes an endpoint's ruleset, or removes its firewall if it needs none.
-    fn load(&mut self, cx: &Context, compiled: &Arc<Compiled>, id: &EndpointId) -> Result<(), Error> {
+    /// Puts an endpoint's rules in force, or removes them if it needs none.
+    pub(super) fn load(&mut self, cx: &Context, compiled: &Arc<Compiled>, id: &EndpointId) -> Result<(), Error> {
+        // The next commit retries after a failure.
+        self.stale.insert(id.clone());
         let found = cx.registry.lock().endpoint_with_network(id);
-        let Some((network, endpoint)) = found else { return self.unload(cx, id) };
+        let Some((network, endpoint)) = found else { return self.unload(cx, id, None) };
+
+        let has_guard = network.settings.guards(&endpoint.container);
         let identity = identity::identity(&network, &endpoint);
         if !identity::is_isolated(compiled, &identity) {
-            return self.unload(cx, id);
-        }
-        let Some(firewall) = self.locate(cx, compiled, &network, &endpoint)? else { return self.unload(cx, id) };
-
-        if self.get(id).is_some_and(|known| known.firewall().netns != firewall.netns) {
-            self.remove(cx, id)?;
-        }
-        if self.get(id).is_none_or(|known| *known.firewall() != firewall) {
-            // The new ruleset replaces the tables of the old one in a single transaction.
-            let new = (network.id.clone(), Ruleset::new(firewall, Arc::clone(compiled)));
-            if let Some((_, mut old)) = self.guarded.insert(id.clone(), new) {
-                self.drops += old.take_drops(cx);
-            }
+            return self.unload(cx, id, (!has_guard).then_some(&endpoint));
         }
 
+        let new = || (network.id.clone(), Ruleset::new(Arc::clone(compiled)));
+        let (_, ruleset) = self.guarded.entry(id.clone()).or_insert_with(new);
+
+        // The filter sees the ports that are on the wire.
+        let ports = PortMap::new(&plan::ports::on_own_addresses(&network, &endpoint));
+        let previous = self.ports.remove(id).unwrap_or_default();
+        if ports != previous || (!ports.is_empty() && !ruleset.is_needed()) {
+            ruleset.recompile(Arc::new(compiled.behind(&ports)));
+        }
+        if !ports.is_empty() {
+            self.ports.insert(id.clone(), ports);
+        }
+
+        if !ruleset.is_needed() {
+            add_peers(cx, &network, ruleset);
+        }
+        ruleset.set_subject(cx, id, &identity, PortId::Endpoint(id.clone()));
+        ruleset.commit(cx)?;
+
+        if !has_guard {
+            protect_sandbox(cx, &network, &endpoint, compiled.isolates(&identity, Direction::Egress))?;
+        }
+        self.stale.remove(id);
+        Ok(())
+    }
+
+    /// Removes the rules of an endpoint that needs none. `unguarded` is the endpoint if it still has its own filter.
+    fn unload(&mut self, cx: &Context, id: &EndpointId, unguarded: Option<&Endpoint>) -> Result<(), Error> {
         if let Some((_, ruleset)) = self.guarded.get_mut(id) {
-            // Both kinds of firewall see the ports that are on the wire.
-            let ports = PortMap::new(&plan::ports::on_own_addresses(&network, &endpoint));
-            let previous = self.ports.remove(id).unwrap_or_default();
-            if ports != previous || (!ports.is_empty() && !ruleset.is_needed()) {
-                ruleset.recompile(Arc::new(compiled.behind(&ports)));
+            ruleset.clear(cx)?;
+            if let Some(endpoint) = unguarded {
+                open_sandbox(cx, endpoint)?;
             }
-            if !ports.is_empty() {
-                self.ports.insert(id.clone(), ports);
-            }
-
-            if !ruleset.is_needed() {
-                add_peers(cx, &network, ruleset);
-            }
-            let link = Subject::Link(LinkTag::of(id.as_str()));
-            ruleset.set_subject(id, &identity, vec![link]);
-        }
-        self.stale.remove(id);
-        Ok(())
-    }
-
-    /// Removes the firewall of an endpoint that needs none, and marks the endpoint as up to date.
-    fn unload(&mut self, cx: &Context, id: &EndpointId) -> Result<(), Error> {
-        self.remove(cx, id)?;
-        self.stale.remove(id);
-        Ok(())
-    }
-
-    /// Returns the firewall of an isolated endpoint, or `None` if it has no interface in a sandbox to protect.
-    fn locate(
-        &self,
-        cx: &Context,
-        compiled: &Compiled,
-        network: &Network,
-        endpoint: &Endpoint,
-    ) -> Result<Option<Firewall>, Error> {
-        if network.settings.guards(&endpoint.container) {
-            return Ok(guard_firewall(cx, &endpoint.id));
         }
 
-        let Some(links) = sandbox::observe_sandbox(cx, endpoint)? else {
-            return Ok(staged_firewall(cx, network, endpoint));
-        };
-
-        let has_final_name = links.link.name != links::staged_link_name(&endpoint.id);
-        if !has_final_name || !compiled.isolates(&identity::identity(network, endpoint), Direction::Egress) {
-            return Ok(Some(firewall(endpoint, links.netns, None)));
-        }
-
-        let Some(interface) = InterfaceName::new(&links.link.name) else {
-            let message = format!(
-                "cannot enforce network policy on interface {:?}, because nftables cannot refer to it; hint: use a \
-                 name without special characters",
-                links.link.name
-            );
-            return Err(Error::Conflict(ErrorCode::Unsupported, message));
-        };
-        let secret = self.secrets.hash_one(endpoint.id.as_str());
-        let seal = Seal { interface, mark: (secret >> 32) as u32, priority: secret as u32 };
-        Ok(Some(firewall(endpoint, links.netns, Some(seal))))
-    }
-
-    fn remove(&mut self, cx: &Context, id: &EndpointId) -> Result<(), Error> {
-        let Some((_, ruleset)) = self.guarded.get_mut(id) else { return Ok(()) };
-        ruleset.remove(id);
-        ruleset.install(cx)?;
-        self.drops += ruleset.take_drops(cx);
         self.guarded.remove(id);
         self.ports.remove(id);
+        self.stale.remove(id);
         Ok(())
     }
 }
 
-/// Returns the firewall of an endpoint whose interface the runtime has yet to move into the sandbox.
-fn staged_firewall(cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<Firewall> {
-    // The rules match the tag, so they can precede an interface that cannot be handed over blocked.
+/// Gives an isolated endpoint's own interface the filter, or keeps it closed until it is in its sandbox.
+fn protect_sandbox(cx: &Context, network: &Network, endpoint: &Endpoint, limits_egress: bool) -> Result<(), Error> {
+    let tag = LinkTag::of(endpoint.id.as_str());
+    let Some(links) = sandbox::observe_sandbox(cx, endpoint)? else {
+        let Some(netns) = awaited_sandbox(cx, network, endpoint) else { return Ok(()) };
+        return set_table(cx, &endpoint.id, &netns, plan::nft::sandbox::hold(tag));
+    };
+
+    let netns = links.netns.clone();
+    let interface =
+        Interface { netns, index: links.link.index, segment: None, role: Role::SANDBOX, routed: Vec::new() };
+    match cx.filters.attach(&PortId::Endpoint(endpoint.id.clone()), interface) {
+        // The endpoint is about to be detached.
+        Err(error) if error.is_namespace_gone() => return Ok(()),
+        attached => attached.map_err(Error::kernel("enforce", "the network policies"))?,
+    }
+
+    let table = plan::nft::sandbox::sources(tag);
+    set_table(cx, &endpoint.id, &links.netns, if limits_egress { table } else { table.unneeded() })
+}
+
+/// Removes the filter and the table from the sandbox of an endpoint that is not isolated.
+fn open_sandbox(cx: &Context, endpoint: &Endpoint) -> Result<(), Error> {
+    if let Some(links) = sandbox::observe_sandbox(cx, endpoint)? {
+        port_filter::release_ports(cx, &links.netns, vec![links.link.index])
+            .map_err(Error::kernel("remove the network policies of container", endpoint.display_name()))?;
+        remove_table(cx, &endpoint.id, &links.netns)?;
+    } else if let Some((network, _, _)) = persist::find_handoff(cx, &endpoint.id)
+        && let Some(netns) = awaited_sandbox(cx, &network, endpoint)
+    {
+        remove_table(cx, &endpoint.id, &netns)?;
+    }
+    cx.filters.forget(&PortId::Endpoint(endpoint.id.clone()));
+    Ok(())
+}
+
+/// Removes an endpoint's table from its sandbox, even if an earlier process installed it.
+pub(super) fn remove_table(cx: &Context, id: &EndpointId, netns: &Netns) -> Result<(), Error> {
+    if *netns == Netns::Host {
+        return Ok(());
+    }
+    set_table(cx, id, netns, plan::nft::sandbox::sources(LinkTag::of(id.as_str())).unneeded())
+}
+
+fn set_table(cx: &Context, id: &EndpointId, netns: &Netns, table: Table) -> Result<(), Error> {
+    match cx.nftables.set(&Owner::Endpoint(id.clone()), netns, table) {
+        Err(error) if !error.is_namespace_gone() => Err(Error::kernel("enforce", "the network policies")(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the sandbox into which the runtime is about to move an interface that cannot be handed over blocked.
+fn awaited_sandbox(cx: &Context, network: &Network, endpoint: &Endpoint) -> Option<Netns> {
     let is_held = matches!(network.settings.driver, Driver::Macvlan { mode } if mode != MacvlanMode::Passthru);
     let (_, _, handoff) = persist::find_handoff(cx, &endpoint.id)?;
     if is_held || handoff.stage != Stage::Staged {
         return None;
     }
-
-    let sandbox = sandbox::candidate_sandboxes(cx, &handoff).pop()?;
-    Some(firewall(endpoint, Netns::Sandbox(sandbox), None))
+    sandbox::candidate_sandboxes(cx, &handoff).pop().map(Netns::Sandbox)
 }
 
 fn add_peers(cx: &Context, network: &Network, ruleset: &mut Ruleset) {
@@ -304,18 +262,7 @@ fn add_peers(cx: &Context, network: &Network, ruleset: &mut Ruleset) {
     };
 
     for (id, (identity, addresses)) in &peers {
-        ruleset.set_peer(id, identity, addresses);
+        ruleset.set_peer(cx, id, identity, addresses);
     }
-    ruleset.set_resolvers(plan::dns::servers(network));
-}
-
-/// Commits a ruleset. A sandbox that has just disappeared needs none, and its endpoint is about to be detached.
-fn commit_unless_gone(cx: &Context, ruleset: &mut Ruleset) -> Result<(), Error> {
-    let Err(error) = ruleset.commit(cx) else { return Ok(()) };
-    if let Some(sandbox) = ruleset.firewall().netns.namespace()
-        && matches!(cx.kernel.sandbox_exists(sandbox), Ok(false))
-    {
-        return Ok(());
-    }
-    Err(error)
+    ruleset.add_dns_servers(cx, plan::dns::servers(network));
 }

@@ -99,7 +99,7 @@ pub(super) fn configure_moved_link(
     Ok(())
 }
 
-/// Reads the sandbox once Docker has renamed the link and brought it up. Recent kernels bind netdev chains to names.
+/// Reads the sandbox once Docker has renamed the link and brought it up.
 fn await_final_name(cx: &Context, endpoint: &Endpoint, timeout: Duration) -> Result<Option<SandboxLinks>, Error> {
     let deadline = Instant::now() + timeout;
     loop {

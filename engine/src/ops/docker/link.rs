@@ -90,7 +90,7 @@ pub(super) fn stage_link(
     if let Some(overlay_ns) = segment
         && let Some(port) = plan::overlay::port(network, endpoint, overlay_ns.mtu)
     {
-        port_filter::protect_port(cx, &overlay_ns.netns(), endpoint, &port).map_err(&failed)?;
+        port_filter::protect_overlay_port(cx, &overlay_ns.netns(), network, endpoint, &port).map_err(&failed)?;
         links::converge_port(cx, &overlay_ns.netns(), &port).map_err(&failed)?;
     }
     managers.guard.converge(cx, network, endpoint)?;

@@ -248,13 +248,13 @@ fn sample_endpoint(
     let mut commands = vec![format!("# for each container (the first one is shown, in namespace {SANDBOX}):")];
     if network.settings.driver.is_overlay() {
         commands = managers.overlay.dry_run_commands(cx, network, &endpoint, host_addresses, SANDBOX)?;
-    } else if let Some([bridge, uplink, port]) = guard::guard_links(cx, network, &endpoint) {
+    } else if let Some([uplink, port]) = guard::guard_links(cx, network, &endpoint) {
         let interface = plan::guard::endpoint(network, &endpoint, (GUARD.into(), Default::default()), uplink.link.mtu);
         commands.push(format!("ip netns add {GUARD}"));
-        commands.extend(creation_commands(&bridge, Some(GUARD)));
         commands.extend(creation_commands(&uplink, Some(GUARD)));
         commands.extend(creation_commands(&interface, Some(SANDBOX)));
         commands.extend(creation_commands(&port, Some(GUARD)));
+        commands.push("# a BPF filter forwards frames between the two interfaces of the guard".to_owned());
     } else {
         commands.extend(creation_commands(&plan::endpoint(network, &endpoint), Some(SANDBOX)));
     }

@@ -14,7 +14,7 @@ use crate::machine::this_host;
 use crate::managers::board::outcome::Outcome;
 use crate::managers::board::test_names;
 use crate::managers::set::Managers;
-use crate::managers::{dns, ports, route_export};
+use crate::managers::{dns, port_filter, ports, route_export};
 use crate::messages::findings;
 use crate::nftables::Owner;
 use crate::ops::docker::{binding, link, naming, swaps};
@@ -64,6 +64,7 @@ pub(crate) fn warnings(cx: &Context, managers: &Managers) -> Vec<Finding> {
     found.extend(managers.dns.mdns_conflicts(cx));
     found.extend(cx.repairs.findings(Instant::now()));
     found.extend(ports::warnings(cx));
+    found.extend(port_filter::warning(cx));
     found.extend(managers.host_access.warnings(cx));
     found.extend(managers.wireguard.warning(cx));
     found

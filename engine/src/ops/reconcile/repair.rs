@@ -19,6 +19,7 @@ use crate::ops::docker::{link, restore};
 use crate::ops::endpoint::{detach, sandbox};
 use crate::ops::network::{bridge_vlan, local_parent, parent, rollout};
 use crate::ops::{endpoint, orphans};
+use crate::port_filter::Readiness;
 use crate::registry::{Registry, request};
 
 const NETWORK: HealthEvents = HealthEvents { degraded: EventKind::NETWORK_DEGRADED, ready: EventKind::NETWORK_READY };
@@ -39,6 +40,8 @@ pub(crate) fn reconcile_all(cx: &Context, managers: &Managers) {
 
 /// Works like [`reconcile_all`], but only for the networks that `select` returns.
 pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl FnOnce(&Registry) -> Vec<Network>) {
+    // Without the store and without a cached snapshot, the policies are unknown rather than absent.
+    let knows_policies = !cx.registry.lock().sync.first_pending();
     orphans::refresh_unknown_links(cx);
     managers.deliver_changes(cx);
     repair_parents(cx);
@@ -57,6 +60,7 @@ pub(super) fn reconcile_selected(cx: &Context, managers: &Managers, select: impl
     for network in networks {
         reconcile_network(cx, managers, &network);
     }
+    cx.filters.take_over(if knows_policies { Readiness::AllPorts } else { Readiness::NewPorts });
 }
 
 /// Follows the renaming of parent interfaces that networks specify by an alternative name.

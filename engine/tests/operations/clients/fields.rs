@@ -122,19 +122,20 @@ impl Scene {
             }
             ["fdb", network, mac, _] => !self.is_protected(network, mac),
             ["tunnel", address, ..] => address == format!("[{}/128]", plan::wireguard::address(&self.client)),
-            ["element", _, _, "grants", ..] => self.has_selected_container(),
-            ["element", _, table, ..] => !table.contains("policy") || self.has_client_address(line),
+            ["entry", _, _, _, "Rules,", ..] => self.has_selected_container(),
+            ["entry", _, _, _, "Peers,", ..] => self.has_client_address(line),
+            ["element", ..] => true,
             _ => false,
         }
     }
 
-    /// Returns whether a set element is for one of the client's containers, whose names and labels it chooses.
-    fn has_client_address(&self, element: &str) -> bool {
+    /// Returns whether a map entry is for one of the client's containers, whose names and labels it chooses.
+    fn has_client_address(&self, entry: &str) -> bool {
         let records = self.cluster.records();
         let own = records.iter().filter(|endpoint| endpoint.host == self.client);
         own.flat_map(plan::overlay::neighbors).any(|neighbor| match neighbor.address {
-            IpAddr::V4(address) => element.contains(&format!("{:?}", address.octets())),
-            IpAddr::V6(address) => element.contains(&format!("{:?}", address.octets())),
+            IpAddr::V4(address) => entry.contains(&format!("{:?}", address.octets()).replace(['[', ']'], "")),
+            IpAddr::V6(address) => entry.contains(&format!("{:?}", address.octets()).replace(['[', ']'], "")),
         })
     }
 

@@ -6,6 +6,7 @@ mod multicast;
 mod neighbors;
 mod network;
 mod overlay;
+mod port_filter;
 mod rules;
 mod shaping;
 mod tables;
@@ -59,6 +60,8 @@ struct State {
     bridge_vlans: BTreeSet<(u32, u16)>,
     /// The nftables tables, by namespace and name.
     tables: BTreeMap<(u64, String), tables::Loaded>,
+    /// The maps of each port filter that was loaded. Its ID is its position.
+    port_filters: Vec<port_filter::Maps>,
     forwarded: Vec<SysctlFamily>,
     /// The simulated devices that reply to address probes.
     neighbors: neighbors::Neighbors,
@@ -380,8 +383,8 @@ impl Kernel for FakeKernel {
         !self.state().missing.contains("packet rewriting")
     }
 
-    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error> {
-        self.state().port_filter()
+    fn load_port_filter(&self) -> Result<Box<dyn crate::PortFilter>, Error> {
+        self.state().load_port_filter()
     }
 
     fn has_wireguard_go(&self) -> bool {
@@ -592,14 +595,6 @@ impl Kernel for FakeKernel {
         self.state().read_table(netns, table)
     }
 
-    fn set_gate(&self, _gate: plan::nft::Gate, _is_needed: bool) -> Result<bool, Error> {
-        Ok(true)
-    }
-
-    fn lacks_gate(&self, _gate: plan::nft::Gate) -> Result<bool, Error> {
-        Ok(false)
-    }
-
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
         self.state().load_table(netns, table)
     }
@@ -613,10 +608,6 @@ impl Kernel for FakeKernel {
 
     fn update_sets(&self, netns: &Netns, table: &Table, changes: &[SetChange]) -> Result<(), Error> {
         self.state().update_sets(netns, table, changes)
-    }
-
-    fn table_counters(&self, _netns: &Netns, _name: &str) -> Result<BTreeMap<String, u64>, Error> {
-        Ok(BTreeMap::new())
     }
 
     fn delete_flows(&self, _netns: &Netns, _is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error> {

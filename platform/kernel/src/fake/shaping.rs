@@ -1,6 +1,5 @@
 //! Traffic control in the fake kernel.
 
-use plan::port_filter::Tag;
 use plan::shaping::{Change, DEVICE_KIND, Device, Observed, Queues, Redirect, Shaper};
 use plan::{LinkInfo, ObservedKind};
 
@@ -9,13 +8,6 @@ use super::{State, rules};
 use crate::{Error, Netns};
 
 impl State {
-    pub(super) fn port_filter(&self) -> Result<Tag, Error> {
-        if self.missing.contains("bpf") {
-            return Err(Error::NoPortFilter { reason: "Operation not permitted".into() });
-        }
-        Ok(Tag(1))
-    }
-
     pub(super) fn observe_shaper(&mut self, netns: &Netns, shaper: &Shaper) -> Result<Observed, Error> {
         let mut observed = Observed::default();
         let key = self.netns(netns)?;
@@ -35,7 +27,7 @@ impl State {
             for filter in dangling {
                 filter.target = 0;
             }
-            queues.other_filters += usize::from(queues.port_filter.is_some());
+            queues.other_filters += queues.port_filters.iter().flatten().count();
             observed.links.insert(*link, queues);
         }
 
@@ -62,16 +54,16 @@ impl State {
             Change::DeleteRedirect(link, filter) => {
                 self.queues(key, link)?.redirects.retain(|other| other.handle != filter.handle);
             }
-            Change::PutPortFilter(link) => {
-                let tag = self.port_filter()?;
-                self.queues(key, link)?.port_filter = Some(tag);
+            Change::PutPortFilter { link, hook, filter } => {
+                self.queues(key, link)?.port_filters[hook as usize] = Some(filter);
             }
-            Change::DeletePortFilter(link) => self.queues(key, link)?.port_filter = None,
+            Change::DeletePortFilter(link, hook) => self.queues(key, link)?.port_filters[hook as usize] = None,
+            Change::ReceiveAllMulticast(_) => {}
             Change::DisableOffload(link) => self.queues(key, link)?.completes_checksums = true,
             Change::DeleteHooks(link) => {
                 let queues = self.queues(key, link)?;
                 queues.redirects.clear();
-                queues.port_filter = None;
+                queues.port_filters = [None; 2];
             }
         }
         Ok(())

@@ -26,9 +26,10 @@ impl FakeKernel {
         entries.into_iter().flatten().map(|entry| entry.key.clone()).collect()
     }
 
-    /// Returns a line for each rule and set element in all namespaces.
+    /// Returns a line for each rule and set element in all namespaces, and for each entry of the port filter.
     pub fn ruleset(&self) -> Vec<String> {
-        let mut lines = Vec::new();
+        let mut lines: Vec<String> =
+            self.port_filter_entries().iter().map(|entry| format!("entry {entry:?}")).collect();
         for ((namespace, table), Loaded { rules, sets }) in &self.state().tables {
             lines.extend(rules.to_string().lines().map(|rule| format!("rule {namespace} {table} {rule}")));
             for (set, entries) in sets {

@@ -188,6 +188,14 @@ pub fn set_up(index: u32) -> RouteNetlinkMessage {
     RouteNetlinkMessage::SetLink(message)
 }
 
+/// Builds a request to set `IFF_ALLMULTI`.
+pub(crate) fn set_all_multicast(index: u32) -> RouteNetlinkMessage {
+    let mut message = message(index, Vec::new());
+    message.header.flags = LinkFlags::Allmulti;
+    message.header.change_mask = LinkFlags::Allmulti;
+    RouteNetlinkMessage::SetLink(message)
+}
+
 /// Builds a request to set `IFLA_PROTO_DOWN`, with which a macvlan link has no carrier.
 pub(crate) fn set_proto_down(index: u32, is_down: bool) -> RouteNetlinkMessage {
     const IFLA_PROTO_DOWN: u16 = 39;

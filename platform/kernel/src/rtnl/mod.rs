@@ -18,7 +18,6 @@ mod editor;
 mod exported;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod gate;
 mod host;
 pub mod inspect;
 mod kinds;
@@ -34,7 +33,7 @@ mod notifications;
 mod observe;
 mod overlays;
 mod peers;
-mod port_filter;
+pub(crate) mod port_filter;
 mod ports;
 mod reach;
 pub(crate) mod routes;
@@ -311,8 +310,8 @@ impl Kernel for Rtnl {
         nft::rewriting::is_allowed()
     }
 
-    fn port_filter(&self) -> Result<plan::port_filter::Tag, Error> {
-        port_filter::program().map(|program| program.tag)
+    fn load_port_filter(&self) -> Result<Box<dyn crate::PortFilter>, Error> {
+        Ok(Box::new(port_filter::Program::load()?))
     }
 
     fn has_wireguard_go(&self) -> bool {
@@ -427,22 +426,6 @@ impl Kernel for Rtnl {
         })
     }
 
-    fn set_gate(&self, gate: plan::nft::Gate, is_needed: bool) -> Result<bool, Error> {
-        self.within(&Netns::Host, || {
-            let mut socket = host::open_socket()?;
-            gate::set(&mut socket, gate, is_needed)
-        })
-    }
-
-    fn lacks_gate(&self, gate: plan::nft::Gate) -> Result<bool, Error> {
-        let missing = self.within(&Netns::Host, || {
-            let mut socket = host::open_socket()?;
-            let is_needed = true;
-            gate::differences(&mut socket, gate, is_needed)
-        })?;
-        Ok(missing.is_some_and(|missing| !missing.is_empty()))
-    }
-
     fn load_table(&self, netns: &Netns, table: &Table) -> Result<(), Error> {
         self.within(netns, || nft::load(table))
     }
@@ -457,10 +440,6 @@ impl Kernel for Rtnl {
         self.within(netns, || {
             nft::update(table, changes).map_err(|error| error.with_op(format!("update nftables table {}", table.name)))
         })
-    }
-
-    fn table_counters(&self, netns: &Netns, name: &str) -> Result<BTreeMap<String, u64>, Error> {
-        self.within(netns, || nft::counters(name).map_err(|error| error.with_op("read nftables counters")))
     }
 
     fn delete_flows(&self, netns: &Netns, is_stale: &dyn Fn(&Flow) -> bool) -> Result<(), Error> {

@@ -30,11 +30,6 @@ impl Attributes {
         self.bytes(kind, &[value.as_bytes(), &[0]].concat())
     }
 
-    /// Appends an integer attribute in network byte order, as nfnetlink requires.
-    pub(super) fn number(self, kind: u16, value: u32) -> Self {
-        self.bytes(kind, &value.to_be_bytes())
-    }
-
     pub(super) fn nest(self, kind: u16, within: Self) -> Self {
         self.nest_encoded(kind, &within.0)
     }

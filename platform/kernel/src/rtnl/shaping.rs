@@ -31,8 +31,8 @@ pub(super) fn observe(socket: &mut Socket, shaper: &Shaper) -> Result<Observed, 
             for filter in filters {
                 match filter {
                     Filter::Redirect(redirect) => queues.redirects.push(redirect),
-                    Filter::Port(tag) => {
-                        queues.port_filter = Some(tag);
+                    Filter::Port(attachment) => {
+                        queues.port_filters[hook as usize] = Some(attachment);
                         queues.other_filters += 1;
                     }
                     Filter::Other => queues.other_filters += 1,
@@ -81,8 +81,14 @@ pub(super) fn apply(rtnl: &Rtnl, netns: &Netns, changes: &[Change]) -> Result<()
                 add_filter(socket, *link, tc::add_redirect(*link, *hook, *priority, target))?;
             }
             Change::DeleteRedirect(link, filter) => remove(socket, tc::delete_redirect(*link, filter), "filter del")?,
-            Change::PutPortFilter(link) => port_filter::program()?.attach(socket, *link)?,
-            Change::DeletePortFilter(link) => remove(socket, tc::delete_port_filter(*link), "filter del bpf")?,
+            Change::PutPortFilter { link, hook, filter } => port_filter::attach(socket, *link, *hook, *filter)?,
+            Change::DeletePortFilter(link, hook) => {
+                remove(socket, tc::delete_port_filter(*link, *hook), "filter del bpf")?;
+            }
+            Change::ReceiveAllMulticast(link) => {
+                let request = links::set_all_multicast(*link);
+                socket.request(request, 0).map_err(|error| error.with_op("link set allmulticast on"))?;
+            }
             Change::DeleteHooks(link) => remove(socket, tc::delete_hooks(*link), "qdisc del clsact")?,
             Change::DisableOffload(link) => {
                 disable_offload(socket, *link).map_err(|error| error.with_op("turn off checksum offload"))?;

@@ -3,8 +3,7 @@
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use libc::{TCA_KIND, TCA_OPTIONS, TCA_STATS2};
-use plan::nft::Gate;
-use plan::port_filter::Tag;
+use plan::port_filter::Attachment;
 use plan::shaping::{Hook, MIN_PRIORITY, QDISC_HANDLE, Queues, Redirect, TokenBucket};
 
 use crate::sys::netlink::{self, Request};
@@ -22,23 +21,20 @@ const TCA_TBF_BURST: u16 = 6;
 const TCA_U32_SEL: u16 = 5;
 const TCA_U32_ACT: u16 = 7;
 const TCA_MIRRED_PARMS: u16 = 2;
+const TCA_BPF_CLASSID: u16 = 3;
 const TCA_BPF_OPS_LEN: u16 = 4;
 const TCA_BPF_OPS: u16 = 5;
 const TCA_BPF_FD: u16 = 6;
 const TCA_BPF_NAME: u16 = 7;
 const TCA_BPF_FLAGS: u16 = 8;
-const TCA_BPF_TAG: u16 = 10;
+const TCA_BPF_ID: u16 = 11;
 const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
 pub(super) const TC_ACT_UNSPEC: u32 = u32::MAX;
-const TC_ACT_SHOT: u32 = 2;
 const FIRST_ACTION: u16 = 1;
 const TC_LINKLAYER_ETHERNET: u8 = 1;
 const TC_U32_TERMINAL: u8 = 1;
 pub(super) const TC_ACT_STOLEN: u32 = 4;
 const TCA_EGRESS_REDIR: u32 = 1;
-
-/// The priority and the handle of a gate's filters.
-const GATE: u16 = 0x746c;
 
 /// The port filter runs first, because any earlier filter could end the classification. Its handle tells it apart from
 /// other programs with that priority.
@@ -160,39 +156,44 @@ pub(super) fn delete_redirect(link: u32, filter: &Redirect) -> Request {
     request(libc::RTM_DELTFILTER, [link, filter.handle, parent(filter.hook), filter_info(filter.priority)], &[])
 }
 
-fn port_filter_request(kind: u16, link: u32, object: &[u8]) -> Request {
-    request(kind, [link, PORT_FILTER_HANDLE, parent(Hook::Receive), filter_info(PORT_FILTER_PRIORITY)], object)
+fn port_filter_request(kind: u16, link: u32, hook: Hook, object: &[u8]) -> Request {
+    request(kind, [link, PORT_FILTER_HANDLE, parent(hook), filter_info(PORT_FILTER_PRIORITY)], object)
 }
 
 /// Builds a filter that runs `program`. Unlike a BPF link, it keeps the program alive after this process ends.
-pub(super) fn put_port_filter(link: u32, program: BorrowedFd<'_>) -> Request {
+///
+/// Indexes repeat between namespaces, so the class ID tells the program the `port` and the hook (`cls_bpf_classify`).
+pub(super) fn put_port_filter(link: u32, hook: Hook, program: BorrowedFd<'_>, port: u16) -> Request {
+    let class = u32::from(port) << 1 | u32::from(hook == Hook::Transmit);
     let options = [
         attribute(TCA_BPF_FD, &program.as_raw_fd().to_ne_bytes()),
         attribute(TCA_BPF_NAME, b"trunkline\0"),
         attribute(TCA_BPF_FLAGS, &TCA_BPF_FLAG_ACT_DIRECT.to_ne_bytes()),
+        attribute(TCA_BPF_CLASSID, &class.to_ne_bytes()),
     ];
-    port_filter_request(libc::RTM_NEWTFILTER, link, &object("bpf", &options.concat()))
+    port_filter_request(libc::RTM_NEWTFILTER, link, hook, &object("bpf", &options.concat()))
 }
 
-pub(super) fn delete_port_filter(link: u32) -> Request {
-    port_filter_request(libc::RTM_DELTFILTER, link, &[])
+pub(super) fn delete_port_filter(link: u32, hook: Hook) -> Request {
+    port_filter_request(libc::RTM_DELTFILTER, link, hook, &[])
 }
 
 /// Parses a filter. Returns `None` unless [`put_port_filter`] created it.
-fn read_port_filter(hook: Hook, payload: &[u8]) -> Option<Tag> {
-    let position = (hook, word(payload, 2)?, word(payload, 4)?);
-    if position != (Hook::Receive, PORT_FILTER_HANDLE, filter_info(PORT_FILTER_PRIORITY)) {
+fn read_port_filter(payload: &[u8]) -> Option<Attachment> {
+    if (word(payload, 2)?, word(payload, 4)?) != (PORT_FILTER_HANDLE, filter_info(PORT_FILTER_PRIORITY)) {
         return None;
     }
 
-    let tag = netlink::find(options(payload.get(HEADER_LEN..)?, "bpf")?, TCA_BPF_TAG)?;
-    Some(Tag(u64::from_be_bytes(*tag.first_chunk()?)))
+    let options = options(payload.get(HEADER_LEN..)?, "bpf")?;
+    let program = word(netlink::find(options, TCA_BPF_ID)?, 0)?;
+    let class = word(netlink::find(options, TCA_BPF_CLASSID)?, 0)?;
+    Some(Attachment { program, port: class as u16 >> 1 })
 }
 
 /// A filter of a link.
 pub(super) enum Filter {
     Redirect(Redirect),
-    Port(Tag),
+    Port(Attachment),
     Other,
 }
 
@@ -202,8 +203,8 @@ pub(super) fn read_filter(hook: Hook, kind: u16, payload: &[u8]) -> Option<Filte
         return None;
     }
 
-    if let Some(tag) = read_port_filter(hook, payload) {
-        return Some(Filter::Port(tag));
+    if let Some(attachment) = read_port_filter(payload) {
+        return Some(Filter::Port(attachment));
     }
 
     let attributes = payload.get(HEADER_LEN..)?;
@@ -225,30 +226,6 @@ fn read_redirect(hook: Hook, payload: &[u8], filter: &[u8]) -> Option<Redirect> 
     Some(Redirect { hook, priority, handle: word(payload, 2)?, target })
 }
 
-/// Builds a gate's classic BPF program (Documentation/networking/filter.rst), which needs no action modules.
-fn gate_program(gate: Gate, hook: Hook) -> Vec<u8> {
-    use libc::{BPF_ABS, BPF_ALU, BPF_H, BPF_JEQ, BPF_JGT, BPF_JMP, BPF_LD, BPF_OR, BPF_RET, BPF_W};
-
-    let mark = (libc::SKF_AD_OFF + libc::SKF_AD_MARK) as u32;
-    let (field, ignored_bits, comparison, operand) = match hook {
-        Hook::Receive if gate.accepts_any_mark => (mark, 0, BPF_JGT, 0),
-        Hook::Receive => (0, 1, BPF_JEQ, Gate::STAMP | 1),
-        Hook::Transmit => (mark, 1, BPF_JEQ, Gate::STAMP | 1),
-    };
-
-    // The operation, the number of instructions to skip after a match, and the operand.
-    let program = [
-        (BPF_LD | BPF_W | BPF_ABS, 0, field),
-        (BPF_ALU | BPF_OR, 0, ignored_bits),
-        (BPF_JMP | comparison, 3, operand),
-        (BPF_LD | BPF_H | BPF_ABS, 0, 12),
-        (BPF_JMP | BPF_JEQ, 1, libc::ETH_P_ARP as u32),
-        (BPF_RET, 0, TC_ACT_SHOT),
-        (BPF_RET, 0, TC_ACT_UNSPEC),
-    ];
-    assemble(&program.map(|(code, skip, operand)| (code, [skip, 0], operand)))
-}
-
 /// Encodes instructions. Each has an operation, how many to skip after a match and after a mismatch, and an operand.
 pub(super) fn assemble(program: &[(u32, [u8; 2], u32)]) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -258,10 +235,6 @@ pub(super) fn assemble(program: &[(u32, [u8; 2], u32)]) -> Vec<u8> {
         bytes.extend(operand.to_ne_bytes());
     }
     bytes
-}
-
-pub(super) fn put_gate(gate: Gate, link: u32, hook: Hook) -> Request {
-    put_program(link, hook, GATE, &gate_program(gate, hook))
 }
 
 pub(super) fn put_program(link: u32, hook: Hook, priority: u16, program: &[u8]) -> Request {
@@ -275,15 +248,4 @@ pub(super) fn put_program(link: u32, hook: Hook, priority: u16, program: &[u8]) 
         [link, priority.into(), parent(hook), filter_info(priority)],
         &object("bpf", &options.concat()),
     )
-}
-
-pub(super) fn delete_gate(link: u32, hook: Hook) -> Request {
-    request(libc::RTM_DELTFILTER, [link, GATE.into(), parent(hook), filter_info(GATE)], &[])
-}
-
-/// Parses a filter. Returns `None` unless [`put_gate`] created it.
-pub(super) fn read_gate(gate: Gate, hook: Hook, payload: &[u8]) -> Option<()> {
-    let filter = options(payload.get(HEADER_LEN..)?, "bpf")?;
-    let program = netlink::find(filter, TCA_BPF_OPS)?;
-    (program == gate_program(gate, hook)).then_some(())
 }

@@ -88,11 +88,10 @@ impl Lab<'_> {
         self.ok(0, &format!("policy apply -f {}", file.path().display()));
     }
 
-    /// Returns the nftables tables of a host and of its overlay that belong to network policies.
-    pub(crate) fn policy_tables(&self, host: usize) -> Vec<String> {
-        let on_host = self.underlay.hosts[host].run("nft", ["list", "tables"]).unwrap().stdout;
-        let all = on_host + &self.inside(host, "net", "nft list tables").stdout;
-        all.lines().filter(|line| line.contains("-policy")).map(str::to_owned).collect()
+    /// Returns the number of ports on a host's overlay that filter what their container receives.
+    pub(crate) fn isolated_ports(&self, host: usize) -> usize {
+        let list = "sh -c 'ip -o link | grep -o veth[0-9]* | xargs -I% tc filter show dev % egress'";
+        self.inside(host, "net", list).stdout.matches("direct-action").count()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests policies while connections, containers, policies and daemons come and go.
 
 use std::io::Write;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -46,12 +46,13 @@ pub(crate) fn assert_rules_are_stateful(lab: &Lab<'_>, client_host: usize) {
     let web = lab.container(client_host, "web", (9, 11));
     let routed = lab.container(0, "routed", (8, 12));
     let [older, denied] = [80, 90].map(|port| Connection::open(&web, &db, "10.9.0.10", port));
-    assert_eq!(lab.policy_tables(0), Vec::<String>::new());
+    assert_eq!(lab.isolated_ports(0), 0);
 
     let both = "from: [{containerSelector: {matchExpressions: [{key: app, operator: In, values: [web, routed]}]}}]";
     let policy = |ports| format!("{DENY_ALL}, ingress: [{{{both}, ports: [{{protocol: ICMP}}, {ports}]}}]");
     lab.apply("db", &policy("{port: 80}, {port: 1000, endPort: 2000}"));
     lab.apply("web", "policyTypes: [Ingress]");
+    assert!(lab.isolated_ports(0) > 0);
     older.exchange();
     let newer = [(&web, "10.9.0.10", 1000), (&web, "fd09::10", 1500), (&routed, "fd09::10", 2000)];
     let newer = newer.map(|(client, address, port)| Connection::open(client, &db, address, port));
@@ -72,7 +73,7 @@ pub(crate) fn assert_rules_are_stateful(lab: &Lab<'_>, client_host: usize) {
     for stream in streams() {
         until!(has_received(stream));
     }
-    assert_eq!(lab.policy_tables(0), Vec::<String>::new());
+    assert_eq!(lab.isolated_ports(0), 0);
 }
 
 #[test]
@@ -110,7 +111,7 @@ fn rules_apply_from_the_first_packet_and_follow_containers() {
             lab.disconnect(1 - host, &web);
         }
         lab.disconnect(0, &db);
-        assert_eq!(lab.policy_tables(0), Vec::<String>::new());
+        assert_eq!(lab.isolated_ports(0), 0);
     });
 }
 
@@ -122,9 +123,13 @@ fn changes_and_restarts_leave_no_gap() {
         let web = lab.container(1, "web", (9, 11));
         let inbox = Inbox::new(&db);
         inbox.expect(&other, "10.9.0.10");
-        let ports = |extra: u16| format!("{{protocol: ICMP}}, {{protocol: UDP, port: {PORT}}}, {{port: {extra}}}");
+        let ports = |extra: u16| {
+            format!("{{protocol: ICMP}}, {{protocol: UDP, port: {PORT}}}, {{port: 50000}}, {{port: {extra}}}")
+        };
         lab.apply("db", &allow_web(&ports(1)));
         inbox.expect(&web, "10.9.0.10");
+        // The server's port is too high for a guess, so only the first daemon's flow tables let it speak first.
+        let idle = Connection::open(&web, &db, "10.9.0.10", 50000);
         let mut ping = Ping::start(&web, "10.9.0.10", 600).unwrap();
         assert!(ping.wait_for(3));
         while_sending(&other, at("10.9.0.10"), || {
@@ -142,6 +147,9 @@ fn changes_and_restarts_leave_no_gap() {
         });
         assert_eq!(inbox.expect(&web, "10.9.0.10"), Vec::<String>::new());
         assert_eq!(ping.finish_without_loss(), Ok(()));
+        idle.exchange();
+        send(&other, at("10.9.0.10"), b"other");
+        inbox.expect(&web, "10.9.0.10");
 
         let socket = lab.daemons[0].socket();
         let scrape = ["-s", "--unix-socket", socket.to_str().unwrap(), "http://localhost/metrics"];
@@ -153,7 +161,7 @@ fn changes_and_restarts_leave_no_gap() {
 }
 
 #[test]
-fn removed_rules_are_reported_and_restored() {
+fn policies_outlast_a_flush_of_the_firewall() {
     Lab::run(1, "-o dns=true", |lab| {
         let db = lab.container(0, "db", (9, 10));
         let web = lab.container(0, "web", (9, 11));
@@ -170,15 +178,9 @@ fn removed_rules_are_reported_and_restored() {
         let _server = DnsServer::start(&lab.daemons[0], &[]).unwrap();
         until!(db.output("dig", ["+short", "+tries=1", "@10.9.0.1", "web"]).unwrap().stdout.contains("10.9.0.11"));
 
-        // Administrators save their firewall with `nft list ruleset`, so its output must load again.
-        let saved = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&saved, host.run("nft", "list table inet trunkline-policy".split(' ')).unwrap().stdout).unwrap();
-        Host::new("elsewhere").unwrap().run("nft", ["-f", saved.path().to_str().unwrap()]).unwrap();
-
         let refused = db.output("dig", ["+tries=1", "@10.9.0.1", "example.com"]).unwrap().stdout;
         assert!(refused.contains("REFUSED"), "{refused}");
 
-        let tables = lab.policy_tables(0);
         let on_host = Inbox::new(host);
         let gateway = at(ip(&db, "-4 route show default").split_whitespace().nth(2).unwrap());
         lab.daemons[0].kill9().unwrap();
@@ -186,13 +188,56 @@ fn removed_rules_are_reported_and_restored() {
         send(&db, gateway, b"db");
         send(host, at("10.9.0.10"), b"host");
         lab.daemons[0].launch().unwrap();
-        until!(lab.policy_tables(0) == tables && lab.cli(0, "check").success());
+        until!(lab.cli(0, "check").success());
         assert_eq!(on_host.expect(host, "127.0.0.1"), Vec::<String>::new());
 
         host.run("nft", ["flush ruleset"]).unwrap();
-        until!(lab.policy_tables(0) == tables && lab.cli(0, "check").success());
+        until!(lab.cli(0, "check").success());
         send(host, at("10.9.0.10"), b"host");
         lab.inside(0, "net", &format!("bash -c 'echo gateway > /dev/udp/10.9.0.10/{PORT}'"));
         assert_eq!(inbox.expect(&web, "10.9.0.10"), Vec::<String>::new());
+    });
+}
+
+#[test]
+fn reply_can_leave_through_the_egress_interface_of_another_overlay() {
+    Lab::run_standalone("", |lab| {
+        lab.ok(0, "network create -d overlay --subnet 10.7.0.0/24 second");
+        lab.apply("db", &format!("{DENY_ALL}, ingress: [{{ports: [{{port: 80}}]}}]"));
+        let db = lab.container(0, "db", (9, 10));
+        lab.ok(
+            0,
+            &format!("network connect -l app=db --ip 10.7.0.10 --publish 8080:80 second {}", db.path().display()),
+        );
+
+        let _listener = db.enter(|| TcpListener::bind("0.0.0.0:80")).unwrap().unwrap();
+        let connect = || TcpStream::connect_timeout(&([192, 168, 56, 11], 8080).into(), Duration::from_secs(5));
+        until!(lab.underlay.store.enter(connect).unwrap().is_ok());
+    });
+}
+
+#[test]
+fn tcp_skips_the_bridge_but_not_the_ports() {
+    Lab::run(2, "", |lab| {
+        let db = lab.container(0, "db", (9, 10));
+        let clients = [lab.container(0, "near", (9, 11)), lab.container(1, "far", (9, 12))];
+        let chain = "chain c { type filter hook prerouting priority 0; meta l4proto tcp drop; }";
+        for host in 0..2 {
+            assert!(lab.inside(host, "net", &format!("nft 'table bridge test {{ {chain}; }}'")).success());
+        }
+
+        // `stats` reads the counters of the ports.
+        let delivered = || {
+            let links: serde_json::Value =
+                serde_json::from_str(&lab.inside(0, "net", "ip -j -s link show veth0").stdout).unwrap();
+            links[0]["stats64"]["tx"]["bytes"].as_u64().unwrap()
+        };
+        for (client, port) in clients.iter().zip(80..) {
+            let connection = Connection::open(client, &db, "10.9.0.10", port);
+            connection.exchange();
+            let before = delivered();
+            (&connection.client).write_all(&[0; 5000]).unwrap();
+            until!(delivered() > before + 5000);
+        }
     });
 }

@@ -146,9 +146,10 @@ s.sendto(b'abc', ('10.9.0.11', 5000))";
 
 /// Runs the port filter with the kernel's BTF, and then replaces it with the version for a kernel that has none.
 ///
-/// Each of the `tunnels` is a link type, with which the containers build a tunnel of their own.
-pub(crate) fn assert_filter_works_with_and_without_btf(tunnels: &[&str]) {
-    Lab::run_standalone("--internal", |lab| {
+/// The overlay is created with `flags`. Each of the `tunnels` is a link type, with which the containers build a
+/// tunnel of their own.
+pub(crate) fn assert_filter_works_with_and_without_btf(flags: &str, tunnels: &[&str]) {
+    Lab::run_standalone(flags, |lab| {
         let web = lab.container(0, "web", (9, 10));
         let db = lab.container(0, "db", (9, 11));
         for (n, kind) in tunnels.iter().enumerate() {
@@ -184,5 +185,5 @@ pub(crate) fn assert_filter_works_with_and_without_btf(tunnels: &[&str]) {
 
 #[test]
 fn filter_works_with_and_without_btf() {
-    assert_filter_works_with_and_without_btf(&["vxlan id 5 dstport 8472"]);
+    assert_filter_works_with_and_without_btf("", &["vxlan id 5 dstport 8472"]);
 }

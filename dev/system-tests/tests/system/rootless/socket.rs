@@ -95,7 +95,7 @@ fn endpoints_survive_the_daemon_and_leave_nothing_behind() {
         lab.trunkline("check");
         assert!(lab.trunkline("status").contains("4242/web"));
         let explained = lab.trunkline(&format!("explain -v 4242/web {ROUTER}"));
-        assert!(explained.contains("forwards from port to uplink"), "{explained}");
+        assert!(explained.contains("Leaves through uplink"), "{explained}");
         let explained = lab.daemon.cli(["explain", "4242/web", super::lab::HOST]).unwrap().stdout;
         assert!(explained.contains("-o host_access=true"), "{explained}");
 

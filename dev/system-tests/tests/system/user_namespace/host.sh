@@ -1,9 +1,8 @@
 # shellcheck shell=bash
-# Runs as PID 1 of new user, network and mount namespaces. $0 is the binary, and $1 is the text of solicit.py.
+# Runs as PID 1 of new user, network and mount namespaces. $0 is the binary.
 trunkline() { "$0" "$@"; }
 fails() { ! "$@"; }
 reaches() { ip netns exec "$1" ping -c 1 -w 60 "$2"; }
-is_cut_off() { fails ip netns exec "$1" ping -c 1 -W 1 "${@:2}"; }
 
 mount -t tmpfs tmpfs /run
 # A mount point whose name is not UTF-8 must not disturb the daemon.
@@ -36,29 +35,19 @@ ip netns add c4
 trunkline network connect guarded /run/netns/c4 2>&1 | grep 'BPF filter.*user namespace'
 trunkline network connect lan /run/netns/c4
 
-# Forged sources and neighbor solicitations do not arrive.
-ip netns exec c3 nft 'table inet test { chain seen { type filter hook prerouting priority 0
-    ip saddr 198.51.100.9 counter; ip6 hoplimit 200 counter; }; }'
-ip -n c2 address add 198.51.100.9/32 dev lo
-ip netns exec c2 python3 -c "$1"
-is_cut_off c2 -I 198.51.100.9 10.9.0.3
-ip netns exec c3 nft list ruleset | grep '198.51.100.9 counter packets 0 '
-ip netns exec c3 nft list ruleset | grep 'hoplimit 200 counter packets 1 '
+# The bridge locks each port to its MAC address. `check` passes, and says that nothing checks IP addresses.
+ip -n c2 link add link eth0 name forged up type macvlan
+ip -n c2 address add 10.9.0.77/32 dev forged
+ip netns exec c3 nft 'table ip test { chain seen { type filter hook prerouting priority 0
+    ip saddr 10.9.0.77 counter; }; }'
+ip -n c2 neighbor add 10.9.0.3 dev forged lladdr "$(ip netns exec c3 cat /sys/class/net/eth0/address)"
+fails ip netns exec c2 ping -c 1 -W 1 -I forged 10.9.0.3
+ip netns exec c3 nft list ruleset | grep '10.9.0.77 counter packets 0 '
+reaches c3 192.0.2.1
+trunkline check >/run/findings 2>&1
+grep port_filter_unavailable /run/findings
 
-# A policy isolates one container, and the gate lets the other through, with or without br_netfilter.
 echo '{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {name: c2},
     spec: {containerSelector: {matchLabels: {app: c2}}, policyTypes: [Egress]}}' >/run/policy.yaml
-trunkline policy apply -f /run/policy.yaml
-for value in 0 1; do
-    sysctl -e net.bridge.bridge-nf-call-iptables=$value
-    reaches c3 192.0.2.1
-    is_cut_off c2 192.0.2.1
-done
-trunkline check
-
-# Without the tables, the gate lets nothing reach the host.
-kill -KILL $daemon
-nft flush ruleset
-nft 'table ip test { chain seen { type filter hook input priority 0; icmp type echo-request counter; }; }'
-is_cut_off c2 192.0.2.1
-nft list ruleset | grep 'counter packets 0 '
+trunkline policy apply -f /run/policy.yaml 2>&1 | grep 'BPF filter.*user namespace'
+test -z "$(trunkline policy ls -q)"

@@ -1,4 +1,4 @@
-//! Tests network policies on a kernel that tracks bridged connections with nf_conntrack_bridge.
+//! Tests network policies and the port filter on a distribution's kernel.
 
 use crate::enforcement::lab::Lab;
 use crate::enforcement::lifecycle::assert_rules_are_stateful;
@@ -7,13 +7,7 @@ use crate::enforcement::offload;
 #[test]
 fn connections_last_as_long_as_their_rule() {
     // Only the kernel matters here. On a busy machine, an emulated CPU cannot meet the deadlines of etcd's leases.
-    Lab::run_standalone("--internal", |lab| {
-        assert_rules_are_stateful(lab, 0);
-        let _cache = lab.container(0, "cache", (9, 20));
-        lab.apply("cache", "policyTypes: [Ingress]");
-        let tracking = lab.inside(0, "net", "nft list chain bridge trunkline-policy tracking").stdout;
-        assert!(tracking.contains("ct direction reply"), "{tracking}");
-    });
+    Lab::run_standalone("--internal", |lab| assert_rules_are_stateful(lab, 0));
 }
 
 #[test]
@@ -23,7 +17,7 @@ fn checksum_offload_cannot_replace_the_source() {
 
 #[test]
 fn checksum_offload_is_checked_with_and_without_btf() {
-    offload::assert_filter_works_with_and_without_btf(&["ipip", "gretap csum"]);
+    offload::assert_filter_works_with_and_without_btf("--internal", &["ipip", "gretap csum"]);
 }
 
 #[test]

@@ -30,12 +30,7 @@ const NFTA_SET_ELEM_LIST_SET: u16 = 2;
 const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
 const NFTA_LIST_ELEM: u16 = 1;
 const NFTA_SET_ELEM_KEY: u16 = 1;
-const NFTA_SET_ELEM_DATA: u16 = 2;
-const NFTA_SET_ELEM_FLAGS: u16 = 3;
 const NFTA_DATA_VALUE: u16 = 1;
-
-/// The flag of an element that ends a range.
-const NFT_SET_ELEM_INTERVAL_END: u8 = 1;
 
 /// The sequence number of every message in a batch. The kernel copies that of the first change into its notification,
 /// which lets the watcher ignore Trunkline's own changes (nf_tables_api.c, `nf_tables_gen_notify`).
@@ -76,7 +71,7 @@ impl TableRef<'_> {
         let mut entries = BTreeSet::new();
         let listed = nfnetlink::request(socket, &self.set_message(GET_ELEMENTS, NLM_F_DUMP, set), |_, list| {
             let elements = netlink::find(list, NFTA_SET_ELEM_LIST_ELEMENTS).unwrap_or_default();
-            entries.extend(netlink::each(elements).filter_map(|(_, element)| decode(element)));
+            entries.extend(netlink::each(elements).map(|(_, element)| decode(element)));
         });
 
         match listed {
@@ -98,7 +93,7 @@ impl TableRef<'_> {
         for chunk in entries.chunks(MAX_ELEMENTS) {
             let mut list = Attributes::default();
             for entry in chunk {
-                list = list.nest(NFTA_LIST_ELEM, encode(entry, kind == NEW_ELEMENTS));
+                list = list.nest(NFTA_LIST_ELEM, encode(entry));
             }
             let message = self.set_message(kind, flags, set);
             messages
@@ -108,32 +103,15 @@ impl TableRef<'_> {
     }
 }
 
-/// Encodes an element (`nft_set_elem_attributes`). A deletion needs no value.
-fn encode(entry: &Entry, with_value: bool) -> Attributes {
-    let data = |bytes: &[u8]| Attributes::default().bytes(NFTA_DATA_VALUE, bytes);
-    let attributes = Attributes::default().nest(NFTA_SET_ELEM_KEY, data(&entry.key));
-    if with_value && let Some(value) = entry.value {
-        attributes.nest(NFTA_SET_ELEM_DATA, data(&value.to_ne_bytes()))
-    } else if entry.ends_range {
-        attributes.number(NFTA_SET_ELEM_FLAGS, NFT_SET_ELEM_INTERVAL_END.into())
-    } else {
-        attributes
-    }
+/// Encodes an element (`nft_set_elem_attributes`).
+fn encode(entry: &Entry) -> Attributes {
+    Attributes::default().nest(NFTA_SET_ELEM_KEY, Attributes::default().bytes(NFTA_DATA_VALUE, &entry.key))
 }
 
 /// Decodes an element. A catch-all element has an empty key.
-fn decode(element: &[u8]) -> Option<Entry> {
-    let data = |kind| netlink::find(element, kind).and_then(|nested| netlink::find(nested, NFTA_DATA_VALUE));
-    let key = data(NFTA_SET_ELEM_KEY).unwrap_or_default().to_vec();
-    let value = data(NFTA_SET_ELEM_DATA).and_then(|value| value.try_into().ok()).map(u32::from_ne_bytes);
-    let flags = netlink::find(element, NFTA_SET_ELEM_FLAGS).unwrap_or_default();
-    let ends_range = flags.last().is_some_and(|low_byte| low_byte & NFT_SET_ELEM_INTERVAL_END != 0);
-
-    // nft starts a set of ranges with an end at zero, which has no effect.
-    if ends_range && key.iter().all(|byte| *byte == 0) {
-        return None;
-    }
-    Some(Entry { key, value, ends_range })
+fn decode(element: &[u8]) -> Entry {
+    let key = netlink::find(element, NFTA_SET_ELEM_KEY).and_then(|nested| netlink::find(nested, NFTA_DATA_VALUE));
+    Entry::new(key.unwrap_or_default().to_vec())
 }
 
 /// Applies `changes` in one transaction in the calling thread's namespace.

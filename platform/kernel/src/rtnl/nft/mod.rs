@@ -9,7 +9,6 @@ pub(super) mod rewriting;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::{fs, io};
 
 pub(super) use message::{BATCH_SEQUENCE, TableRef, commit};
 use message::{DELETE_TABLE, GET_CHAIN, GET_RULE, GET_TABLE};
@@ -23,9 +22,6 @@ use crate::{Error, program};
 
 const FINGERPRINT: &str = "fingerprint";
 
-const BR_NETFILTER: [&str; 2] =
-    ["/proc/sys/net/bridge/bridge-nf-call-iptables", "/proc/sys/net/bridge/bridge-nf-call-ip6tables"];
-
 const NFTA_TABLE_FLAGS: u16 = 2;
 /// The name, hook, policy and type of a chain (`nft_chain_attributes`).
 const CHAIN_DEFINITION: [u16; 4] = [3, 4, 5, 7];
@@ -34,7 +30,6 @@ const NFTA_RULE_EXPRESSIONS: u16 = 4;
 const NFTA_EXPR_NAME: u16 = 1;
 const NFTA_EXPR_DATA: u16 = 2;
 const NFTA_LOOKUP_SET: u16 = 1;
-const NFTA_COUNTER_PACKETS: u16 = 2;
 
 /// Returns the state of `table`, or `None` if it does not exist.
 pub(super) fn read(table: &Table) -> Result<Option<Observed>, NetlinkError> {
@@ -79,24 +74,10 @@ pub(super) fn load(table: &Table) -> Result<(), Error> {
         |rules: &Text| program::run("nft", &["-f", "-"], &format!("{deletions}{rules}\n{fingerprint}\n{elements}"), op);
 
     let Err(error) = run(&table.rules) else { return record_fingerprint(table, &table.rules).map_err(failed) };
-    let Some(fallback) = &table.fallback else { return Err(with_kernel_hint(error, table)) };
+    let Some(fallback) = &table.fallback else { return Err(error) };
 
     run(fallback)?;
-    // If this fails, the rules stay in force. Without tracking, every packet needs its own rule.
-    let tracking_op = "track connections without nf_conntrack_bridge or br_netfilter";
-    set_br_netfilter(table, "1").map_err(|error| Error::io(tracking_op, &error))?;
     record_fingerprint(table, fallback).map_err(failed)
-}
-
-/// Adds a hint to an error from `nft` if the kernel is too old for the hooks of `table`.
-fn with_kernel_hint(error: Error, table: &Table) -> Error {
-    match error {
-        Error::Program { op, program, reason } if table.rules.as_str().contains(" hook egress ") => {
-            let hint = crate::too_old("an egress policy on macvlan or ipvlan", (5, 16)).unwrap_or_default();
-            Error::Program { op, program, reason: reason + &hint }
-        }
-        error => error,
-    }
 }
 
 fn record_fingerprint(table: &Table, loaded: &Text) -> Result<(), NetlinkError> {
@@ -115,12 +96,7 @@ fn record_fingerprint(table: &Table, loaded: &Text) -> Result<(), NetlinkError> 
 /// Deletes `table` if it exists.
 pub(super) fn delete(table: &Table) -> Result<(), NetlinkError> {
     let parts = existing(table.name.as_str())?;
-    commit(parts.iter().map(|part| part.message(DELETE_TABLE, 0)).collect())?;
-
-    match set_br_netfilter(table, "0") {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
-    }
+    commit(parts.iter().map(|part| part.message(DELETE_TABLE, 0)).collect())
 }
 
 /// Applies `changes` to the sets of `table` in one transaction.
@@ -132,21 +108,6 @@ pub(super) fn update(table: &Table, changes: &[SetChange]) -> Result<(), Netlink
         messages.extend(TableRef(set.family, table.name.as_str()).change(change));
     }
     commit(messages)
-}
-
-/// Returns the number of packets that the rules of each chain have counted.
-pub(super) fn counters(name: &str) -> Result<BTreeMap<String, u64>, NetlinkError> {
-    let socket = nfnetlink::open()?;
-    let mut packets = BTreeMap::new();
-    for family in Family::ALL {
-        TableRef(family, name).dump(&socket, GET_RULE, |rule| {
-            for count in expressions(rule).filter_map(counted_packets) {
-                let chain = netlink::text(netlink::find(rule, NFTA_RULE_CHAIN).unwrap_or_default());
-                *packets.entry(chain).or_default() += count;
-            }
-        })?;
-    }
-    Ok(packets)
 }
 
 /// Returns the tables of all families that have `name`.
@@ -193,7 +154,8 @@ fn fingerprint(socket: &Socket, table: &Table, parts: &[TableRef<'_>]) -> Result
             anonymous.extend(expressions(rule).filter_map(anonymous_set));
             netlink::find(rule, NFTA_RULE_CHAIN).hash(&mut hasher);
             for expression in expressions(rule) {
-                let definition = if counted_packets(expression).is_some() { None } else { Some(expression) };
+                let definition =
+                    if expression_data(expression, b"counter\0").is_some() { None } else { Some(expression) };
                 definition.hash(&mut hasher);
             }
         })?;
@@ -202,10 +164,6 @@ fn fingerprint(socket: &Socket, table: &Table, parts: &[TableRef<'_>]) -> Result
         }
     }
 
-    let is_fallback = rule_count != table.rules.rule_count();
-    if table.uses_br_netfilter && is_fallback {
-        BR_NETFILTER.map(|file| fs::read(file).ok()).hash(&mut hasher);
-    }
     Ok((Entry::new(hasher.finish().to_ne_bytes().into()), rule_count))
 }
 
@@ -226,19 +184,4 @@ fn expression_data<'a>(expression: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
 fn anonymous_set(expression: &[u8]) -> Option<String> {
     let lookup = expression_data(expression, b"lookup\0")?;
     netlink::find(lookup, NFTA_LOOKUP_SET).map(netlink::text).filter(|name| name.starts_with("__"))
-}
-
-/// Returns the number of packets if `expression` is a counter.
-fn counted_packets(expression: &[u8]) -> Option<u64> {
-    let counter = expression_data(expression, b"counter\0")?;
-    netlink::fixed(counter, NFTA_COUNTER_PACKETS).map(u64::from_be_bytes)
-}
-
-fn set_br_netfilter(table: &Table, value: &str) -> io::Result<()> {
-    if table.uses_br_netfilter {
-        for file in BR_NETFILTER {
-            fs::write(file, value)?;
-        }
-    }
-    Ok(())
 }

@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 use super::Failure;
+use super::syscall::bpf;
 
 /// The variable `layout` in bpf/metadata.h: whether it is set, and then offsets in bytes.
 pub(super) type Layout = [u32; 7];
@@ -95,14 +96,4 @@ fn translate(field: u8) -> io::Result<Vec<u32>> {
 
     let loads = translated.iter().filter(|instruction| instruction[0] & CLASS_MASK == CLASS_LOAD);
     Ok(loads.map(|instruction| u16::from_le_bytes([instruction[2], instruction[3]]).into()).collect())
-}
-
-/// Calls bpf(2).
-///
-/// # Safety
-/// `request` must have the layout that `command` expects, and its pointers must be valid for what the kernel does.
-unsafe fn bpf<T>(command: libc::c_long, request: &mut T) -> io::Result<i32> {
-    // SAFETY: the pointer and the length describe `request`, and the caller guarantees its contents.
-    let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_mut(request), size_of::<T>()) };
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as i32) }
 }

@@ -1,71 +1,134 @@
-//! Loads the [port filter](plan::port_filter) once per process, and attaches it to links.
+//! Loads the [port filter](plan::port_filter), changes its maps, and attaches it to links.
 //!
-//! Nothing is pinned. Each tc filter keeps the program alive, so traffic does not depend on the daemon.
+//! Nothing is pinned. Each tc filter keeps the program and its maps alive, so traffic does not depend on the daemon.
 
+mod flow_tables;
 mod layout;
 mod self_test;
+mod syscall;
 
+use std::collections::BTreeMap;
 use std::error::Error as StdError;
+use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
-use aya::EbpfLoader;
-use aya::programs::{ProgramError, ProgramFd, SchedClassifier};
+use aya::maps::MapInfo;
+use aya::programs::{ProgramError, ProgramInfo, SchedClassifier, TestRun, TestRunOptions};
+use aya::{Ebpf, EbpfLoader};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
-use plan::port_filter::{MARK, Tag};
+use parking_lot::Mutex;
+use plan::port_filter::maps::Key;
+use plan::port_filter::{Attachment, CHECKED, Reason};
+use plan::shaping::Hook;
 use rustix::process::{Resource, Rlimit};
+use syscall::Map;
 
 use super::socket::Socket;
 use super::{shaping, tc};
-use crate::{Error, user_namespace};
+use crate::{Error, PortFilter, user_namespace};
 
 /// The output of `cargo xtask bpf`.
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../../bpf/ports.o");
+const PROGRAM: &str = "port_filter";
 
 /// The kernel's description of its own types. Raspberry Pi OS has none.
 const BTF: &str = "/sys/kernel/btf/vmlinux";
 
+/// How long a failure to load the program is repeated, because each attempt can take a second.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+const TC_ACT_SHOT: u32 = 2;
+
 /// Why the program cannot be used. It only becomes part of a message.
 type Failure = Box<dyn StdError>;
 
-/// A program that the kernel has accepted.
-pub(super) struct Program {
-    descriptor: ProgramFd,
-    pub(super) tag: Tag,
+/// A program that the kernel has accepted, and that has passed its test.
+pub struct Program {
+    object: Ebpf,
+    id: u32,
+    maps: BTreeMap<String, Map>,
 }
 
 impl Program {
-    /// Attaches the program to the link with index `link`. The kernel replaces an earlier version atomically.
-    pub(super) fn attach(&self, socket: &mut Socket, link: u32) -> Result<(), Error> {
-        shaping::put_hooks(socket, link)?;
-        socket
-            .request(tc::put_port_filter(link, self.descriptor.as_fd()), NLM_F_CREATE | NLM_F_REPLACE)
-            .map_err(|error| shaping::creation_error(error, "filter add bpf", "cls_bpf"))
+    /// Loads and tests the program.
+    pub fn load() -> Result<Self, Error> {
+        static LAST_FAILURE: Mutex<Option<(Instant, String)>> = Mutex::new(None);
+        let mut last_failure = LAST_FAILURE.lock();
+        if let Some((time, reason)) = &*last_failure
+            && time.elapsed() < RETRY_DELAY
+        {
+            return Err(Error::NoPortFilter { reason: reason.clone() });
+        }
+
+        let error = match load_any() {
+            Ok(program) => return Ok(program),
+            Err(error) => error.to_string(),
+        };
+        // The log has any other hint, and the verifier's output.
+        let reason = model::split_hint(&error).0.lines().next().unwrap_or_default().to_owned();
+        let previous = last_failure.replace((Instant::now(), reason.clone()));
+        if previous.is_none_or(|(_, previous)| previous != reason) {
+            tracing::warn!(%error, "failed to load the BPF filter; containers on overlays can forge IP addresses");
+        }
+        Err(Error::NoPortFilter { reason })
+    }
+
+    /// Returns whether the program would pass `frame` if port 0 received it (`BPF_PROG_TEST_RUN`).
+    pub fn passes(&self, frame: &[u8]) -> Result<bool, Failure> {
+        let classifier: &SchedClassifier = self.object.program(PROGRAM).ok_or("no program")?.try_into()?;
+        let result = classifier.test_run(TestRunOptions { data_in: Some(frame), ..TestRunOptions::default() })?;
+        Ok(result.return_value != TC_ACT_SHOT)
+    }
+
+    fn with_map<T>(&self, name: &str, work: impl FnOnce(&Map) -> io::Result<T>) -> Result<T, Error> {
+        let map = self.maps.get(name).ok_or(io::Error::from(io::ErrorKind::NotFound));
+        map.and_then(work).map_err(|error| Error::io(format!("access the BPF map {name}"), &error))
     }
 }
 
-/// Returns the program, after it has passed its test.
-///
-/// A failure lasts as long as the process too, because the ports and the nftables rules must agree on whether frames
-/// get a mark.
-pub(super) fn program() -> Result<&'static Program, Error> {
-    static PROGRAM: OnceLock<Result<Program, String>> = OnceLock::new();
-    match PROGRAM.get_or_init(load_or_log) {
-        Ok(program) => Ok(program),
-        Err(reason) => Err(Error::NoPortFilter { reason: reason.clone() }),
+impl PortFilter for Program {
+    fn id(&self) -> u32 {
+        self.id
+    }
+
+    fn put(&self, key: &Key, value: &[u8]) -> Result<(), Error> {
+        self.with_map(key.map.name(), |map| map.put(&key.bytes, value))
+    }
+
+    fn delete(&self, key: &Key) -> Result<(), Error> {
+        self.with_map(key.map.name(), |map| map.delete(&key.bytes))
+    }
+
+    fn track(&self, port: u16, predecessor: Option<Attachment>, has_connections: bool) -> Result<(), Error> {
+        self.with_map(flow_tables::NAME, |tables| {
+            if let Some(predecessor) = predecessor {
+                match flow_tables::inherit(tables, port, predecessor) {
+                    Ok(()) => return Ok(()),
+                    Err(error) => tracing::debug!(%error, "cannot take over the flows of a port"),
+                }
+            }
+            flow_tables::create(tables, port, has_connections)
+        })
+    }
+
+    fn untrack(&self, port: u16) -> Result<(), Error> {
+        self.with_map(flow_tables::NAME, |tables| flow_tables::delete(tables, port))
+    }
+
+    fn drops(&self, reason: Reason) -> Result<u64, Error> {
+        self.with_map("drops", |map| map.get(&(reason as u32).to_ne_bytes()).map(u64::from_ne_bytes))
     }
 }
 
-fn load_or_log() -> Result<Program, String> {
-    let error = match load_any() {
-        Ok(program) => return Ok(program),
-        Err(error) => error.to_string(),
-    };
-    tracing::warn!(%error, "failed to load the BPF filter; overlay containers lose checksum offload, which is slow");
-    // The log has any other hint, and the verifier's output.
-    let reason = model::split_hint(&error).0.lines().next().unwrap_or_default();
-    Err(reason.to_owned())
+/// Attaches a program to the link with index `link`. The kernel replaces an earlier one atomically.
+pub(super) fn attach(socket: &mut Socket, link: u32, hook: Hook, filter: Attachment) -> Result<(), Error> {
+    let program = syscall::open_program(filter.program).map_err(|error| Error::io("open the BPF filter", &error))?;
+    shaping::put_hooks(socket, link)?;
+    socket
+        .request(tc::put_port_filter(link, hook, program.as_fd(), filter.port), NLM_F_CREATE | NLM_F_REPLACE)
+        .map_err(|error| shaping::creation_error(error, "filter add bpf", "cls_bpf"))
 }
 
 fn load_any() -> Result<Program, Failure> {
@@ -73,8 +136,8 @@ fn load_any() -> Result<Program, Failure> {
         return Err("the daemon runs in a user namespace, such as an unprivileged LXC container".into());
     }
 
-    // Before Linux 5.11, all of root's programs count against this limit. Raising it fails without CAP_SYS_RESOURCE,
-    // but the systemd unit has done that.
+    // Before Linux 5.11, the full capacity of all of root's maps counts against this limit. Raising it needs
+    // CAP_SYS_RESOURCE, which the Docker plugin has. The systemd unit sets the limit instead.
     let _ = rustix::process::setrlimit(Resource::Memlock, Rlimit { current: None, maximum: None });
 
     if Path::new(BTF).exists() {
@@ -92,16 +155,27 @@ fn load(layout: &layout::Layout) -> Result<Program, Failure> {
         loader.btf(None);
     }
     let must_exist = true;
-    loader.override_global("layout", layout, must_exist).override_global("checked_mark", &MARK, must_exist);
+    loader.override_global("layout", layout, must_exist).override_global("checked_priority", &CHECKED, must_exist);
     let mut object = loader.load(OBJECT)?;
 
-    let classifier: &mut SchedClassifier = object.program_mut("from_port").ok_or("no program")?.try_into()?;
+    let classifier: &mut SchedClassifier = object.program_mut(PROGRAM).ok_or("no program")?.try_into()?;
     if let Err(error) = classifier.load() {
         let ProgramError::LoadError { io_error, verifier_log } = error else { return Err(error.into()) };
         return Err(format!("the kernel rejects the program: {io_error}\n{verifier_log}").into());
     }
 
-    let program = Program { descriptor: classifier.fd()?.try_clone()?, tag: Tag(classifier.info()?.tag()) };
+    let info = classifier.info()?;
+    let program = Program { id: info.id(), maps: open_maps(&info)?, object };
     self_test::run(&program)?;
     Ok(program)
+}
+
+/// Opens the maps of a program, and returns them by name.
+fn open_maps(program: &ProgramInfo) -> Result<BTreeMap<String, Map>, Failure> {
+    let mut maps = BTreeMap::new();
+    for id in program.map_ids()?.unwrap_or_default() {
+        let info = MapInfo::from_id(id)?;
+        maps.insert(info.name_as_str().unwrap_or_default().to_owned(), Map::open(&info)?);
+    }
+    Ok(maps)
 }

@@ -3,17 +3,25 @@
 //! The program reads fields that are private to the kernel. If it misread them, it would drop or pass everything.
 
 use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr};
 
+use model::MacAddr;
+use plan::Neighbor;
+use plan::port_filter::{Attachment, Role, maps};
+use plan::shaping::Hook;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 
 use super::{Failure, Program};
-use crate::Namespace;
 use crate::rtnl::{host, links, observe};
 use crate::sys::PacketSocket;
+use crate::{Namespace, PortFilter};
 
 /// Frames on the loopback interface arrive before `write` returns, unless the machine is overloaded.
 const TIMEOUT: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
+
+const PORT: u16 = 1;
+const SENDER: Neighbor = Neighbor { address: IpAddr::V4(Ipv4Addr::LOCALHOST), mac: MacAddr([2, 0, 0, 0, 0, 1]) };
 
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -58,7 +66,8 @@ impl Case {
             bytes.extend(field.to_ne_bytes());
         }
 
-        bytes.extend([0; 12]);
+        bytes.extend([0; 6]);
+        bytes.extend(SENDER.mac.0);
         bytes.extend([0x08, 0, 0x45, 0]);
         bytes.extend((20 + PAYLOAD_LENGTH).to_be_bytes());
         bytes.extend([0, id, 0, 0, 64, self.protocol, 0, 0, 127, 0, 0, 1, 127, 0, 0, 1]);
@@ -74,8 +83,20 @@ pub(super) fn run(program: &Program) -> Result<(), Failure> {
     let mut netlink = host::open_socket()?;
     let loopback = observe::index(&netlink, "lo").map_err(|error| error.with_op("find lo"))?;
     netlink.request(links::set_up(loopback), 0).map_err(|error| error.with_op("link set lo up"))?;
-    program.attach(&mut netlink, loopback)?;
 
+    let (key, value) = maps::port(PORT, Role::on_host(Some(SENDER.mac)), 0, 0, None);
+    program.put(&key, &value)?;
+    let (source, value) = maps::source(0, SENDER);
+    program.put(&source, &value)?;
+    super::attach(&mut netlink, loopback, Hook::Receive, Attachment { program: program.id, port: PORT })?;
+
+    exchange_frames(loopback)?;
+    program.delete(&source)?;
+    program.delete(&key)?;
+    Ok(())
+}
+
+fn exchange_frames(loopback: u32) -> Result<(), Failure> {
     let socket = PacketSocket::open()?;
     socket.enable_offloads()?;
     socket.bind(loopback, packet::ethertype::IPV4)?;

@@ -64,14 +64,15 @@ pub(super) const PLAIN: &[Fault] = &[
     },
     Fault {
         name: "a rule on the overlay's bridge",
-        path: "ov1 ov2:80",
-        inject: &[Sh("h2/ov", "drop bridge forward tcp dport 80")],
+        // TCP and UDP skip the bridge.
+        path: "ov1 ov2",
+        inject: &[Sh("h2/ov", "drop bridge forward ip protocol icmp")],
         undo: &[Sh("h2/ov", "undrop bridge")],
         expect: fails("firewall", "firewall_drop").at("h2").showing(&["bridge f c"]),
     },
     Fault {
         name: "the tunnel's bridge port is disabled",
-        path: "ov1 ov2:80",
+        path: "ov1 ov2",
         inject: &[Sh("h2/ov", "bridge link set dev vxlan0 state 0")],
         undo: &[Sh("h2/ov", "bridge link set dev vxlan0 state 3")],
         expect: fails("bridge", "bridge_port_blocked").at("h2").showing(&["vxlan0"]),
