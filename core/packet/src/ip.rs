@@ -2,7 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use etherparse::{Ipv6ExtensionSlice, Ipv6Header, LaxIpSlice, LaxIpv6Slice, TcpOptionElement, TcpSlice, UdpSlice};
+use etherparse::{
+    Ipv6ExtensionSlice, Ipv6Header, LaxIpSlice, LaxIpv6Slice, LenSource, TcpOptionElement, TcpSlice, UdpSlice,
+};
 
 use crate::{Ethernet, Transport, protocol, vxlan};
 
@@ -32,7 +34,7 @@ pub struct IpPacket<'a> {
     pub size: u32,
     /// The IPv4 protocol number or the last IPv6 Next Header value.
     pub protocol: u8,
-    /// Whether the packet is neither truncated nor a fragment.
+    /// Whether the packet has a valid length, and is neither truncated nor a fragment.
     pub is_whole: bool,
     /// Whether this is a fragment other than the first, which has no upper-layer header.
     pub is_later_fragment: bool,
@@ -77,7 +79,8 @@ impl<'a> IpPacket<'a> {
             hop_limit,
             size,
             protocol: payload.ip_number.0,
-            is_whole: !payload.incomplete && !payload.fragmented,
+            // The payload extends to the end of the slice if the header's length is too large or too small.
+            is_whole: payload.len_source != LenSource::Slice && !payload.fragmented,
             is_later_fragment,
             payload: payload.payload,
         })

@@ -36,6 +36,11 @@ impl<'a> UdpFrame<'a> {
         let ethernet = Ethernet::parse(bytes)?;
         let packet = ethernet.whole_ip()?;
         let datagram = UdpSlice::from_slice(packet.payload_of(protocol::UDP)?).ok()?;
+        // etherparse accepts this for jumbograms, which no LAN carries.
+        if datagram.length() == 0 {
+            return None;
+        }
+
         Some(Self {
             source_mac: ethernet.source,
             destination_mac: ethernet.destination,
@@ -141,6 +146,20 @@ mod tests {
         // Set the More Fragments flag.
         padded[20] = 0x20;
         assert_eq!(udp_payload(&padded, 67), None);
+    }
+
+    #[test]
+    fn length_of_zero_is_rejected() {
+        let mac = MacAddr([2, 0, 0, 0, 0, 1]);
+        let ipv4 = udp_broadcast(mac, Ipv4Addr::UNSPECIFIED, [68, 67], b"odd");
+        let ipv6 = udp_multicast(mac, Ipv6Addr::LOCALHOST, "ff02::1:2".parse().unwrap(), [68, 67], b"odd");
+        // The offsets of the length in the IP header and in the UDP header.
+        for (frame, offset) in [(&ipv4, 16), (&ipv4, 38), (&ipv6, 18), (&ipv6, 58)] {
+            let mut frame = frame.clone();
+            assert!(udp_payload(&frame, 67).is_some());
+            frame[offset..offset + 2].fill(0);
+            assert_eq!(udp_payload(&frame, 67), None, "{offset}");
+        }
     }
 
     #[test]
