@@ -13,6 +13,8 @@ use crate::{AddressResult, Cause, Error, Family, Protocol, Report, Status, Verdi
 const MAX_FOLLOWED: usize = 4;
 /// How often an address that is not followed is probed before it counts as silent.
 const SAMPLES: usize = 2;
+/// The most probes in one query. A host ignores those beyond its own limit, which would make them look lost.
+const BATCH_SIZE: usize = 32;
 
 /// Returns the report of the address with the worst result, extended with the results of all `candidates`.
 pub(crate) fn test<'a>(
@@ -73,17 +75,19 @@ fn can_use(case: &Case<'_>, path: &Path<'_>, address: IpAddr) -> bool {
     }
 }
 
-/// Probes all addresses at once, and returns those that reply. Returns `None` if the source cannot send.
+/// Probes all addresses, and returns those that reply. Returns `None` if the source cannot send.
 fn sample(case: &Case<'_>, path: &Path<'_>, candidates: &[Candidate<'_>]) -> Option<Vec<IpAddr>> {
     let site = path.source.site.as_ref()?;
     let mut answered = Vec::new();
     let mut pending: Vec<IpAddr> = candidates.iter().map(|candidate| candidate.address).collect();
     for _ in 0..SAMPLES {
-        let flows = pending.iter().map(|to| case.flow(path.protocol, path.from, (*to, path.to.port()).into()));
-        let Answer::Outcomes(outcomes) = case.act(site, Action::Sample(flows.collect()))? else { return None };
-        for (address, outcome) in pending.iter().zip(outcomes) {
-            if outcome == Outcome::Completed {
-                answered.push(*address);
+        for batch in pending.chunks(BATCH_SIZE) {
+            let flows = batch.iter().map(|to| case.flow(path.protocol, path.from, (*to, path.to.port()).into()));
+            let Answer::Outcomes(outcomes) = case.act(site, Action::Sample(flows.collect()))? else { return None };
+            for (address, outcome) in batch.iter().zip(outcomes) {
+                if outcome == Outcome::Completed {
+                    answered.push(*address);
+                }
             }
         }
         pending.retain(|address| !answered.contains(address));

@@ -5,7 +5,7 @@ use model::{HostId, PortProtocol};
 use super::{Found, details, on_host};
 use crate::case::Case;
 use crate::inventory::Side;
-use crate::runtime::{Health, RunState, Selector};
+use crate::runtime::{Health, NetworkMode, RunState, Selector};
 use crate::{Cause, Step, step};
 
 /// A port on which nothing listens.
@@ -68,6 +68,12 @@ impl Closed {
             return Some(found.obstacle(case)?.note(format!("{name} publishes port {port}, on which nothing listens")));
         }
 
+        // Such a container needs no `-p`, and its runtime ignores that option.
+        if let Some(found) = all.iter().find(|found| found.is_running() && found.container.mode == NetworkMode::Host) {
+            let note = format!("{} uses the host's network, but has not opened the port", found.container.name);
+            return Some(step.clone().note(note).with_fix(found.read_logs(case)));
+        }
+
         let found = all.iter().find(|found| found.is_running() && publishes_on_host(case, found))?;
         let name = &found.container.name;
         let fix = match found.container.published_as(protocol, port) {
@@ -98,9 +104,11 @@ pub(crate) fn displaced(case: &Case<'_>, host: &HostId, protocol: PortProtocol, 
     Some(Step { summary, ..found.stopped(case)? }.warn(Cause::ContainerStopped))
 }
 
-/// A macvlan or ipvlan container publishes its ports on its own address instead.
+/// Returns whether `-p` would open a port of the host. A macvlan or ipvlan container publishes its ports on its own
+/// address instead, and one without a network of its own cannot publish any.
 fn publishes_on_host(case: &Case<'_>, found: &Found) -> bool {
-    found.side(case).endpoints.iter().all(|endpoint| case.inventory.is_overlay(&endpoint.network_id))
+    matches!(found.container.mode, NetworkMode::Network(_))
+        && found.side(case).endpoints.iter().all(|endpoint| case.inventory.is_overlay(&endpoint.network_id))
 }
 
 /// Formats ports as `80, 443 or 8080`.

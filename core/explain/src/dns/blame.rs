@@ -61,6 +61,11 @@ impl Lookup<'_> {
     /// Repeats the query from the server's own namespace, or else from a host that uses the same server. A container
     /// writes its own resolv.conf, so it must not choose where else a host sends names.
     fn answers_others(&self, server: IpAddr) -> bool {
+        // In another namespace, that address is another server.
+        if server.is_loopback() {
+            return false;
+        }
+
         let host = Site::host(&self.site.host);
         let sender = match self.case.inventory.owner(server, self.source).and_then(|owner| owner.site) {
             Some(site) => site,

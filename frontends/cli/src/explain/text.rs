@@ -34,6 +34,10 @@ pub(super) fn summary(report: &Report, width: usize) -> Vec<Line> {
             lines.extend(step.fix.iter().flat_map(|fix| fix_lines(fix, width)));
         } else if step.status == Status::Warning && step.kind != StepKind::Loss {
             lines.extend(labeled("Warning: ", &format!("{}.", step.summary), width));
+            // Without a failing step, the warning is the best lead.
+            if report.verdict == Verdict::Inconclusive {
+                lines.extend(step.fix.iter().flat_map(|fix| fix_lines(fix, width)));
+            }
         } else if step.status == Status::Unknown && step.cause.is_none() && is_noteworthy(report, step) {
             lines.extend(labeled("Note: ", &format!("{}.", step.summary), width));
         }

@@ -54,7 +54,7 @@ pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::
     Ok(found)
 }
 
-/// Returns whether a listed container can match. The listing does not have the ports of a stopped one.
+/// Returns whether a listed container can match.
 fn may_match(summary: &ContainerSummary, selector: &Selector) -> bool {
     match selector {
         Selector::Name(name) | Selector::Id(_, name) => {
@@ -67,7 +67,10 @@ fn may_match(summary: &ContainerSummary, selector: &Selector) -> bool {
             known.into_iter().any(|own| own.parse::<IpAddr>() == Ok(*address))
         }),
         Selector::Port(_, port) => {
-            summary.ports.is_empty()
+            // The listing omits the ports of these containers. Inspecting all others too would use up the time limit.
+            let networks = &summary.network_settings.networks;
+            let omits_ports = summary.state != "running" || networks.is_empty() || networks.contains_key("host");
+            (omits_ports && summary.ports.is_empty())
                 || summary.ports.iter().any(|own| [own.private_port, own.public_port].contains(port))
         }
     }
