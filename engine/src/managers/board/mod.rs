@@ -182,8 +182,9 @@ impl Board {
         Layout::read(cx).select(&faults(&entries)).into_iter().map(|(_, fault)| fault.finding.clone()).collect()
     }
 
-    /// Returns whether a known fault would explain a finding with `code` about the given object.
-    pub(crate) fn explains(&self, cx: &Context, code: FindingCode, object: Subject, name: &str) -> bool {
+    /// Returns whether a fault from a test other than `test` would explain a finding with `code` about the given
+    /// object. A test that has diagnosed such a cause itself must go on, or it would clear its own finding.
+    pub(crate) fn explains(&self, cx: &Context, test: &str, code: FindingCode, object: Subject, name: &str) -> bool {
         let entries = self.reported();
         if entries.is_empty() {
             return false;
@@ -191,7 +192,7 @@ impl Board {
 
         let layout = Layout::read(cx);
         let symptom = Finding::new(code, object, name, "").into();
-        faults(&entries).iter().any(|(_, cause)| layout.explains(cause, &symptom))
+        faults(&entries).iter().any(|((other, _), cause)| *other != test && layout.explains(cause, &symptom))
     }
 
     /// Returns whether a test other than `test` has reported the problem of `finding`.
@@ -222,10 +223,11 @@ impl Board {
     }
 }
 
-/// Lists all faults, starting with those of audits, which know more about a problem than a probe does.
+/// Lists all faults, starting with those of audits, which know more about a problem than a probe does. Of the others,
+/// those with an event come first, so that a second witness does not raise another.
 fn faults(entries: &BTreeMap<Key, Entry>) -> Vec<(&Key, &Fault)> {
     let mut ordered: Vec<_> = entries.iter().collect();
-    ordered.sort_by_key(|(_, entry)| !entry.is_audit);
+    ordered.sort_by_key(|(_, entry)| (!entry.is_audit, entry.announced.is_none()));
     ordered.into_iter().flat_map(|(key, entry)| entry.faults.iter().map(move |fault| (key, fault))).collect()
 }
 
@@ -294,6 +296,28 @@ mod tests {
         board.record(&fixture.cx, "tunnel", "id", earlier + Duration::from_secs(1), Outcome::Passed);
         board.record(&fixture.cx, "tunnel", "id", earlier, Outcome::Confirmed(blocked()));
         assert_eq!(board.findings(&fixture.cx), []);
+    }
+
+    #[test]
+    fn diagnosed_cause_excuses_only_the_other_tests() {
+        let fixture = TestContext::new();
+        let board = Board::default();
+        let cause = Finding::new(FindingCode::MacAddressFiltered, Subject::Network, "lan", "filtered");
+        board.record(&fixture.cx, test_names::GATEWAY, "id", Instant::now(), Outcome::Confirmed(cause.into()));
+
+        let code = FindingCode::GatewayUnreachable;
+        assert!(!board.explains(&fixture.cx, test_names::GATEWAY, code, Subject::Network, "lan"));
+        assert!(board.explains(&fixture.cx, test_names::ROUTES, code, Subject::Network, "lan"));
+    }
+
+    #[test]
+    fn second_witness_raises_no_event() {
+        let fixture = TestContext::new();
+        let board = Board::default();
+        for subject in ["b", "a"] {
+            board.record(&fixture.cx, "tunnel", subject, Instant::now(), Outcome::Confirmed(blocked()));
+        }
+        assert_eq!(fixture.cx.events.counts().values().sum::<u64>(), 1);
     }
 
     #[test]

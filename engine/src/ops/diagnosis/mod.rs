@@ -4,11 +4,11 @@ mod switch;
 pub(crate) mod tunnel;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use model::view::Finding;
-use model::{FindingCode, HostId, NetworkId, Problem, Subject};
+use model::{EndpointId, FindingCode, HostId, NetworkId, Problem, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -50,6 +50,11 @@ impl<'a> Diagnosis<'a> {
         }
     }
 
+    /// Has the background run `test` for `subject` soon.
+    pub fn suspect(self, test: &'static str, subject: &str) {
+        self.managers.board.suspect(test, subject);
+    }
+
     /// Returns the subjects of `test` that have failed since they last passed, least recently tested first.
     pub fn suspects(self, test: &str) -> Vec<String> {
         self.managers.board.suspects(test)
@@ -65,9 +70,9 @@ impl<'a> Diagnosis<'a> {
         self.managers.board.age(test, subject)
     }
 
-    /// Returns whether a known fault would explain a finding with `code` about the given object.
-    pub fn explains(self, code: FindingCode, object: Subject, name: &str) -> bool {
-        self.managers.board.explains(self.cx, code, object, name)
+    /// Returns whether a fault from a test other than `test` would explain a finding with `code` about the object.
+    pub fn explains(self, test: &str, code: FindingCode, object: Subject, name: &str) -> bool {
+        self.managers.board.explains(self.cx, test, code, object, name)
     }
 
     /// Returns whether a test other than `test` has reported the problem of `finding`.
@@ -130,6 +135,11 @@ impl Diagnosis<'_> {
     /// Returns the names of the parent interfaces that have local endpoints and allow probes.
     pub fn probed_parents(self) -> BTreeSet<String> {
         switch::parents(self.cx)
+    }
+
+    /// Returns the newest endpoint on `parent` and its gateway, if containers there use the host's MAC address.
+    pub fn gateway_of_shared_mac(self, parent: &str) -> Option<(EndpointId, IpAddr)> {
+        switch::gateway_of_shared_mac(self.cx, parent)
     }
 
     /// Tests whether the gateway on the LAN of `parent` responds to the MAC addresses of containers.

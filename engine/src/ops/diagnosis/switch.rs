@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use kernel::LanInterface;
-use model::{Endpoint, LinkName, Network, Subject};
+use model::{Endpoint, EndpointId, LinkName, Network, Subject};
 
 use crate::context::Context;
 use crate::host::{lan, mac_filter, sandbox};
@@ -28,25 +28,30 @@ pub(super) fn parents(cx: &Context) -> BTreeSet<String> {
 /// reject first. If the gateway ignores the host too, has it tested from inside that container.
 pub(super) fn probe(cx: &Context, managers: &Managers, parent: &str) -> Outcome {
     let Some((network, endpoint)) = newest_endpoint(cx, parent) else { return Outcome::NotApplicable };
-    let Some(lan) = lan::lan_interface(cx, &network).filter(|lan| lan::is_connected(cx, &lan.parent)) else {
+    let Some(lan) =
+        lan::lan_interface(cx, &network).filter(|lan| lan.use_macvlan && lan::is_connected(cx, &lan.parent))
+    else {
         return Outcome::NotApplicable;
     };
     let Some(gateway) = mac_filter::find_gateway(cx, &lan.parent, &network.subnets) else {
         return Outcome::NotApplicable;
     };
 
-    let outcome = if lan.use_macvlan {
-        compare_addresses(cx, &lan, &endpoint, gateway)
-    } else {
-        (mac_filter::responds_to_host(cx, &lan, gateway) == Some(true)).then_some(Outcome::Passed)
-    };
-    if let Some(outcome) = outcome {
+    if let Some(outcome) = compare_addresses(cx, &lan, &endpoint, gateway) {
         return outcome;
     }
 
     // Some gateways ignore address probes, so their silence is only a reason to send a real ARP request.
     managers.board.suspect(test_names::GATEWAY, endpoint.id.as_str());
     Outcome::Unknown(format!("{gateway} does not respond to address probes"))
+}
+
+/// Returns the newest endpoint on `parent` and its gateway, if containers there use the host's MAC address.
+pub(super) fn gateway_of_shared_mac(cx: &Context, parent: &str) -> Option<(EndpointId, IpAddr)> {
+    let (network, endpoint) = newest_endpoint(cx, parent)?;
+    let lan = lan::lan_interface(cx, &network).filter(|lan| !lan.use_macvlan && lan::is_connected(cx, &lan.parent))?;
+    let gateway = mac_filter::find_gateway(cx, &lan.parent, &network.subnets)?;
+    Some((endpoint.id, gateway))
 }
 
 fn newest_endpoint(cx: &Context, parent: &str) -> Option<(Network, Endpoint)> {

@@ -41,7 +41,7 @@ impl<'a> Container<'a> {
     /// explain a finding with `code`.
     pub(super) fn open(round: &'a Round<'a>, test: &'static str, code: FindingCode, id: &str) -> Option<Self> {
         let (network, endpoint) = round.endpoint(id)?;
-        if round.diagnosis().explains(code, Subject::Endpoint, &endpoint.name) {
+        if round.diagnosis().explains(test, code, Subject::Endpoint, &endpoint.name) {
             return None;
         }
 

@@ -138,7 +138,9 @@ impl Work {
 
             // The host is audited only on demand, so it may have a cause that the board lacks, or no longer have one.
             let has_failed = !diagnosis.faults_of(test.name, subject).is_empty();
-            if has_failed && diagnosis.age(test_names::CONFIGURATION, "").is_none_or(|age| age > MAX_AUDIT_AGE) {
+            let has_causes = !diagnosis.faults_of(test_names::CONFIGURATION, "").is_empty();
+            let is_old = diagnosis.age(test_names::CONFIGURATION, "").is_none_or(|age| age > MAX_AUDIT_AGE);
+            if is_old && (has_failed || has_causes) {
                 super::audit_host_if_due(app);
             }
             run(&round, test, subject);

@@ -85,6 +85,12 @@ impl<'a> Sender<'a> {
         entries.iter().any(|entry| entry.mac.is_some())
     }
 
+    /// Returns whether the kernel has asked for the MAC address of `neighbor`, and has no answer.
+    pub(super) fn misses(self, neighbor: IpAddr) -> bool {
+        let Some(Answer::Entries(entries)) = self.act(&Action::Neighbors(neighbor)) else { return false };
+        !entries.is_empty() && entries.iter().all(|entry| entry.mac.is_none())
+    }
+
     /// Returns whether `neighbor` answers ARP or neighbor discovery on the interface `link`.
     pub(super) fn finds(self, link: u32, neighbor: IpAddr, wait: Duration) -> bool {
         let Some(namespace) = self.open() else { return false };

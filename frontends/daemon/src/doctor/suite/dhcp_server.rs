@@ -18,7 +18,7 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
     // Silence takes seven seconds, which a user need not wait for if its cause is known.
     if !round.is_background()
         && let Some(network) = round.networks().iter().find(|network| network.id.as_str() == id)
-        && diagnosis.explains(FindingCode::DhcpServerUnreachable, Subject::Network, &network.name)
+        && diagnosis.explains(TEST.name, FindingCode::DhcpServerUnreachable, Subject::Network, &network.name)
     {
         return Outcome::NotApplicable;
     }

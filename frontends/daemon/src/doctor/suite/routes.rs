@@ -19,7 +19,7 @@ pub(super) const TEST: Test = Test { retry: every(5), ..Test::of_containers(test
 fn run(round: &Round<'_>, id: &str) -> Outcome {
     let Some((_, endpoint)) = round.endpoint(id) else { return Outcome::NotApplicable };
     // An interface that is down or missing has no routes either.
-    if round.diagnosis().explains(FindingCode::GatewayUnreachable, Subject::Endpoint, &endpoint.name)
+    if round.diagnosis().explains(TEST.name, FindingCode::GatewayUnreachable, Subject::Endpoint, &endpoint.name)
         && round.diagnosis().faults_of(TEST.name, id).is_empty()
     {
         return Outcome::NotApplicable;

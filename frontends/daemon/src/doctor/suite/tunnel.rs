@@ -43,7 +43,7 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
     let diagnosis = round.diagnosis();
     let Some(host) = round.hosts().iter().find(|host| host.id.as_str() == id) else { return Outcome::NotApplicable };
     let Some(tunnels) = diagnosis.tunnels_to(&host.id) else { return Outcome::NotApplicable };
-    if !round.is_background() && diagnosis.explains(FindingCode::VxlanBlocked, Subject::Host, &host.name) {
+    if !round.is_background() && diagnosis.explains(TEST.name, FindingCode::VxlanBlocked, Subject::Host, &host.name) {
         return Outcome::NotApplicable;
     }
 
@@ -66,7 +66,10 @@ impl Path<'_> {
     }
 
     fn test_vxlan(&self, port: u16, demand: &Demand) -> Outcome {
-        let is_blocked = |result: &Result<Option<Finding>, String>| matches!(result, Ok(Some(finding)) if finding.code == FindingCode::VxlanBlocked);
+        let is_blocked = |result: &Result<Option<Finding>, String>| {
+            let Ok(Some(finding)) = result else { return false };
+            finding.code == FindingCode::VxlanBlocked
+        };
         let mut result = self.probe_vxlan(port, demand);
         for _ in 1..VXLAN_ATTEMPTS {
             if is_blocked(&result) && !self.round.is_background() {
@@ -137,8 +140,8 @@ impl Path<'_> {
     /// Blames the tunnel only with a sign that the host is up: a response from its daemon, or a lease that lasts.
     fn report_silence(&self, finding: Finding) -> Outcome {
         let has_store = matches!(self.round.app.engine.store_state(), StoreState::Reachable { .. });
-        let known = self.round.diagnosis().faults_of(TEST.name, self.host.id.as_str());
-        let is_proven = known.iter().any(|fault| fault.finding.code.is_fault());
+        let known = || self.round.diagnosis().faults_of(TEST.name, self.host.id.as_str());
+        let is_proven = known().iter().any(|fault| fault.finding.code.is_fault());
         if (has_store && is_proven) || peer::query(self.round, self.host, Request::Ping).is_ok() {
             return self.fail(finding);
         }
@@ -146,8 +149,13 @@ impl Path<'_> {
         if !self.round.is_background() {
             return Outcome::Confirmed(Finding { code: FindingCode::CheckInconclusive, ..finding }.into());
         }
-        // A finding needs several failures, by which time the lease of a host that is down has expired.
-        if has_store && known.is_empty() { self.fail(finding) } else { Outcome::Unknown("its daemon is silent".into()) }
+        // A finding needs several failures, by which time the lease of a host that is down has expired. A check
+        // may have recorded an inconclusive result during the query, which one failure must not turn into a fault.
+        if has_store && known().is_empty() {
+            self.fail(finding)
+        } else {
+            Outcome::Unknown("its daemon is silent".into())
+        }
     }
 
     /// Sends an echo request that has `size` bytes on the underlay. Returns `None` if it cannot be sent.
