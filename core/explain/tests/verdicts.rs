@@ -199,7 +199,7 @@ fn unexplained_loss_names_the_last_sighting() {
 
 #[test]
 fn unpredicted_drop_in_a_policy_table_is_a_policy_drop() {
-    for table in ["inet trunkline-policy", "inet trunkline-policy-docker", "bridge trunkline-docker-ports"] {
+    for table in ["inet trunkline-policy-12345", "inet trunkline-docker-ports", "bridge trunkline-docker-ports"] {
         let block = Block {
             packet: Some((Traced::Probe((address(2), 80).into()), Direction::Request)),
             rejects: false,

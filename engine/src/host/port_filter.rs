@@ -3,7 +3,7 @@
 use kernel::{Error, Netns};
 use model::{Endpoint, FindingCode, Network, Problem};
 use plan::port_filter::{Role, fallback, release, scope};
-use plan::shaping::{Change, Hook};
+use plan::shaping::Change;
 use plan::{LinkPlan, LinkTag};
 
 use crate::context::Context;
@@ -107,7 +107,7 @@ pub(crate) fn protect(cx: &Context, port: &FilteredPort) -> Result<(), Error> {
     }
 
     // An earlier process may have loaded one.
-    if has_filter(cx, &port.id, &port.interface.netns, port.interface.index)? {
+    if cx.filters.is_attached(&port.id, &port.interface.netns, port.interface.index)? {
         return Ok(());
     }
     apply(cx, &port.peer_netns, &fallback_delta(cx, port)?)
@@ -136,17 +136,10 @@ pub(crate) fn check(cx: &Context, ports: &[FilteredPort], code: FindingCode) -> 
 }
 
 fn is_protected(cx: &Context, port: &FilteredPort) -> Result<bool, Error> {
-    if has_filter(cx, &port.id, &port.interface.netns, port.interface.index)? {
+    if cx.filters.is_attached(&port.id, &port.interface.netns, port.interface.index)? {
         return Ok(true);
     }
     Ok(cx.filters.load().is_err() && fallback_delta(cx, port)?.is_empty())
-}
-
-/// Returns whether the interface with `index` has a filter on each hook that the port `id` needs.
-pub(crate) fn has_filter(cx: &Context, id: &PortId, netns: &Netns, index: u32) -> Result<bool, Error> {
-    let observed = cx.kernel.observe_shaper(netns, &scope(vec![index]))?;
-    let hooks = cx.filters.hooks(id).unwrap_or(&[Hook::Receive]);
-    Ok(observed.links.values().any(|queues| hooks.iter().all(|hook| queues.port_filter(*hook).is_some())))
 }
 
 /// Removes the filters of the interfaces with these indexes, including those of an earlier process.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use model::view::Finding;
-use model::{Endpoint, FindingCode, Network, Subject};
+use model::{Endpoint, FindingCode, Network, Problem, Subject};
 
 use crate::Error;
 use crate::context::Context;
@@ -15,6 +15,7 @@ use crate::host::{guard, port_filter};
 use crate::managers::Manager;
 use crate::managers::overlay::OverlayManager;
 use crate::messages::findings;
+use crate::messages::findings::AUTO_REPAIR_HINT;
 use crate::port_filter::{PortId, Segment};
 use crate::registry::Registry;
 
@@ -71,6 +72,39 @@ pub(crate) fn warning(cx: &Context) -> Option<Finding> {
          BPF cannot be loaded: {reason}; hint: run only containers that you trust on this host"
     );
     Some(Finding::new(FindingCode::PortFilterUnavailable, Subject::Host, &cx.this_host.name, problem))
+}
+
+/// Reports the interfaces of `network` that have lost their filter, apart from the containers' own ports.
+fn check_other_interfaces(cx: &Context, network: &Network, endpoints: &[Endpoint]) -> Vec<Finding> {
+    // Other checks report an interface that is missing or cannot be inspected.
+    let is_lost = |id: &PortId| matches!(cx.filters.has_lost_filter(id), Ok(true));
+    let message = |interface: &str| format!("{interface} has lost its BPF filter; hint: {AUTO_REPAIR_HINT}");
+
+    let mut found = Vec::new();
+    if !network.settings.driver.is_overlay() {
+        for endpoint in endpoints {
+            if is_lost(&PortId::Uplink(endpoint.id.clone())) {
+                let problem = message("the macvlan interface in the container's guard");
+                found.push(findings::endpoint_finding(FindingCode::GuardDrift, endpoint, problem));
+            }
+        }
+        return found;
+    }
+
+    let mut interfaces = vec![
+        (PortId::Tunnel(network.id.clone()), "the VXLAN interface"),
+        (PortId::HostAccess(network.id.clone()), "the port for host access"),
+    ];
+    if endpoints.iter().any(|endpoint| !endpoint.egress.is_empty()) {
+        interfaces.push((PortId::EgressBridge, "the egress bridge"));
+    }
+    for (id, interface) in interfaces {
+        if is_lost(&id) {
+            let problem = Problem::new(FindingCode::OverlayFilterMissing, message(interface));
+            found.push(problem.into_finding(Subject::Overlay, &network.name));
+        }
+    }
+    found
 }
 
 /// Returns whether the record that a port belongs to still exists. Others release the ports that have none.
@@ -136,7 +170,7 @@ impl Manager for PortFilterManager {
         let is_overlay = network.settings.driver.is_overlay();
         let code = if is_overlay { FindingCode::OverlayFilterMissing } else { FindingCode::GuardDrift };
 
-        let mut found = Vec::new();
+        let mut found = check_other_interfaces(cx, network, endpoints);
         let mut ports = Vec::new();
         for endpoint in endpoints {
             if let Err(error) = require_filter(cx, network, endpoint) {
@@ -193,6 +227,30 @@ mod tests {
         for plan in ports {
             let port = host.kernel.observe_port(&plan.netns, &plan.link).unwrap().unwrap();
             host.kernel.shape(&plan.netns, &[Change::DeletePortFilter(port.info.index, Hook::Receive)]).unwrap();
+            assert_eq!(findings(&host), [FindingCode::OverlayFilterMissing]);
+            reconcile_all(&host.engine.cx, &host.engine.managers);
+            assert_eq!(findings(&host), []);
+        }
+    }
+
+    #[test]
+    fn replaced_filter_is_reported_and_restored_on_every_interface() {
+        let host = TestHost::new();
+        let network = host.network("overlay", "n", &[]);
+        let endpoint = host.attach(&network, "a");
+        host.engine.stop();
+        reconcile_all(&host.engine.cx, &host.engine.managers);
+
+        let overlay = host.engine.managers.overlay.segment_of(&network).unwrap().netns();
+        let interfaces = [
+            (overlay.clone(), plan::LinkTag::of(endpoint.id.as_str())),
+            (overlay, plan::overlay::vxlan_tag(&network)),
+            (Netns::Host, plan::overlay::GATEWAY_TAG),
+        ];
+        for (netns, tag) in interfaces {
+            let link = host.kernel.observe(&netns, Some(&[tag])).unwrap()[0].info.index;
+            let filter = plan::port_filter::Attachment { program: u32::MAX, port: 1 };
+            host.kernel.shape(&netns, &[Change::PutPortFilter { link, hook: Hook::Receive, filter }]).unwrap();
             assert_eq!(findings(&host), [FindingCode::OverlayFilterMissing]);
             reconcile_all(&host.engine.cx, &host.engine.managers);
             assert_eq!(findings(&host), []);

@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 use plan::Neighbor;
 use plan::port_filter::maps::{self, Changes, Key};
 use plan::port_filter::{Isolation, Reason, Role, Rules};
-use plan::shaping::Hook;
 
 use crate::port_filter::state::State;
 
@@ -118,6 +117,10 @@ impl PortFilters {
             state.forget_segment(segment);
         }
         state.delete_retired();
+        if state.program.is_none() {
+            // A host that never loads the program would otherwise remember every key.
+            state.entries.forget_deletions();
+        }
         state.flush_or_log();
     }
 
@@ -212,11 +215,27 @@ impl PortFilters {
         }
     }
 
-    /// Returns the hooks on which a port needs the filter, or `None` if its interface is unknown.
-    pub(crate) fn hooks(&self, id: &PortId) -> Option<&'static [Hook]> {
+    /// Returns whether the interface of a port is known.
+    pub(crate) fn has_interface(&self, id: &PortId) -> bool {
+        self.0.lock().ports.get(id).is_some_and(|port| port.interface.is_some())
+    }
+
+    /// Returns whether the interface with `index` has the filter of the port `id`, and that enforces its policies.
+    pub(crate) fn is_attached(&self, id: &PortId, netns: &Netns, index: u32) -> Result<bool, Error> {
+        self.0.lock().is_attached(id, netns, index)
+    }
+
+    /// Returns whether the interface that was given to [`Self::attach`] still exists, but lacks its filter.
+    pub(crate) fn has_lost_filter(&self, id: &PortId) -> Result<bool, Error> {
         let state = self.0.lock();
-        let port = state.ports.get(id)?;
-        Some(port.interface.as_ref()?.role.hooks(port.isolation.is_some()))
+        let Some(interface) = state.ports.get(id).and_then(|port| port.interface.as_ref()) else { return Ok(false) };
+        let is_expected = state.program.is_some() && state.readiness >= Readiness::NewPorts;
+        if !is_expected || state.is_attached(id, &interface.netns, interface.index)? {
+            return Ok(false);
+        }
+
+        let links = state.kernel.observe(&interface.netns, None)?;
+        Ok(links.iter().any(|link| link.info.index == interface.index))
     }
 
     /// Writes any entries that the kernel has refused before. Fails if it still does.

@@ -1,9 +1,9 @@
 //! Keeps each port's entries, flow tables and tc filters in line with its interface and its policies.
 
-use kernel::Error;
+use kernel::{Error, Netns};
 use plan::port_filter::maps::{self, Entry};
 use plan::port_filter::{Attachment, Isolation, MAX_PORT, Role, delta, scope};
-use plan::shaping::Change;
+use plan::shaping::{Change, Hook};
 
 use crate::port_filter::state::State;
 use crate::port_filter::{Interface, PortId, Readiness, Segment};
@@ -157,6 +157,29 @@ impl State {
             self.load()?;
         }
         if is_stale && self.program.is_some() { self.converge_unless_gone(id) } else { Ok(()) }
+    }
+
+    /// See [`super::PortFilters::is_attached`]. Any program counts until this engine may replace it with its own.
+    pub(super) fn is_attached(&self, id: &PortId, netns: &Netns, index: u32) -> Result<bool, Error> {
+        let mut observed = self.kernel.observe_shaper(netns, &scope(vec![index]))?;
+        let queues = observed.links.remove(&index).unwrap_or_default();
+        let known = self.ports.get(id).and_then(|port| Some((port, port.interface.as_ref()?.role)));
+        let Some((port, role)) = known else { return Ok(queues.port_filter(Hook::Receive).is_some()) };
+
+        let is_isolated = port.isolation.is_some();
+        if self.program.is_some() && is_isolated && !port.has_flow_tables {
+            // See `describe`.
+            return Ok(false);
+        }
+
+        let hooks = role.hooks(is_isolated);
+        if let Some(program) = &self.program
+            && self.readiness == Readiness::AllPorts
+        {
+            let own = Attachment { program: program.id(), port: port.number };
+            return Ok(hooks.iter().all(|hook| queues.port_filter(*hook) == Some(own)));
+        }
+        Ok(hooks.iter().all(|hook| queues.port_filter(*hook).is_some()))
     }
 
     /// Updates the ports that may be stale. Failures are logged.

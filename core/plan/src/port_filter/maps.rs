@@ -97,6 +97,11 @@ impl Entries {
         self.changed.insert(key);
     }
 
+    /// Leaves the removed entries out of the next changes, because the maps do not exist yet.
+    pub fn forget_deletions(&mut self) {
+        self.changed.retain(|key| self.all.contains_key(key));
+    }
+
     /// Returns the changes since the last call, in an order in which no entry refers to a missing one.
     pub fn take_changes(&mut self) -> Changes {
         let mut changes = Changes::default();

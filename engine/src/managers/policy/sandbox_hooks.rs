@@ -10,7 +10,7 @@ use plan::{LinkInfo, LinkTag};
 use crate::Error;
 use crate::context::Context;
 use crate::host::sandbox::SandboxLinks;
-use crate::host::{netns, port_filter, sandbox};
+use crate::host::{netns, sandbox};
 use crate::managers::policy::{PolicyManager, enforce, identity, sandboxes};
 use crate::managers::{Manager, SandboxNeed};
 use crate::messages::findings;
@@ -103,7 +103,7 @@ impl PolicyManager {
     /// Covers an endpoint whose first policy arrived during its attach, before it had an interface to protect.
     pub(super) fn protect_if_unguarded(&self, cx: &Context, network: &Network, endpoint: &Endpoint) {
         if self.need(cx, network, endpoint) == SandboxNeed::Hold {
-            let has_filter = cx.filters.hooks(&PortId::Endpoint(endpoint.id.clone())).is_some();
+            let has_filter = cx.filters.has_interface(&PortId::Endpoint(endpoint.id.clone()));
             if !has_filter {
                 enforce::log_failure(self.enforce_sandbox(cx, network, endpoint));
             }
@@ -214,7 +214,7 @@ impl PolicyManager {
 }
 
 fn lacks_filter(cx: &Context, endpoint: &Endpoint, links: &SandboxLinks) -> bool {
-    port_filter::has_filter(cx, &PortId::Endpoint(endpoint.id.clone()), &links.netns, links.link.index) == Ok(false)
+    cx.filters.is_attached(&PortId::Endpoint(endpoint.id.clone()), &links.netns, links.link.index) == Ok(false)
 }
 
 /// Returns whether the peer of a sandbox's interface is a port of Docker's bridge.

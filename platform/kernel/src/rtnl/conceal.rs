@@ -15,7 +15,7 @@ use super::socket::{NetlinkError, Socket};
 use super::{shaping, tc};
 use crate::LinkRef;
 
-/// Lower than the priorities of gates and bandwidth limits, so that these filters run first.
+/// Lower than the priorities of bandwidth limits, so that these filters run first.
 const PRIORITY: u16 = 0x746b;
 const ROUTER_SOLICITATION: u32 = 133;
 const ROUTER_ADVERTISEMENT: u32 = 134;
