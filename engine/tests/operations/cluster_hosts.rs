@@ -135,6 +135,15 @@ fn endpoint_that_restarts_without_the_store_is_announced() {
     let restarted = EndpointSpec { ip, mac_address: Some("02:00:00:00:00:01".into()), ..EndpointSpec::default() };
     let new = b.attach_as("n", "d0", restarted).unwrap();
     until!(a.has_peer("n", &new));
+
+    // The event arrives after the reply, and the store returns to only one of the hosts.
+    a.disconnect_store();
+    let name = format!("jl {} {} {}", b.vtep, new.network_id, new.id);
+    let join = format!("join {} 255.255.255.0 {}\n1000 7", new.addresses[0].addr(), new.mac.unwrap());
+    a.engine().handle_gossip_event(&name, join.as_bytes());
+    a.reconnect_store();
+    assert!(a.has_peer("n", &new));
+
     b.detach("n", "d0").unwrap();
     until!(!a.has_peer("n", &new));
 

@@ -118,6 +118,11 @@ impl OverlayManager {
             return;
         }
 
+        // The next listing discards the peers from gossip, but an announced one must last until its record arrives.
+        if hint.joins && registry.announced.get(&hint.endpoint).is_some() {
+            return;
+        }
+
         let peer = hint.joins.then(|| joined_peer(tables, network, hint, vtep));
         tables.submit(PeerSource::Gossip, &hint.network, &hint.endpoint, peer);
     }
