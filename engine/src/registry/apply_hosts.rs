@@ -38,7 +38,7 @@ pub(super) fn known_host_deleted(registry: &mut Registry, key: &str) {
 }
 
 pub(super) fn host_put(registry: &mut Registry, event: &Event, value: &[u8], changed: &mut Vec<HostId>) {
-    let host = match validate::host(&event.key, value) {
+    let mut host = match validate::host(&event.key, value) {
         Ok(host) => host,
         Err(error) => {
             keys::log_invalid_record(&error);
@@ -48,6 +48,8 @@ pub(super) fn host_put(registry: &mut Registry, event: &Event, value: &[u8], cha
 
     let id = host.id.clone();
     let known = registry.hosts.get(&id);
+    // Only the persistent record has this field, and its events can overtake those of the leased one.
+    host.shutdown = known.and_then(|h| h.host.shutdown.clone());
     if known.is_none_or(|h| h.missing_since.is_some() || h.host != host) {
         changed.push(id.clone());
     }

@@ -234,10 +234,8 @@ fn eviction_applies_only_to_older_endpoints() {
     assert_eq!((removed.revision, removed.endpoints), (5, vec![old.id]));
 }
 
-#[test]
-fn live_host_survives_deletion_of_its_persistent_record() {
-    let mut registry = Registry::default();
-    let host = Host {
+fn host_record() -> Host {
+    Host {
         id: remote_host(),
         name: "b".into(),
         vtep: [192, 168, 56, 12].into(),
@@ -249,7 +247,32 @@ fn live_host_survives_deletion_of_its_persistent_record() {
         credential: None,
         nat: None,
         shutdown: None,
-    };
+    }
+}
+
+#[test]
+fn clean_shutdown_survives_a_delayed_registration() {
+    let mut registry = Registry::default();
+    let host = host_record();
+    let stopped = Host { shutdown: Some(model::Shutdown::default()), ..host_record() };
+    let lease = schema::host_key(&host.id);
+    let known = schema::known_key(&host.id);
+
+    apply_events(&mut registry, &[put(known.clone(), schema::json(&stopped), 2)]);
+    apply_events(&mut registry, &[put(lease.clone(), schema::json(&host), 1)]);
+    apply_events(&mut registry, &[delete(lease.clone(), 2)]);
+    assert!(registry.is_stopped(&registry.hosts[&host.id]));
+
+    // After its next start, the host loses power.
+    apply_events(&mut registry, &[put(lease.clone(), schema::json(&host), 3), put(known, schema::json(&host), 3)]);
+    apply_events(&mut registry, &[delete(lease, 4)]);
+    assert!(!registry.is_stopped(&registry.hosts[&host.id]));
+}
+
+#[test]
+fn live_host_survives_deletion_of_its_persistent_record() {
+    let mut registry = Registry::default();
+    let host = host_record();
     let lease = schema::host_key(&host.id);
     let known = schema::known_key(&host.id);
     apply_events(
