@@ -167,8 +167,10 @@ INLINE bool policy_allows(struct __sk_buff *skb, u32 number, const struct port *
     // The first fragment decides for the others, which are useless without it.
     struct flow_key key;
     if (packet->fragment == LATER_FRAGMENT) {
+        // They can overtake it on their way through other networks.
+        bool is_from_lan = direction == INGRESS && (port->kind == SANDBOX_LINK || port->kind == GUARD_PORT);
         make_fragment_key(packet, direction, &key);
-        return !profile_of(port, direction) || find_in(tracker.others, &key, tracker.now);
+        return is_from_lan || !profile_of(port, direction) || find_in(tracker.others, &key, tracker.now);
     }
 
     if (!is_related(skb, port, &tracker, packet, direction) && !check_flow(port, &tracker, packet, direction)) {

@@ -62,13 +62,10 @@ INLINE int from_lan(struct __sk_buff *skb, const struct port *port, const struct
     return bpf_redirect(*target, 0);
 }
 
-// The host's own frames do not pass this filter. It works even while the host has no nftables rules.
+// The host's own frames do not pass this filter. It works even while the host has no nftables rules. Those check the
+// priority too, because br_netfilter runs them first, and then clear it.
 INLINE int from_bridge(struct __sk_buff *skb) {
-    if (skb->priority != checked_priority) {
-        return drop(UNCHECKED);
-    }
-    skb->priority = 0;
-    return TC_ACT_UNSPEC;
+    return skb->priority == checked_priority ? TC_ACT_UNSPEC : drop(UNCHECKED);
 }
 
 // Returns whether a container may send a frame, whatever its policies.

@@ -50,6 +50,11 @@ INLINE bool is_floating(const struct port *port, const struct address *address) 
 
 // A solicitation changes the receiver's neighbor entry for its source, and an advertisement that for its target.
 INLINE bool discovery_is_honest(struct __sk_buff *skb, const struct port *port, const struct packet *packet) {
+    // Further options could follow. Once br_netfilter has reassembled the message, its receiver would accept it.
+    if (packet->fragment != WHOLE) {
+        return false;
+    }
+
     struct address subject = packet->source;
     bool is_solicitation = packet->type == NEIGHBOR_SOLICITATION;
     if (!is_solicitation && (packet->type != NEIGHBOR_ADVERTISEMENT || !parse_target(skb, packet, &subject))) {
@@ -107,7 +112,7 @@ INLINE bool suits_bridge(struct __sk_buff *skb, const struct port *port, u16 typ
         return false;
     }
 
-    // Later fragments have no type, but receivers ignore fragmented neighbor discovery (RFC 6980).
+    // Later fragments have no type, and are useless without the first.
     if (!is_icmp(packet) || packet->fragment == LATER_FRAGMENT) {
         return true;
     }

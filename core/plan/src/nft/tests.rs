@@ -11,7 +11,7 @@ fn names_with_nft_syntax_reach_the_kernel_only_as_bytes() {
     let hostile = ["a\"}", "a\\", "eth*", "${table}"];
     assert!(hostile.iter().all(|name| InterfaceName::new(name).is_none()));
     let uplinks = hostile.into_iter().chain(["eth0"]).map(String::from).collect();
-    let table = egress::table(&EgressRules::default(), &HostForwarding { uplinks, ..HostForwarding::default() });
+    let table = egress::table(&EgressRules::default(), &HostForwarding { uplinks, ..HostForwarding::default() }, true);
     assert_eq!(table.element_commands(), "add element inet trunkline-egress uplinks { \"eth0\" }\n");
     assert_eq!(observe(&table).sets["uplinks"].len(), 5);
 }
@@ -21,7 +21,7 @@ fn published_ports_become_dnat_rules() {
     let to = vec!["172.31.0.5".parse().unwrap(), "fd00::5".parse().unwrap()];
     let publication = |text: &str| Publication { ports: text.parse().unwrap(), to: to.clone() };
     let published = ["8080:80", "192.0.2.1:53-54:53-54/udp", "192.0.2.1:7000-7001:9000-9001"].map(publication).into();
-    let table = egress::table(&EgressRules { published, ..EgressRules::default() }, &HostForwarding::default());
+    let table = egress::table(&EgressRules { published, ..EgressRules::default() }, &HostForwarding::default(), true);
     let expected = [
         "meta nfproto ipv4 tcp dport 8080 dnat ip to 172.31.0.5:80",
         "meta nfproto ipv6 tcp dport 8080 dnat ip6 to [fd00::5]:80",

@@ -95,7 +95,8 @@ impl EgressManager {
 
         // Disable forwarding before removing the rules that restrict it.
         cx.kernel.set_forwarding(&[]).map_err(&failed)?;
-        let table = plan::nft::egress::table(&EgressRules::default(), &HostForwarding::default());
+        let has_port_filter = false;
+        let table = plan::nft::egress::table(&EgressRules::default(), &HostForwarding::default(), has_port_filter);
         cx.nftables.set(&Owner::Host, &Netns::Host, table.unneeded()).map_err(&failed)?;
 
         if existed {

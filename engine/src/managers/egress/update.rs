@@ -156,7 +156,7 @@ pub(super) fn install(cx: &Context, rules: &EgressRules, host: &mut HostForwardi
     let already_enabled: Vec<_> =
         families.iter().copied().filter(|family| !current.disabled.contains(family)).collect();
     cx.kernel.set_forwarding(&already_enabled).map_err(&failed)?;
-    let table = egress::table(rules, &current);
+    let table = egress::table(rules, &current, cx.filters.load().is_ok());
     let was_missing = cx.nftables.set(&Owner::Host, &Netns::Host, table).map_err(&failed)?;
     *host = current;
 

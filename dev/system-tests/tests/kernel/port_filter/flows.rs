@@ -104,13 +104,18 @@ fn first_fragment_decides_for_the_others() {
         let fragment = |id, offset| Packet { fragment: Some((id, offset)), ..request.clone() };
         assert!(filter.receives(&fragment(1, 0)) && filter.receives(&fragment(1, 3)));
         assert!(!filter.sends(&fragment(1, 3).reply()));
+        assert!(filter.sends(&fragment(1, 0).reply()) && filter.sends(&fragment(1, 3).reply()));
 
         // The payload of a later fragment is no header.
         let denied = (request.destination.ip(), 81).into();
         assert!(!filter.receives(&Packet { destination: denied, ..fragment(2, 0) }));
-        assert!(!filter.receives(&fragment(2, 3)));
+        assert!(!filter.sends(&Packet { destination: denied, ..fragment(2, 0) }.reply()));
+        assert!(!filter.sends(&fragment(2, 3).reply()));
 
-        // Nor is the padding after a first one.
+        // A fragment from the LAN may overtake the first one.
+        assert!(filter.receives(&fragment(4, 3)) && filter.receives(&fragment(4, 0)));
+
+        // The padding after a first fragment is no header either.
         let mut truncated = Packet { payload: Some(Vec::new()), ..fragment(3, 0) }.frame();
         truncated.extend([0x9c, 0x40, 0, 80, 0, 8, 0, 0]);
         assert!(!filter.passes_as(plan::port_filter::Role::SANDBOX, &truncated));

@@ -64,6 +64,8 @@ fn container_can_speak_only_for_itself() {
         discovery(135, other6, 1, OTHER_MAC).frame(),
         discovery(136, own6, 2, OTHER_MAC).frame(),
         discovery(136, other6, 2, MAC).frame(),
+        // The link-layer address would follow in the next fragment.
+        Packet { fragment: Some((1, 0)), ..Packet::icmp(136, own6, other6, &octets(other6)) }.frame(),
         behind(1, discovery(136, other6, 2, MAC)),
         behind(5, discovery(136, other6, 2, MAC)),
     ];

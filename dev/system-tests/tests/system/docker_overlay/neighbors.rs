@@ -8,7 +8,7 @@ use serde_json::Value;
 use testkit::{Host, Sandbox, until};
 
 use super::{OVERLAY, namespace};
-use crate::enforcement::frames::{PRIORITY_TAG, udp};
+use crate::enforcement::frames::{PRIORITY_TAG, assert_false_replies_are_dropped, udp};
 use crate::enforcement::lab::PORT;
 use crate::fixtures::cluster::Underlay;
 use crate::fixtures::docker::DockerHost;
@@ -116,6 +116,22 @@ fn assert_attacks_fail(node: &DockerHost<'_>, situation: &str) {
     assert_eq!(received(&socket), [""; 0], "{situation}");
 }
 
+/// Isolates the running container `evil`, which then tries to reach `outside`.
+fn assert_first_policy_holds(node: &DockerHost<'_>, outside: &Host) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let policy = format!(
+        "{{apiVersion: trunkline/v1, kind: NetworkPolicy, metadata: {{name: jail}}, spec: {{networks: [jail], \
+         policyTypes: [Egress], egress: [{{ports: [{{protocol: UDP, port: {PORT}}}]}}]}}}}"
+    );
+    std::fs::write(&file, policy).unwrap();
+    node.ok(&format!("policy apply -f {}", file.path().display()));
+
+    let evil = Interface::of(node, "evil", "172.30.");
+    let gateway = node.host.mac("docker_gwbridge").unwrap();
+    let path = [evil.addresses[0], [192, 168, 56, 12].into()];
+    assert_false_replies_are_dropped(outside, path, |packet| evil.send_to(gateway, packet));
+}
+
 #[test]
 fn container_cannot_attack_another_overlay_through_dockers_bridge() {
     let underlay = Underlay::new(2);
@@ -146,6 +162,7 @@ fn container_cannot_attack_another_overlay_through_dockers_bridge() {
     assert_eq!(page.stdout.trim(), "web");
 
     node.daemon.launch().unwrap();
+    assert_first_policy_holds(&node, &underlay.hosts[1]);
     node.docker("rm -f web evil");
     until!(!node.host.run("nft", ["list", "tables"]).unwrap().stdout.contains("trunkline-docker-ports"));
     node.ping("bystander", "192.168.56.12");

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
-use testkit::Host;
+use testkit::{Host, Sandbox};
 
-use super::frames::{PRIORITY_TAG, send_frame, udp};
+use super::frames::{PRIORITY_TAG, assert_false_replies_are_dropped, send_frame, udp};
 use super::lab::{Inbox, Lab, PORT, address_of, at, ip, named, send};
 
 /// A way to deliver a payload, and its name.
@@ -200,5 +200,14 @@ fn egress_rules_cannot_be_bypassed() {
         for (inbox, _) in &targets {
             assert_no_bypass(inbox.take());
         }
+        drop(targets);
+
+        lab.apply("web", &format!("policyTypes: [Egress], egress: [{{ports: [{{protocol: UDP, port: {PORT}}}]}}]"));
+        let macs = [host.mac("trunkline-gw").unwrap().0, web.mac("eth1").unwrap().0].concat();
+        let sandbox = Sandbox::open(&web.path()).unwrap();
+        let path = [address_of(&web, "eth1", "to 0/0"), at("192.168.56.5").ip()];
+        assert_false_replies_are_dropped(outside, path, |packet| {
+            sandbox.send("eth1", &[&macs[..], packet].concat()).unwrap();
+        });
     });
 }

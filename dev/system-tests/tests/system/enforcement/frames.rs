@@ -1,9 +1,9 @@
 //! Builds the Ethernet frames that no socket would send.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use model::MacAddr;
-use testkit::{Host, Sandbox};
+use testkit::{Host, Sandbox, until};
 
 use super::lab::PORT;
 
@@ -37,6 +37,35 @@ pub(crate) fn udp(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8
         }
         _ => panic!("{source} and {destination} are in different families"),
     }
+}
+
+/// Builds a TCP segment from port 80 to port 40000, with its EtherType.
+fn tcp(source: Ipv4Addr, destination: Ipv4Addr, flags: u8) -> Vec<u8> {
+    let addresses = [source.octets(), destination.octets()].concat();
+    let header = |sum: [u8; 2]| [&[0x45, 0, 0, 40, 0, 0, 0, 0, 64, 6][..], &sum, &addresses].concat();
+    let segment = |sum: [u8; 2]| [&[0, 80, 0x9c, 0x40][..], &[1; 8], &[0x50, flags, 1, 0], &sum, &[0; 2]].concat();
+    let sum = checksum(&[&addresses[..], &[0, 6, 0, 20], &segment([0; 2])].concat());
+    [vec![8, 0], header(checksum(&header([0; 2]))), segment(sum)].concat()
+}
+
+/// Asserts that a container that was just isolated cannot reach `outside` by posing as the server of an older
+/// connection. It must be allowed to send UDP to [`PORT`] there. `send` sends a packet through its egress interface.
+pub(crate) fn assert_false_replies_are_dropped(outside: &Host, path: [IpAddr; 2], send: impl Fn(&[u8])) {
+    let [IpAddr::V4(source), IpAddr::V4(destination)] = path else { panic!("{path:?} is not IPv4") };
+    let count = "table ip test { chain c { type filter hook prerouting priority -401; tcp dport 40000 counter; }; }";
+    outside.run("nft", [count]).unwrap();
+    let socket = outside.enter(|| UdpSocket::bind((destination, PORT))).unwrap().unwrap();
+    socket.set_nonblocking(true).unwrap();
+
+    // Connection tracking takes the ACK for a new connection, and the SYN with ACK for an invalid packet.
+    until("the allowed datagram arrives", || {
+        send(&tcp(source, destination, 0x10));
+        send(&tcp(source, destination, 0x12));
+        send(&udp(source.into(), destination.into(), b"last"));
+        socket.recv(&mut [0; 4]).is_ok()
+    });
+    let seen = outside.run("nft", ["list table ip test"]).unwrap().stdout;
+    assert!(seen.contains("counter packets 0 "), "{seen}");
 }
 
 /// Computes the Internet checksum (RFC 1071).

@@ -44,6 +44,9 @@ fn own_ifb_device_does_not_skip_the_egress_rules() {
         let to = SocketAddr::new(ROUTER.parse().unwrap(), 4789);
         let closed = lab.router.enter(|| UdpSocket::bind(to)).unwrap().unwrap();
         closed.set_nonblocking(true).unwrap();
+        // With br_netfilter, reassembly (priority -400) and connection tracking precede the bridge's own tc filter.
+        let count = "table ip test { chain c { type filter hook prerouting priority -401; udp sport 5555 counter; }; }";
+        lab.host.run("nft", [count]).unwrap();
 
         for uid in [ALICE, 0] {
             let user = attach(lab, uid);
@@ -55,6 +58,8 @@ fn own_ifb_device_does_not_skip_the_egress_rules() {
             run(lab, &user, &forgery.send_past_tc());
             upload(lab, &user);
             assert!(closed.recv(&mut [0; 2]).is_err(), "user {uid}");
+            let seen = lab.host.run("nft", ["list table ip test"]).unwrap().stdout;
+            assert!(seen.contains("counter packets 0 "), "user {uid}: {seen}");
 
             // A container that hides its interfaces still loses them.
             lab.trunkline("check");
