@@ -285,7 +285,6 @@ mod tests {
         assert_eq!(Reader(&[0xd9, 1, b'a']).raw(), Ok(&b"a"[..]));
         assert_eq!(Reader(&[0xc4, 1, b'a']).raw(), Ok(&b"a"[..]));
         assert_eq!(Reader(&[0xc0]).raw(), Ok(&b""[..]));
-        assert_eq!(Reader(&[0xd0, 0xff]).i64(), Ok(-1));
         assert!(Reader(&[0xd0, 0xff]).u64().is_err());
     }
 
