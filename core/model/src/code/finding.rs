@@ -140,6 +140,11 @@ finding_codes! {
             "A server that resolves the containers' public names is not responding.",
             "Check that it is running and reachable from this host, or replace it.",
             caused_by: [PARENT, ATTACHMENT, DNS_SERVER, UPLINK, &[Self::DnsLookupFailed]];
+        HostResolverSilent = "host_resolver_silent",
+            "The DNS server that containers inherit from the host does not respond to the host either.",
+            "Start that server, or replace it in the host's resolver settings. Ignore this if the site has no DNS.",
+            severity: Warning,
+            caused_by: [&[Self::DnsUpstreamUnreachable]];
         DnsLookupFailed = "dns_lookup_failed",
             "A container cannot resolve its own name, or its `.local` name.",
             "Follow the hint, or restart the `trunkline-dns` service.",

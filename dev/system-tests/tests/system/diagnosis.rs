@@ -3,6 +3,7 @@
 use testkit::{Host, until};
 
 use crate::background_checks::{await_findings, await_raised, finding_events};
+use crate::dns::fixture::set_resolv_conf;
 use crate::fixtures::docker::{self, DockerHost};
 use crate::fixtures::host::ip;
 use crate::fixtures::{advice, views};
@@ -93,6 +94,28 @@ fn only_broken_traffic_is_a_fault() {
     await_findings(&node.daemon, &[]);
     inside(&node, "app", &filter("type filter hook output priority 0; oifname != lo udp dport 53 drop"));
     assert_eq!(codes(&node), ["dns_upstream_unreachable"]);
+}
+
+#[test]
+fn dead_resolver_of_the_host_is_a_warning_unless_the_host_is_offline() {
+    let (host, _router) = routed_lan();
+    set_resolv_conf(&host, "nameserver 203.0.113.53");
+    let node = DockerHost::start(&host);
+    node.docker(&format!("{CREATE} {LAN} lan"));
+    node.start_container("--net lan", "web");
+    node.start_container("--net lan", "db");
+
+    let check = || node.daemon.cli(["check"]).unwrap();
+    let output = testkit::wait_for("a warning", || {
+        Some(check()).filter(|output| output.success() && output.stdout.contains("host_resolver_silent"))
+    });
+    assert_eq!(output.stdout.matches("host_resolver_silent").count(), 1, "{output}");
+    for expected in ["203.0.113.53", "not everything was tested"] {
+        assert!(output.stdout.contains(expected), "{output}");
+    }
+
+    ip(&host, "route del default");
+    until!(!check().stdout.contains("host_resolver_silent"));
 }
 
 #[test]

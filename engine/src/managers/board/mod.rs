@@ -78,6 +78,10 @@ impl Entry {
                 self.failures = REQUIRED_FAILURES;
                 self.faults = vec![fault];
             }
+            Outcome::Doubtful { warning, .. } => {
+                self.failures = 1;
+                self.faults = vec![warning.into()];
+            }
             // A finding that can no longer be verified expires.
             Outcome::Unknown(_) if self.failures > 1 => self.failures -= 1,
             Outcome::Passed | Outcome::Unknown(_) | Outcome::Skipped(_) | Outcome::NotApplicable => {

@@ -20,6 +20,13 @@ pub enum Outcome {
     Unknown(String),
     /// The subject is in use, but cannot be tested for this reason.
     Skipped(String),
+    /// Like `Skipped`, but the obstacle is more likely a mistake than intended.
+    Doubtful {
+        /// Why the subject cannot be tested.
+        reason: String,
+        /// The warning to show until the next request repeats the test.
+        warning: Finding,
+    },
     /// The subject is idle or gone, promises nothing, or has a more basic problem.
     NotApplicable,
 }

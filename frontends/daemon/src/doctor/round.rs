@@ -164,7 +164,7 @@ impl<'a> Round<'a> {
         let host = self.hosts().iter().find(|host| host.id.as_str() == subject);
         match outcome {
             Outcome::NotApplicable => {}
-            Outcome::Skipped(reason) | Outcome::Unknown(reason) => {
+            Outcome::Skipped(reason) | Outcome::Unknown(reason) | Outcome::Doubtful { reason, .. } => {
                 let what = match (host, self.endpoint(subject)) {
                     (Some(host), _) => format!("{} to {}", test.name, host.name),
                     (None, Some((_, endpoint))) => format!("{} of {}", test.name, endpoint.name),

@@ -113,7 +113,11 @@ struct Work {
 impl Work {
     fn due(app: &App, test: &Test, tick: u64) -> Option<Self> {
         let diagnosis = app.engine.diagnosis();
-        let suspects = diagnosis.suspects(test.name);
+        let mut suspects = diagnosis.suspects(test.name);
+        // A warning can be permanent, and only `check` shows it, so it must not keep an idle host busy.
+        suspects.retain(|subject| {
+            diagnosis.faults_of(test.name, subject).first().is_none_or(|fault| !fault.finding.code.is_warning())
+        });
         let is_due = |subject: &&String| {
             // A test starts a moment after its tick, so half a tick of slack keeps it from missing the next.
             test.retry.is_some_and(|retry| diagnosis.age(test.name, subject).is_none_or(|age| age + TICK / 2 >= retry))

@@ -86,7 +86,7 @@ fn combine(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
     for outcome in outcomes {
         match outcome {
             Outcome::Failed(_) | Outcome::Confirmed(_) | Outcome::Audited(_) => return outcome,
-            Outcome::Skipped(_) | Outcome::Unknown(_) => combined = outcome,
+            Outcome::Skipped(_) | Outcome::Unknown(_) | Outcome::Doubtful { .. } => combined = outcome,
             Outcome::Passed if combined == Outcome::NotApplicable => combined = outcome,
             Outcome::Passed | Outcome::NotApplicable => {}
         }

@@ -88,8 +88,9 @@ fn probe(container: &Container<'_>, resolver: &ResolverConfig) -> Outcome {
     // Ask the upstream servers first. A query through Trunkline's server would make it report one that no container
     // needs, and would wait for seconds.
     let is_forwarded = container.is_forwarder(first);
-    let Some(upstream) = find_upstream(container, resolver, if is_forwarded { None } else { Some(&servers) }) else {
-        return Outcome::Skipped("no DNS server responds to this host either, so the site may have none".into());
+    let upstream = match find_upstream(container, resolver, if is_forwarded { None } else { Some(&servers) }) {
+        Ok(upstream) => upstream,
+        Err(silent) => return silence::of_host(&silent),
     };
 
     let required = required_status(is_forwarded, upstream.status);
@@ -171,12 +172,12 @@ fn best_status(sender: Sender<'_>, servers: &[IpAddr], required: DnsStatus, wait
 }
 
 /// Returns an upstream server that responds, or else one that should. `direct` are the container's servers, unless it
-/// uses a forwarder.
+/// uses a forwarder. If there is neither, fails with the silent servers that the host uses too.
 fn find_upstream<'a>(
     container: &Container<'a>,
     resolver: &ResolverConfig,
     direct: Option<&[IpAddr]>,
-) -> Option<Upstream<'a>> {
+) -> Result<Upstream<'a>, Vec<IpAddr>> {
     let of_host = Sender::Host.resolver().servers;
     let candidates = direct.map_or_else(|| forwarded_to(container, resolver, &of_host), <[IpAddr]>::to_vec);
 
@@ -186,11 +187,14 @@ fn find_upstream<'a>(
         let sender = if of_host.contains(&server) { Sender::Host } else { container.sender() };
         let upstream = Upstream { server, sender, status: sender.dns_status(server, SHORT_WAIT) };
         if upstream.status >= DnsStatus::Failed {
-            return Some(upstream);
+            return Ok(upstream);
         }
         silent.push(upstream);
     }
-    silent.into_iter().find(|upstream| should_respond(container, upstream))
+
+    let inherited = silent.iter().map(|upstream| upstream.server).filter(|server| of_host.contains(server));
+    let inherited: Vec<IpAddr> = inherited.collect();
+    silent.into_iter().find(|upstream| should_respond(container, upstream)).ok_or(inherited)
 }
 
 /// Returns the servers that Trunkline's or Docker's server probably forwards to.

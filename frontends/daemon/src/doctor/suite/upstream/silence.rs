@@ -1,13 +1,38 @@
 //! Decides whether a container may be meant to get no response from its resolver.
 
+use std::net::IpAddr;
+
+use engine::Outcome;
 use explain::Family;
 use explain::observation::Route;
-use model::Settings;
-use model::view::EndpointView;
+use model::view::{EndpointView, Finding};
+use model::{FindingCode, Settings, Subject};
+use path_probe::liveness::DnsStatus;
 
 use super::{TEST, Upstream};
 use crate::doctor::container::Container;
-use crate::doctor::sender::Sender;
+use crate::doctor::sender::{Sender, WAIT};
+
+/// Judges a container whose servers have never responded. `inherited` are those that the host uses too.
+///
+/// A site without DNS looks the same, so this is no fault. A host without a default route is offline on purpose.
+pub(super) fn of_host(inherited: &[IpAddr]) -> Outcome {
+    let reason = "no DNS server responds to this host either, so the site may have none".to_owned();
+    let Some(server) = inherited.iter().find(|server| Sender::Host.router(Family::of(**server)).is_some()) else {
+        return Outcome::Skipped(reason);
+    };
+
+    // The first queries were too brief for a distant server.
+    let wait = WAIT / inherited.len() as u32;
+    if let Some(slow) = inherited.iter().find(|server| Sender::Host.dns_status(**server, wait) >= DnsStatus::Failed) {
+        return Outcome::Skipped(format!("DNS server {slow} responds slowly or only at times"));
+    }
+
+    let message = "containers cannot resolve public names, because the DNS server that they inherit does not respond \
+                   to this host either; hint: check that server, or replace it in /etc/resolv.conf";
+    let warning = Finding::new(FindingCode::HostResolverSilent, Subject::Dns, server.to_string(), message);
+    Outcome::Doubtful { reason, warning }
+}
 
 /// Returns why it would be no fault if the container got no response.
 pub(super) fn excuse(container: &Container<'_>, upstream: &Upstream<'_>) -> Option<String> {
