@@ -46,7 +46,7 @@ pub struct Container {
     pub mode: NetworkMode,
     /// The ports that it or its image exposes.
     pub exposed: Vec<(PortProtocol, u16)>,
-    /// The ports that it is configured to publish.
+    /// The ports that it publishes, or is configured to.
     pub published: Vec<PublishedPorts>,
 }
 

@@ -114,7 +114,7 @@ fn describe(runtime: Runtime, details: &ContainerDetails) -> Container {
         networks: networks.keys().cloned().collect(),
         mode: network_mode(runtime, &details.host_config.network_mode),
         exposed: details.config.exposed_ports.keys().filter_map(|port| parse_port(port)).collect(),
-        published: details.host_config.published_ports(),
+        published: details.current_ports(),
     }
 }
 

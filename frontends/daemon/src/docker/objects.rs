@@ -79,6 +79,17 @@ impl ContainerDetails {
         }
     }
 
+    /// Returns the port mappings, including the ports that the runtime has chosen for a running container.
+    pub(super) fn current_ports(&self) -> Vec<PublishedPorts> {
+        let mut bindings = self.host_config.port_bindings.clone();
+        for (target, actual) in &self.network_settings.ports {
+            if actual.as_ref().is_some_and(|actual| !actual.is_empty()) {
+                bindings.insert(target.clone(), actual.clone());
+            }
+        }
+        published_ports(&bindings)
+    }
+
     /// Returns whether the container's health check passes, or `None` if it has none.
     pub(super) fn is_healthy(&self) -> Option<bool> {
         match self.state.health.status.as_str() {
@@ -151,23 +162,29 @@ pub(super) struct HostConfig {
     pub(super) dns: Vec<String>,
     #[serde(deserialize_with = "or_empty")]
     restart_policy: RestartPolicy,
-    /// Keyed by the container's port, such as `80/tcp`.
     #[serde(deserialize_with = "or_empty")]
-    port_bindings: BTreeMap<String, Option<Vec<PortBinding>>>,
+    port_bindings: PortMap,
 }
 
 impl HostConfig {
     /// Returns the port mappings, except those for which Docker would choose a random port.
     pub(super) fn published_ports(&self) -> Vec<PublishedPorts> {
-        let mut published = Vec::new();
-        for (target, bindings) in &self.port_bindings {
-            published.extend(bindings.iter().flatten().filter_map(|binding| binding.to(target)));
-        }
-        PublishedPorts::merged(published)
+        published_ports(&self.port_bindings)
     }
 }
 
-#[derive(Debug, Default, Deserialize)]
+/// Keyed by the container's port, such as `80/tcp`.
+type PortMap = BTreeMap<String, Option<Vec<PortBinding>>>;
+
+fn published_ports(map: &PortMap) -> Vec<PublishedPorts> {
+    let mut published = Vec::new();
+    for (target, bindings) in map {
+        published.extend(bindings.iter().flatten().filter_map(|binding| binding.to(target)));
+    }
+    PublishedPorts::merged(published)
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct PortBinding {
     host_ip: String,
@@ -215,6 +232,9 @@ pub(super) struct NetworkSettings {
     /// Keyed by the network's name or, until the container first starts, by whatever the user specified.
     #[serde(deserialize_with = "or_empty")]
     pub(super) networks: BTreeMap<String, EndpointSettings>,
+    /// The ports that the runtime itself publishes, while the container is running.
+    #[serde(deserialize_with = "or_empty")]
+    ports: PortMap,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -311,6 +331,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn current_ports_include_those_that_the_runtime_chose() {
+        let on = |port: &str| json!([{ "HostIp": "", "HostPort": port }]);
+        let configured = json!({ "80/tcp": on(""), "90/tcp": on("9000-9010"), "443/tcp": on("8443") });
+        let actual = json!({ "22/tcp": on("32770"), "80/tcp": on("32768"), "90/tcp": on("9005"), "443/tcp": null });
+        let details = json!({ "HostConfig": { "PortBindings": configured }, "NetworkSettings": { "Ports": actual } });
+        let details: ContainerDetails = serde_json::from_value(details).unwrap();
+
+        let ports: Vec<_> = details.current_ports().iter().map(|ports| (ports.host, ports.endpoint)).collect();
+        assert_eq!(ports, [(8443, 443), (9005, 90), (32768, 80), (32770, 22)]);
+    }
 
     #[test]
     fn only_failed_attaches_of_containers_that_should_run_are_errors() {

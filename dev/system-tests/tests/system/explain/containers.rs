@@ -76,6 +76,9 @@ fn runtime_explains_a_closed_port_or_a_missing_name() {
     node.docker("run -d --net host --name agent --expose 8082 busybox sleep 600");
     expect(&node, "host 127.0.0.1:8082", &["agent uses the host's network", "docker logs --tail 20 agent"]);
 
+    node.docker("run -d --net inner --name random -p 8083 busybox httpd -f -p 8083");
+    expect(&node, "host 127.0.0.1:8083", &["as which random publishes its port 8083"]);
+
     node.docker("kill db");
     expect(&node, "host 127.0.0.1:8080", &["db is stopped", "db publishes port 8080"]);
     repair(&node, "web db:80");
