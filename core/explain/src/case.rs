@@ -21,13 +21,21 @@ pub(crate) struct Case<'a> {
     pub(crate) observer: &'a dyn Observer,
     /// The hosts that failed to answer, with the reason. They are not asked again.
     uninspected: RefCell<BTreeMap<HostId, String>>,
+    /// The latest runtime that failed to answer, as a clause. Its host's other answers remain valid.
+    pub(crate) silent_runtime: RefCell<Option<String>>,
     /// The answers to lookups that several steps need.
     remembered: RefCell<Vec<(Site, Action, Option<Answer>)>>,
 }
 
 impl<'a> Case<'a> {
     pub(crate) fn new(inventory: &'a Inventory, observer: &'a dyn Observer) -> Self {
-        Self { inventory, observer, uninspected: RefCell::default(), remembered: RefCell::default() }
+        Self {
+            inventory,
+            observer,
+            uninspected: RefCell::default(),
+            silent_runtime: RefCell::default(),
+            remembered: RefCell::default(),
+        }
     }
 
     pub(crate) fn ask(&self, host: &HostId, query: &Query) -> Option<Answer> {

@@ -138,7 +138,10 @@ impl<'a> Search<'a, '_> {
 
         Ok(Destination::Missing(match resolution {
             Resolution::Found(addresses, step) => return self.resolved(&addresses, &step, named),
-            Resolution::Failed(step) => vec![step],
+            Resolution::Failed(step) => {
+                let silence = case.silent_runtime.take();
+                vec![step.notes(silence.map(|silence| format!("A container may have that name, but {silence}")))]
+            }
             Resolution::Silent(server, step) => unreachable_server(case, source, server, step),
             Resolution::SilentForHost(host, server, step) => {
                 unreachable_server(case, &case.inventory.host(&host), server, step)

@@ -127,6 +127,13 @@ fn find_source<'a>(case: &Case<'a>, name: &str) -> Result<(Side<'a>, Option<IpAd
         None => choose_source(case, name, &containers::search(case, this, name))?,
     };
 
+    if side.is_none()
+        && let Some(silence) = case.silent_runtime.take()
+    {
+        let hint = "try again, or restart the runtime";
+        return Err(Error::RuntimeSilent(format!("failed to look up source {name:?}: {silence}; hint: {hint}")));
+    }
+
     let hint = "use the name of a container or a host, `host` or an IP address";
     let side = side.ok_or_else(|| Error::NotFound(format!("source {name:?} not found; hint: {hint}")))?;
     Ok((side, None))

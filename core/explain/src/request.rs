@@ -69,6 +69,9 @@ pub enum Error {
     /// The source does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// The source may exist, but a runtime that could have it does not respond.
+    #[error("{0}")]
+    RuntimeSilent(String),
 }
 
 /// A parsed destination.

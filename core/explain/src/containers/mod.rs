@@ -30,10 +30,14 @@ pub(crate) struct Found {
 
 /// Asks the runtimes of `host`. Running containers come first.
 pub(crate) fn on_host(case: &Case<'_>, host: &HostId, selector: Selector) -> Vec<Found> {
-    parse(host, case.ask(host, &Query::Containers(selector)))
+    parse(case, host, case.ask(host, &Query::Containers(selector)))
 }
 
-fn parse(host: &HostId, answer: Option<Answer>) -> Vec<Found> {
+fn parse(case: &Case<'_>, host: &HostId, answer: Option<Answer>) -> Vec<Found> {
+    if let Some(Answer::Failed(reason)) = &answer {
+        *case.silent_runtime.borrow_mut() = Some(format!("{reason} on {}", case.inventory.host_name(host)));
+    }
+
     let Some(Answer::Containers(mut containers)) = answer else { return Vec::new() };
     containers.retain(Container::has_plain_names);
     containers.sort_by_key(|container| container.state != RunState::Running);
@@ -55,7 +59,7 @@ pub(crate) fn search(case: &Case<'_>, first: &HostId, name: &str) -> Vec<Found> 
     let others = hosts.filter(|id| *id != first && !inventory.failed_hosts.contains(id) && case.is_inspected(id));
     for host in others.take(MAX_SEARCHED_HOSTS) {
         // This host is not on the path, so its silence does not make the report partial.
-        let found = parse(host, case.observer.ask(host, &query).ok());
+        let found = parse(case, host, case.observer.ask(host, &query).ok());
         if !found.is_empty() {
             return found;
         }

@@ -199,7 +199,7 @@ codes! {
             "A command could not be started, or a helper program failed.",
             "Check that the command exists and is executable.";
         RuntimeUnavailable = "runtime_unavailable",
-            "Docker or Podman is stopped, is too old, or rejected a request of `trunkline setup`.",
+            "Docker or Podman is stopped, hung or too old, or rejected a request of `trunkline setup`.",
             "Start or upgrade the container runtime, or fix the cause in the message.";
         CheckFailed = "check_failed",
             "A check found problems.",

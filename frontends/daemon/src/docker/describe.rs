@@ -41,17 +41,22 @@ pub(crate) fn find(runtime: Runtime, socket: &Path, selector: &Selector) -> io::
     let deadline = Instant::now() + TIME_LIMIT;
     let mut found = Vec::new();
     for summary in listed {
-        // The container may have been removed since the listing.
-        if let Ok(described) = inspect(runtime, &client, &summary.id)
-            && has_port(&described.0, selector)
-        {
-            found.push(described);
+        match inspect(runtime, &client, &summary.id) {
+            Ok(described) if has_port(&described.0, selector) => found.push(described),
+            Err(error) if is_timeout(&error) && found.is_empty() => return Err(error),
+            // The container may have been removed since the listing.
+            _ => {}
         }
         if found.len() == MAX_MATCHES || Instant::now() > deadline {
             break;
         }
     }
     Ok(found)
+}
+
+/// Returns whether the runtime accepted a request, but did not respond.
+pub(crate) fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
 /// Returns whether a listed container can match.

@@ -88,7 +88,7 @@ fn answer(app: &App, query: &Query) -> io::Result<Answer> {
             }
             Ok(Answer::Owner(None))
         }
-        Query::Containers(selector) => Ok(Answer::Containers(runtimes::containers(app, selector))),
+        Query::Containers(selector) => Ok(Answer::Containers(runtimes::containers(app, selector)?)),
         Query::In(space, action) => {
             let namespace = open(app, &namespaces(std::slice::from_ref(space)), space)?;
             let mut answer = path_probe::act(&namespace, action)?;

@@ -69,6 +69,9 @@ pub(crate) fn run(app: &App, request: &Request, time_limit: Duration) -> Result<
     match explain::explain(request, &inventory, &cluster) {
         Ok(report) => Ok(report),
         Err(Error::Invalid(message)) => Err(ApiError::invalid(message)),
+        Err(Error::RuntimeSilent(message)) => {
+            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).with_code(ErrorCode::RuntimeUnavailable))
+        }
         Err(Error::NotFound(_)) if matches!(app.engine.store_state(), StoreState::Unreachable { .. }) => {
             let hint = "run the command on the source's host";
             let message = format!("failed to find {:?} because the store is unreachable; hint: {hint}", request.source);

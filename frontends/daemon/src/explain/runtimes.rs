@@ -12,11 +12,11 @@ use super::namespaces::Namespaces;
 use crate::app::App;
 use crate::docker::describe::{self, Described};
 
-/// Returns the containers that `selector` matches. A runtime that does not respond has none.
-pub(super) fn containers(app: &App, selector: &Selector) -> Vec<Container> {
+/// Returns the containers that `selector` matches. Fails if there are none, but a runtime did not respond.
+pub(super) fn containers(app: &App, selector: &Selector) -> io::Result<Vec<Container>> {
     let known = Namespaces::of(&app.engine, &[]);
     let mut containers = Vec::new();
-    for (mut container, path) in find(app, selector) {
+    for (mut container, path) in find(app, selector)? {
         if let Some(path) = path
             && let Err(error) = locate(&mut container, &path, &known)
         {
@@ -25,18 +25,18 @@ pub(super) fn containers(app: &App, selector: &Selector) -> Vec<Container> {
         }
         containers.push(container);
     }
-    containers
+    Ok(containers)
 }
 
 /// Opens the namespace of the running container with this name.
 pub(super) fn open(app: &App, runtime: Runtime, name: &str) -> io::Result<Namespace> {
-    let path = find(app, &Selector::Id(runtime, name.to_owned())).pop().and_then(|(_, path)| path);
+    let path = find(app, &Selector::Id(runtime, name.to_owned()))?.pop().and_then(|(_, path)| path);
     let path = path.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the container is not running"))?;
     Namespace::open(&path, None)
 }
 
-fn find(app: &App, selector: &Selector) -> Vec<Described> {
-    let Some(managed) = &app.managed else { return Vec::new() };
+fn find(app: &App, selector: &Selector) -> io::Result<Vec<Described>> {
+    let Some(managed) = &app.managed else { return Ok(Vec::new()) };
     // Connecting would start a Docker that is stopped. dockerd keeps `docker.pid` next to its socket while it runs.
     let docker = managed
         .config
@@ -45,14 +45,20 @@ fn find(app: &App, selector: &Selector) -> Vec<Described> {
         .filter(|socket| socket.with_extension("pid").exists() || !app.engine.bound_containers().is_empty());
 
     let mut found = Vec::new();
+    let mut silent = None;
     for (runtime, socket) in [(Runtime::Docker, docker), (Runtime::Podman, managed.config.podman_socket.as_deref())] {
         let Some(socket) = socket else { continue };
         match describe::find(runtime, socket, selector) {
             Ok(containers) => found.extend(containers),
+            Err(error) if describe::is_timeout(&error) => silent = Some(runtime),
             Err(error) => tracing::debug!(%runtime, %error, "failed to get containers from their runtime"),
         }
     }
-    found
+
+    match silent {
+        Some(runtime) if found.is_empty() => Err(io::Error::other(format!("{runtime} does not respond"))),
+        _ => Ok(found),
+    }
 }
 
 /// Sets the `space` and `addresses` of a container whose namespace is at `path`. The namespace itself decides, because

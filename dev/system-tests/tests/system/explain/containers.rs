@@ -45,6 +45,13 @@ fn every_replica_is_probed_also_from_a_docker_bridge() {
     node.docker("network disconnect inner worker");
     expect(&node, "worker web:80", &["worker is running, but is not connected to any network"]);
     repair(&node, "worker web:80");
+
+    let signal = |name| host.run("kill", [name, node.dockerd.pid().unwrap().to_string().as_str()]).unwrap();
+    signal("-STOP");
+    let output = node.daemon.cli(["explain", "worker", "web:80"]);
+    signal("-CONT");
+    let output = output.unwrap();
+    assert!(output.stderr.contains("runtime_unavailable"), "{output}");
 }
 
 #[test]
