@@ -1,6 +1,7 @@
 //! Starts, wakes and stops the engine's background threads.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -112,4 +113,45 @@ pub(crate) fn concurrently<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R
         }
         threads.into_iter().map(|thread| thread.ok()?.join().ok()).collect()
     })
+}
+
+/// Calls `work` for `items` in order, on at most `limit` threads, until a call returns something.
+pub(crate) fn find_concurrently<T: Sync, R: Send>(
+    items: &[T],
+    limit: usize,
+    work: impl Fn(&T) -> Option<R> + Sync,
+) -> Option<R> {
+    let next = AtomicUsize::new(0);
+    let results = concurrently(&items[..items.len().min(limit)], |_| {
+        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Some(found) = work(item) {
+                next.store(items.len(), Ordering::Relaxed);
+                return Some(found);
+            }
+        }
+        None
+    });
+    results.into_iter().find_map(Option::flatten)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn search_covers_all_items_with_few_threads() {
+        let items: Vec<u32> = (0..200).collect();
+        let calls = Mutex::new(Vec::new());
+        let found = find_concurrently(&items, 4, |item| {
+            calls.lock().push(std::thread::current().id());
+            (*item == 199).then_some(*item)
+        });
+        assert_eq!(found, Some(199));
+
+        let calls = calls.into_inner();
+        assert_eq!(calls.len(), items.len());
+        assert!(calls.into_iter().collect::<HashSet<_>>().len() <= 4);
+    }
 }

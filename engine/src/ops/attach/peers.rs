@@ -3,6 +3,7 @@
 //! Only a host that uses an address objects, so an outdated cache refuses nothing.
 
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use model::{Endpoint, ErrorCode, HostId, Network};
 
@@ -12,6 +13,11 @@ use crate::context::Context;
 use crate::host::queries;
 use crate::messages::queries::{HostReply, HostRequest};
 use crate::registry::in_use;
+
+/// Maximum number of hosts that one attach asks at once.
+const MAX_CONCURRENT: usize = 32;
+/// Time after which no more hosts are asked, so that many silent ones do not make the runtime give up.
+const TIME_LIMIT: Duration = Duration::from_secs(4);
 
 /// Fails with `AddressInUse` if a reachable host has an endpoint with one of the addresses of `endpoint`, which is
 /// being attached without the store.
@@ -42,23 +48,28 @@ pub(super) fn reject_unrecorded_addresses(cx: &Context, network: &Network, addre
     }
 }
 
-/// Asks all of `hosts` at once, and describes the first use of one of `addresses`.
+/// Asks `hosts`, and describes a use of one of `addresses`.
 fn find_conflict(cx: &Context, mut hosts: Vec<HostId>, network: &Network, addresses: &[IpAddr]) -> Option<String> {
     if addresses.is_empty() {
         return None;
     }
 
     hosts.retain(|host| *host != cx.this_host.id);
+    // Silent hosts must not use up the time of those that can object.
+    let registry = cx.registry.lock();
+    hosts.sort_by_key(|host| registry.hosts.get(host).is_some_and(|known| known.liveness.is_down()));
+    drop(registry);
+
     let request = HostRequest::AddressUse { network: network.id.clone(), addresses: addresses.to_vec() };
-    let replies = threads::concurrently(&hosts, |host| queries::call(cx, host, &request));
-    for (host, reply) in hosts.iter().zip(replies) {
-        if let Some(HostReply::AddressUse(Some(address))) = reply.flatten()
-            && addresses.contains(&address)
-        {
-            let host = in_use::host_name(&cx.registry.lock(), host).unwrap_or_else(|| host.short().into());
-            let network = &network.name;
-            return Some(format!("network {network}: address {address} is already in use on another host ({host})"));
+    let started = Instant::now();
+    let (host, address) = threads::find_concurrently(&hosts, MAX_CONCURRENT, |host| {
+        if started.elapsed() > TIME_LIMIT {
+            return None;
         }
-    }
-    None
+        let HostReply::AddressUse(Some(address)) = queries::call(cx, host, &request)? else { return None };
+        addresses.contains(&address).then(|| (host.clone(), address))
+    })?;
+
+    let host = in_use::host_name(&cx.registry.lock(), &host).unwrap_or_else(|| host.short().into());
+    Some(format!("network {}: address {address} is already in use on another host ({host})", network.name))
 }
