@@ -21,7 +21,7 @@ use crate::registry::liveness::{Lease, Liveness};
 const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of hosts that a round probes, concurrently. During a store outage, every host can be a suspect.
 const PROBES_PER_ROUND: usize = 8;
-/// Number of rounds from one probe of a failed host to the next, however many have failed.
+/// Number of rounds from one batch of probes for failed hosts to the next. A batch is also [`PROBES_PER_ROUND`].
 const ROUNDS_PER_RECOVERY_PROBE: usize = 5;
 /// Time to wait for the reply to an echo request.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -114,7 +114,7 @@ fn choose(mut suspects: Vec<(HostId, Liveness)>, probed: &mut BTreeMap<HostId, u
     let mut chosen: Vec<HostId> = others.into_iter().take(PROBES_PER_ROUND).map(|(id, _)| id).collect();
     // The containers of a failed host can come back without its daemon.
     if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) {
-        chosen.extend(failed.into_iter().next().map(|(id, _)| id));
+        chosen.extend(failed.into_iter().take(PROBES_PER_ROUND).map(|(id, _)| id));
     }
     for id in &chosen {
         probed.insert(id.clone(), round);
@@ -228,9 +228,16 @@ mod tests {
         let state = |number: u8| if number < 10 { Liveness::Failed } else { Liveness::Alive };
         let suspects: Vec<_> = (0..200).map(|number| (HostId::from_entropy([number; 32]), state(number))).collect();
         let mut probed = BTreeMap::new();
-        for round in 0..50 {
-            assert!(choose(suspects.clone(), &mut probed, round).len() <= PROBES_PER_ROUND + 1);
+        for round in 0..50_usize {
+            let batches = if round.is_multiple_of(ROUNDS_PER_RECOVERY_PROBE) { 2 } else { 1 };
+            assert_eq!(choose(suspects.clone(), &mut probed, round).len(), batches * PROBES_PER_ROUND);
         }
         assert_eq!(probed.len(), suspects.len());
+    }
+
+    #[test]
+    fn a_few_failed_hosts_do_not_wait_for_each_other() {
+        let failed: Vec<_> = (0..5).map(|number| (HostId::from_entropy([number; 32]), Liveness::Failed)).collect();
+        assert_eq!(choose(failed, &mut BTreeMap::new(), 0).len(), 5);
     }
 }
