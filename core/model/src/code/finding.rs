@@ -182,7 +182,7 @@ finding_codes! {
             "Another process is listening on a published port.",
             "Find the process with `ss -lntup` and stop it, or publish a different port.";
         GuardDrift = "guard_drift",
-            "The interfaces or nftables rules that guard a container are missing or were modified.",
+            "The interfaces or port filters that guard a container are missing or were modified.",
             "Wait a minute for the daemon to repair them. If the problem persists, restart the container.";
         RepairedRepeatedly = "repaired_repeatedly",
             "Another program keeps changing something that the daemon then repairs, which interrupts traffic.",

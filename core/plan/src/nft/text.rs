@@ -19,8 +19,6 @@ pub struct Text(String);
 pub enum Family {
     /// IPv4 and IPv6 packets.
     Inet = 1,
-    /// The frames of one interface.
-    Netdev = 5,
     /// Bridged frames.
     Bridge = 7,
 }
@@ -50,14 +48,13 @@ impl InterfaceName {
 
 impl Family {
     /// All families in which Trunkline has tables.
-    pub const ALL: [Self; 3] = [Self::Inet, Self::Netdev, Self::Bridge];
+    pub const ALL: [Self; 2] = [Self::Inet, Self::Bridge];
 }
 
 impl fmt::Display for Family {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Inet => "inet",
-            Self::Netdev => "netdev",
             Self::Bridge => "bridge",
         })
     }
