@@ -246,7 +246,9 @@ fn unresponsive(node: &Node, member: &Member, answer: &Result<Option<Fault>>) ->
         Ok(_) => format!("it may be waiting for the other voters; otherwise open TCP port {STORE_PORT} on {name}"),
         Err(error) if error.code == ErrorCode::ClockSkew => format!("check both clocks: {}", error.cause()),
         Err(_) => format!(
-            "start {name} and open its TCP ports {CLUSTER_PORT} and {STORE_PORT}. If it is permanently gone, {}",
+            "{name} is unreachable from here, so check this host's own network first. Then start {name} and open its \
+             TCP ports {CLUSTER_PORT} and {STORE_PORT}. Confirm from another machine that it is really off. If it is \
+             permanently gone, {}",
             replacement_hint(node, member)
         ),
     };

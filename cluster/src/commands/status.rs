@@ -253,7 +253,10 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
                 "Its voters respond, but a disk is too slow.".to_owned()
             }
             Some(_) => "Its voters respond, so check the network between them.".to_owned(),
-            None => format!("Bring back {lost}. If that is impossible, run `trunkline cluster recover` {place}."),
+            None => format!(
+                "This host cannot reach {lost}, so check its own network, and confirm the outage from another \
+                 machine. Bring back {lost}. If that is impossible, run `trunkline cluster recover` {place}."
+            ),
         };
         format!("The store has no quorum. {TRAFFIC}, but new ones cannot be attached. {fix}")
     } else if spare.is_some_and(|spare| spare > 0) {
@@ -264,8 +267,9 @@ fn tolerance(hosts: &[ClusterHost], quorum: bool) -> (usize, String) {
         format!("The store on {lost} is down, so the cluster does not survive the loss of {voters}.")
     } else if !down.is_empty() {
         format!(
-            "The store on {lost} is unreachable, so the cluster does not survive the loss of {voters}. If {lost} is \
-             gone permanently, run `trunkline cluster remove --force {lost}`."
+            "The store on {lost} is unreachable from here, so the cluster does not survive the loss of {voters}. \
+             Confirm from another machine that {lost} is really off. If it is gone permanently, \
+             run `trunkline cluster remove --force {lost}`."
         )
     } else {
         let recovery = match learners.first() {
@@ -326,6 +330,8 @@ mod tests {
             ("VL", true, 0, "recover` on b"),
             ("Vl", true, 0, "you restore a backup"),
             ("vL", false, 0, "Bring back a. If that is impossible, run `trunkline cluster recover` on b."),
+            ("vL", false, 0, "confirm the outage from another machine"),
+            ("VvV", true, 0, "Confirm from another machine that b is really off"),
             ("VVV", true, 1, "survives the loss of any one host"),
             ("VvV", true, 0, "the loss of a or c"),
             ("vvV", false, 0, "Bring back a and b"),

@@ -59,14 +59,14 @@ fn registration_problem(state: &HostState, name: &str) -> Option<Problem> {
         Problem::new(FindingCode::HostUnreachable, message)
     } else if state.has_failed() {
         let message = format!(
-            "host is unreachable, so traffic is not forwarded to its containers; hint: if the host is permanently \
-             gone, {remove}"
+            "host is unreachable, so traffic is not forwarded to its containers; hint: it may be unreachable only \
+             from here, so confirm from another machine that it is really off. If it is permanently gone, {remove}"
         );
         Problem::new(FindingCode::HostUnreachable, message)
     } else {
         let message = format!(
             "daemon is unreachable, but its containers may still be running; hint: start the daemon, or {remove} if \
-             the host is permanently gone"
+             you have confirmed from another machine that the host is permanently gone"
         );
         Problem::new(FindingCode::HostDaemonUnreachable, message)
     };

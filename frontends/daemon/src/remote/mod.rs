@@ -88,7 +88,7 @@ fn call_unless_failed<Q: Query>(
 ) -> Result<Q::Response, ApiError> {
     // Otherwise, every poll would wait for the timeout until the host is removed.
     if matches!(host.status, HostState::Failed | HostState::Stopped) && !host.this {
-        let state = if host.status == HostState::Failed { "has failed" } else { "is shut down" };
+        let state = if host.status == HostState::Failed { "is unreachable from here" } else { "is shut down" };
         let message = format!("host {} {state}; hint: check `trunkline host ls`", host.name);
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).with_code(ErrorCode::ClusterUnreachable));
     }
