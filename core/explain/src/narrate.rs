@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::case::Case;
-use crate::observation::Class;
+use crate::observation::{Class, Space};
 use crate::round::{Hop, Round};
 use crate::trail::Handoff;
 use crate::{Place, Step, StepKind};
@@ -93,7 +93,13 @@ fn between(case: &Case<'_>, round: &Round, from: Hop<'_>, to: Hop<'_>) -> Vec<St
         && to.seen.outgoing
         && let Some(bridge) = from.at.master()
     {
-        let summary = format!("{} forwards from {} to {}", bridge.link.name, from.at.link.name, to.at.link.name);
+        let ports = format!("from {} to {}", from.at.link.name, to.at.link.name);
+        // An overlay's port filter forwards most TCP and UDP itself, and the sightings do not show whether it did.
+        let summary = if matches!(bridge.site.space, Space::Overlay(_)) {
+            format!("Forwarded {ports}")
+        } else {
+            format!("{} forwards {ports}", bridge.link.name)
+        };
         steps.push(Step::ok(StepKind::Bridge, case.place_of(bridge), summary));
     }
 

@@ -1,15 +1,16 @@
 //! The routes and NAT rules that lead a packet astray. A filter that then drops it is only a symptom.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use plan::overlay::GATEWAY_BRIDGE;
 
 use super::{Leg, routing};
+use crate::inventory::Site;
 use crate::observation::{Block, Flow, Route, Space, State, Traced};
 use crate::remedy::Remedy;
 use crate::round::{Hop, Interface};
 use crate::trail::Handoff;
-use crate::{Cause, Direction, Step, StepKind, narrate, trail};
+use crate::{Cause, Direction, Protocol, Step, StepKind, narrate, trail};
 
 /// Returns the traced rule that changed the request's destination in a namespace, and its target.
 pub(super) fn translation<'a>(leg: &Leg<'_>, state: &'a State) -> Option<(&'a Block, SocketAddr)> {
@@ -199,4 +200,54 @@ pub(super) fn covered_by(leg: &Leg<'_>, taken: &Handoff<'_>) -> Option<Step> {
     let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(at), summary);
     let fix = format!("If the address is on another network, change the bridge's subnet or add a route. {add}");
     Some(step.note(format!("The route is {}", narrate::route_text(taken))).with_fix(fix))
+}
+
+/// Reports a container that looks for a machine on its bridge, because the bridge's subnet overlaps the host's LAN.
+pub(super) fn hidden_lan(leg: &Leg<'_>, taken: &Handoff<'_>) -> Option<Step> {
+    let case = leg.case;
+    let destination = taken.destination;
+    let bridge = leg.round.lower(taken.at)?.master()?;
+    let subnet = bridge.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
+    if !is_local_bridge(leg, bridge) {
+        return None;
+    }
+
+    let Route::Via { link, .. } = case.default_route(bridge.site, destination.is_ipv6())? else { return None };
+    let uplink = leg.round.interface(bridge.site, link).filter(|uplink| !uplink.is(bridge))?;
+    let lan = uplink.link.addresses.iter().find(|own| own.contains(&destination))?.trunc();
+
+    let summary = format!("The subnet {subnet} of {} hides {destination} on the LAN {lan}", case.name_of(bridge));
+    let step = Step::failed(StepKind::Route, Cause::WrongRoute, case.place_of(taken.at), summary).note(format!(
+        "The route in {} is {}",
+        case.name(taken.at.site),
+        narrate::route_text(taken)
+    ));
+    Some(step.with_fix(format!("Recreate the bridge's network with a subnet that does not overlap {lan}")))
+}
+
+/// Reports a packet that was last seen entering a VPN, although its destination is on the host's LAN.
+pub(super) fn lost_in_vpn(leg: &Leg<'_>) -> Option<Step> {
+    let hop = leg.trail.last()?;
+    // Most UDP services ignore the probe, so their silence says nothing about the route.
+    if !hop.seen.outgoing || !is_vpn(hop.at) || leg.flow.protocol == Protocol::Udp {
+        return None;
+    }
+    captured_by_vpn(leg, hop.at.site, hop.seen.destination.ip())
+}
+
+/// Reports that `site` routes `address` into a VPN, although one of its other interfaces has that subnet.
+pub(super) fn captured_by_vpn(leg: &Leg<'_>, site: &Site, address: IpAddr) -> Option<Step> {
+    let lan = leg.round.interfaces_in(site).find(|at| {
+        let has_subnet = at.link.addresses.iter().any(|own| own.contains(&address));
+        has_subnet && at.link.carrier && !is_vpn(*at) && !is_local_bridge(leg, *at)
+    })?;
+    let taken = Handoff::toward(leg.case, leg.round, site, address)?;
+    if !is_vpn(taken.at) {
+        return None;
+    }
+    routing::off_subnet(leg, lan, &taken)
+}
+
+fn is_vpn(at: Interface<'_>) -> bool {
+    at.site.space == Space::Host && matches!(at.link.kind.as_str(), "tun" | "wireguard")
 }

@@ -1,6 +1,6 @@
 //! Hosts that are down.
 
-use super::Leg;
+use super::{Leg, forwarding};
 use crate::case::Case;
 use crate::inventory::{Side, Site};
 use crate::trail::Handoff;
@@ -22,10 +22,17 @@ pub(super) fn instead_of(leg: &Leg<'_>, symptom: Step) -> Step {
         return symptom;
     }
 
-    match failed(leg.case, leg.to).or_else(|| absent(leg)) {
+    match misrouted(leg).or_else(|| failed(leg.case, leg.to)).or_else(|| absent(leg)) {
         Some(step) => step.note(symptom.summary).notes(symptom.evidence),
         None => symptom,
     }
+}
+
+/// Reports that the receiver's host is silent because the sender's host routes its address into a VPN.
+fn misrouted(leg: &Leg<'_>) -> Option<Step> {
+    let site = leg.to.site.as_ref().filter(|site| !leg.case.is_inspected(&site.host))?;
+    let address = leg.case.inventory.vtep(&site.host)?;
+    forwarding::captured_by_vpn(leg, &Site::host(&leg.origin?.host), address)
 }
 
 /// Reports a host on the sender's link that answers neither queries nor ARP, before the cluster has noticed.

@@ -74,7 +74,8 @@ impl Leg<'_> {
         }
 
         let found = self.direct_evidence(arrived, is_accepted);
-        let step = found.or_else(|| self.indirect_evidence()).unwrap_or_else(|| self.last_seen());
+        let found = found.or_else(|| self.indirect_evidence()).or_else(|| forwarding::lost_in_vpn(self));
+        let step = found.unwrap_or_else(|| self.last_seen());
         let step = asymmetry::instead_of(self, step);
         let step = forwarding::mention_interception(self, step);
         let step = containers::instead_of(self, step);

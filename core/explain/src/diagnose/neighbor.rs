@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use model::MacAddr;
 
-use super::{Leg, bridge, control, firewall, host_access, routing, switch};
+use super::{Leg, bridge, control, firewall, forwarding, host_access, routing, switch};
 use crate::inventory::Site;
 use crate::observation::{Class, Route, Space, Traced};
 use crate::query::{Action, Outcome};
@@ -137,6 +137,9 @@ pub(super) fn unanswered(leg: &Leg<'_>, handoff: &Handoff<'_>) -> Step {
 
     let router = other_router(leg, handoff);
     if handoff.gateway.is_none() {
+        if let Some(overlap) = forwarding::hidden_lan(leg, handoff) {
+            return overlap.note(step.summary);
+        }
         return step.with_fix("Check that the device is running, has this address and is on the same VLAN");
     }
     let Some((parent, router)) = router else {
