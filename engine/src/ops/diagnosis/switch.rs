@@ -37,6 +37,14 @@ pub(super) fn probe(cx: &Context, managers: &Managers, parent: &str) -> Outcome 
         return Outcome::NotApplicable;
     };
 
+    // A lease from a second DHCP server can name another gateway than the network's.
+    if let Some(own) = own_gateway(&endpoint)
+        && own != gateway
+        && mac_filter::responds_to_host(cx, &lan, own) == Some(false)
+    {
+        managers.board.suspect(test_names::GATEWAY, endpoint.id.as_str());
+    }
+
     if let Some(outcome) = compare_addresses(cx, &lan, &endpoint, gateway) {
         return outcome;
     }
@@ -44,6 +52,13 @@ pub(super) fn probe(cx: &Context, managers: &Managers, parent: &str) -> Outcome 
     // Some gateways ignore address probes, so their silence is only a reason to send a real ARP request.
     managers.board.suspect(test_names::GATEWAY, endpoint.id.as_str());
     Outcome::Unknown(format!("{gateway} does not respond to address probes"))
+}
+
+/// Returns the IPv4 default gateway of an endpoint that has its own routes instead of the network's.
+fn own_gateway(endpoint: &Endpoint) -> Option<IpAddr> {
+    let routes = endpoint.routes.as_ref()?;
+    let defaults = routes.iter().filter(|route| route.destination.prefix_len() == 0);
+    defaults.filter_map(|route| route.gateway).find(|gateway| gateway.is_ipv4() && !gateway.is_unspecified())
 }
 
 /// Returns the newest endpoint on `parent` and its gateway, if containers there use the host's MAC address.
