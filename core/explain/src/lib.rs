@@ -10,7 +10,7 @@
 //!
 //! `path` combines them for one flow. `dns`, `address`, `loss`, `mtu` and `processes` add what one packet cannot show.
 //! `destination` finds the addresses of a name, `several` combines their results, and `containers` asks the runtimes.
-//! `multicast` handles broadcast and multicast destinations, without a probe. See design/explain.md.
+//! `multicast` handles broadcast and multicast destinations, without a probe. See `design/diagnosis.md`.
 
 #![forbid(unsafe_code)]
 

@@ -35,7 +35,7 @@ pub struct Record {
     pub(crate) peak: usize,
 }
 
-/// A stage in the life of an address. ARCHITECTURE.md draws the transitions.
+/// A stage in the life of an address. `design/addresses.md` draws the transitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     /// An endpoint or an offer has the address, and its claim has yet to be written.

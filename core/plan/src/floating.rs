@@ -1,7 +1,16 @@
 //! Floating IPs: addresses that any endpoint of a network may claim with gratuitous ARP or a neighbor advertisement.
 //!
 //! No table records the holder. Endpoints resolve these addresses themselves, as on a LAN, so a failover needs neither
-//! a daemon nor the store. See design/floating-ips.md.
+//! a daemon nor the store. See `design/overlays.md`.
+//!
+//! An overlay's VXLAN device answers ARP and neighbor solicitations from its own table, and consumes even replies. The
+//! sending bridge therefore disguises the messages about a floating IP, and the receiving bridge restores them
+//! (`nft/floating.nft`). A capture between the hosts shows ARP with the type 0x88b5, and solicitations with code 1.
+//! Turning the proxy off would flood all ARP, and a second VXLAN device without it would need its own VNI and list of
+//! hosts.
+//!
+//! Every host's bridge has the gateway's MAC address, so the gateway cannot resolve a floating IP on another host.
+//! Containers in the network's other subnets get an on-link route to it instead.
 
 use std::net::IpAddr;
 

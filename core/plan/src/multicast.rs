@@ -1,7 +1,16 @@
-//! Multicast routes, and broadcast and multicast on overlays (`-o multicast`). See `design/multicast.md`.
+//! Multicast routes, and broadcast and multicast on overlays (`-o multicast`). See `design/overlays.md`.
 //!
 //! The sending host makes one unicast copy for each receiving host. The VXLAN device takes the receivers of a group
 //! from its multicast database (MDB), and those of all other frames from the all-zero entries of its FDB.
+//!
+//! IGMP and MLD reports cross the overlay like other frames. Each daemon reads them and programs its own MDB, so the
+//! overlay behaves like one snooping switch (RFC 4541). A membership expires after three unanswered queries instead of
+//! after a time, so a stopped daemon loses none. A new member does not wait for the daemon either, because
+//! `nft/multicast.nft` floods its group until the MDB has been updated.
+//!
+//! Every doubt ends in flooding: a daemon that has just started, a report from an unknown endpoint, too many groups, or
+//! a kernel before Linux 6.4, which has no MDB for VXLAN. A container can thus make its network flood, but cannot stop
+//! another container's traffic.
 
 mod members;
 mod snooper;

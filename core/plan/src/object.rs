@@ -307,7 +307,7 @@ pub struct Neighbor {
     pub mac: MacAddr,
 }
 
-/// Hides an interface from the host's DHCP clients and network managers. See design/host-access.md.
+/// Hides an interface from the host's DHCP clients and network managers. See `design/lan.md`.
 ///
 /// A host-access interface stays dormant (RFC 2863), so most of them wait for it forever. Filters drop the DHCP and
 /// router discovery messages of the others.

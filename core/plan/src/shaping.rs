@@ -1,8 +1,19 @@
-//! The traffic control objects that enforce bandwidth limits. See `design/bandwidth.md`.
+//! The traffic control objects that enforce bandwidth limits.
 //!
 //! A token bucket qdisc (tc-tbf(8)) can only queue the packets that one link transmits. To limit received packets, or
 //! the sum of several links, a filter redirects them to an intermediate functional block (ifb) device. That device has
 //! the qdisc, and afterward returns each packet to the place where it was taken (drivers/net/ifb.c).
+//!
+//! A policer would need no queue, but it drops whole segmentation offload packets, which keeps TCP far below a low
+//! limit.
+//!
+//! An overlay endpoint has two links, whose bridge ports are in different namespaces. A filter cannot redirect to
+//! another namespace, so only the container's own can hold a queue for their sum. The container could evade that one,
+//! so each port has the same limit again. Splitting the rate between the ports would instead halve the speed of a
+//! container that uses only one link.
+//!
+//! No record lists these objects. Devices are named after their endpoint, and a filter belongs to the endpoint whose
+//! device it leads to, so one comparison serves attaches, updates, restarts and repairs.
 
 use std::collections::BTreeMap;
 

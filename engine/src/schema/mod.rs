@@ -8,12 +8,29 @@
 //! - `endpoint-mac/<nid>/<mac>/` does the same for some MAC addresses. See [`ownership`].
 //! - `address-space/` is rewritten with each new network, so that hosts cannot race to create overlapping subnets.
 //! - `host-access/<nid>/<hid>/` holds a host's host-access addresses.
-//! - `sticky/<nid>/<name>/` holds the addresses of a removed endpoint.
+//! - `sticky/<nid>/<address>/` holds the addresses of a removed endpoint.
 //! - `host/<hid>/` is a host's leased registration, and `known-host/<hid>/` is its persistent record.
 //! - `removed-host/<hid>/` marks a host as evicted until that host has processed the eviction.
 //! - `epoch/`, `last-write/` and `host-epoch/<hid>/` identify the store and reveal a restore. See [`epoch`].
 //!
-//! Keys in each host's local store include `parent/<link>/`, `sandbox/<id>/`, `address/` and `cache/`.
+//! Other topics add these shared keys:
+//!
+//! - `claim-users/<hid>/<subnet>/<address>/` lists the endpoints that use the claim of a managed cluster's client.
+//! - `network-hold/<nid>/<hid>/` marks a network as in use by a container runtime on that host.
+//! - `last-removal/` changes when a host is removed, which makes every host list the store again.
+//! - `policy/` has all network policies, `encryption/` the default for overlays and the hosts' public keys,
+//!   `gossip-key/` the key that signs gossip, and `cluster/` the members and tokens of a managed cluster.
+//!
+//! Each host's embedded store has the keys below. A standalone host also keeps the shared ones there.
+//!
+//! | Topic | Keys |
+//! |---|---|
+//! | This host | `host-id/`, `machine/`, `cloned/`, `dns-server/`, `egress/` |
+//! | Networks | `parent/`, `local-parent/`, `bridge-vlan/`, `updating/`, `origin/` |
+//! | Endpoints | `address/`, `sandbox/`, `evicted/` |
+//! | DHCP | `lease/`, `lease6/`, `last-lease/`, `lan-settings/` |
+//! | Runtimes | `handoff/`, `runtime-pool/`, `runtime-network/` |
+//! | The shared store's copy | `cache/`, `cache-revision/`, `cache-complete/`, `known-epoch/`, `policy-fallback/` |
 
 pub(crate) mod access;
 pub(crate) mod claim;

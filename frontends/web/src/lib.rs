@@ -6,6 +6,12 @@
 //! - `connections` accepts connections and limits their number and lifetime.
 //! - `guard` checks each request's `Host` and `Origin`, and adds the security headers.
 //! - `page` serves the files, and `relay` serves `/api`.
+//!
+//! The token travels in a header, because browsers send cookies to every port of a host, and with requests that other
+//! sites trigger. The page's URL carries it in the fragment, which browsers never send.
+//!
+//! The page polls, so an unwatched daemon does no work and has no subscription to leak. It is installed as files,
+//! because compiling it into the binary would need either Node.js for `cargo build` or a committed bundle.
 
 #![forbid(unsafe_code)]
 

@@ -5,7 +5,7 @@
 //! other's certificate matches a current record. Removing a host deletes its record, and therefore ends its access.
 //! The records come from the engine's memory, so queries cost the store nothing and work during an outage.
 //!
-//! See `design/host-queries.md`.
+//! See `design/liveness.md`.
 
 mod client;
 mod dial;

@@ -1,4 +1,4 @@
-//! Connects hosts to a client that accepts no connections, such as one behind NAT. See `design/host-queries.md`.
+//! Connects hosts to a client that accepts no connections, such as one behind NAT. See `design/liveness.md`.
 //!
 //! Each client leaves a *standby* connection with each member. When another host asks for the client, the member wakes
 //! that connection, and then copies bytes between the two sockets. The two hosts run their own TLS handshake through

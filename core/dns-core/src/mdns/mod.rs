@@ -1,4 +1,4 @@
-//! Multicast DNS (RFC 6762) for the endpoints of one network. See design/mdns.md.
+//! Multicast DNS (RFC 6762) for the endpoints of one network. See `design/dns.md`.
 //!
 //! A [`Responder`] takes Ethernet frames and the time, and produces frames. Times are offsets from any fixed instant.
 

@@ -2,6 +2,13 @@
 //!
 //! Each feature has a template in the syntax of nft(8), next to the function that fills it in. Loading rules takes an
 //! `nft` process, so whatever changes with an ordinary attach is an [`Element`] of a set, which netlink can change.
+//!
+//! Every packet in a namespace pays for each base chain on its path, even an empty one. A table therefore has one
+//! filter chain per hook where it can, which only selects packets for regular chains.
+//!
+//! Other versions of nft read these tables too. Those before 1.1.2 crash on a set that a later version declared with
+//! `type`, so all sets use `typeof`. In a user namespace, recent kernels reject a whole table if one rule rewrites a
+//! packet header, so a feature with such rules needs a variant without them.
 
 pub mod anti_spoofing;
 pub mod docker_dns;

@@ -1,4 +1,4 @@
-//! Enforces bandwidth limits with traffic control. See `design/bandwidth.md`.
+//! Enforces bandwidth limits with traffic control. [`plan::shaping`] explains the design.
 
 pub(crate) mod drops;
 mod hooks;

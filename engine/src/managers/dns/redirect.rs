@@ -1,7 +1,7 @@
 //! Puts the DNS server in front of Docker's resolver, because a plugin cannot choose a container's DNS servers.
 //!
 //! Each container that needs it gets a table and a listener. Lookups work without them, so a failure never rejects an
-//! attach. See design/names.md.
+//! attach. See `design/dns.md`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Connects the host to its containers on networks with `host_access`. See design/host-access.md.
+//! Connects the host to its containers on networks with `host_access`. See `design/lan.md`.
 //!
 //! On a LAN, the host reaches them through a macvlan interface, from the address that it already has. It takes an
 //! [`own_address`] only if it has none. On overlays, this manager only provides the addresses, and

@@ -1,4 +1,4 @@
-//! Carries broadcast and multicast on overlays (`-o multicast`). See `design/multicast.md`.
+//! Carries broadcast and multicast on overlays (`-o multicast`). [`plan::multicast`] explains the design.
 //!
 //! This manager writes no records. It takes the hosts of a network from the overlay's peers, and the members of each
 //! group from the IGMP and MLD reports that cross the overlay.

@@ -1,4 +1,4 @@
-//! Reads traffic counters on demand, and keeps the totals of each network. See `design/statistics.md`.
+//! Reads traffic counters on demand, and keeps the totals of each network. [`traffic`] explains the design.
 
 mod read;
 mod sample;

@@ -1,4 +1,4 @@
-//! Encrypts overlays with WireGuard. See `design/encryption.md`.
+//! Encrypts overlays with WireGuard. See `design/overlays.md`.
 //!
 //! While a host has endpoints on encrypted overlays, it has one tunnel for all of them ([`plan::wireguard`]). It
 //! publishes its public key in the store, and adds as peers the hosts that have endpoints on the same overlays.

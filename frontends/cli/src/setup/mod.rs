@@ -1,7 +1,14 @@
-//! `trunkline setup`: creates a LAN network, tests it, and adds it to each container runtime. See `design/setup.md`.
+//! `trunkline setup`: creates a LAN network, tests it, and adds it to each container runtime.
 //!
 //! [`definition`] chooses the network's settings, and [`trial`] tests them with a temporary container. [`docker`] and
 //! [`podman`] then get networks that refer to it. [`changes`] undoes all of that after a failure or a signal.
+//!
+//! Setup is a client of the ordinary API. Trunkline owns the network and the runtimes only refer to it, so `docker
+//! network prune` costs no lease or address. Setup fails only if the network is useless, without a lease or a gateway,
+//! and otherwise warns.
+//!
+//! It writes no CNI configuration. containerd and CRI-O use the first file in their directory, so any new one would
+//! become a node's default network whenever the real one is missing.
 
 mod changes;
 mod definition;

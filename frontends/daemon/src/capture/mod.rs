@@ -5,7 +5,14 @@
 //! packet sockets ─ source ────────────────────────────────┴─ Queue ─ HTTP response
 //! ```
 //!
-//! A full [`Queue`] drops and counts packets, so a slow client delays nothing else. See `design/capture.md`.
+//! A full [`Queue`] drops and counts packets, so a slow client delays nothing else.
+//!
+//! The sockets are on the containers' own interfaces, which works for every driver and attributes each packet to a
+//! container. A parent interface would miss the traffic between macvlan containers, and an overlay's bridge would miss
+//! egress. The price is that a capture of a network shows a packet between two containers twice.
+//!
+//! The command has tcpdump compile the filter, and sends the resulting BPF program, which the kernel verifies. The
+//! daemon therefore parses no filter text and links no libpcap, and other hosts need no tcpdump.
 
 mod query;
 mod queue;

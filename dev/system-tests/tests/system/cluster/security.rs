@@ -1,4 +1,4 @@
-//! The defenses in the "Managed clusters" section of `design/security.md`.
+//! The defenses of a managed cluster. See `design/managed-cluster.md`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
