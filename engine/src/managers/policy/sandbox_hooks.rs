@@ -77,7 +77,10 @@ impl PolicyManager {
             return Ok(());
         }
 
-        sandboxes::check_support(cx, network)?;
+        // A container without policies has only its egress port to protect, and that works without BPF.
+        if self.need(cx, network, endpoint) != SandboxNeed::None {
+            sandboxes::check_support(cx, network)?;
+        }
         self.enforce_sandbox(cx, network, endpoint)
     }
 
