@@ -3,7 +3,7 @@
 mod public;
 mod silence;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use engine::{Culprit, Fault, Outcome};
@@ -24,6 +24,8 @@ use crate::doctor::sender::{SHORT_WAIT, Sender, WAIT};
 const MAX_SERVERS: usize = 3;
 /// A name that forwarders pass on, and that a resolver denies without asking another (RFC 6761 section 6.4).
 const FOREIGN_NAME: &str = "trunkline.invalid.";
+/// The server that rootless Podman adds by itself, before those of the host.
+const PASTA_FORWARDER: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 /// The time for a lookup. Trunkline's server tries the next upstream server after two and a half seconds.
 const LOOKUP_WAIT: Duration = Duration::from_secs(4);
 
@@ -57,11 +59,12 @@ fn run(round: &Round<'_>, id: &str) -> Outcome {
 
 /// Returns a server that was chosen for the container, if it has a route to none of them although the host has one.
 fn unroutable_choice(container: &Container<'_>, resolver: &ResolverConfig) -> Option<IpAddr> {
-    let chosen: Vec<IpAddr> = if resolver.has_own_forwarders {
+    let mut chosen: Vec<IpAddr> = if resolver.has_own_forwarders {
         resolver.forwarders.iter().map(|(server, _)| *server).collect()
     } else {
         resolver.servers.clone()
     };
+    chosen.retain(|server| *server != PASTA_FORWARDER);
     let first = *chosen.first()?;
 
     let is_unroutable = chosen.iter().all(|server| container.sender().route(*server) == Some(Route::Missing));
