@@ -207,8 +207,11 @@ mod tests {
         host.attach(&network, "web");
         host.engine.stop();
 
+        // The in-memory kernel has no MDB, so the segment does not snoop by itself.
+        let mut snooper = Snooper::new(Duration::ZERO, Duration::ZERO);
+        snooper.overload(Duration::ZERO);
         let mut segments = host.engine.managers.multicast.segments.lock();
-        segments.get_mut(&network.id).unwrap().snooping.as_mut().unwrap().snooper.overload(std::time::Duration::ZERO);
+        segments.get_mut(&network.id).unwrap().snooping = Some(Snooping { snooper, mdb: None, may_bypass: false });
         drop(segments);
         assert!(host.engine.check().unwrap().iter().any(|finding| finding.code == FindingCode::MulticastOverload));
     }

@@ -122,7 +122,7 @@ fn commands_in_hints_and_advice_parse() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let directories = ["cluster", "core", "engine", "frontends", "platform"];
     let lines: BTreeSet<_> = directories.iter().flat_map(|directory| quoted_commands(&root.join(directory))).collect();
-    assert!(lines.contains("trunkline check --peers"), "{lines:?}");
+    assert!(lines.contains("trunkline cluster status"), "{lines:?}");
     let is_placeholder = |word: &str| word.contains(|c: char| c == '{' || c.is_ascii_uppercase());
     let is_invalid = |line: &&String| {
         let mut options = line.split(" -o ").skip(1).filter_map(|option| option.split(['=', ' ']).next());

@@ -13,8 +13,9 @@ pub(super) const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "the overlay drops replies to a host",
-        path: "h1 reached2:80",
-        inject: &[Sh("h1/reached", "drop bridge forward tcp sport 80")],
+        // TCP and UDP skip the bridge.
+        path: "h1 reached2",
+        inject: &[Sh("h1/reached", "drop bridge forward icmp type echo-reply")],
         undo: &[Sh("h1/reached", "undrop bridge")],
         expect: fails("firewall", "firewall_drop").at("h1").on_reply().showing(&["bridge f c"]),
     },

@@ -66,7 +66,7 @@ pub(super) const PLAIN: &[Fault] = &[
         name: "a rule on the overlay's bridge",
         // TCP and UDP skip the bridge.
         path: "ov1 ov2",
-        inject: &[Sh("h2/ov", "drop bridge forward ip protocol icmp")],
+        inject: &[Sh("h2/ov", "drop bridge forward icmp type echo-request")],
         undo: &[Sh("h2/ov", "undrop bridge")],
         expect: fails("firewall", "firewall_drop").at("h2").showing(&["bridge f c"]),
     },
