@@ -24,6 +24,7 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
     let error = cluster.assert_fails(3, "cluster token", &["cluster_state", "h0 or h1 or h2"]);
     assert!(advice::run(&cluster.daemons[0], &error, "cluster token").contains("cluster join"));
     managed::add_net(&cluster);
+    cluster.assert_fails(1, "cluster remove h0", &["host_active", "--force"]);
 
     managed::power_off(&mut cluster, 0);
     attach(&cluster, 3);
@@ -34,7 +35,6 @@ fn lost_voters_are_replaced_and_two_voters_become_one() {
         "{found}"
     );
     cluster.assert_fails(1, "cluster remove --force h2", &["cluster_state", "h0 is down"]);
-    cluster.assert_fails(1, "cluster remove h0", &["host_active", "--force"]);
     // The command's other name must not leave a dead voter behind.
     let removed = cluster.cli(1, "host rm --force h0");
     assert!(removed.success(), "{removed}");
